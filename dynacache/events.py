@@ -8,6 +8,7 @@ one send per destination, and no object per message.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Any
 
 import attrs
@@ -147,7 +148,7 @@ class Halt:
     exit_code: int
 
 
-@attrs.define
+@dataclass(slots=True)
 class Effects:
     """The effects of one turn.
 
@@ -155,10 +156,10 @@ class Effects:
     once for several connections. ``datagrams`` holds (payload, address), and ``others`` the rare effects, in order.
     """
 
-    sends: dict[ConnectionId, list[Message]] = attrs.field(factory=dict)
-    shared: list[tuple[tuple[ConnectionId, ...], Message]] = attrs.field(factory=list)
-    datagrams: list[tuple[bytes, Address]] = attrs.field(factory=list)
-    others: list[Connect | Disconnect | Close | Note | Stopped | TrimMemory | Halt] = attrs.field(factory=list)
+    sends: dict[ConnectionId, list[Message]] = field(default_factory=dict)
+    shared: list[tuple[tuple[ConnectionId, ...], Message]] = field(default_factory=list)
+    datagrams: list[tuple[bytes, Address]] = field(default_factory=list)
+    others: list[Connect | Disconnect | Close | Note | Stopped | TrimMemory | Halt] = field(default_factory=list)
 
     def send(self, connection: ConnectionId, message: Message) -> None:
         """Queue one message for one connection."""

@@ -1,13 +1,13 @@
 """The cluster as requests see it. ``node.members`` and ``node.lag`` keep it current."""
 
-import attrs
+from dataclasses import dataclass
 
 from dynacache.coordinator.quorum.links import Links
 from dynacache.coordinator.quorum.routes import Routes
 from dynacache.types import NodeId
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class ClusterView:
     """Where keys live, which peers are reachable, and this node's standing among them."""
 

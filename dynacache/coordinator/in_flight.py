@@ -1,8 +1,8 @@
 """Requests that wait for other nodes or for a later turn, and their deadlines."""
 
 from collections.abc import Callable
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.quorum.timeline import Timeline, timeout_class_ms
@@ -10,7 +10,7 @@ from dynacache.coordinator.turn import Turn
 from dynacache.errors import DynacacheError, Overloaded, TimedOut
 from dynacache.events import ConnectionId, Message
 
-_PAUSE_MS = 1
+_PAUSE_MS: Final = 1
 
 
 class Pending:
@@ -40,7 +40,7 @@ class Pending:
         """Finish, because the deadline has passed."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Deferred(Pending):
     turn: Turn
     connection: ConnectionId
@@ -54,15 +54,15 @@ class _Deferred(Pending):
             self.turn.fail(self.connection, self.rid, error)
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class InFlight:
     """The pending requests of one node, by request id."""
 
     turn: Turn
     settings: CoordinationConfig
-    pending: dict[int, Pending] = attrs.field(factory=dict)
-    deadlines: Timeline = attrs.field(factory=Timeline)
-    attention: Timeline = attrs.field(factory=Timeline)
+    pending: dict[int, Pending] = field(default_factory=dict)
+    deadlines: Timeline = field(default_factory=Timeline)
+    attention: Timeline = field(default_factory=Timeline)
     """When to call ``slow``."""
     _last_id: int = 0
 

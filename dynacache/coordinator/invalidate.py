@@ -15,9 +15,10 @@ milliseconds where clocks are synchronised. ``strict=False`` skips step 1 and it
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from math import ceil
-from typing import Protocol
+from typing import Final, Protocol
 
 import attrs
 
@@ -35,7 +36,7 @@ from dynacache.wire.messages import DONE
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES, compile_pattern, whole_prefix
 from dynacache.wire.requests import fields_of
 
-PACED_PER_S = 5_000
+PACED_PER_S: Final = 5_000
 """Invalidations per second that a node starts while it holds more epochs than its limits allow."""
 
 
@@ -86,7 +87,7 @@ class Invalidation:
     entries: Sequence[Entry] = ()
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Timer(Pending):
     resume: Callable[[], None]
 
@@ -94,7 +95,7 @@ class _Timer(Pending):
         self.resume()
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Invalidator:
     """Dates and replicates epochs. ``clock_offset_ms`` bounds how far a member's clock is ahead of this node's."""
 

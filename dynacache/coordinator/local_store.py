@@ -5,8 +5,7 @@ late hint, repair or transfer cannot resurrect a value whose successor was evict
 """
 
 from collections.abc import Callable, Sequence
-
-import attrs
+from dataclasses import dataclass, field
 
 from dynacache.coordinator.ports import HintPort
 from dynacache.coordinator.quorum.routes import Route
@@ -23,7 +22,7 @@ from dynacache.versioning.layout import decode
 from dynacache.versioning.pruning import PRUNE_ABOVE_ACTORS
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class LocalStore:
     """Loads, stores and merges records. A route says whether a key is in the store or in the hints."""
 
@@ -33,9 +32,9 @@ class LocalStore:
     issuer: ActorIssuer
     stale_after_ms: int
     """A replica that has not synchronised for this long may lack deletes whose tombstones were reaped."""
-    orders: Orders = attrs.field(factory=Orders)
+    orders: Orders = field(default_factory=Orders)
     """Sorted views of recently used collections."""
-    long_clocks: dict[bytes, int] = attrs.field(factory=dict)
+    long_clocks: dict[bytes, int] = field(default_factory=dict)
     """Keys whose vector clocks need pruning, with their partitions."""
     spread: Callable[[int, bytes, bytes], None] = lambda partition, key, record: None
     """Sends a record to the key's other owners in the background."""

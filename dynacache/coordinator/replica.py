@@ -7,9 +7,8 @@ A stale replica lists its writes as exceptions that do not count, because catchi
 stale replica answers reads with data that does not count toward a quorum, and never with "absent".
 """
 
+from dataclasses import dataclass
 from typing import Any
-
-import attrs
 
 from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
@@ -37,7 +36,7 @@ ASK_WITH_A_SKETCH: list[Any] = []
 """The answer for a large collection that differs from the coordinator's."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Replica:
     """Serves other coordinators."""
 

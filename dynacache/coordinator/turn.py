@@ -9,8 +9,8 @@ A part with work to do asks to be called (``at_end``, ``call_at``), so that idle
 import math
 from collections import Counter
 from collections.abc import Callable
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.coordinator.counters import Counters
 from dynacache.coordinator.read.misses import MissMemory
@@ -19,11 +19,11 @@ from dynacache.events import ConnectionId, Effects, Note
 from dynacache.versioning.hybrid_clock import HybridClock
 from dynacache.wire.messages import ERROR, VALUE_LIMIT_BYTES
 
-NOBODY = 0
+NOBODY: Final = 0
 """The connection id of background work. Replies to it are discarded."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Turn:
     """One object per node, advanced by ``Node.handle``."""
 
@@ -38,21 +38,21 @@ class Turn:
     """The wall clock agrees with the peers' clocks. Otherwise the node serves nothing."""
     disk_failed: bool = False
     """The log cannot be written, so this node's copy counts toward no write."""
-    effects: Effects = attrs.field(factory=Effects)
-    counters: Counters = attrs.field(factory=Counters)
-    errors_by_type: Counter[str] = attrs.field(factory=Counter)
+    effects: Effects = field(default_factory=Effects)
+    counters: Counters = field(default_factory=Counters)
+    errors_by_type: Counter[str] = field(default_factory=Counter)
     reply_bytes: int = 0
     """Bytes of values read for clients in this turn."""
-    sliding: dict[bytes, bytes] = attrs.field(factory=dict)
+    sliding: dict[bytes, bytes] = field(default_factory=dict)
     """Records with a sliding TTL that were read in this turn, by key."""
-    misses: MissMemory = attrs.field(factory=MissMemory)
+    misses: MissMemory = field(default_factory=MissMemory)
     value_limit_bytes: int = VALUE_LIMIT_BYTES
     """The largest value or collection that clients may write through this node."""
-    endings: dict[Callable[[], None], None] = attrs.field(factory=dict)
+    endings: dict[Callable[[], None], None] = field(default_factory=dict)
     """What ``at_end`` was given, in order."""
     alarm_s: float = math.inf
     """The earliest time that ``call_at`` was given."""
-    _alarms: dict[Callable[[], None], float] = attrs.field(factory=dict)
+    _alarms: dict[Callable[[], None], float] = field(default_factory=dict)
 
     def at_end(self, work: Callable[[], None]) -> None:
         """Call ``work`` once after this turn's messages and timers, before its writes, reads and forwards are sent."""

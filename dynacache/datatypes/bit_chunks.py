@@ -28,14 +28,14 @@ CHUNK_BITS: Final = 4096
 
 OFFSET_LIMIT: Final = 2**63
 
-_CHUNK_BYTES = CHUNK_BITS // 8
-_LISTED_LIMIT = _CHUNK_BYTES // 2 - 1
-_CONTAINER_BITS = 1 << 16
-_NO_RUNS = 12346
-_NO_RUNS_BYTES = _NO_RUNS.to_bytes(4, "little")
-_HEADER = struct.Struct("<IIHHI")
+_CHUNK_BYTES: Final = CHUNK_BITS // 8
+_LISTED_LIMIT: Final = _CHUNK_BYTES // 2 - 1
+_CONTAINER_BITS: Final = 1 << 16
+_NO_RUNS: Final = 12346
+_NO_RUNS_BYTES: Final = _NO_RUNS.to_bytes(4, "little")
+_HEADER: Final = struct.Struct("<IIHHI")
 """The header of a bitmap with one container: no runs, 1 container, its key, its cardinality minus one, its offset."""
-_CONTENT = slice(_HEADER.size, _HEADER.size + _CHUNK_BYTES)
+_CONTENT: Final = slice(_HEADER.size, _HEADER.size + _CHUNK_BYTES)
 
 _COMBINATIONS: dict[str, Callable[[BitMap, BitMap], BitMap]] = {"and": and_, "or": or_, "xor": xor, "difference": sub}
 
@@ -44,9 +44,9 @@ def _container(bits: int, content: bytes) -> BitMap:
     return BitMap.deserialize(_HEADER.pack(_NO_RUNS, 1, 0, bits - 1, _HEADER.size) + content)
 
 
-_FULL = _container(CHUNK_BITS, struct.pack(f"<{CHUNK_BITS}H", *range(CHUNK_BITS)))
-_BEYOND_BYTES = b"\xff" * ((_CONTAINER_BITS - CHUNK_BITS) // 8)
-_BEYOND = _container(_CONTAINER_BITS - CHUNK_BITS, bytes(_CHUNK_BYTES) + _BEYOND_BYTES)
+_FULL: Final = _container(CHUNK_BITS, struct.pack(f"<{CHUNK_BITS}H", *range(CHUNK_BITS)))
+_BEYOND_BYTES: Final = b"\xff" * ((_CONTAINER_BITS - CHUNK_BITS) // 8)
+_BEYOND: Final = _container(_CONTAINER_BITS - CHUNK_BITS, bytes(_CHUNK_BYTES) + _BEYOND_BYTES)
 """The container's bits after the chunk. Adding them forces serialization as a plain bit array."""
 
 

@@ -9,11 +9,10 @@ A malformed member from a peer raises only a DynacacheError, because the caller 
 
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
 from functools import reduce
 from random import Random
 from typing import Any, Final
-
-import attrs
 
 from dynacache import fast_paths
 from dynacache.datatypes.elements import Elements
@@ -40,7 +39,7 @@ from dynacache.versioning.kernel import COLLECTION, EMPTY, SLIDING, TAGGED, UNEV
 from dynacache.versioning.layout import HEADER, OWN_BASE
 from dynacache.versioning.pages import NO_PAGES, Pages, pages_of, unpack_page
 
-_NOTHING = Collection(EMPTY)
+_NOTHING: Final = Collection(EMPTY)
 _TYPE_NAMES: Final = {
     SET: "a set",
     HASH: "a hash",
@@ -52,7 +51,7 @@ _TYPE_NAMES: Final = {
 """Type names for error messages."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class VisibleMembers:
     """A record's visible members of one type. Implements ``members.Members``."""
 
@@ -62,7 +61,7 @@ class VisibleMembers:
     orders: Orders
     is_mixed: bool = False
     """Whether the pages also have members of another type."""
-    _unpacked: dict[int, dict[bytes, Cells]] = attrs.field(factory=dict, init=False)
+    _unpacked: dict[int, dict[bytes, Cells]] = field(default_factory=dict, init=False)
     """Decoded pages by index. A call with many members visits each page about fifty times."""
 
     def __len__(self) -> int:
@@ -122,7 +121,7 @@ class VisibleMembers:
         return Elements(pages_of(own))
 
 
-@attrs.define(unsafe_hash=True)
+@dataclass(unsafe_hash=True, slots=True)
 class Terms:
     """The TTL and tags that a request sets on a collection.
 
@@ -136,7 +135,7 @@ class Terms:
     tags: tuple[bytes, ...] = ()
 
 
-@attrs.define(unsafe_hash=True)
+@dataclass(unsafe_hash=True, slots=True)
 class Performed:
     """The result of a write, with the records to store (``local``) and send (``replica``), or None if unchanged."""
 

@@ -14,7 +14,7 @@ invalidated later (``fates``).
 
 from collections.abc import Callable, Iterable
 from functools import reduce
-from typing import Any
+from typing import Any, Final
 
 import msgpack
 
@@ -48,7 +48,7 @@ from dynacache.versioning.successors import plain_counter, with_cell
 from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM, Number, total
 
 _unpack = msgpack.unpackb
-_OWN = bytes((OWN_BASE,))
+_OWN: Final = bytes((OWN_BASE,))
 
 
 def payload_of(base: Version | None, cells: Iterable[Version]) -> bytes:

@@ -8,7 +8,7 @@ actor's earlier increments.
 """
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 import msgpack
 
@@ -21,7 +21,7 @@ from dynacache.versioning.cells import CELL_BYTES, LEAST_MARK, MARKS_AT
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.totals import Number, total
 
-INCREMENT = 2
+INCREMENT: Final = 2
 """The first byte of an increment cell. No payload flag uses this bit."""
 
 _unpack = msgpack.unpackb

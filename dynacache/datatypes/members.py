@@ -12,6 +12,7 @@ member only once, because a second change could not name the dot of the first.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
 
@@ -155,7 +156,7 @@ class Members(Protocol):
         ...
 
 
-@attrs.define(unsafe_hash=True)
+@dataclass(unsafe_hash=True, slots=True)
 class Call:
     """What an operation may use besides the members and its arguments."""
 

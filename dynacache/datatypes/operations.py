@@ -71,10 +71,10 @@ class Operation:
 
 
 _READS, _WRITES = False, True
-_INDEX = integer(-(2**63), 2**63 - 1)
-_COUNT = integer(0, 2**63 - 1)
-_OFFSET = integer(0, OFFSET_LIMIT - 1)
-_END = integer(0, OFFSET_LIMIT)
+_INDEX: Final = integer(-(2**63), 2**63 - 1)
+_COUNT: Final = integer(0, 2**63 - 1)
+_OFFSET: Final = integer(0, OFFSET_LIMIT - 1)
+_END: Final = integer(0, OFFSET_LIMIT)
 
 _members = Parameter("members", items(member))
 _fields = Parameter("fields", items(member))

@@ -11,11 +11,10 @@ at most ``_UNFINISHED_LIMIT`` are in progress.
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
 from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 from itertools import compress, count
 from operator import ne
 from typing import Any, Final
-
-import attrs
 
 from dynacache.datatypes.members import Index, NotYet
 from dynacache.versioning.cells import Cells
@@ -40,7 +39,7 @@ _Changed = list[tuple[Any, bytes | None, bytes | None]]
 """(page start, old page, new page), with None where no page starts."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _CachedView:
     """A view, and the pages it reflects."""
 
@@ -50,14 +49,14 @@ class _CachedView:
     """The last turn in which it was requested while unfinished."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Orders:
     """The views of one node."""
 
     limit_count: int = LIMIT_COUNT
     count: int = 0
-    _views: OrderedDict[tuple[bytes, Index[Any]], _CachedView] = attrs.field(factory=OrderedDict)
-    _unfinished: dict[tuple[bytes, Index[Any]], _CachedView] = attrs.field(factory=dict)
+    _views: OrderedDict[tuple[bytes, Index[Any]], _CachedView] = field(default_factory=OrderedDict)
+    _unfinished: dict[tuple[bytes, Index[Any]], _CachedView] = field(default_factory=dict)
     _turn: int = 0
     _is_spent: bool = False
     """Whether this turn has already advanced an unfinished view."""
@@ -141,7 +140,7 @@ def _intermediate(old: Pages, new: Pages, changed: _Changed) -> Pages:
         place, new_place = bisect_right(old.starts, start) - 1, bisect_left(new.starts, start)
         if old.starts[place] == start or old.pages[place] is NO_PAGES.pages[0]:
             starts = (*new.starts[:new_place], start, *old.starts[place + 1 :])
-            return attrs.evolve(new, starts=starts, pages=(*new.pages[:new_place], *old.pages[place:]))
+            return replace(new, starts=starts, pages=(*new.pages[:new_place], *old.pages[place:]))
     return new
 
 

@@ -23,10 +23,10 @@ DEPTH_LIMIT: Final = 16
 DEEP: Final = 4
 """From this depth, an insert prefers a shallower neighbour as its parent, to keep names short."""
 
-_SIDE = 1 << 63
-_LATEST = _SIDE - 1
-_END = b"\x80"
-_SHORT_PLACES = 128
+_SIDE: Final = 1 << 63
+_LATEST: Final = _SIDE - 1
+_END: Final = b"\x80"
+_SHORT_PLACES: Final = 128
 
 
 def pushed(time: int, incarnation: int, count: int, left: bool) -> list[bytes]:

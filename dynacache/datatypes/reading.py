@@ -5,6 +5,7 @@ views at the same time. An expired version is a miss even before it is cleaned u
 its place. The hot path reads a plain VALUE's header itself.
 """
 
+from dataclasses import dataclass, replace
 from functools import reduce
 
 import attrs
@@ -32,7 +33,7 @@ class Sibling:
     created_ms: int
 
 
-@attrs.define(unsafe_hash=True)
+@dataclass(unsafe_hash=True, slots=True)
 class View:
     """What a reader sees.
 
@@ -147,7 +148,7 @@ def _read_with_cells(state: State, seen: Resolution, base: Version | None, sibli
     if base is not None and base.flags & ~flags & SLIDING:
         flags, attached = flags | SLIDING, base.payload[:SLIDING_BYTES] + attached
     created_ms = min(state.dots[dot].created_ms for dot in parts)
-    return attrs.evolve(view, flags=flags, attached=attached, created_ms=created_ms)
+    return replace(view, flags=flags, attached=attached, created_ms=created_ms)
 
 
 def _found(version: Version, payload: bytes, expire_ms: int, siblings: list[Sibling]) -> View:

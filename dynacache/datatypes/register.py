@@ -6,17 +6,18 @@ counter cells add to if it holds an integer, a finite float, or decimal digits a
 
 import math
 import re
+from typing import Final
 
 import msgpack
 
 from dynacache.versioning.attachments import ATTACHED, value_start
 from dynacache.versioning.kernel import COMPRESSED, RAW
 
-_NUMBER_LIMIT_BYTES = 21
+_NUMBER_LIMIT_BYTES: Final = 21
 """The longest encoded number: a string header, a sign and 19 digits."""
 
-_DIGITS = re.compile(rb"-?[0-9]{1,19}")
-_DECIMAL = re.compile(rb"[-+]?(?:[0-9]{1,40}\.?|[0-9]{0,40}\.[0-9]{1,40})(?:[eE][-+]?[0-9]{1,2})?")
+_DIGITS: Final = re.compile(rb"-?[0-9]{1,19}")
+_DECIMAL: Final = re.compile(rb"[-+]?(?:[0-9]{1,40}\.?|[0-9]{0,40}\.[0-9]{1,40})(?:[eE][-+]?[0-9]{1,2})?")
 
 
 def decimal_of(flags: int, payload: bytes) -> float | None:

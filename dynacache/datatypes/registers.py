@@ -28,17 +28,17 @@ BLOCK_REGISTERS: Final = 256
 ESTIMATE_LIMIT: Final = 2**63 - 1
 """Caps the estimate if nearly all registers are at their limit, which real data never reaches."""
 
-_RANK_BITS = 50
+_RANK_BITS: Final = 50
 """The bits of a hash that do not select the register."""
-_RANK_LIMIT = _RANK_BITS + 1
-_DENSE_BYTES = BLOCK_REGISTERS * 6 // 8
-_SPARSE_LIMIT = _DENSE_BYTES // 2 - 1
-_LETTERS = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
-_TO_LETTERS = _LETTERS + bytes(192)
-_TO_VALUES = bytes(_LETTERS.find(byte) & 63 for byte in range(256))
-_ALPHA = 0.5 / math.log(2)
+_RANK_LIMIT: Final = _RANK_BITS + 1
+_DENSE_BYTES: Final = BLOCK_REGISTERS * 6 // 8
+_SPARSE_LIMIT: Final = _DENSE_BYTES // 2 - 1
+_LETTERS: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
+_TO_LETTERS: Final = _LETTERS + bytes(192)
+_TO_VALUES: Final = bytes(_LETTERS.find(byte) & 63 for byte in range(256))
+_ALPHA: Final = 0.5 / math.log(2)
 
-_SEED = 1
+_SEED: Final = 1
 """With 0 the hash of an empty item would be 0, which is the highest rank."""
 _hash = mmh3.mmh3_x64_128_utupledigest
 

@@ -5,11 +5,11 @@ has not seen. The record's clock remembers removals, so members need no tombston
 """
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from dynacache.datatypes.members import Call, Members, Outcome, removed, replaced
 
-_DRAWS_PER_MEMBER = 16
+_DRAWS_PER_MEMBER: Final = 16
 """Draws per requested member before listing all instead. Draws can hit members of another type."""
 
 

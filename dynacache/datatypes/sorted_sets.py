@@ -41,8 +41,8 @@ ABOVE_MINIMUM: Final = 1
 BELOW_MAXIMUM: Final = 2
 """Range flag: exclude the maximum."""
 
-_ONLY_CHANGES = ONLY_PRESENT | ONLY_HIGHER | ONLY_LOWER
-INCREMENT = 0xC1
+_ONLY_CHANGES: Final = ONLY_PRESENT | ONLY_HIGHER | ONLY_LOWER
+INCREMENT: Final = 0xC1
 """The first byte of an increment cell: msgpack never uses it."""
 _EXACT_INTEGERS: Final = 2.0**53
 _unpack = msgpack.unpackb
@@ -68,10 +68,10 @@ def _only_score(payload: bytes) -> float:
     return float(_unpack(payload[1:] if payload[0] == INCREMENT else payload))
 
 
-BY_SCORE = Order(
+BY_SCORE: Final = Order(
     "score", lambda member, cells: (_score(cells), member), lambda member, payload: (_only_score(payload), member)
 )
-BY_MEMBER = Order("member", lambda member, cells: member, lambda member, payload: member)
+BY_MEMBER: Final = Order("member", lambda member, cells: member, lambda member, payload: member)
 
 
 def add(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:

@@ -9,8 +9,8 @@ receive it from a node that lacks the change, and serve it without ever asking o
 """
 
 from collections.abc import Callable
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberState
@@ -22,12 +22,12 @@ from dynacache.node.members import Members
 from dynacache.types import Level, NodeId
 from dynacache.versioning.hybrid_clock import HybridClock
 
-GONE = frozenset({MemberState.LEFT, MemberState.REMOVED})
+GONE: Final = frozenset({MemberState.LEFT, MemberState.REMOVED})
 """States of nodes that are no longer members."""
-_RESEND_LIMIT = 16
+_RESEND_LIMIT: Final = 16
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Change(Pending):
     """A change made on this node that waits for its consistency level. ``finished`` is called exactly once."""
 
@@ -40,9 +40,9 @@ class Change(Pending):
     """If given, an acknowledgement counts only if this clock has accepted its timestamp."""
     awaited: frozenset[NodeId] = frozenset()
     """Peers to wait for even after the level is reached, until ``slow`` is called."""
-    send: Callable[[tuple[ConnectionId, ...]], None] = attrs.field(default=lambda connections: None)
-    waiting: dict[ConnectionId, NodeId] = attrs.field(factory=dict)
-    holders: set[NodeId] = attrs.field(factory=set)
+    send: Callable[[tuple[ConnectionId, ...]], None] = field(default=lambda connections: None)
+    waiting: dict[ConnectionId, NodeId] = field(default_factory=dict)
+    holders: set[NodeId] = field(default_factory=set)
     request_id: int = 0
     resends: int = 0
     is_over: bool = False
@@ -93,7 +93,7 @@ class Change(Pending):
         self.finished(error)
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Levels:
     """Decides consistency levels for the current members and placement."""
 

@@ -7,9 +7,8 @@ to ``PATIENCE_S``.
 The store's limit is lowered in steps, because the next write would otherwise evict the whole excess at once.
 """
 
-from typing import Any
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 from dynacache.config.memory import MemoryConfig
 from dynacache.coordinator.turn import Turn
@@ -17,37 +16,37 @@ from dynacache.events import MemoryMeasured, TrimMemory
 from dynacache.storage.engine import Engine
 from dynacache.storage.memory.governor import Governor
 
-DRAIN_S = 0.7
+DRAIN_S: Final = 0.7
 """The time over which entries that expired together are removed."""
 
-EXPIRY_SLICE_S = 0.001
+EXPIRY_SLICE_S: Final = 0.001
 """The interval between slices while expired entries remain."""
 
-EXPIRY_COUNT = 120
+EXPIRY_COUNT: Final = 120
 """The most entries removed in one slice. A node that falls behind runs more slices, not larger ones."""
 
-PATIENCE_S = 0.002
+PATIENCE_S: Final = 0.002
 """How long a slice may be postponed in favour of requests."""
 
-SLICE_S = 0.0025
+SLICE_S: Final = 0.0025
 """The interval between slices while the limit is being lowered."""
 
-SWEEP_SLICE_S = 0.002
+SWEEP_SLICE_S: Final = 0.002
 """The interval between slices while invalidated entries are being removed, or segments cleaned."""
 
-STEP_BYTES = 256 * 1024
+STEP_BYTES: Final = 256 * 1024
 """How far the limit is lowered between two slices, at most."""
 
-STEP_COUNT = 100
+STEP_COUNT: Final = 100
 """The step in entries of average size. The next step waits until they are evicted."""
 
-_LEAST_COUNT = 64
-_LEAST_STEP_BYTES = 16 * 1024
-_TICK_S = 0.05
-_IDLE_TICK_S = 0.5
+_LEAST_COUNT: Final = 64
+_LEAST_STEP_BYTES: Final = 16 * 1024
+_TICK_S: Final = 0.05
+_IDLE_TICK_S: Final = 0.5
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Cleaning:
     """Clean-up and memory of one node. ``due_s`` is the monotonic second of the next slice."""
 
@@ -55,21 +54,21 @@ class Cleaning:
     engine: Engine
     memory: MemoryConfig
     due_s: float
-    governor: Governor | None = attrs.field(init=False, default=None)
+    governor: Governor | None = field(init=False, default=None)
     """None where the store has a fixed size."""
-    resident_bytes: int = attrs.field(init=False, default=0)
-    buffer_bytes: int = attrs.field(init=False, default=0)
-    trims: int = attrs.field(init=False, default=0)
-    at_floor: bool = attrs.field(init=False, default=False)
-    _rate: float = attrs.field(init=False, default=0.0)
+    resident_bytes: int = field(init=False, default=0)
+    buffer_bytes: int = field(init=False, default=0)
+    trims: int = field(init=False, default=0)
+    at_floor: bool = field(init=False, default=False)
+    _rate: float = field(init=False, default=0.0)
     """Entries a second to be freed while there is a backlog."""
-    _behind: bool = attrs.field(init=False, default=False)
+    _behind: bool = field(init=False, default=False)
     """The last slice was smaller than the rate asks for."""
-    _looked_s: float = attrs.field(init=False, default=0.0)
+    _looked_s: float = field(init=False, default=0.0)
     """The time of the last slice. A late slice is larger."""
-    _goal_bytes: int = attrs.field(init=False)
+    _goal_bytes: int = field(init=False)
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self._goal_bytes = self.engine.budget.limit_bytes
         if self.memory.limit_bytes:
             self.governor = Governor(self.memory, self.engine.budget.limit_bytes)

@@ -17,28 +17,30 @@ first peer that contradicts the clock makes it ``UNSURE`` again.
 import enum
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
 
 import attrs
 
 from dynacache.types import Instant, NodeId
 
-ROUND_S = 1.0
+ROUND_S: Final = 1.0
 """The interval between two rounds of clock requests."""
 
-PEERS_PER_ROUND = 8
+PEERS_PER_ROUND: Final = 8
 """The most peers asked in one round."""
 
-CALM_PEERS_PER_ROUND = 1
+CALM_PEERS_PER_ROUND: Final = 1
 """Peers asked in one round while all clocks are known to agree."""
 
-SAMPLES_LIMIT = 4
+SAMPLES_LIMIT: Final = 4
 """The samples kept per peer."""
 
-_ROUNDING_MS = 2
+_ROUNDING_MS: Final = 2
 """Both clocks are read in whole milliseconds."""
-_SAMPLE_LIFE_S = 60.0
-_ROUND_TRIP_LIMIT_S = 2.0
-_UNSURE_LIMIT_S = 1.0
+_SAMPLE_LIFE_S: Final = 60.0
+_ROUND_TRIP_LIMIT_S: Final = 2.0
+_UNSURE_LIMIT_S: Final = 1.0
 
 
 class Trust(enum.Enum):
@@ -58,7 +60,7 @@ class _Sample:
     at_s: float
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class ClockWatch:
     """Checks one machine's clock. ``offset_ms`` is its wall clock minus its monotonic clock."""
 
@@ -74,10 +76,10 @@ class ClockWatch:
     """Called with the monotonic time of each accepted answer."""
     _moved_ms: float = 0.0
     """By how much the wall clock has moved since it became ``UNSURE``."""
-    _samples: dict[NodeId, deque[_Sample]] = attrs.field(factory=dict)
-    _latest: dict[NodeId, _Sample] = attrs.field(factory=dict)
+    _samples: dict[NodeId, deque[_Sample]] = field(default_factory=dict)
+    _latest: dict[NodeId, _Sample] = field(default_factory=dict)
     """Each peer's best recent sample. Unlike ``_samples``, it is kept while the peer is unreachable."""
-    _asked: dict[int, tuple[NodeId, float]] = attrs.field(factory=dict)
+    _asked: dict[int, tuple[NodeId, float]] = field(default_factory=dict)
     _sequence: int = 0
     _place: int = 0
     _unsure_until_s: float = 0.0

@@ -5,18 +5,17 @@ neither and ignores both. Passing the cluster version on lets a node restart whi
 """
 
 from collections.abc import Iterable
-
-import attrs
+from dataclasses import dataclass, field
 
 from dynacache.types import NodeId
 from dynacache.wire.messages import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class PeerVersions:
     """What peers have announced."""
 
-    _supported: dict[NodeId, int] = attrs.field(factory=dict)
+    _supported: dict[NodeId, int] = field(default_factory=dict)
     _assumed: int = PROTOCOL_VERSION_MIN
     """The version of members that this node has not heard from: the highest cluster version seen."""
 

@@ -10,7 +10,7 @@ error reply or a closed connection, never to an exception.
 
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import assert_never
+from typing import Final, assert_never
 
 from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.cluster.metadata.catalogue import Catalogue
@@ -104,13 +104,13 @@ from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock
 from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, FORWARD_REPLY, GET_HITS, REPORT
 
-_TICK_S = 0.05
+_TICK_S: Final = 0.05
 """Housekeeping (links, hints, clean-up, operation ids) runs at most this often."""
 
-_CLOCK_MOVED_MS = 50
+_CLOCK_MOVED_MS: Final = 50
 """If the wall clock moves back, or forward by this much between turns, it is checked against the monotonic clock."""
 
-_IDLE_TICK_S = 0.5
+_IDLE_TICK_S: Final = 0.5
 """Housekeeping runs at least this often, when nothing is known to be due earlier."""
 
 

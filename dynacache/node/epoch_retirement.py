@@ -16,10 +16,9 @@ into one that invalidates everything below the watermark on all nodes.
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass, field
 from itertools import islice, takewhile
 from typing import Final, TypeVar
-
-import attrs
 
 from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.cluster.metadata.epoch_log import EpochLog
@@ -36,9 +35,9 @@ from dynacache.wire.patterns import whole_prefix
 WATERMARKS_LIMIT: Final = 2_000
 """Watermarks that a node creates. Epochs of further namespaces are folded."""
 
-_ROUND_S = 1.0
+_ROUND_S: Final = 1.0
 """The least duration of a round, which lets the peers report their progress first."""
-_SLICE_COUNT = 2_000
+_SLICE_COUNT: Final = 2_000
 """Epochs dropped or hints checked per tick."""
 
 _PREFIX, _KEPT = -1, 0
@@ -49,7 +48,7 @@ _Group = tuple[int, bytes]
 """Epochs that share a limit: all tags, a namespace's prefixes or other patterns, or those that are never retired."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Round:
     """Epochs chosen for retirement, with the hints that remain to be checked against them."""
 
@@ -59,7 +58,7 @@ class _Round:
     not_before_s: float
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Retirement:
     """Retires epochs, and evicts records when this node has missed retired ones.
 
@@ -79,10 +78,10 @@ class Retirement:
     retired: int = 0
     folded: int = 0
     missed: int = 0
-    _groups: dict[_Group, dict[bytes, int]] = attrs.field(factory=dict)
+    _groups: dict[_Group, dict[bytes, int]] = field(default_factory=dict)
     """The sweep generation of each epoch, oldest first."""
-    _over_limit: dict[_Group, None] = attrs.field(factory=dict)
-    _learned: deque[tuple[float, int]] = attrs.field(factory=deque)
+    _over_limit: dict[_Group, None] = field(default_factory=dict)
+    _learned: deque[tuple[float, int]] = field(default_factory=deque)
     """When recent generations were current."""
     _newest: int = 0
     _settled: int = 0

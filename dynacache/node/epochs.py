@@ -8,8 +8,8 @@ An epoch is dropped for one of three reasons:
 """
 
 from collections.abc import Callable, Mapping
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.cluster.metadata.catalogue import Catalogue, Entry
 from dynacache.cluster.metadata.epoch_log import EpochLog
@@ -18,14 +18,14 @@ from dynacache.node.epoch_retirement import Retirement
 from dynacache.storage.engine import Engine
 from dynacache.wire.epoch_names import ALL_TAGS, EPOCH_PREFIX, FLUSH, PATTERN, TAG, epoch_name, parse_epoch_name
 
-_EXPIRY_INTERVAL_MS = 10_000
+_EXPIRY_INTERVAL_MS: Final = 10_000
 
 
-DROPPED_COUNT = 400
+DROPPED_COUNT: Final = 400
 """Epochs dropped in one turn, in about two milliseconds."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class IncludedEpochs:
     """A queue of epochs that a wider one includes. ``get`` returns an epoch by kind, namespace and argument, or 0.
 
@@ -34,7 +34,7 @@ class IncludedEpochs:
     """
 
     get: Callable[[int, bytes, bytes], int]
-    _waiting: dict[tuple[int, bytes], tuple[int, list[bytes]]] = attrs.field(factory=dict)
+    _waiting: dict[tuple[int, bytes], tuple[int, list[bytes]]] = field(default_factory=dict)
     """By kind and namespace: the including epoch, and the tags or patterns."""
 
     def __bool__(self) -> bool:
@@ -63,7 +63,7 @@ class IncludedEpochs:
         return taken
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class EpochKeeper:
     """Keeps the store's epochs equal to the catalogue's."""
 
@@ -75,11 +75,11 @@ class EpochKeeper:
     retention_ms: int
     _next_expiry_ms: int = 2**63
     _next_log_expiry_ms: int = 0
-    _expiring: list[bytes] = attrs.field(factory=list)
+    _expiring: list[bytes] = field(default_factory=list)
     """Names of epochs that are too old and wait to be dropped."""
-    _included: IncludedEpochs = attrs.field(init=False)
+    _included: IncludedEpochs = field(init=False)
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self._included = IncludedEpochs(self.engine.invalidation.epochs.get)
         self.engine.invalidation.epochs.margin = 2 * self.turn.clock.max_skew_ms << 16
         self.catalogue.accepts.append(self._accepts)

@@ -7,7 +7,9 @@ can neither confirm nor be consulted.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from functools import partial
+from typing import Final
 
 import attrs
 
@@ -19,7 +21,7 @@ from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.types import NodeId
 from dynacache.wire.messages import LAG, LAG_REPLY
 
-_POLL_S = 1.0
+_POLL_S: Final = 1.0
 
 
 @attrs.frozen
@@ -31,7 +33,7 @@ class _Pulled:
             self.then()
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class LagWatch:
     """Maintains ``ClusterView.is_lagging``. ``is_repaired(peer, ms)``: anti-entropy covers the writes until then."""
 
@@ -39,9 +41,9 @@ class LagWatch:
     cluster: ClusterView
     is_repaired: Callable[[NodeId, int], bool]
     sync: CatalogueSync
-    _cleared: set[NodeId] = attrs.field(factory=set)
+    _cleared: set[NodeId] = field(default_factory=set)
     """Peers that have confirmed that this node has all their writes."""
-    _pulling: dict[NodeId, int] = attrs.field(factory=dict)
+    _pulling: dict[NodeId, int] = field(default_factory=dict)
     """Peers that have answered this question, and whose catalogue is being pulled."""
     _question: int = 1
     """Rises with every new doubt, so that an earlier answer cannot clear it."""

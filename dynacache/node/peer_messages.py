@@ -6,8 +6,7 @@ A malformed message closes its connection and is logged.
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-
-import attrs
+from dataclasses import dataclass, field
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
@@ -57,7 +56,7 @@ from dynacache.wire.messages import (
 )
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Peer:
     """One connection to or from a peer."""
 
@@ -69,7 +68,7 @@ class Peer:
 _Handler = Callable[[ConnectionId, Peer, Message, Instant], None]
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class PeerMessages:
     """Serves what peers send."""
 
@@ -85,11 +84,11 @@ class PeerMessages:
     catalogue: CatalogueSync
     lag: LagWatch
     screen: PeerScreen
-    handlers: dict[int, _Handler] = attrs.field(init=False)
+    handlers: dict[int, _Handler] = field(init=False)
     around_write: Callable[[Message], AbstractContextManager[None]] | None = None
     """Encloses the replica's handling of each WRITE."""
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self.handlers = {
             WRITE: self._write,
             WRITE_ACK: self._reply,

@@ -7,9 +7,8 @@ queued records before.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
-
-import attrs
 
 from dynacache.coordinator.turn import Turn
 from dynacache.errors import NotReady
@@ -23,11 +22,11 @@ from dynacache.wire.messages import READ_REPLY, WHOLE_GROUP, WRITE, WRITE_ACK
 _REPAIR: Final = frozenset(
     {messages.COMPARE, messages.COMPARED, messages.ENTRIES, messages.DIFFERENCES, messages.RECORDS, messages.PAGE}
 )
-_ACK_WITH_RECORDS_FIELDS = 6
+_ACK_WITH_RECORDS_FIELDS: Final = 6
 """The answer to RECORDS is a WRITE_ACK with this many fields."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class PeerScreen:
     """Filters peers' messages. ``is_suspect(key, record)``: a retired epoch may have invalidated the record."""
 

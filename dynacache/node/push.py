@@ -1,8 +1,7 @@
 """Connects the three kinds of subscription to a node: key events, channels and the change log of near caches."""
 
-from typing import Any
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.coordinator.cluster_view import ClusterView
@@ -19,10 +18,10 @@ from dynacache.storage.engine import Engine
 from dynacache.wire.messages import EVENTS, LISTEN, PUBLISH, SUBSCRIBE, TRACK, UNSUBSCRIBE
 from dynacache.wire.patterns import literal_prefix
 
-_REAP = Cause.REAP
+_REAP: Final = Cause.REAP
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Push:
     """The subscriptions of one node."""
 
@@ -31,10 +30,10 @@ class Push:
     engine: Engine
     catalogue: Catalogue
     key_events: KeyEvents
-    channels: Channels = attrs.field(init=False)
-    changes: ChangeLog = attrs.field(init=False)
+    channels: Channels = field(init=False)
+    changes: ChangeLog = field(init=False)
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self.channels = Channels(self.turn)
         self.changes = ChangeLog(self.turn, self.cluster, self._listen)
         self.catalogue.listeners.append(self.changes.catalogue_changed)

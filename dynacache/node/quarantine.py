@@ -16,8 +16,8 @@ extended while the clock was ahead cannot be corrected.
 """
 
 from collections.abc import Callable
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.coordinator.quorum.links import Links
 from dynacache.coordinator.turn import Turn
@@ -32,10 +32,10 @@ from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.layout import decode
 from dynacache.wire.messages import CLOCK, CLOCKED
 
-_LOOKED_AT_MS = 50
+_LOOKED_AT_MS: Final = 50
 """A larger move of the wall clock is evaluated at once, and a smaller one with the next answers."""
 
-_CLEANSED_PER_TICK = 10_000
+_CLEANSED_PER_TICK: Final = 10_000
 """Records examined in one slice of the clean-up."""
 
 
@@ -48,7 +48,7 @@ def is_dated_after(record: bytes, limit_ms: int) -> bool:
     return latest_ms > limit_ms or (is_tombstone(record) and deleted_ms(record) > limit_ms)
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Quarantine:
     """Acts on the verdicts of a ``ClockWatch``.
 
@@ -71,7 +71,7 @@ class Quarantine:
     _ran_ahead: bool = False
     _cleansed: int | None = None
     """The next partition to clean up, None outside a clean-up."""
-    _logged: set[NodeId] = attrs.field(factory=set)
+    _logged: set[NodeId] = field(default_factory=set)
 
     def look(self, now: Instant) -> bool:
         """Check the wall clock before anything is dated by it. Return whether it jumped."""

@@ -4,7 +4,7 @@ A waiter gets exactly one of ``answered`` and ``failed``, and never before ``ask
 refuses because the member tables differ fails; the tables have been merged by then.
 """
 
-import attrs
+from dataclasses import dataclass, field
 
 from dynacache.coordinator.in_flight import InFlight, Pending
 from dynacache.coordinator.quorum.links import Links
@@ -14,7 +14,7 @@ from dynacache.repair.ports import Waiter
 from dynacache.types import NodeId
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Question(Pending):
     connection: ConnectionId
     waiter: Waiter
@@ -33,14 +33,14 @@ class _Question(Pending):
         self.waiter.failed()
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Questions:
     """Sends the requests of repair and of catalogue synchronisation."""
 
     turn: Turn
     links: Links
     in_flight: InFlight
-    _unasked: list[Waiter] = attrs.field(init=False, factory=list)
+    _unasked: list[Waiter] = field(init=False, default_factory=list)
 
     def ask(self, node_id: NodeId, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
         """Send ``(kind, request id, clock, *fields)`` to a peer."""

@@ -9,7 +9,8 @@ Warming and stale replicas wait until they are complete. If the settings changed
 delete under the right key may have been reaped, so the records are dropped and logged instead.
 """
 
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import partition_of_key
@@ -21,20 +22,20 @@ from dynacache.namespaces.names import namespace_of, without_factor
 from dynacache.storage.engine import Engine
 from dynacache.versioning.packed import strip_local
 
-INTERVAL_S = 1.0
+INTERVAL_S: Final = 1.0
 """The pause between checks for misplaced entries, and before a retry when a hint did not fit."""
 
-PARTITIONS_A_TICK = 256
+PARTITIONS_A_TICK: Final = 256
 """Partitions examined per tick."""
 
-ENTRIES_A_TICK = 8_192
+ENTRIES_A_TICK: Final = 8_192
 """Entries examined per tick, rounded up to a whole partition."""
 
-RECORDS_A_TICK = 256
+RECORDS_A_TICK: Final = 256
 """Records moved per tick."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Rehoming:
     """Finds and moves the misplaced entries of one node."""
 
@@ -47,12 +48,12 @@ class Rehoming:
     dropped: int = 0
     """Records too old to be moved."""
     _wanted: bool = False
-    _left: list[int] = attrs.field(factory=list)
+    _left: list[int] = field(default_factory=list)
     """The partitions still to examine, the next one last."""
     _next_look_s: float = 0.0
     _unlogged: int = 0
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self.namespaces.changed.append(self._changed)
 
     @property

@@ -1,8 +1,8 @@
 """Implements ``repair.ports.RepairPort``, so that the repair cores need not know the coordinator."""
 
+from dataclasses import dataclass
 from random import Random
-
-import attrs
+from typing import Final
 
 from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.cluster.placement.placement import Placement
@@ -16,11 +16,11 @@ from dynacache.repair.ports import Waiter
 from dynacache.types import NodeId
 from dynacache.wire.messages import PAGE
 
-BUSY_PENDING_COUNT = 2_000
+BUSY_PENDING_COUNT: Final = 2_000
 """Requests in flight at which a node counts as fully busy with clients."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _AfterCatalogue:
     """Holds back a page of a state transfer until this node knows every invalidation that its sender knew."""
 
@@ -46,7 +46,7 @@ class _AfterCatalogue:
             self.waiter.failed()
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class NodeRepairPort:
     """What the repair cores use of one node."""
 

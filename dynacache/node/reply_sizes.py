@@ -5,9 +5,8 @@ asked for) the caller's guess is used. Nothing is changed or validated here: a m
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
-
-import attrs
 
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
@@ -43,7 +42,7 @@ _GET_FLAGS, _SET_FLAGS, _SET_PAYLOAD = FLAGS_AT[GET], FLAGS_AT[SET], position(SE
 _CALL_AT: Final = position(CALL, "call")
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class ReplySizes:
     """Estimates from one node's store."""
 

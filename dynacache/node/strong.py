@@ -1,10 +1,9 @@
 """Connects ``dynacache.strong`` to a node: builds its parts, routes requests to them, and guards changes of mode."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from random import Random
-from typing import Any
-
-import attrs
+from typing import Any, Final
 
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.config import Config
@@ -29,11 +28,11 @@ from dynacache.wire.epoch_names import TAG
 from dynacache.wire.messages import DONE, HOLDS, INVALIDATE, LOCK, PAXOS, PAXOS_REPLY, PAXOS_STATUS, SCAN
 from dynacache.wire.requests import LEVEL_AT, field_of
 
-_COMMAND_TIMEOUT_MS = 800
+_COMMAND_TIMEOUT_MS: Final = 800
 """Less than a client's first attempt, so that it gets the reason for a failure."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Survey:
     """Waits for every member to say that it holds no key of a namespace."""
 

@@ -5,8 +5,7 @@ own clock it serves only fences, which carry no time.
 """
 
 from collections.abc import Callable, Mapping
-
-import attrs
+from dataclasses import dataclass, field
 
 from dynacache.cluster.placement.placement import Placement
 from dynacache.coordinator.cluster_view import ClusterView
@@ -18,7 +17,7 @@ from dynacache.types import NodeId
 from dynacache.wire.messages import FENCE
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Upkeep:
     """The background cores of one node. ``refuse_stale`` answers a peer whose member table differs."""
 
@@ -27,9 +26,9 @@ class Upkeep:
     questions: Questions
     refuse_stale: Callable[[ConnectionId, int], None]
     cores: dict[str, Core]
-    _handlers: dict[int, Handler] = attrs.field(init=False)
+    _handlers: dict[int, Handler] = field(init=False)
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self._handlers = {kind: handler for core in self.cores.values() for kind, handler in core.handlers.items()}
 
     def serve(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:

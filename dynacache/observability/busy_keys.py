@@ -5,37 +5,37 @@ node by the number of replicas, so a much lower rate keeps it on the list.
 """
 
 from collections.abc import Callable
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.cluster.placement.partitions import key_hash
 
-BUSY_LIMIT = 256
+BUSY_LIMIT: Final = 256
 """Keys on the list."""
 
-KEPT_S = 30.0
+KEPT_S: Final = 30.0
 """How long a key stays on the list after it has cooled down."""
 
-_WINDOW_S = 1.0
-_SHARE = 10
+_WINDOW_S: Final = 1.0
+_SHARE: Final = 10
 """A hot key has at least one in this many of the node's reads. Spreading fewer would not relieve it."""
-_HYSTERESIS = 8
+_HYSTERESIS: Final = 8
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class BusyKeys:
     """``threshold`` is in samples per second. ``announce`` gets the hashes of the keys, at most twice a second."""
 
     threshold: float
     may_spread: Callable[[bytes], bool]
     announce: Callable[[list[int]], None]
-    keys: dict[int, bytes] = attrs.field(factory=dict)
+    keys: dict[int, bytes] = field(default_factory=dict)
     """The busy keys, by hash."""
-    _counts: dict[int, int] = attrs.field(factory=dict)
+    _counts: dict[int, int] = field(default_factory=dict)
     _total: int = 0
     _began_s: float = 0.0
-    _until_s: dict[int, float] = attrs.field(factory=dict)
-    _announced: list[int] = attrs.field(factory=list)
+    _until_s: dict[int, float] = field(default_factory=dict)
+    _announced: list[int] = field(default_factory=list)
     _has_announced: bool = False
 
     def add(self, key: bytes) -> None:

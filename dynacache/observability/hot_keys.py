@@ -15,6 +15,8 @@ seconds lets yesterday's hot key go within a minute.
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
 
 import attrs
 
@@ -23,16 +25,16 @@ from dynacache.observability.busy_keys import BusyKeys
 from dynacache.observability.space_saving import SpaceSaving
 from dynacache.wire.requests import only_reads
 
-HOT_KEYS_LIMIT = 256
+HOT_KEYS_LIMIT: Final = 256
 """Keys that have a counter."""
 
 SAMPLED_ONE_IN = 16
 """Requests of which one is looked at, on average."""
 
-HALVING_S = 10.0
+HALVING_S: Final = 10.0
 """Seconds after which everything counted weighs half."""
 
-_WEYL = 0x9E3779B9
+_WEYL: Final = 0x9E3779B9
 _STRIDES = 2 * SAMPLED_ONE_IN - 1
 """Strides are 1 to this, all equally often."""
 
@@ -46,7 +48,7 @@ class HotKey:
     error_per_s: float
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class HotKeys:
     """The sampler. Callers subtract the length of each batch from ``countdown`` and call ``sample`` when that leaves
     nothing."""
@@ -58,9 +60,9 @@ class HotKeys:
     busy: BusyKeys | None = None
     """Also gets the sampled reads."""
     on_halved: Callable[[], None] | None = None
-    _table: SpaceSaving[bytes] = attrs.field(init=False, factory=lambda: SpaceSaving(HOT_KEYS_LIMIT))
-    _weyl: int = attrs.field(init=False, default=0)
-    _window_s: float = attrs.field(init=False, default=0.0)
+    _table: SpaceSaving[bytes] = field(init=False, default_factory=lambda: SpaceSaving(HOT_KEYS_LIMIT))
+    _weyl: int = field(init=False, default=0)
+    _window_s: float = field(init=False, default=0.0)
     """What the counts of finished periods stand for, halved as they are."""
 
     def sample(self, messages: Sequence[Message]) -> None:

@@ -13,23 +13,24 @@ one loop, since a cache misses often.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Any
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 import attrs
 
 from dynacache.observability.space_saving import SpaceSaving
 from dynacache.types import MissReason
 
-PREFIXES_LIMIT = 1_024
+PREFIXES_LIMIT: Final = 1_024
 """Prefixes that have a row."""
 
-PREFIX_LIMIT_BYTES = 64
+PREFIX_LIMIT_BYTES: Final = 64
 """A longer prefix is cut, and so shares its row with others that begin alike."""
 
-NO_PREFIX = b""
+NO_PREFIX: Final = b""
 """The row of keys without a delimiter (and of those that begin with one)."""
 
-_REASONS = max(MissReason) + 1
+_REASONS: Final = max(MissReason) + 1
 
 
 @attrs.frozen
@@ -42,16 +43,16 @@ class PrefixMisses:
     """Misses at most that the prefix had before it got its row."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class MissCounts:
     """The counters of one node."""
 
     delimiter: bytes = b":"
-    by_reason: list[int] = attrs.field(init=False, factory=lambda: [0] * _REASONS)
-    other: list[int] = attrs.field(init=False, factory=lambda: [0] * _REASONS)
+    by_reason: list[int] = field(init=False, default_factory=lambda: [0] * _REASONS)
+    other: list[int] = field(init=False, default_factory=lambda: [0] * _REASONS)
     """Of prefixes without a row."""
-    _rows: dict[bytes, list[int]] = attrs.field(init=False, factory=dict)
-    _frequent: SpaceSaving[bytes] = attrs.field(init=False, factory=lambda: SpaceSaving(PREFIXES_LIMIT))
+    _rows: dict[bytes, list[int]] = field(init=False, default_factory=dict)
+    _frequent: SpaceSaving[bytes] = field(init=False, default_factory=lambda: SpaceSaving(PREFIXES_LIMIT))
 
     def count(self, misses: Iterable[Sequence[Any]]) -> None:
         """Count misses given as tuples that begin (key, when, level, reason)."""

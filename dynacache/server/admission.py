@@ -11,9 +11,8 @@ are disconnected. Peers are never held back: their messages complete the request
 
 import math
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Final
-
-import attrs
 
 from dynacache.entropy import monotonic_now
 from dynacache.events import ConnectionId, Message, Note, Received
@@ -31,26 +30,26 @@ _FIRST_GUESS_BYTES: Final = 128 * 1024
 _LEAST_GUESS_BYTES: Final = 4 * 1024
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Pool:
     used_bytes: int = 0
-    waiting: dict["_Flow", None] = attrs.field(factory=dict)
+    waiting: dict["_Flow", None] = field(default_factory=dict)
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Flow:
     """The requests of one connection that wait or are in flight."""
 
     connection: Connection
     pool: _Pool
-    backlog: list[Message] = attrs.field(factory=list)
+    backlog: list[Message] = field(default_factory=list)
     request_bytes: int = 0
     """The mean encoded size of a request in the backlog."""
     partial_bytes: int = 0
     stamp: Message | None = None
-    reserved: dict[int, int] = attrs.field(factory=dict)
+    reserved: dict[int, int] = field(default_factory=dict)
     """Bytes by request id."""
-    guessed: set[int] = attrs.field(factory=set)
+    guessed: set[int] = field(default_factory=set)
     charged_bytes: int = 0
     """Reservations and unsent output, as counted in ``pool``."""
     input_bytes: int = 0
@@ -62,29 +61,29 @@ def _free_of_charge(messages: list[Message], *_: int) -> Estimate:
     return [0] * len(messages), [], 0
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Admission:
     """Shares ``budget_bytes`` among the clients of one transport."""
 
     transport: Transport
     budget_bytes: int
     estimate: Callable[[list[Message], int, int, int], Estimate] = _free_of_charge
-    flows: dict[ConnectionId, _Flow] = attrs.field(factory=dict, init=False)
+    flows: dict[ConnectionId, _Flow] = field(default_factory=dict, init=False)
     """Only the connections that hold something."""
-    is_input_full: bool = attrs.field(default=False, init=False)
-    disconnected: int = attrs.field(default=0, init=False)
-    _reads: _Pool = attrs.field(factory=_Pool, init=False)
-    _large_reads: _Pool = attrs.field(factory=_Pool, init=False)
-    _writes: _Pool = attrs.field(factory=_Pool, init=False)
-    _input: _Pool = attrs.field(factory=_Pool, init=False)
-    _uploader: _Flow | None = attrs.field(default=None, init=False)
+    is_input_full: bool = field(default=False, init=False)
+    disconnected: int = field(default=0, init=False)
+    _reads: _Pool = field(default_factory=_Pool, init=False)
+    _large_reads: _Pool = field(default_factory=_Pool, init=False)
+    _writes: _Pool = field(default_factory=_Pool, init=False)
+    _input: _Pool = field(default_factory=_Pool, init=False)
+    _uploader: _Flow | None = field(default=None, init=False)
     """The one client that may complete a large request while the input pool is full."""
-    _pool_bytes: int = attrs.field(init=False)
-    _window_bytes: int = attrs.field(init=False)
-    _holds_all: bool = attrs.field(default=False, init=False)
-    _check_s: float = attrs.field(default=0.0, init=False)
+    _pool_bytes: int = field(init=False)
+    _window_bytes: int = field(init=False)
+    _holds_all: bool = field(default=False, init=False)
+    _check_s: float = field(default=0.0, init=False)
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self._pool_bytes = max(SMALL_BYTES, self.budget_bytes // 4)
         self._window_bytes = max(
             SMALL_BYTES, min(self._pool_bytes // 2, self.transport.network.client_high_water_bytes)

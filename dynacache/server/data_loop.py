@@ -15,6 +15,7 @@ after each turn, or at least every `linger_s`.
 
 import math
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 import attrs
@@ -91,7 +92,7 @@ class LoopStatistics:
     lag_s_max: float
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class DataLoop:
     """All sockets of one node. `run` it in a task; call everything else from the same thread."""
 
@@ -105,32 +106,32 @@ class DataLoop:
     """How long the loop blocks in its selector before it lets Trio wait. Only for a dedicated process."""
     buffer_bytes: int = BUFFERS_LIMIT_BYTES
 
-    admission: Admission = attrs.field(init=False)
-    meter: RequestMeter | None = attrs.field(default=None, init=False)
+    admission: Admission = field(init=False)
+    meter: RequestMeter | None = field(default=None, init=False)
     """None while metrics are off."""
-    dialects: DialectListener | None = attrs.field(default=None, init=False)
+    dialects: DialectListener | None = field(default=None, init=False)
     """The listener of clients that speak another protocol."""
-    throttled: bool = attrs.field(default=False, init=False)
+    throttled: bool = field(default=False, init=False)
     """Read little from clients, so that cleanup keeps up with writes.
 
     Peers are not throttled, because one link carries the replication traffic of all clients.
     """
 
-    _buffer: memoryview = attrs.field(init=False)
+    _buffer: memoryview = field(init=False)
     """The shared receive buffer."""
-    _encoder: Encoder = attrs.field(factory=Encoder, init=False)
-    _sleep: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
-    _due_s: float = attrs.field(factory=monotonic_now, init=False)
-    _sweep_due_s: float = attrs.field(factory=monotonic_now, init=False)
-    _sweep_interval_s: float = attrs.field(init=False)
-    _finish_by_s: float = attrs.field(default=math.inf, init=False)
-    _shared_until_s: float = attrs.field(default=0.0, init=False)
-    _pauses: PauseWatch = attrs.field(factory=PauseWatch, init=False)
-    _turns: int = attrs.field(default=0, init=False)
-    _received_bytes: int = attrs.field(default=0, init=False)
-    _lag_s_max: float = attrs.field(default=0.0, init=False)
+    _encoder: Encoder = field(default_factory=Encoder, init=False)
+    _sleep: trio.CancelScope = field(default_factory=trio.CancelScope, init=False)
+    _due_s: float = field(default_factory=monotonic_now, init=False)
+    _sweep_due_s: float = field(default_factory=monotonic_now, init=False)
+    _sweep_interval_s: float = field(init=False)
+    _finish_by_s: float = field(default=math.inf, init=False)
+    _shared_until_s: float = field(default=0.0, init=False)
+    _pauses: PauseWatch = field(default_factory=PauseWatch, init=False)
+    _turns: int = field(default=0, init=False)
+    _received_bytes: int = field(default=0, init=False)
+    _lag_s_max: float = field(default=0.0, init=False)
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         """Register the listening and gossip sockets, and sweep at least twice within the shortest timeout."""
         network = self.network
         self.admission = Admission(self.transport, self.buffer_bytes)

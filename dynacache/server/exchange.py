@@ -2,6 +2,7 @@
 
 import os
 import ssl
+from typing import Final
 
 import trio
 
@@ -15,7 +16,7 @@ from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import ERROR
 
-_RECEIVE_BYTES = 65_536
+_RECEIVE_BYTES: Final = 65_536
 
 
 async def dial(address: Address) -> trio.SocketStream:

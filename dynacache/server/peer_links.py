@@ -11,8 +11,9 @@ The backoff is capped, so that a returning node is found within two seconds. A s
 import random
 import socket
 from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
 
-import attrs
 import trio
 
 from dynacache.errors import ConnectionLost, DynacacheError
@@ -25,12 +26,12 @@ from dynacache.server.listener import prepare_stream
 from dynacache.types import NodeId, Role
 from dynacache.wire.handshake import Initiator
 
-BACKOFF_FIRST_S = 0.1
-BACKOFF_LIMIT_S = 2.0
-CONNECT_TIMEOUT_S = 3.0
-SILENCE_LIMIT_S = 8.0
+BACKOFF_FIRST_S: Final = 0.1
+BACKOFF_LIMIT_S: Final = 2.0
+CONNECT_TIMEOUT_S: Final = 3.0
+SILENCE_LIMIT_S: Final = 8.0
 """A link is closed when its data stays unacknowledged for this long."""
-_ROLES = (Role.PEER, Role.BULK)
+_ROLES: Final = (Role.PEER, Role.BULK)
 
 
 def backoff_s(failures: int, random_source: random.Random) -> float:
@@ -39,18 +40,18 @@ def backoff_s(failures: int, random_source: random.Random) -> float:
     return full_s * random_source.uniform(0.5, 1.0)
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Link:
     """One link to a peer: its task's scope, and its current connection."""
 
     node_id: NodeId
     address: Address
     role: Role
-    scope: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
-    connection: Connection | None = attrs.field(default=None, init=False)
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope, init=False)
+    connection: Connection | None = field(default=None, init=False)
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class PeerLinks:
     """Every outbound link of one node."""
 
@@ -60,7 +61,7 @@ class PeerLinks:
     """Creates a handshake with a fresh nonce."""
     note: Callable[[Note], None]
     random_source: random.Random
-    _links: dict[NodeId, list[_Link]] = attrs.field(factory=dict, init=False)
+    _links: dict[NodeId, list[_Link]] = field(default_factory=dict, init=False)
 
     def connect(self, node_id: NodeId, address: Address) -> None:
         """Keep links to a node at this address, replacing any to another address."""

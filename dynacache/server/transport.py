@@ -9,6 +9,7 @@ sends its output, shuts down its own direction, and discards input until the oth
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from socket import SHUT_WR
 from socket import socket as Socket
 from typing import Final
@@ -39,7 +40,7 @@ _DISCARD_LIMIT_BYTES: Final = 1024 * 1024
 """How much a refused, unauthenticated connection may still send before it is dropped."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Strangers:
     """The connections that have not authenticated yet, by host and oldest first.
 
@@ -47,7 +48,7 @@ class Strangers:
     one host lock all others out.
     """
 
-    _by_host: dict[str, dict[Connection, None]] = attrs.field(factory=dict)
+    _by_host: dict[str, dict[Connection, None]] = field(default_factory=dict)
     _count: int = 0
 
     def __len__(self) -> int:

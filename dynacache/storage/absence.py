@@ -5,8 +5,9 @@ an upper bound. Reads, merges and anti-entropy rely on these timestamps alone; `
 """
 
 from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Final
 
-import attrs
 from pyroaring import BitMap
 
 from dynacache.storage.changes import Cause
@@ -20,10 +21,10 @@ from dynacache.types import MissReason
 
 __all__ = ["Absence"]
 
-_FORGOTTEN = (MissReason.NEVER_WRITTEN, MissReason.NEVER_OR_LONG_AGO)
+_FORGOTTEN: Final = (MissReason.NEVER_WRITTEN, MissReason.NEVER_OR_LONG_AGO)
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Absence:
     """Answers questions about absent keys, and moves records and ghosts behind the watermark."""
 
@@ -33,7 +34,7 @@ class Absence:
     witnessed: int = 0
     unconfirmed_evicted: int = 0
     tombstones_evicted: int = 0
-    _reasons_lost: BitMap = attrs.field(factory=BitMap)
+    _reasons_lost: BitMap = field(default_factory=BitMap)
     """Partitions from which keys were removed without a recorded reason."""
 
     # Questions.

@@ -7,19 +7,19 @@ those of the partition. The Merkle tree has the same order, so a leaf's entries 
 
 import struct
 from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Final
 
-import attrs
-
-SLOT = struct.Struct("<III")
+SLOT: Final = struct.Struct("<III")
 """A key's hash, and the segment number and offset of its entry."""
 
-SLOT_BYTES = SLOT.size
+SLOT_BYTES: Final = SLOT.size
 
-SPLIT_COUNT = 20
+SPLIT_COUNT: Final = 20
 """Mean entries per bucket above which one splits. Below a quarter of that, two merge."""
 
 
-@attrs.define(eq=False, repr=False, weakref_slot=False)
+@dataclass(eq=False, repr=False, slots=True)
 class Buckets:
     """The first ``split`` buckets cover ``2**shift`` positions each, and the others twice as many."""
 
@@ -29,7 +29,7 @@ class Buckets:
     shift: int
     split: int = 0
     count: int = 0
-    slots: list[bytes] = attrs.field(factory=lambda: [b""])
+    slots: list[bytes] = field(default_factory=lambda: [b""])
 
     def number(self, position: int) -> int:
         """Return the number of the bucket that covers a position."""

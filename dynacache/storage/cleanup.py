@@ -4,7 +4,8 @@ Budgets are in work units: examining one entry costs 1. Whatever is removed by t
 every replica, so Merkle trees may be compared only when nothing is overdue (``sweep``).
 """
 
-import attrs
+from dataclasses import dataclass
+from typing import Final
 
 from dynacache.storage.absence import Absence
 from dynacache.storage.eviction.evictor import EVICTION_COST, Evictor
@@ -15,19 +16,19 @@ from dynacache.storage.invalidation import Invalidation
 from dynacache.storage.memory.admission import Admission
 from dynacache.storage.store import Store
 
-SWEEP_COUNT = 1_000
+SWEEP_COUNT: Final = 1_000
 """The budget of one call of ``sweep``."""
 
-_MOVE_COST = 3
+_MOVE_COST: Final = 3
 """Work units for moving an entry out of a segment that is being cleaned."""
 
-_GHOSTS_INTERVAL_MS = 10_000
-_SHARDS_PER_SLICE = 32
-_SETTLED_PER_SLICE = 128
+_GHOSTS_INTERVAL_MS: Final = 10_000
+_SHARDS_PER_SLICE: Final = 32
+_SETTLED_PER_SLICE: Final = 128
 """Deferred tree updates that a slice applies while more than this wait. Anti-entropy would apply all in one pause."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Cleanup:
     """Schedules the work of the other parts."""
 

@@ -9,6 +9,7 @@ import struct
 from collections import deque
 from collections.abc import Callable
 from random import Random
+from typing import Final
 
 from pyroaring import BitMap
 
@@ -36,15 +37,15 @@ from dynacache.versioning.successors import successor
 TAKEN, WITNESSED, REFUSED = range(3)
 """Outcomes of ``Engine.merge_cold``."""
 
-_TRIM_LOOKS = 64
+_TRIM_LOOKS: Final = 64
 """Old tombstones that one delete may examine for eviction."""
 
-_SAMPLED_KEYS_LIMIT = 256
+_SAMPLED_KEYS_LIMIT: Final = 256
 
 _VALUE, _MANY, _MAY_BE_OUTLIVED = packed.VALUE, packed.MANY, packed.MAY_BE_OUTLIVED
 _WRITE, _MERGE = Cause.WRITE, Cause.MERGE
-_SINGLE_BYTES = packed.HEADER_BYTES + 16
-_VALUE_FLAGS = packed.RAW | packed.MAY_BE_OUTLIVED | packed.FILL | packed.COMPRESSED
+_SINGLE_BYTES: Final = packed.HEADER_BYTES + 16
+_VALUE_FLAGS: Final = packed.RAW | packed.MAY_BE_OUTLIVED | packed.FILL | packed.COMPRESSED
 _merge = packed.merge
 
 _read_single = struct.Struct(">HBBB8xQ8x12sI").unpack_from

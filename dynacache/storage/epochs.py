@@ -14,8 +14,8 @@ the older versions too, so it removes even tombstones (``WIPED``). Within ``marg
 import struct
 from collections import Counter
 from collections.abc import Callable
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import bare
@@ -30,35 +30,35 @@ from dynacache.versioning.packed import MAY_BE_OUTLIVED, SLIDING, TAGGED
 from dynacache.wire.epoch_names import ALL_TAGS, FLUSH, PATTERN, TAG
 from dynacache.wire.patterns import compile_pattern, whole_prefix
 
-_PAGES_COUNT = 16_384
+_PAGES_COUNT: Final = 16_384
 """About this many pages of members are cached as unaffected by any tag."""
 
-_BLOCKS_COUNT = 2_048
-_BLOCK_BYTES = 128
+_BLOCKS_COUNT: Final = 2_048
+_BLOCK_BYTES: Final = 128
 """The epochs of this many packed tag lists, up to this size, are cached. Parsing one dominates the cost of a check."""
 
 _unpack_time = struct.Struct(">5xQ").unpack_from
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Space:
     """The epochs of one namespace."""
 
     flush: int = 0
     all_tags: int = 0
-    tags: dict[bytes, int] = attrs.field(factory=dict)
-    patterns: dict[bytes, tuple[Callable[[bytes], object], int]] = attrs.field(factory=dict)
+    tags: dict[bytes, int] = field(default_factory=dict)
+    patterns: dict[bytes, tuple[Callable[[bytes], object], int]] = field(default_factory=dict)
     """Matcher and epoch of each pattern that is not a prefix."""
-    prefixes: dict[bytes, int] = attrs.field(factory=dict)
+    prefixes: dict[bytes, int] = field(default_factory=dict)
     """By prefix, the epochs of patterns that are a prefix followed by a star."""
-    lengths: Counter[int] = attrs.field(factory=Counter)
+    lengths: Counter[int] = field(default_factory=Counter)
     """How many prefixes there are of each length."""
     newest_tag: int = 0
     newest_pattern: int = 0
     """Of patterns and prefixes."""
-    by_block: dict[bytes, int] = attrs.field(factory=dict)
+    by_block: dict[bytes, int] = field(default_factory=dict)
     """The cache of ``until``."""
-    outlasting: Outlasting = attrs.field(factory=Outlasting)
+    outlasting: Outlasting = field(default_factory=Outlasting)
     """Pages of members that no tag affects. Every write to a collection checks them."""
 
     def measure(self) -> None:
@@ -95,7 +95,7 @@ class _Space:
         return newest
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Epochs:
     """The epochs that a node knows. False while there are none.
 
@@ -108,7 +108,7 @@ class Epochs:
     tag_count: int = 0
     """Of those, epochs of single tags."""
 
-    _spaces: dict[bytes, _Space] = attrs.field(factory=dict)
+    _spaces: dict[bytes, _Space] = field(default_factory=dict)
     _default: _Space | None = None
 
     def __bool__(self) -> bool:

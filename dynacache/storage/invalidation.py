@@ -13,8 +13,8 @@ evicts them one shard at a time, before the shard is next used or when the sweep
 
 from array import array
 from collections.abc import Mapping
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.storage.absence import Absence
 from dynacache.storage.changes import Cause
@@ -28,26 +28,26 @@ from dynacache.types import MissReason
 from dynacache.versioning import packed
 from dynacache.wire.epoch_names import parse_epoch_name
 
-SWEEP_REST_MS = 10_000
+SWEEP_REST_MS: Final = 10_000
 """Least time between the starts of two sweeps, so that frequent invalidations do not keep a core busy."""
 
-REMOVAL_COST = 3
+REMOVAL_COST: Final = 3
 """Work units for removing an entry. Examining one costs at least 1."""
 
-_EVICTION_COST = 8
+_EVICTION_COST: Final = 8
 
-_PART = 256
+_PART: Final = 256
 """Entries swept between two checks of the budget."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Invalidation:
     """Applies ``epochs`` to the store. Call ``epochs_risen`` or ``epochs_dropped`` after each change to them."""
 
     _store: Store
     _absence: Absence
-    epochs: Epochs = attrs.field(factory=Epochs)
-    distrusted: set[int] = attrs.field(factory=set)
+    epochs: Epochs = field(default_factory=Epochs)
+    distrusted: set[int] = field(default_factory=set)
     """Shards that may hold records which a missed epoch has invalidated."""
 
     active: bool = False
@@ -59,14 +59,14 @@ class Invalidation:
     invalidated: int = 0
     sweeps: int = 0
     swept: int = 0
-    _retired: Epochs = attrs.field(factory=Epochs)
+    _retired: Epochs = field(default_factory=Epochs)
     """The watermarks of retired epochs, as namespace-wide epochs."""
 
     _generation: int = 0
     _sweeping: int = 0
     """The generation of the running sweep, or 0."""
 
-    _clean: "array[int]" = attrs.field(factory=lambda: array("Q"))
+    _clean: "array[int]" = field(default_factory=lambda: array("Q"))
     """By shard, the generation for which it was last swept."""
 
     _clean_generation: int = 0

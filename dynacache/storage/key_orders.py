@@ -12,7 +12,9 @@ import heapq
 from array import array
 from bisect import bisect_left
 from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field
 from itertools import accumulate, chain, groupby, islice, takewhile
+from typing import Final
 
 import attrs
 
@@ -24,13 +26,13 @@ SMALL_COUNT = 2_048
 RUN_COUNT = 2_048
 """Keys that one call reads and sorts: two or three milliseconds."""
 
-ORDERS_LIMIT_COUNT = 16
+ORDERS_LIMIT_COUNT: Final = 16
 """Orders kept at a time, each with a copy of its keys; one more takes the place of the one unused for longest."""
 
-IDLE_MS = 30_000
+IDLE_MS: Final = 30_000
 """An order that nobody has asked for so long is let go."""
 
-_AWAITED_MS = 1_000
+_AWAITED_MS: Final = 1_000
 """So long after it was asked for, an order that has not been read yet keeps its place."""
 
 _ESCAPED, _UNESCAPED = b"\0\0", b"\1"
@@ -51,7 +53,7 @@ class _Run:
         return self._keys[self._starts[number] : self._starts[number + 1]]
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Order:
     """The keys of one large partition."""
 
@@ -61,8 +63,8 @@ class _Order:
     """Keys that may still arrive. Beyond that a new order is cheaper than this one, full of keys that have gone."""
     asked_ms: int
     was_read: bool = False
-    runs: list[_Run] = attrs.field(factory=list)
-    unsorted: list[bytes] = attrs.field(factory=list)
+    runs: list[_Run] = field(default_factory=list)
+    unsorted: list[bytes] = field(default_factory=list)
 
     @property
     def is_ready(self) -> bool:
@@ -97,12 +99,12 @@ class _Order:
             yield key
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class KeyOrders:
     """The orders of one store. Whoever adds a key to a partition in ``kept`` calls ``arrived``."""
 
     _live: Table
-    kept: dict[int, _Order] = attrs.field(factory=dict)
+    kept: dict[int, _Order] = field(default_factory=dict)
     """By partition, the one unused for longest first."""
 
     def behind(self, partition: int, prefix: bytes, after: bytes, now_ms: int) -> tuple[Iterator[bytes], int] | None:

@@ -1,6 +1,7 @@
 """Reads the few fields that storage needs straight from a packed record (see ``versioning.layout``)."""
 
 import struct
+from typing import Final
 
 from dynacache.versioning.collected import is_collected, is_single
 from dynacache.versioning.kernel import EXPIRED, MAY_BE_OUTLIVED
@@ -9,17 +10,17 @@ from dynacache.versioning.layout import ENTRY_BYTES, HEADER_BYTES, MANY, TOMBSTO
 from dynacache.versioning.packed import clean
 from dynacache.versioning.successors import plain_counter
 
-HEAD = slice(1, 4)
+HEAD: Final = slice(1, 4)
 """The bytes of a record that hold its kind, flags and clock length."""
 
-EXPIRY = slice(13, 21)
+EXPIRY: Final = slice(13, 21)
 """The bytes of a record that hold its expiry."""
 
-NEVER = bytes(8)
+NEVER: Final = bytes(8)
 """Those bytes of one that never expires."""
 
 _unpack_times = struct.Struct(">QQQ").unpack_from
-_TIMES_AT = 5
+_TIMES_AT: Final = 5
 _unpack_time_and_expiry = struct.Struct(">QQ").unpack_from
 
 read_expiry = struct.Struct(">13xQ").unpack_from

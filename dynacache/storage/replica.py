@@ -6,9 +6,9 @@ whatever each has evicted, expired or reaped.
 
 from array import array
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from itertools import chain
 
-import attrs
 from pyroaring import BitMap
 
 from dynacache.storage.absence import Absence
@@ -24,7 +24,7 @@ from dynacache.storage.store import Store
 from dynacache.versioning import packed
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Replica:
     """The operations that repair needs."""
 

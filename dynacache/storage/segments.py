@@ -12,22 +12,21 @@ import mmap
 import struct
 from array import array
 from collections.abc import Iterator
-from typing import Any, TypeAlias
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeAlias
 
-import attrs
-
-HEADER = struct.Struct("<BHHI")
+HEADER: Final = struct.Struct("<BHHI")
 """Whether the entry is live, its shard, and the lengths of its key and record."""
 
-HEADER_BYTES = HEADER.size
+HEADER_BYTES: Final = HEADER.size
 
-OFFSET_BITS = 20
+OFFSET_BITS: Final = 20
 """An entry starts within the first ``2**OFFSET_BITS`` bytes of its segment."""
 
-WORK_BYTES_LOG = 12
+WORK_BYTES_LOG: Final = 12
 """Copying ``2**WORK_BYTES_LOG`` bytes counts as much as examining one entry."""
 
-_SPARE_COUNT = 2
+_SPARE_COUNT: Final = 2
 """Freed segments that are kept for reuse, which saves a page fault for every page."""
 
 _read_header = HEADER.unpack_from
@@ -41,7 +40,7 @@ def segment_bytes_for(limit_bytes: int) -> int:
     return max(mmap.PAGESIZE, 1 << min(OFFSET_BITS, max(0, limit_bytes.bit_length() - 9)))
 
 
-@attrs.define(eq=False, repr=False)
+@dataclass(eq=False, repr=False, slots=True)
 class Segment:
     """One mapping. Its entries end at ``data.tell()``."""
 
@@ -54,10 +53,10 @@ class Segment:
     front: int = 0
     """All entries before this offset are dead."""
 
-    timers: "array[int]" = attrs.field(factory=lambda: array("Q"))
+    timers: "array[int]" = field(default_factory=lambda: array("Q"))
     """See ``expiry.wheel``."""
 
-    offsets: "array[int]" = attrs.field(factory=lambda: array("I"))
+    offsets: "array[int]" = field(default_factory=lambda: array("I"))
     """Where the live entries and some dead ones start, if the queue is ``sampled``."""
 
     def entry(self, offset: int) -> "Entry | None":
@@ -81,7 +80,7 @@ class Segment:
             offset = start + key_size + size
 
 
-@attrs.define(eq=False, repr=False)
+@dataclass(eq=False, repr=False, slots=True)
 class Queue:
     """Segments in the order in which they were written."""
 
@@ -91,7 +90,7 @@ class Queue:
     sampled: bool = False
     """Whether entries can be drawn at random, at four bytes each."""
 
-    segments: list[Segment] = attrs.field(factory=list)
+    segments: list[Segment] = field(default_factory=list)
     head: Segment | None = None
     """The segment that takes new entries."""
 
@@ -109,25 +108,25 @@ class Queue:
                 offset += HEADER_BYTES + sum(_read_header(segment.data, offset)[2:])
 
 
-@attrs.define(eq=False, repr=False)
+@dataclass(eq=False, repr=False, slots=True)
 class Log:
     """Allocates and frees segments, and counts their dead bytes."""
 
     segment_bytes: int
-    segments: list[Any] = attrs.field(factory=list)
+    segments: list[Any] = field(default_factory=list)
     """By number, a ``Segment`` or None."""
 
-    dead: list[int] = attrs.field(factory=list)
+    dead: list[int] = field(default_factory=list)
     """By number, the bytes of dead entries."""
 
     dead_bytes: int = 0
-    large_bytes: int = attrs.field(init=False)
+    large_bytes: int = field(init=False)
     """An entry above this size has a segment of its own."""
 
-    _free_numbers: list[int] = attrs.field(factory=list)
-    _spare: list[mmap.mmap] = attrs.field(factory=list)
+    _free_numbers: list[int] = field(default_factory=list)
+    _spare: list[mmap.mmap] = field(default_factory=list)
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self.large_bytes = self.segment_bytes >> 1
 
     def open(self, queue: Queue, size: int) -> Segment:

@@ -7,23 +7,23 @@ stay valid, so a lost page can be requested again.
 
 import struct
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 from operator import itemgetter
-
-import attrs
+from typing import Final
 
 from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.merkle.contributions import REST_BITS
 from dynacache.storage.store import Store
 from dynacache.versioning.packed import wire
 
-_GHOST = struct.Struct(">QQQI")
-PACKED_GHOST_BYTES = _GHOST.size
+_GHOST: Final = struct.Struct(">QQQI")
+PACKED_GHOST_BYTES: Final = _GHOST.size
 """Bytes of one ghost on the wire: fingerprint, hybrid time, contribution, second."""
 
-PAGE_LOOKS_COUNT = 2_048
+PAGE_LOOKS_COUNT: Final = 2_048
 """Keys and ghosts examined for one page, wanted or not."""
 
-_PAIR_BYTES = 10
+_PAIR_BYTES: Final = 10
 """What a key and a record cost in a message beside their bytes."""
 
 
@@ -39,7 +39,7 @@ def unpack_ghosts(content: bytes) -> list[Ghost]:
     return list(_GHOST.iter_unpack(content))
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Snapshot:
     """One partition. The first page's cursor is 0."""
 
@@ -48,7 +48,7 @@ class Snapshot:
     is_wanted: Callable[[int], bool] = lambda number: True
     """Selects keys and ghosts by fingerprint."""
 
-    _starts: list[int] = attrs.field(factory=lambda: [0])
+    _starts: list[int] = field(default_factory=lambda: [0])
     """By cursor, the first fingerprint of its page."""
 
     def contents(self) -> tuple[list[bytes], bytes]:

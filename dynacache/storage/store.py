@@ -15,10 +15,9 @@ leaves free, or within a sixteenth of the entries when the store is full.
 
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
 from random import Random
-from typing import Protocol, TypeVar
-
-import attrs
+from typing import Final, Protocol, TypeVar
 
 from dynacache.config.storage import StorageSettings
 from dynacache.errors import InvalidOption
@@ -53,17 +52,17 @@ from dynacache.storage.tables import PREFIX_END, Table
 from dynacache.types import MissReason
 from dynacache.versioning.packed import MANY
 
-DEAD_LOG = 4
+DEAD_LOG: Final = 4
 """A full store may hold ``1 / 2**DEAD_LOG`` as many dead bytes as live ones. Less would mean more copying."""
 
-_CLEAN_COUNTS = (24, 1_024)
+_CLEAN_COUNTS: Final = (24, 1_024)
 """The least and the most entries that one write moves when there are too many dead bytes."""
 
-_SLICE_COUNT = 128
-_INDEX_BYTES = 208
-_SHARD_BYTES = 2 * _INDEX_BYTES + SHARD_TREE_BYTES + SHARD_REAPER_BYTES
-_UNUSED_SHARD_BYTES = SHARD_TREE_BYTES + SHARD_REAPER_BYTES + 40
-_LIMIT_BYTES_PER_PENDING = 16_384
+_SLICE_COUNT: Final = 128
+_INDEX_BYTES: Final = 208
+_SHARD_BYTES: Final = 2 * _INDEX_BYTES + SHARD_TREE_BYTES + SHARD_REAPER_BYTES
+_UNUSED_SHARD_BYTES: Final = SHARD_TREE_BYTES + SHARD_REAPER_BYTES + 40
+_LIMIT_BYTES_PER_PENDING: Final = 16_384
 
 _read_head = struct.Struct(">x3sxQQ").unpack_from
 """Return bytes 1 to 3 of a record, its timestamp and its expiry."""
@@ -81,41 +80,41 @@ class Room(Protocol):
         """Evict down to the limit."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Store:
     """Live records and tombstones. Other parts read its structures directly and change records through its methods."""
 
     settings: StorageSettings
     partition_count: int
     random: Random
-    on_change: Listener | None = attrs.field(init=False, default=None)
-    hooks: Hooks = attrs.field(init=False, factory=Hooks)
-    now_ms: int = attrs.field(init=False, default=0)
+    on_change: Listener | None = field(init=False, default=None)
+    hooks: Hooks = field(init=False, default_factory=Hooks)
+    now_ms: int = field(init=False, default=0)
     """The time given by the latest call that had one."""
 
-    budget: Budget = attrs.field(init=False)
-    log: Log = attrs.field(init=False)
-    live: Table = attrs.field(init=False)
-    tombstones: Table = attrs.field(init=False)
-    tombstone_queue: Queue = attrs.field(init=False)
-    tombstone_limit_bytes: int = attrs.field(init=False)
-    census: Census = attrs.field(init=False, factory=Census)
-    key_orders: KeyOrders = attrs.field(init=False)
-    wheel: ExpiryWheel = attrs.field(init=False)
-    reaper: Reaper = attrs.field(init=False)
-    trees: Trees = attrs.field(init=False)
-    index: MerkleIndex = attrs.field(init=False)
-    ghosts: Ghosts = attrs.field(init=False)
-    gone_keys: GoneKeys = attrs.field(init=False)
-    groups: Groups = attrs.field(init=False)
-    _listeners: dict[str, Listener] = attrs.field(init=False, factory=dict)
-    _cleaned: Segment | None = attrs.field(init=False, default=None)
-    _factors: set[int] = attrs.field(init=False, factory=set)
-    _unchecked_bytes: int = attrs.field(init=False)
+    budget: Budget = field(init=False)
+    log: Log = field(init=False)
+    live: Table = field(init=False)
+    tombstones: Table = field(init=False)
+    tombstone_queue: Queue = field(init=False)
+    tombstone_limit_bytes: int = field(init=False)
+    census: Census = field(init=False, default_factory=Census)
+    key_orders: KeyOrders = field(init=False)
+    wheel: ExpiryWheel = field(init=False)
+    reaper: Reaper = field(init=False)
+    trees: Trees = field(init=False)
+    index: MerkleIndex = field(init=False)
+    ghosts: Ghosts = field(init=False)
+    gone_keys: GoneKeys = field(init=False)
+    groups: Groups = field(init=False)
+    _listeners: dict[str, Listener] = field(init=False, default_factory=dict)
+    _cleaned: Segment | None = field(init=False, default=None)
+    _factors: set[int] = field(init=False, default_factory=set)
+    _unchecked_bytes: int = field(init=False)
     """A new record up to this size needs no admission while there is room. It is -1 if namespaces have eviction groups
     or nothing may be evicted, because every write must then be checked."""
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         settings, limit_bytes = self.settings, self.settings.limit_bytes
         self.log = Log(segment_bytes_for(limit_bytes))
         self.wheel = ExpiryWheel(self.log)

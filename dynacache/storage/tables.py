@@ -8,9 +8,8 @@ A collection of several pages stays on the heap, so that a write copies one page
 
 import struct
 from collections.abc import Iterator
-from typing import Any
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 from dynacache.storage.buckets import SLOT, SLOT_BYTES, SPLIT_COUNT, Buckets
 from dynacache.storage.expiry.wheel import ExpiryWheel
@@ -20,31 +19,31 @@ from dynacache.storage.records import EXPIRY, NEVER
 from dynacache.storage.segments import HEADER, HEADER_BYTES, WORK_BYTES_LOG, Entry, Log, Queue, Segment
 from dynacache.versioning.layout import VALUE
 
-PREFIX_END = 1 << PREFIX_BITS
+PREFIX_END: Final = 1 << PREFIX_BITS
 """The end of a walk through a shard, which goes by tree position."""
 
-_VERSIONS_BYTES = 4_200
+_VERSIONS_BYTES: Final = 4_200
 """More than the header and clock of any single value."""
 
 _pack_header, _read_sizes = HEADER.pack, struct.Struct("<3xHI").unpack_from
 _pack_slot, _read_place = SLOT.pack, struct.Struct("<4xII").unpack_from
 
 
-@attrs.define(eq=False, repr=False)
+@dataclass(eq=False, repr=False, slots=True)
 class Table:
     """The records of all shards. With a ``wheel``, each record that expires has a timer there."""
 
     log: Log
     partition_count: int = 1
     wheel: ExpiryWheel | None = None
-    shards: list[Buckets] = attrs.field(factory=list)
+    shards: list[Buckets] = field(default_factory=list)
     count: int = 0
     size_bytes: int = 0
     """The ``stored_bytes`` of all entries."""
 
-    _heap: dict[tuple[int, bytes], bytes] = attrs.field(factory=dict)
-    _segments: list[Segment] = attrs.field(init=False)
-    _bits: int = attrs.field(init=False)
+    _heap: dict[tuple[int, bytes], bytes] = field(default_factory=dict)
+    _segments: list[Segment] = field(init=False)
+    _bits: int = field(init=False)
     _key: bytes | None = None
     """The key of the latest lookup, or None if the table has changed since."""
 
@@ -52,7 +51,7 @@ class Table:
     _record: Any = None
     _place: tuple[int, ...] = ()
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self._segments, self._bits = self.log.segments, 32 - (self.partition_count - 1).bit_length()
 
     def extend(self, shards: int, first: int = 0) -> None:

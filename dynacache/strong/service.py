@@ -8,8 +8,7 @@ and this node may not have noticed yet. Reads carry no such mark, so a forwarded
 """
 
 from collections.abc import Callable
-
-import attrs
+from dataclasses import dataclass
 
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config.coordination import CoordinationConfig
@@ -49,7 +48,7 @@ def unsupported(what: str) -> LevelNotAvailable:
     return LevelNotAvailable(f"a strong namespace does not support {what}; use a namespace of another mode")
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Service:
     """The entry points for clients. They raise ``DynacacheError`` with nothing changed."""
 

@@ -6,9 +6,8 @@ lifetime, and so is a deleted key.
 """
 
 import struct
+from dataclasses import dataclass
 from typing import Final
-
-import attrs
 
 RECENT_LIMIT: Final = 32
 """Operation ids that one key remembers of first attempts, and of retries."""
@@ -30,7 +29,7 @@ def summary(packed: bytes, offset: int = 0) -> tuple[bool, int, int]:
     return flags != _ABSENT, expire_ms, changed_ms
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class State:
     """A register's value while operations are applied to it. Times are hybrid clock milliseconds."""
 

@@ -12,8 +12,8 @@ reusing one loses a write. tests/versioning/test_replicas.py demonstrates this.
 """
 
 from collections.abc import Mapping
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.errors import InvalidRequest
 
@@ -26,16 +26,16 @@ Dot = tuple[Actor, int]
 FLOOR: Actor = (0, 0)
 """The key of a pruned clock's floor: a hybrid time. The clock covers every dot of every actor born before it."""
 
-ACTIVE_ACTORS = 12
+ACTIVE_ACTORS: Final = 12
 """Only the youngest actors of a clock may write. A process whose actor is older takes a new one."""
 
-INCARNATION_LIMIT = 2**64 - 1
-WRITER_LIMIT = 2**32 - 1
+INCARNATION_LIMIT: Final = 2**64 - 1
+WRITER_LIMIT: Final = 2**32 - 1
 
-_VERSIONS_ONLY = 1 << 31
+_VERSIONS_ONLY: Final = 1 << 31
 """Set in the writer number of an actor that writes no collection members."""
 
-WRITER_STEP = 0x9E3779B1
+WRITER_STEP: Final = 0x9E3779B1
 """Large enough to avoid the numbers of processes that started at about the same time."""
 
 
@@ -64,18 +64,18 @@ def active_actor(clock: Mapping[Actor, int], writer: int) -> Actor | None:
     return youngest if youngest is not None and youngest[0] >= active_since(clock) else None
 
 
-@attrs.define
+@dataclass(slots=True)
 class ActorIssuer:
     """Creates the actors of one process. Raises InvalidRequest for an incarnation that does not fit 64 bits."""
 
     incarnation: int
     last_birth: int = 0
-    writer: int = attrs.field(init=False)
+    writer: int = field(init=False)
     """The writer number for versions."""
-    member_writer: int = attrs.field(init=False)
+    member_writer: int = field(init=False)
     """The writer number for collection members."""
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         if not 0 <= self.incarnation <= INCARNATION_LIMIT:
             raise InvalidRequest(f"incarnation {self.incarnation} is outside 0 to {INCARNATION_LIMIT}")
         self.member_writer = process_of(self.incarnation)

@@ -12,24 +12,25 @@ value without parsing the tags.
 """
 
 from collections.abc import Iterable
+from typing import Final
 
 from dynacache.errors import InvalidRequest
 from dynacache.versioning.kernel import MAY_BE_OUTLIVED, SLIDING, TAGGED, TOMBSTONE, Version
 
-ATTACHED = TAGGED | SLIDING
+ATTACHED: Final = TAGGED | SLIDING
 """The flags that put an attachment before the value."""
 
-SLIDING_BYTES = 6
+SLIDING_BYTES: Final = 6
 
-TAGS_LIMIT = 64
+TAGS_LIMIT: Final = 64
 """The maximum number of tags on one value."""
 
-TAG_LIMIT_BYTES = 128
+TAG_LIMIT_BYTES: Final = 128
 
-ANY_TAG = b""
+ANY_TAG: Final = b""
 """Replaces more than TAGS_LIMIT tags. Clients cannot use it."""
 
-_LENGTH_BYTES = 2
+_LENGTH_BYTES: Final = 2
 
 
 def value_start(flags: int, data: bytes, offset: int) -> int:

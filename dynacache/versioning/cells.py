@@ -31,7 +31,7 @@ from dynacache.versioning.attachments import (
 )
 from dynacache.versioning.kernel import TAGGED
 
-_HEAD = struct.Struct(">QIIQ")
+_HEAD: Final = struct.Struct(">QIIQ")
 CELL_BYTES: Final = _HEAD.size
 """The size of the dot and the hybrid time."""
 
@@ -42,9 +42,9 @@ _HAS_TAGS, _HAS_OLDEST, _HAS_SINCE = 4 * TIME_LIMIT, 2 * TIME_LIMIT, TIME_LIMIT
 MARKS_AT: Final = 16
 """The offset of the byte that holds the origin flags."""
 _TAGS_MARK, _OLDEST_MARK, _SINCE_MARK = 0x80, 0x40, 0x20
-LEAST_MARK = _SINCE_MARK
+LEAST_MARK: Final = _SINCE_MARK
 """The smallest value of that byte with any flag set."""
-_TIME = struct.Struct(">Q")
+_TIME: Final = struct.Struct(">Q")
 
 _read_time = struct.Struct(">16xQ").unpack_from
 

@@ -5,7 +5,7 @@ would cost half a microsecond per member. A wrong digest only makes replicas dif
 """
 
 import struct
-from typing import Any
+from typing import Any, Final
 
 import msgpack
 
@@ -34,7 +34,7 @@ from dynacache.versioning.kernel import (
 from dynacache.versioning.layout import COLLECTED, COLLECTED_HEAD, ENTRY, ENTRY_BYTES, HEADER_BYTES, N_LIMIT
 from dynacache.versioning.pages import DIGEST_BYTES, END, unpack_page
 
-ALLOWED_FLAGS = {
+ALLOWED_FLAGS: Final = {
     REGISTER: RAW | MAY_BE_OUTLIVED | FILL | TAGGED | SLIDING | COMPRESSED,
     TOMBSTONE: MAY_BE_OUTLIVED | BLIND | EXPIRED | YIELDING,
     COUNTER: MAY_BE_OUTLIVED | TAGGED,
@@ -42,8 +42,8 @@ ALLOWED_FLAGS = {
 }
 """The flags that each kind of version may have."""
 
-_VERSIONS_LIMIT = 2048
-_CLOUD_LIMIT = 1_000_000
+_VERSIONS_LIMIT: Final = 2048
+_CLOUD_LIMIT: Final = 1_000_000
 
 
 def is_collection(record: bytes) -> bool:

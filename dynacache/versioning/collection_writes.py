@@ -12,9 +12,8 @@ the full record (``coordinator.write.group``).
 """
 
 from collections.abc import Sequence
-from typing import NamedTuple
-
-import attrs
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
 
 from dynacache import fast_paths
 from dynacache.versioning.actors import Actor, ActorIssuer, Dot, active_actor
@@ -36,7 +35,7 @@ from dynacache.versioning.kernel import (
 )
 from dynacache.versioning.layout import ENTRY, ENTRY_BYTES, ENTRY_LIMIT, N_LIMIT, OWN_BASE, OWN_MEMBERS
 
-_HIDES_FOR_MS = 24 * 3600 * 1000
+_HIDES_FOR_MS: Final = 24 * 3600 * 1000
 """The longest time that a tombstone is kept."""
 
 
@@ -52,7 +51,7 @@ class Edit(NamedTuple):
     is_cumulative: bool = False
 
 
-@attrs.define(unsafe_hash=True)
+@dataclass(unsafe_hash=True, slots=True)
 class Shape:
     """The fields of a write's collection ``Version``, and the packed ``tags`` of the members it writes."""
 
@@ -83,7 +82,7 @@ def member_actor(before: Collection, is_own: bool, issuer: ActorIssuer) -> Actor
 def resumed(collection: Collection, local: int) -> Collection:
     """Restore ``own_members`` from byte 0 of a record whose last member has gone."""
     is_held = local & OWN_BASE and local & OWN_MEMBERS
-    return attrs.evolve(collection, own_members=1) if is_held else collection
+    return replace(collection, own_members=1) if is_held else collection
 
 
 def may_lack_members(held: Collection, is_own: bool, issuer: ActorIssuer, unasked: bool) -> bool:

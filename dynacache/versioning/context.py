@@ -12,6 +12,7 @@ versions that were never read.
 """
 
 import struct
+from typing import Final
 
 import attrs
 
@@ -32,9 +33,9 @@ from dynacache.versioning.layout import (
 _OF_A_MISS, _OF_A_VALUE = range(2)
 """The first byte of a token. A new format needs other numbers."""
 
-_PREFIX = struct.Struct(">BQ")
+_PREFIX: Final = struct.Struct(">BQ")
 
-CONTEXT_LIMIT_BYTES = _PREFIX.size + ENTRY_BYTES * ENTRY_LIMIT
+CONTEXT_LIMIT_BYTES: Final = _PREFIX.size + ENTRY_BYTES * ENTRY_LIMIT
 
 
 @attrs.frozen

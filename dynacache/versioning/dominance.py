@@ -5,16 +5,17 @@ the same actors are compared as tuples, which costs half as much as mappings.
 """
 
 import struct
+from typing import Final
 
 from dynacache.versioning.layout import ENTRY_BYTES, FLOOR_MARK, HEADER_BYTES, has_dots_below_floor
 
-FAST_ENTRY_LIMIT = 24
+FAST_ENTRY_LIMIT: Final = 24
 """Longer clocks take the general path."""
 
-_FLOOR = slice(HEADER_BYTES, HEADER_BYTES + ENTRY_BYTES)
+_FLOOR: Final = slice(HEADER_BYTES, HEADER_BYTES + ENTRY_BYTES)
 
 # For each clock length, a reader that returns a flat tuple: actor as bytes, n, actor, n, ...
-_CLOCK_READERS = tuple(
+_CLOCK_READERS: Final = tuple(
     struct.Struct(f">{HEADER_BYTES}x" + "12sI" * count).unpack_from for count in range(FAST_ENTRY_LIMIT + 1)
 )
 

@@ -5,7 +5,7 @@ would then come back. So a quorum first marks a version MAY_BE_OUTLIVED, and onl
 later write meets the mark, at its coordinator or at a replica, inherits it, and leaves a tombstone when it expires.
 """
 
-import attrs
+from dataclasses import replace
 
 from dynacache.versioning import packed
 from dynacache.versioning.collected import is_collected, opened, sealed
@@ -28,15 +28,11 @@ def marked(record: bytes) -> bytes:
         return record[:2] + bytes([record[2] | MAY_BE_OUTLIVED]) + record[3:]
     state = decode(record)
     dots = {
-        dot: attrs.evolve(version, flags=version.flags | MAY_BE_OUTLIVED) if _lacks_mark(version) else version
+        dot: replace(version, flags=version.flags | MAY_BE_OUTLIVED) if _lacks_mark(version) else version
         for dot, version in state.dots.items()
     }
-    state = attrs.evolve(state, dots=dots)
-    return (
-        sealed(attrs.evolve(opened(record), state=state), record[0])
-        if is_collected(record)
-        else encode(state, record[0])
-    )
+    state = replace(state, dots=dots)
+    return sealed(replace(opened(record), state=state), record[0]) if is_collected(record) else encode(state, record[0])
 
 
 def missed_mark(newer: bytes, older: bytes) -> bool:

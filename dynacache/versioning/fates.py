@@ -8,8 +8,7 @@ would otherwise return under the time of the latest increment.
 """
 
 from collections.abc import Callable
-
-import attrs
+from dataclasses import replace
 
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import (
@@ -40,7 +39,7 @@ def invalidate(state: State, fate: Fate) -> State:
     dots: dict[Dot, Version] = {}
     changed = False
     for dot, version in state.dots.items():
-        outcome = fate(version if version.kind != COUNTER else attrs.evolve(version, time=oldest_of(version)))
+        outcome = fate(version if version.kind != COUNTER else replace(version, time=oldest_of(version)))
         if outcome == WIPED:
             changed = True
             continue
@@ -60,8 +59,8 @@ def oldest_of(version: Version) -> int:
 def _tombstone_of(version: Version, outcome: int) -> Version:
     left = remains(version)
     if outcome == GUARDED:
-        return attrs.evolve(left, flags=left.flags | MAY_BE_OUTLIVED)
+        return replace(left, flags=left.flags | MAY_BE_OUTLIVED)
     if version.kind == COLLECTION:
         # Members that this replica has not seen may have other tags, so the tombstone must not hide by timestamp.
-        return attrs.evolve(left, flags=left.flags & ~(BLIND | YIELDING))
+        return replace(left, flags=left.flags & ~(BLIND | YIELDING))
     return left

@@ -9,19 +9,20 @@ delete or invalidation, so it must lose to all of them. Like a context, a token 
 """
 
 import struct
+from typing import Final
 
 import attrs
 
 from dynacache.errors import InvalidContext
 from dynacache.versioning.context import CONTEXT_LIMIT_BYTES, Context, make_context, parse_context
 
-FILL_TOKEN_VERSION = 0x81
+FILL_TOKEN_VERSION: Final = 0x81
 """The first byte of a token. No context starts with it."""
 
-_TIME = struct.Struct(">Q")
-_HEAD = struct.Struct(">BQ")
+_TIME: Final = struct.Struct(">Q")
+_HEAD: Final = struct.Struct(">BQ")
 
-FILL_TOKEN_LIMIT_BYTES = CONTEXT_LIMIT_BYTES + _TIME.size
+FILL_TOKEN_LIMIT_BYTES: Final = CONTEXT_LIMIT_BYTES + _TIME.size
 
 
 @attrs.frozen

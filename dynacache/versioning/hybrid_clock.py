@@ -9,9 +9,10 @@ bound is relative to the highest wall time that this machine has shown. Machines
 therefore keep accepting each other's timestamps, and no peer can move the bound.
 """
 
-import attrs
+from dataclasses import dataclass
+from typing import Final
 
-COUNTER_BITS = 16
+COUNTER_BITS: Final = 16
 
 
 def milliseconds(timestamp: int) -> int:
@@ -19,7 +20,7 @@ def milliseconds(timestamp: int) -> int:
     return timestamp >> COUNTER_BITS
 
 
-@attrs.define
+@dataclass(slots=True)
 class HybridClock:
     """One node's clock. Every call takes the wall time, in milliseconds since 1970."""
 

@@ -5,6 +5,8 @@ of its version, because it only has to hide what that version superseded. Replic
 whichever invalidation removed the version.
 """
 
+from typing import Final
+
 from dynacache.versioning import fates, kernel
 from dynacache.versioning.collected import is_collected, opened, sealed
 from dynacache.versioning.collecting import Outlasting
@@ -13,10 +15,10 @@ from dynacache.versioning.fates import Fate
 from dynacache.versioning.kernel import BLIND, EXPIRED, MAY_BE_OUTLIVED
 from dynacache.versioning.layout import ENTRY_BYTES, HEADER_BYTES, TOMBSTONE, decode, encode
 
-_REMAINS = bytes((TOMBSTONE, MAY_BE_OUTLIVED | EXPIRED | BLIND))
-_NEVER = bytes(8)
-_EXPIRY_AT = 13
-_CREATED_AT = 21
+_REMAINS: Final = bytes((TOMBSTONE, MAY_BE_OUTLIVED | EXPIRED | BLIND))
+_NEVER: Final = bytes(8)
+_EXPIRY_AT: Final = 13
+_CREATED_AT: Final = 21
 
 
 def remains(record: bytes, guarded: bool = False) -> bytes | None:

@@ -16,8 +16,8 @@ them.
 """
 
 from collections.abc import Mapping, Sequence
-
-import attrs
+from dataclasses import dataclass, replace
+from typing import Final
 
 from dynacache.errors import TooManySiblings
 from dynacache.versioning.actors import FLOOR, Actor, Dot
@@ -37,19 +37,19 @@ RAW, MAY_BE_OUTLIVED, BLIND, FILL, EXPIRED, TAGGED, SLIDING, COMPRESSED = 1, 2, 
 - COMPRESSED: the client compressed the value.
 """
 
-YIELDING = FILL
+YIELDING: Final = FILL
 """Flag of a collection created without a quorum read, and of its tombstone, which hides nothing by timestamp."""
 
-UNEVEN = RAW
+UNEVEN: Final = RAW
 """Flag of a collection whose members may have only some of its tags."""
 
-SIBLING_LIMIT = 8
+SIBLING_LIMIT: Final = 8
 """A coordinator refuses a write that would leave more concurrent versions. A merge has no limit."""
 
-_NEVER = 1 << 64
+_NEVER: Final = 1 << 64
 
 
-@attrs.define(unsafe_hash=True)
+@dataclass(unsafe_hash=True, slots=True)
 class Version:
     """One version of a key.
 
@@ -72,7 +72,7 @@ class Version:
         return [*fields, self.ttl_time] if self.ttl_time else fields
 
 
-@attrs.define(unsafe_hash=True)
+@dataclass(unsafe_hash=True, slots=True)
 class State:
     """A replica's state for one key. Treat the mappings as immutable."""
 
@@ -81,7 +81,7 @@ class State:
     dots: Mapping[Dot, Version]
 
 
-@attrs.define(unsafe_hash=True)
+@dataclass(unsafe_hash=True, slots=True)
 class Resolution:
     """What a reader sees. All tuples are newest first.
 
@@ -101,7 +101,7 @@ class Resolution:
         return self.cells if self.base is None else (*self.cells, self.base)
 
 
-EMPTY = State({}, frozenset(), {})
+EMPTY: Final = State({}, frozenset(), {})
 
 
 def longest(first_ms: int, second_ms: int) -> int:
@@ -270,10 +270,10 @@ def expire(state: State, now_ms: int) -> State:
             lives_on = version.expire_ms == 0 or version.expire_ms > now_ms
             if version.kind == COUNTER and version.ttl_time < ttl_time:
                 # Its tombstone must beat the copy at a replica that missed the shorter TTL.
-                version = attrs.evolve(version, expire_ms=cells_expiry(state.dots), ttl_time=ttl_time)
+                version = replace(version, expire_ms=cells_expiry(state.dots), ttl_time=ttl_time)
             version = remains(version)
             if lives_on:
-                version = attrs.evolve(version, flags=version.flags | MAY_BE_OUTLIVED)
+                version = replace(version, flags=version.flags | MAY_BE_OUTLIVED)
         dots[dot] = version
     return State(state.context, state.cloud, dots) if changed else state
 
@@ -302,7 +302,7 @@ def apply_touch(state: State, expire_ms: int, dot: Dot | None) -> State:
     parts = [*seen.parts, *seen.collections[:1]]
     if dot is not None and dot not in (seen.base, *seen.cells, *seen.collections):
         return state
-    raised = {part: attrs.evolve(state.dots[part], expire_ms=expire_ms) for part in parts}
+    raised = {part: replace(state.dots[part], expire_ms=expire_ms) for part in parts}
     raised = {part: v for part, v in raised.items() if longest(state.dots[part].expire_ms, expire_ms) == expire_ms}
     if all(state.dots[part] == version for part, version in raised.items()):
         return state

@@ -23,7 +23,7 @@ stored, logged and sent unchanged.
 
 import struct
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, Final
 
 import msgpack
 
@@ -35,38 +35,38 @@ from dynacache.versioning.kernel import COUNTER, REGISTER, State, Version, next_
 from dynacache.versioning.kernel import TOMBSTONE as TOMBSTONE_VERSION
 from dynacache.versioning.pruning import pruned
 
-HEADER = struct.Struct(">BBBBBQQQ")
+HEADER: Final = struct.Struct(">BBBBBQQQ")
 """local, kind, flags, entry_count, dot_index, time, expire_ms, created_ms."""
 
-HEADER_BYTES = HEADER.size
+HEADER_BYTES: Final = HEADER.size
 
-ENTRY = struct.Struct(">QII")
+ENTRY: Final = struct.Struct(">QII")
 """birth, writer, n."""
 
-ENTRY_BYTES = ENTRY.size
+ENTRY_BYTES: Final = ENTRY.size
 
-FLOOR_MARK = bytes(8)
+FLOOR_MARK: Final = bytes(8)
 """The prefix of a pruned clock."""
 
-OWN_BASE = 1
+OWN_BASE: Final = 1
 """Bit of byte 0: this process has held the key continuously since it created its actor."""
 
-OWN_MEMBERS = 2
+OWN_MEMBERS: Final = 2
 """Bit of byte 0, with OWN_BASE: the collection was deleted, and our member actor may write the next one."""
 
 VALUE, TOMBSTONE, MANY = REGISTER, TOMBSTONE_VERSION, 3
 """Record kinds. The first two equal the kind of their only version."""
 
-COLLECTED = 1
+COLLECTED: Final = 1
 """Flag of a record of kind MANY: members follow its versions."""
 
-COLLECTED_HEAD = struct.Struct(">III16s")
+COLLECTED_HEAD: Final = struct.Struct(">III16s")
 """Follows the clock of a collection: own members, member count, length of the versions, digest of the members."""
 
-ENTRY_LIMIT = 255
+ENTRY_LIMIT: Final = 255
 """The maximum number of actors in a clock."""
 
-N_LIMIT = 2**32 - 1
+N_LIMIT: Final = 2**32 - 1
 """The largest counter of a dot. After it, the coordinator takes a new actor."""
 
 _unpack = msgpack.unpackb

@@ -9,12 +9,13 @@ for a key that was evicted everywhere and rewritten, because its new vector does
 """
 
 import struct
+from typing import Final
 
 from dynacache.errors import InvalidRequest
 
-_MARK = struct.Struct(">QQ")
+_MARK: Final = struct.Struct(">QQ")
 
-MARK_BYTES = _MARK.size
+MARK_BYTES: Final = _MARK.size
 
 
 def make_mark(time: int, digest: int = 0) -> bytes:

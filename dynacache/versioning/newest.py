@@ -11,7 +11,7 @@ A winner that may expire before a loser gets MAY_BE_OUTLIVED. It then leaves a t
 saw it cannot bring the loser back.
 """
 
-import attrs
+from dataclasses import replace
 
 from dynacache.versioning import kernel
 from dynacache.versioning.actors import Dot
@@ -28,7 +28,7 @@ def keep_newest(record: bytes) -> tuple[bytes, int]:
     if reduced is state:
         return record, 0
     if is_collected(record):
-        return sealed(attrs.evolve(opened(record), state=reduced), record[0]), lost
+        return sealed(replace(opened(record), state=reduced), record[0]), lost
     return encode(reduced, record[0]), lost
 
 
@@ -60,4 +60,4 @@ def _marked(winner: Version, losers: dict[Dot, Version]) -> Version:
         tagged = winner.kind == REGISTER and winner.flags & TAGGED
         if not tagged or not may_lack_a_tag(winner.flags, winner.payload, losers.values()):
             return winner
-    return attrs.evolve(winner, flags=winner.flags | MAY_BE_OUTLIVED)
+    return replace(winner, flags=winner.flags | MAY_BE_OUTLIVED)

@@ -9,8 +9,9 @@ Byte 0 never leaves the process: pass a record through ``wire`` before sending i
 
 import hashlib
 import struct
+from dataclasses import replace
+from typing import Final
 
-import attrs
 import mmh3
 
 from dynacache.versioning import kernel
@@ -99,13 +100,13 @@ __all__ = [
 ]
 
 _read_only_entry = struct.Struct(">xBxB25x12sI").unpack_from
-_EXPIRY = struct.Struct(">Q")
-_TIME_AT = 5
-_EXPIRY_AT = 13
-_EXPIRY_END = 21
-_WIRE = b"\x00"
-_HASH_BYTES = 16
-_MANY_PREFIX = b"M"
+_EXPIRY: Final = struct.Struct(">Q")
+_TIME_AT: Final = 5
+_EXPIRY_AT: Final = 13
+_EXPIRY_END: Final = 21
+_WIRE: Final = b"\x00"
+_HASH_BYTES: Final = 16
+_MANY_PREFIX: Final = b"M"
 
 
 def merge(old: bytes, incoming: bytes) -> bytes:
@@ -147,7 +148,7 @@ def touch(old: bytes, expire_ms: int, dot: Dot | None = None) -> bytes:
         if touched is state:
             return old
         if is_collected(old):
-            return sealed(attrs.evolve(opened(old), state=touched), old[0])
+            return sealed(replace(opened(old), state=touched), old[0])
         return encode(touched, old[0])
     held: int = _EXPIRY.unpack_from(old, _EXPIRY_AT)[0]
     if kernel.longest(held, expire_ms) == held or (dot is not None and live_dot(old) != dot):
@@ -159,7 +160,7 @@ def set_expiry(old: bytes, expire_ms: int, time: int, now_ms: int) -> bytes:
     """Set the expiry of the visible value or counter in place (``kernel.set_expiry``). Needs protocol 2."""
     before = opened(old)
     state = kernel.set_expiry(before.state, kernel.resolve(before.state.dots, now_ms).parts, expire_ms, time)
-    return sealed(attrs.evolve(before, state=state), old[0])
+    return sealed(replace(before, state=state), old[0])
 
 
 def clean(record: bytes, now_ms: int) -> bytes | None:
@@ -281,7 +282,7 @@ def _merge_collected(old: bytes, incoming: bytes) -> bytes:
     if is_collected(old) and is_collected(incoming) and is_partial(old) == is_partial(incoming) and same(old, incoming):
         return old  # the usual case in a quorum read
     ours = opened(old)
-    merged = attrs.evolve(merge_collections(ours, opened(incoming)), own_members=ours.own_members)
+    merged = replace(merge_collections(ours, opened(incoming)), own_members=ours.own_members)
     record = sealed(merged, old[0] if ours.pages.count else _local_flags_after(old, ours, merged))
     return old if same(old, record) and is_partial(old) == is_partial(record) else record
 

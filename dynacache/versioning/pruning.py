@@ -13,8 +13,9 @@ one counter cell for each set of tags, with the sum of all.
 """
 
 from collections.abc import Mapping
+from dataclasses import replace
+from typing import Final
 
-import attrs
 import msgpack
 
 from dynacache.versioning import kernel
@@ -24,7 +25,7 @@ from dynacache.versioning.encoding import pack
 from dynacache.versioning.kernel import BLIND, COLLECTION, COUNTER, EXPIRED, FILL, MAY_BE_OUTLIVED, State, Version
 from dynacache.versioning.totals import total
 
-PRUNE_ABOVE_ACTORS = 2 * ACTIVE_ACTORS
+PRUNE_ABOVE_ACTORS: Final = 2 * ACTIVE_ACTORS
 """A clock with more entries is pruned in the background."""
 
 
@@ -55,7 +56,7 @@ def _newest(siblings: Mapping[Dot, Version]) -> Mapping[Dot, Version]:
     dot = max(siblings, key=lambda dot: (siblings[dot].time, dot))
     winner = siblings[dot]
     expire_ms = kernel.cells_expiry(siblings, COLLECTION) if winner.kind == COLLECTION else winner.expire_ms
-    return {dot: attrs.evolve(winner, flags=winner.flags | MAY_BE_OUTLIVED, expire_ms=expire_ms)}
+    return {dot: replace(winner, flags=winner.flags | MAY_BE_OUTLIVED, expire_ms=expire_ms)}
 
 
 def _summed(cells: Mapping[Dot, Version], tags: bytes) -> Mapping[Dot, Version]:

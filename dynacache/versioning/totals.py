@@ -7,10 +7,11 @@ import math
 import sys
 from collections.abc import Iterable
 from fractions import Fraction
+from typing import Final
 
-INTEGER_MAXIMUM = 2**63 - 1
+INTEGER_MAXIMUM: Final = 2**63 - 1
 
-INTEGER_MINIMUM = -(2**63)
+INTEGER_MINIMUM: Final = -(2**63)
 
 Number = int | float
 

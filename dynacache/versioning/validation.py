@@ -8,7 +8,7 @@ A VALUE is the hot case, and needs only its header and clock checked. MANY is de
 
 import math
 import struct
-from typing import Any
+from typing import Any, Final
 
 import msgpack
 
@@ -35,14 +35,14 @@ from dynacache.versioning.layout import (
     encode,
 )
 
-DOT_LIMIT = 2048
+DOT_LIMIT: Final = 2048
 """The maximum number of versions in a record: 255 actors with 8 siblings each make 2,040."""
 
-_TOMBSTONE_FLAGS = ALLOWED_FLAGS[TOMBSTONE_VERSION]
-_VALUE_FLAGS = ALLOWED_FLAGS[VALUE]
-_COUNTER_FLAGS = ALLOWED_FLAGS[COUNTER]
-_FIELD_COUNTS = (8, 9)
-_U64 = 2**64
+_TOMBSTONE_FLAGS: Final = ALLOWED_FLAGS[TOMBSTONE_VERSION]
+_VALUE_FLAGS: Final = ALLOWED_FLAGS[VALUE]
+_COUNTER_FLAGS: Final = ALLOWED_FLAGS[COUNTER]
+_FIELD_COUNTS: Final = (8, 9)
+_U64: Final = 2**64
 
 
 def is_well_formed(record: object) -> bool:

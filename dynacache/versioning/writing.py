@@ -5,6 +5,7 @@ give the same canonical bytes. A process reuses its actor only while byte 0 says
 """
 
 import struct
+from typing import Final
 
 from dynacache.versioning import kernel
 from dynacache.versioning.actors import ACTIVE_ACTORS, Actor, ActorIssuer, Dot, active_actor
@@ -45,10 +46,10 @@ _read_first = struct.Struct(">BBBB9xQQQII").unpack_from
 # kind, flags, entry_count, index, time, expire_ms, created_ms, and the only entry: all but byte 0
 _pack_single = struct.Struct(">BBBBQQQQII").pack
 _N = struct.Struct(">I")
-_WRITER_AT = 8
-_N_AT = 12
-_OWN = b"\x01"
-_WIRE = b"\x00"
+_WRITER_AT: Final = 8
+_N_AT: Final = 12
+_OWN: Final = b"\x01"
+_WIRE: Final = b"\x00"
 
 
 def write(

@@ -5,6 +5,7 @@ a quorum of the others.
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from types import ModuleType, SimpleNamespace
 from typing import Any, Final
 
@@ -198,8 +199,8 @@ def _whole_clock(original: _Write) -> _Write:
         local, told = original(*given)
         delta = opened(told)
         if delta.is_partial:
-            state = attrs.evolve(delta.state, context=opened(local).state.context)
-            told = flat(sealed(attrs.evolve(delta, state=state), 0))
+            state = replace(delta.state, context=opened(local).state.context)
+            told = flat(sealed(replace(delta, state=state), 0))
         return local, told
 
     return write

@@ -18,18 +18,19 @@ begin with one, because clients escape them.
 """
 
 from collections.abc import Callable
+from typing import Final
 
 from mmh3 import mmh3_32_uintdigest, mmh3_x64_128_utupledigest
 
 from dynacache.cluster.placement.checks import WireValueError, shown
 
-HASH_BITS = 32
-DEFAULT_PARTITION_COUNT = 1024
-MIN_PARTITION_COUNT = 16
-MAX_PARTITION_COUNT = 65_536
-MAX_FACTOR = 9
+HASH_BITS: Final = 32
+DEFAULT_PARTITION_COUNT: Final = 1024
+MIN_PARTITION_COUNT: Final = 16
+MAX_PARTITION_COUNT: Final = 65_536
+MAX_FACTOR: Final = 9
 """The largest replication factor. No namespace name has a byte this small, which is how a factor is recognized."""
-_OPENING = ord("{")
+_OPENING: Final = ord("{")
 
 
 key_hash: Callable[[bytes], int] = mmh3_32_uintdigest

@@ -16,6 +16,7 @@ Liveness plays no part. Hints and fallback nodes cover for a dead member, so a c
 """
 
 from collections.abc import Iterable
+from typing import Final
 
 import attrs
 from pyroaring import BitMap
@@ -25,10 +26,10 @@ from dynacache.cluster.placement.rendezvous import Assignment, Holder, assign
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.types import NodeId
 
-_OLD = frozenset({MemberState.NORMAL, MemberState.LEAVING, MemberState.RETIRING, MemberState.REMOVING})
-_READ = frozenset({MemberState.NORMAL, MemberState.SETTLING, MemberState.LEAVING})
-_NEW = frozenset({MemberState.NORMAL, MemberState.JOINING, MemberState.SETTLING})
-_VIEWS = (_READ, _NEW, _OLD)
+_OLD: Final = frozenset({MemberState.NORMAL, MemberState.LEAVING, MemberState.RETIRING, MemberState.REMOVING})
+_READ: Final = frozenset({MemberState.NORMAL, MemberState.SETTLING, MemberState.LEAVING})
+_NEW: Final = frozenset({MemberState.NORMAL, MemberState.JOINING, MemberState.SETTLING})
+_VIEWS: Final = (_READ, _NEW, _OLD)
 
 Owners = tuple[NodeId, ...]
 """Node ids without duplicates, nearest first."""

@@ -6,9 +6,8 @@ sides of a network partition may accept conflicting batches.
 """
 
 from collections.abc import Callable
-from typing import Any
-
-import attrs
+from dataclasses import dataclass, replace
+from typing import Any, Final
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
@@ -28,11 +27,11 @@ from dynacache.versioning.marks import parse_mark
 from dynacache.wire.messages import BATCH_LIMIT_COUNT
 from dynacache.wire.requests import ACCUMULATING, fields_of, keys_of
 
-_RID = 0
+_RID: Final = 0
 """The request id given to the requests inside a batch."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Batcher:
     """Serves BATCH. ``read_request`` is the gate's parser for one of its requests."""
 
@@ -58,9 +57,7 @@ class Batcher:
             expected = f"levels 1 to {int(Level.ALL)} and at most {self.settings.longest_timeout_ms} ms"
             raise InvalidRequest(f"batch: got level {level} and {timeout_ms} ms, expected {expected}")
         requests = [
-            attrs.evolve(
-                each, level=level, timeout_ms=timeout_ms, seen=seen if each.operation in ACCUMULATING else None
-            )
+            replace(each, level=level, timeout_ms=timeout_ms, seen=seen if each.operation in ACCUMULATING else None)
             for each in requests
         ]
         updates = [self.updater.operations.prepare(request) for request in requests]

@@ -10,9 +10,8 @@ later refusal hides that. A request refused for a stale member table was not rea
 """
 
 from collections.abc import Iterator
-from typing import Any
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config.coordination import CoordinationConfig
@@ -32,17 +31,17 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import LEASE_AT, OPERATION_ID_AT, field_of, mark_retry, only_reads
 
-LOOPBACK = -(1 << 61)
+LOOPBACK: Final = -(1 << 61)
 """The connection on which a node forwards to itself, as the last choice."""
 
-_NOT_SERVING = (ClockUnsafe.code, NotReady.code)
+_NOT_SERVING: Final = (ClockUnsafe.code, NotReady.code)
 """Errors after which another owner may serve the request."""
-_RESEND_LIMIT = 3
-_GRACE_MS = 200
+_RESEND_LIMIT: Final = 3
+_GRACE_MS: Final = 200
 """How long after the request's own timeout the serving node's answer is still awaited."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Forwarded(Pending):
     """One forwarded request in flight."""
 
@@ -54,7 +53,7 @@ class _Forwarded(Pending):
     timeout_ms: int
     slow_ms: int | None = None
     connection: ConnectionId = 0
-    tried: list[ConnectionId] = attrs.field(factory=list)
+    tried: list[ConnectionId] = field(default_factory=list)
     uncertain: bool = False
     request_id: int = 0
     _resends: int = 0
@@ -103,7 +102,7 @@ class _Forwarded(Pending):
         return self._resends <= _RESEND_LIMIT and self.forwarder.repeat(self)
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Forwarder:
     """Forwards requests, one message per peer and turn."""
 
@@ -112,9 +111,9 @@ class Forwarder:
     in_flight: InFlight
     settings: CoordinationConfig
     key_order: KeyOrder
-    loopback: list[Message] = attrs.field(factory=list)
+    loopback: list[Message] = field(default_factory=list)
     """Requests sent on ``LOOPBACK``, for the gate to serve."""
-    batches: dict[tuple[ConnectionId, int], list[Message]] = attrs.field(factory=dict)
+    batches: dict[tuple[ConnectionId, int], list[Message]] = field(default_factory=dict)
 
     def forward(
         self, client: ConnectionId, message: Message, timeout_ms: int, hops: int, slow_ms: int | None = None

@@ -10,9 +10,9 @@ refused after ``max_message_age_ms``.
 """
 
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from functools import partial
-
-import attrs
+from typing import Final
 
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import factor_in, fingerprint, key_hash, partition_of_key
@@ -79,25 +79,25 @@ from dynacache.wire.requests import IN_BATCH, KEYED, only_reads, positions
 Handler = Callable[[ConnectionId, Message, int], None]
 """Serves one kind of request, given the connection, the message and how often it was forwarded."""
 
-_HIGHEST_LEVEL = int(max(Level))
-_QUORUM = int(Level.QUORUM)
-_PLAIN_FLAGS = frozenset(
+_HIGHEST_LEVEL: Final = int(max(Level))
+_QUORUM: Final = int(Level.QUORUM)
+_PLAIN_FLAGS: Final = frozenset(
     raw | packed | slides for raw in (0, RAW) for packed in (0, COMPRESSED) for slides in (0, SLIDING)
 )
 """The payload flags of a plain set."""
-_LASTING_FLAGS = frozenset(flags for flags in _PLAIN_FLAGS if not flags & SLIDING)
+_LASTING_FLAGS: Final = frozenset(flags for flags in _PLAIN_FLAGS if not flags & SLIDING)
 _Terms = tuple[int, Message, int, int, int]
 """Of a plain get or set in the default namespace: its kind, its options as sent, and the level, timeout and TTL that
 they came to. The next request of a batch usually has the same, and is not checked for them again."""
 _GET_TAIL, _SET_TAIL = (0, 0, 0), (0, 0, 0, 0, 0, None, None)
 """What stands for the fields that a plain get or set leaves out."""
-_WITH_TTL = frozenset(positions("ttl_ms"))
-_LARGE_BYTES = BULK_BYTES // 2
-_AGE_SLACK_MS = 250
+_WITH_TTL: Final = frozenset(positions("ttl_ms"))
+_LARGE_BYTES: Final = BULK_BYTES // 2
+_AGE_SLACK_MS: Final = 250
 """A request this young is never late, because a client only estimates this node's time."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Gate:
     """Checks and dispatches client requests."""
 
@@ -118,11 +118,11 @@ class Gate:
     """Runs an admin command."""
     strong: Callable[[ConnectionId, Message, int, bool, NamespaceSettings, Request | None], None]
     """Serves a request on a key of a strong namespace. A plain set comes already parsed."""
-    batcher: Batcher = attrs.field(init=False)
-    is_pinned: Callable[[ConnectionId, bytes], bool] | None = attrs.field(default=None, init=False)
+    batcher: Batcher = field(init=False)
+    is_pinned: Callable[[ConnectionId, bytes], bool] | None = field(default=None, init=False)
     """Says which requests go to the key's first owner, for clients that cannot route them there themselves."""
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self.batcher = Batcher(
             self.turn, self.cluster, self.settings, self.key_order, self.updater, self.forwarder, self._read_one
         )
@@ -395,7 +395,7 @@ class Gate:
             return
         self.key_order.begin(connection, rid, (message[2],), READING if reading else WRITING)
         if reading and self.cluster.is_lagging and request.level == Level.ONE:
-            request = attrs.evolve(request, level=Level.QUORUM)
+            request = replace(request, level=Level.QUORUM)
         if kind == CALL and reading:
             self.caller.read(connection, request, partition, route)
         elif reading:
@@ -414,7 +414,7 @@ class Gate:
             return request, False
         if request.operation != GET or self.updater.leases.is_needed(request, partition):
             return request, True
-        return attrs.evolve(request, lease=None), False
+        return replace(request, lease=None), False
 
     def _read_one(self, message: Message, hops: int) -> tuple[Message, Request]:
         """Parse one write of a batch. Also return its message with the replication factor in the key."""
@@ -460,12 +460,12 @@ class Gate:
             ttl_ms = namespace.lifetime_ms(request.ttl_ms)
             if not ttl_ms:
                 return request
-            return attrs.evolve(request, first_ttl_ms=ttl_ms, payload_flags=SLIDING if namespace.sliding else 0)
+            return replace(request, first_ttl_ms=ttl_ms, payload_flags=SLIDING if namespace.sliding else 0)
         asks_to_slide = request.payload_flags & SLIDING
         if request.ttl_ms < 0 or (namespace.touches_writes and request.operation in _WITH_TTL):
             flags = request.payload_flags | (SLIDING if namespace.sliding and request.operation == SET else 0)
             ttl_ms = namespace.lifetime_ms(request.ttl_ms)
-            request = attrs.evolve(request, ttl_ms=ttl_ms, payload_flags=flags)
+            request = replace(request, ttl_ms=ttl_ms, payload_flags=flags)
         if asks_to_slide and not request.ttl_ms:
             raise InvalidRequest(NOTHING_SLIDES)
         return request

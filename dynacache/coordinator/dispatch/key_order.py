@@ -12,8 +12,8 @@ when it began.
 
 from collections import deque
 from collections.abc import Callable
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
@@ -22,8 +22,8 @@ from dynacache.wire.requests import keys_of, only_reads
 READING, WRITING, FORWARDED, PROPOSED = range(4)
 """What the requests that hold a lane are doing."""
 
-_SIZED = (bytes, list, tuple)
-_QUEUED_OVERHEAD_BYTES = 400
+_SIZED: Final = (bytes, list, tuple)
+_QUEUED_OVERHEAD_BYTES: Final = 400
 
 
 def size_of(fields: Message) -> int:
@@ -38,7 +38,7 @@ def size_of(fields: Message) -> int:
     return size
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Queued:
     """A request that waits for earlier ones."""
 
@@ -51,7 +51,7 @@ class Queued:
     arrived_s: float
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Lane:
     """The unfinished requests of one connection on one key."""
 
@@ -67,16 +67,16 @@ class Lane:
     """When the last successful quorum read began, and its consistency level."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class KeyOrder:
     """The lanes of one node. Queued requests take at most ``limit_bytes``."""
 
     limit_bytes: int
-    lanes: dict[ConnectionId, dict[bytes, Lane]] = attrs.field(factory=dict)
+    lanes: dict[ConnectionId, dict[bytes, Lane]] = field(default_factory=dict)
     queued_bytes: int = 0
     turn: int = 0
-    _running: dict[ConnectionId, dict[int, tuple[bytes, ...]]] = attrs.field(factory=dict)
-    _ready: deque[tuple[ConnectionId, bytes]] = attrs.field(factory=deque)
+    _running: dict[ConnectionId, dict[int, tuple[bytes, ...]]] = field(default_factory=dict)
+    _ready: deque[tuple[ConnectionId, bytes]] = field(default_factory=deque)
     _starting: Queued | None = None
 
     def begin(self, connection: ConnectionId, rid: int, keys: tuple[bytes, ...], mode: int) -> None:

@@ -5,9 +5,8 @@ gate checks plain gets and sets inline and comes here only to get the error mess
 """
 
 from collections.abc import Sequence
-from typing import Any
-
-import attrs
+from dataclasses import dataclass
+from typing import Any, Final
 
 from dynacache.backup.core.entries import ENTRY_LIMIT_BYTES
 from dynacache.datatypes.operations import OPERATIONS
@@ -35,24 +34,26 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import KEYED, REQUESTS, TIMEOUT_AT
 
-CONTEXT_LIMIT_BYTES = 8_192
-NOTHING_SLIDES = "sliding: a sliding value needs a TTL, from the request or from its namespace's default_ttl"
+CONTEXT_LIMIT_BYTES: Final = 8_192
+NOTHING_SLIDES: Final = "sliding: a sliding value needs a TTL, from the request or from its namespace's default_ttl"
 
-NO_STRONG_LEVEL = (
+NO_STRONG_LEVEL: Final = (
     "level strong supports only get, and set and delete without a condition, in this namespace; for linearizable"
     " conditional writes and counters, create one with `dynacache namespaces set NAME --mode strong`"
 )
-OPERATION_ID_LIMIT_BYTES = 32
-TTL_LIMIT_MS = 100 * 365 * 24 * 3600 * 1000
+OPERATION_ID_LIMIT_BYTES: Final = 32
+TTL_LIMIT_MS: Final = 100 * 365 * 24 * 3600 * 1000
 """One hundred years, so that expiry times fit in 64 bits."""
 
-_OPTIONS = {kind: tuple(REQUESTS[kind].fields)[1:] for kind in KEYED}
+_OPTIONS: Final = {kind: tuple(REQUESTS[kind].fields)[1:] for kind in KEYED}
 """The fields after the key."""
-_REQUIRED = {kind: {name for name in names if REQUESTS[kind].fields[name] is ...} for kind, names in _OPTIONS.items()}
-_WRITE_TIMEOUT_AT = {kind: TIMEOUT_AT[kind] for kind in KEYED - {GET}}
+_REQUIRED: Final = {
+    kind: {name for name in names if REQUESTS[kind].fields[name] is ...} for kind, names in _OPTIONS.items()
+}
+_WRITE_TIMEOUT_AT: Final = {kind: TIMEOUT_AT[kind] for kind in KEYED - {GET}}
 
 
-@attrs.define(unsafe_hash=True)
+@dataclass(unsafe_hash=True, slots=True)
 class Request:
     """One client request on one key."""
 

@@ -7,18 +7,18 @@ with exponential backoff. Requests cannot wait the seconds that SWIM takes to de
 """
 
 import math
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.events import ConnectionId
 from dynacache.types import NodeId
 
-_LATENCY_WINDOW = 64
-_FIRST_CONNECT_S = 2.0
+_LATENCY_WINDOW: Final = 64
+_FIRST_CONNECT_S: Final = 2.0
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Link:
     """What this node knows about reaching one peer; connection 0 means none."""
 
@@ -43,16 +43,16 @@ class Link:
         return self.connection != 0 and not self.blocked and not self.down and self.avoid_until_s == 0.0
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Links:
     """Every peer's link, by node id and by connection."""
 
     settings: CoordinationConfig
     started_s: float = -math.inf
-    by_node: dict[NodeId, Link] = attrs.field(factory=dict)
-    by_connection: dict[ConnectionId, Link] = attrs.field(factory=dict)
+    by_node: dict[NodeId, Link] = field(default_factory=dict)
+    by_connection: dict[ConnectionId, Link] = field(default_factory=dict)
     epoch: int = 0
-    _avoided: dict[NodeId, float] = attrs.field(factory=dict)
+    _avoided: dict[NodeId, float] = field(default_factory=dict)
 
     def link(self, node_id: NodeId) -> Link:
         """Return the peer's link, made when first asked for."""

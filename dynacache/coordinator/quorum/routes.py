@@ -7,6 +7,8 @@ During a ring change, writes need a quorum in every owner set while reads ask on
 replaces exactly one unreachable owner, in rendezvous order (Dynamo, section 4.6).
 """
 
+from dataclasses import dataclass, field
+
 import attrs
 from pyroaring import BitMap
 
@@ -18,7 +20,7 @@ from dynacache.events import ConnectionId
 from dynacache.types import Level, NodeId
 
 
-@attrs.define(unsafe_hash=True)
+@dataclass(unsafe_hash=True, slots=True)
 class Target:
     """A node to send to: an owner (``stands_for`` is itself), or the fallback node for an owner."""
 
@@ -66,28 +68,28 @@ class Route:
         return self.complete and len(self.readers) == 1 and not self.spares
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _AllComplete:
-    warming: BitMap = attrs.field(factory=BitMap)
-    stale: BitMap = attrs.field(factory=BitMap)
+    warming: BitMap = field(default_factory=BitMap)
+    stale: BitMap = field(default_factory=BitMap)
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Routes:
     """Routes by partition, filled lazily."""
 
     self_id: NodeId
     placement: Placement
     links: Links
-    copies: Completeness = attrs.field(factory=_AllComplete)
-    table: list[Route | None] = attrs.field(init=False)
-    _epoch: int = attrs.field(init=False, default=-1)
-    _warming: BitMap = attrs.field(init=False, factory=BitMap)
-    _stale: BitMap = attrs.field(init=False, factory=BitMap)
-    _lacking: bool = attrs.field(init=False, default=False)
-    _shared: dict[tuple[object, ...], Route] = attrs.field(init=False, factory=dict)
+    copies: Completeness = field(default_factory=_AllComplete)
+    table: list[Route | None] = field(init=False)
+    _epoch: int = field(init=False, default=-1)
+    _warming: BitMap = field(init=False, default_factory=BitMap)
+    _stale: BitMap = field(init=False, default_factory=BitMap)
+    _lacking: bool = field(init=False, default=False)
+    _shared: dict[tuple[object, ...], Route] = field(init=False, default_factory=dict)
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         """Start with no route known."""
         self.table = [None] * self.placement.numbers_end
 

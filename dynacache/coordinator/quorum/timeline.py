@@ -7,10 +7,10 @@ an append. Nothing is cancelled: the id of a finished request is ignored when it
 import math
 from collections import deque
 from collections.abc import Container
+from dataclasses import dataclass, field
+from typing import Final
 
-import attrs
-
-TIMEOUT_CLASSES_MS = (
+TIMEOUT_CLASSES_MS: Final = (
     *(1, 2, 3, 5, 7, 10, 15, 20, 30, 50, 70, 100, 150, 200, 300, 500, 700),
     *(1_000, 1_500, 2_000, 3_000, 5_000, 7_000, 10_000, 15_000, 20_000, 30_000, 45_000, 60_000),
 )
@@ -29,11 +29,11 @@ def timeout_class_ms(timeout_ms: int) -> int:
     return known
 
 
-@attrs.define
+@dataclass(slots=True)
 class Timeline:
     """Request ids by due time, one queue per timeout class."""
 
-    _queues: dict[int, deque[tuple[float, int]]] = attrs.field(factory=dict)
+    _queues: dict[int, deque[tuple[float, int]]] = field(default_factory=dict)
     first_s: float = math.inf
     """The earliest due time. Nothing is due before it, but its request may have finished."""
     first_id: int = 0

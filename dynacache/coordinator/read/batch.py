@@ -9,9 +9,8 @@ or the deadline.
 """
 
 from collections.abc import Callable
-from typing import Any
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
@@ -31,13 +30,13 @@ from dynacache.wire.messages import GROUP_LIMIT_KEYS, MISS, PAYLOAD_FLAGS, READ,
 FastItem = tuple[ConnectionId, int, bytes, bytes | None, int, int, int, int]
 """(client connection, rid, key, record held here, offset of its payload, partition, level, timeout in ms)."""
 
-HEDGES_LIMIT = 100.0
+HEDGES_LIMIT: Final = 100.0
 """The largest hedging budget that a node can accumulate."""
 
-_RESEND_LIMIT = 3
+_RESEND_LIMIT: Final = 3
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class ReadBatch(Pending):
     """One ``READ`` under way to one peer."""
 
@@ -48,15 +47,15 @@ class ReadBatch(Pending):
     asker: "Asker"
     target: Target
     timeout_ms: int
-    items: list[FastItem | ReadOperation] = attrs.field(factory=list)
-    payload: list[bytes | None] = attrs.field(factory=list)
+    items: list[FastItem | ReadOperation] = field(default_factory=list)
+    payload: list[bytes | None] = field(default_factory=list)
     request_id: int = 0
     _sent_at_s: float = 0.0
     _sent_at: int = 0
     _slow_calls: int = 0
     _resends: int = 0
     _digest: int = 0
-    _held: list[Any] = attrs.field(factory=list)
+    _held: list[Any] = field(default_factory=list)
 
     def start(self) -> None:
         """Send the message."""
@@ -233,7 +232,7 @@ class ReadBatch(Pending):
         return operation
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Asker:
     """The batches that this turn fills, and the hedging budget."""
 
@@ -243,7 +242,7 @@ class Asker:
     in_flight: InFlight
     settings: CoordinationConfig
     catalogue_port: CataloguePort
-    batches: dict[tuple[ConnectionId, int], ReadBatch] = attrs.field(factory=dict)
+    batches: dict[tuple[ConnectionId, int], ReadBatch] = field(default_factory=dict)
     rounds: int = 0
     hedges_left: float = HEDGES_LIMIT
 

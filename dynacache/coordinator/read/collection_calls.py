@@ -4,12 +4,11 @@ At level ``one`` an operation runs on the local replica, and otherwise on the me
 needs the whole collection: the deltas in a fallback node's hints are not enough.
 """
 
+from dataclasses import dataclass, replace
 from functools import partial
 from operator import length_hint
 from random import Random
 from typing import Any
-
-import attrs
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.dispatch.requests import Request
@@ -33,7 +32,7 @@ from dynacache.versioning.collected import SLIDES, member_count
 from dynacache.wire.messages import RESULT
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Caller:
     """Serves the CALL requests that only read."""
 
@@ -49,7 +48,7 @@ class Caller:
         if request.seen is not None:
             digest = follow(self.turn, request.seen)
             level = level_for(self.local, route, partition, request.key, digest, request.level)
-            request = attrs.evolve(request, level=level)
+            request = replace(request, level=level)
         if route.complete and (request.level == Level.ONE or len(route.readers) == 1 == len(route.owner_sets)):
             record = self.local.store.get(partition, request.key, self.turn.now_ms)
             if record is not None and not packed.is_partial(record) and _has_members(record, self.turn.now_ms):
@@ -94,9 +93,7 @@ class Caller:
                 self.local.orders,
             )
         except NotYet:
-            request = attrs.evolve(
-                request, until_s=self.in_flight.retry_deadline_s(request.until_s, request.timeout_ms)
-            )
+            request = replace(request, until_s=self.in_flight.retry_deadline_s(request.until_s, request.timeout_ms))
             self.in_flight.defer(connection, request.rid, partial(self._reply, connection, request, record, is_miss))
             return
         if record is not None and packed.is_collected(record) and record[2] & SLIDES:

@@ -6,8 +6,7 @@ forwarding, quorums and errors all stay on the general path.
 """
 
 from collections.abc import Callable
-
-import attrs
+from dataclasses import dataclass
 
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import factor_in, key_hash, partition_of_key
@@ -26,7 +25,7 @@ from dynacache.wire.messages import HIT_LIMIT_BYTES, HITS, HITS_LIMIT_KEYS, PAYL
 __all__ = ["Hits"]
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Hits:
     """``sample`` is given the keys that were answered, to find the hot ones."""
 

@@ -9,10 +9,9 @@ the next holder's read starts after that fill and cannot miss it.
 """
 
 from collections import OrderedDict
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
-
-import attrs
 
 from dynacache.cluster.placement.partitions import fingerprint
 from dynacache.coordinator.dispatch.requests import Request
@@ -32,13 +31,13 @@ _SHARED: Final = b""
 """The holder after a value could not be stored. Every client may load, because waiting would gain it nothing."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Leases:
     """The leases that this node has granted."""
 
     turn: Turn
     local: LocalStore
-    held: OrderedDict[int, tuple[bytes, float]] = attrs.field(factory=OrderedDict)
+    held: OrderedDict[int, tuple[bytes, float]] = field(default_factory=OrderedDict)
     """Holder and monotonic expiry time, by key fingerprint."""
 
     def is_needed(self, request: Request, partition: int) -> bool:

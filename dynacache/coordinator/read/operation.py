@@ -14,9 +14,8 @@ that fails, ``quorum`` marks the reply as unrepaired and the strict levels retur
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Protocol
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Any, Final, Protocol
 
 from dynacache import fast_paths
 from dynacache.coordinator.cluster_view import ClusterView
@@ -37,26 +36,26 @@ from dynacache.versioning.extension import marked
 from dynacache.versioning.sketches import from_answer, is_large, sketch
 from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_RECORD
 
-CONFIRMED_REPAIR_VERSION = 3
+CONFIRMED_REPAIR_VERSION: Final = 3
 """The protocol version from which a confirmed hit is stored on owners that have evicted the key."""
 
-FLAG_UPDATE = 512
+FLAG_UPDATE: Final = 512
 """A write follows the read, and must not build on a local record that the read could not confirm."""
 
-FLAG_EXTEND = 1024
+FLAG_EXTEND: Final = 1024
 """The TTL of what is found may be extended, so a quorum must mark it first (``versioning.extension``)."""
 
-FLAG_IN_USE = 2048
+FLAG_IN_USE: Final = 2048
 """A background read of a key that clients use."""
 
-RESTARTS_LIMIT = 3
+RESTARTS_LIMIT: Final = 3
 """How often a read restarts because its owners changed."""
 
-STRICT_LEVELS = frozenset({Level.STRICT_QUORUM, Level.ALL, Level.STRONG})
+STRICT_LEVELS: Final = frozenset({Level.STRICT_QUORUM, Level.ALL, Level.STRONG})
 """Levels that count owners only."""
 
 
-@attrs.define(unsafe_hash=True)
+@dataclass(unsafe_hash=True, slots=True)
 class Concluded:
     """The outcome of a read: the merged record, or why there is none."""
 
@@ -80,7 +79,7 @@ class Questioner(Protocol):
         """Ask a peer for a key. ``prefix`` describes the version held here."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class ReadOperation:
     """The state of one read."""
 
@@ -99,8 +98,8 @@ class ReadOperation:
     then: Then
     flags: int = 0
     minimum_context: Context | None = None
-    began: int = attrs.field(default=attrs.Factory(lambda self: self.turn.clock.last, takes_self=True))
-    """The hybrid time before the first answer."""
+    began: int = 0
+    """The hybrid time before the first answer. ``begin`` sets it."""
     merged: bytes | None = None
     restored: bool = False  # it was sent to an owner that may have evicted it
     done: bool = False
@@ -108,23 +107,24 @@ class ReadOperation:
     ended: bytes | None = None  # what was found and has been invalidated
     rejected: bool = False  # what was found may have been superseded
     repairing: bool = False
-    records: dict[NodeId, bytes] = attrs.field(factory=dict)
-    absent: list[NodeId] = attrs.field(factory=list)
-    evicted: dict[NodeId, int] = attrs.field(factory=dict)
-    watermarks: dict[NodeId, int] = attrs.field(factory=dict)
+    records: dict[NodeId, bytes] = field(default_factory=dict)
+    absent: list[NodeId] = field(default_factory=list)
+    evicted: dict[NodeId, int] = field(default_factory=dict)
+    watermarks: dict[NodeId, int] = field(default_factory=dict)
     """Of the replicas that hold nothing and may have forgotten the key."""
-    unknown: list[NodeId] = attrs.field(factory=list)
-    incomplete: dict[NodeId, bytes] = attrs.field(factory=dict)
+    unknown: list[NodeId] = field(default_factory=list)
+    incomplete: dict[NodeId, bytes] = field(default_factory=dict)
     """The records of warming and stale replicas."""
     trusted: bool = True
     """The merged record may be used for read repair. False while only stale replicas have answered."""
-    asked: dict[NodeId, Target] = attrs.field(factory=dict)
-    outstanding: dict[NodeId, Target] = attrs.field(factory=dict)
+    asked: dict[NodeId, Target] = field(default_factory=dict)
+    outstanding: dict[NodeId, Target] = field(default_factory=dict)
     _restarts: int = 0
-    _stale: dict[NodeId, tuple[bytes, int]] = attrs.field(factory=dict)
+    _stale: dict[NodeId, tuple[bytes, int]] = field(default_factory=dict)
 
     def begin(self) -> None:
         """Take the local answer, then ask as many peers as the level needs."""
+        self.began = self.turn.clock.last
         self._take(self.cluster.node_id, self.own_answer())
         if self.flags & FLAG_MAY_MISS and self.absent and not self.watermarks:
             self._finish(unrepaired=False)

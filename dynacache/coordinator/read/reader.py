@@ -5,7 +5,7 @@ answers level ``one`` at once, and compares versions with one peer for a quorum 
 that a ``ReadOperation``, which handles every other read, would give.
 """
 
-import attrs
+from dataclasses import dataclass
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
@@ -30,7 +30,7 @@ _ONE, _ALL = int(Level.ONE), int(Level.ALL)
 """Looking up an enum member is too slow for the hot path."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Reader:
     """Starts reads."""
 

@@ -5,8 +5,8 @@ settles a value that is below another replica's watermark. A read that fails is 
 """
 
 from contextlib import suppress
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.cluster_view import ClusterView
@@ -17,16 +17,16 @@ from dynacache.coordinator.turn import NOBODY, Turn
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 
-LIMIT = 8
+LIMIT: Final = 8
 """Collections that a node reconciles at a time."""
 
-VERIFY_LIMIT = 256
+VERIFY_LIMIT: Final = 256
 """Values that a node verifies at a time."""
 
-_TIMEOUT_MS = 5_000
+_TIMEOUT_MS: Final = 5_000
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Reconciler:
     """Runs at most one read per key."""
 
@@ -34,7 +34,7 @@ class Reconciler:
     cluster: ClusterView
     local: LocalStore
     reader: Reader
-    _under_way: set[bytes] = attrs.field(factory=set)
+    _under_way: set[bytes] = field(default_factory=set)
 
     def reconcile(self, key: bytes) -> None:
         """Merge the replicas of a large collection, unless too many reads are running."""

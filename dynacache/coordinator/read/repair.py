@@ -1,8 +1,7 @@
 """Read repair: sends the merged record to the replicas that lack it."""
 
 from collections.abc import Callable, Mapping
-
-import attrs
+from dataclasses import dataclass, field
 
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.in_flight import InFlight, Pending
@@ -16,7 +15,7 @@ from dynacache.versioning.sketches import gain, is_large
 from dynacache.wire.messages import WRITE
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class RepairGroup(Pending):
     """One record on its way to some replicas.
 
@@ -33,10 +32,10 @@ class RepairGroup(Pending):
     timeout_ms: int
     then: Callable[[bool], None] | None = None
     tally: Tally | None = None
-    held: Mapping[NodeId, bytes] = attrs.field(factory=dict)
+    held: Mapping[NodeId, bytes] = field(default_factory=dict)
     confirmed_at: int = 0
     """The start of the read, if a majority has confirmed the record (``LocalStore.restore``)."""
-    waiting: dict[ConnectionId, Target] = attrs.field(factory=dict)
+    waiting: dict[ConnectionId, Target] = field(default_factory=dict)
     _request_id: int = 0
 
     def start(self) -> None:

@@ -12,8 +12,10 @@ An export page, for backups, has the keys of all namespaces in one partition as 
 """
 
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from functools import partial
 from itertools import chain
+from typing import Final
 
 import attrs
 
@@ -34,22 +36,22 @@ from dynacache.wire.messages import FLAG_EXPORT, FLAG_ONE_PARTITION, KEY_LIMIT_B
 from dynacache.wire.patterns import compile_pattern, match_cost
 from dynacache.wire.requests import fields_of
 
-PAGE_COUNT = 1_000
+PAGE_COUNT: Final = 1_000
 """The default number of keys in a page."""
 
-PAGE_LIMIT_BYTES = 1024 * 1024
+PAGE_LIMIT_BYTES: Final = 1024 * 1024
 """A page is full at this many bytes of keys."""
 
-EXPORT_LIMIT_BYTES = 128 * 1024
+EXPORT_LIMIT_BYTES: Final = 128 * 1024
 """An export page is full at this many bytes. A larger record is left out, to be read by itself."""
 
-_LAST_QUALIFIED = b"\0\xff"
+_LAST_QUALIFIED: Final = b"\0\xff"
 """Sorts after every key that begins with byte 0."""
 
-_COMPILE_COST = 4
+_COMPILE_COST: Final = 4
 """Keys that compiling one byte of a pattern counts as."""
 
-LOOKED_LIMIT_COUNT = 5_000
+LOOKED_LIMIT_COUNT: Final = 5_000
 """Keys examined per page, and per turn over all scans. Matching a pattern counts as further keys."""
 
 
@@ -134,7 +136,7 @@ class _ExportPage(_Page):
         self.size_bytes += len(key) + len(record or b"")
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Scanner:
     """Serves SCAN."""
 

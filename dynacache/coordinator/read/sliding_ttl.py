@@ -10,8 +10,8 @@ it.
 """
 
 from collections.abc import Iterable
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import partition_of_key
@@ -30,14 +30,14 @@ from dynacache.versioning.kernel import COLLECTION
 from dynacache.versioning.layout import ENTRY_BYTES, HEADER_BYTES, decode
 from dynacache.wire.messages import DONE
 
-PATIENCE_S = 1.0
+PATIENCE_S: Final = 1.0
 """How long after starting a renewal another one may be tried, unless the first succeeded."""
 
-SLIDES_LIMIT = 10_000
+SLIDES_LIMIT: Final = 10_000
 """Concurrent renewals per node. Further ones are skipped and counted."""
 
-_SHARE = 8
-_TIMEOUT_MS = 1_000
+_SHARE: Final = 8
+_TIMEOUT_MS: Final = 1_000
 
 
 def life_of(record: bytes) -> tuple[int, int]:
@@ -55,7 +55,7 @@ def life_of(record: bytes) -> tuple[int, int]:
     return int.from_bytes(record[start : start + SLIDING_BYTES], "big"), packed.HEADER.unpack_from(record)[6]
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Slider:
     """Renews the sliding TTLs of records that were read."""
 
@@ -65,7 +65,7 @@ class Slider:
     namespaces: Namespaces
     reader: Reader
     writer: Writer
-    _under_way: dict[bytes, float] = attrs.field(factory=dict)
+    _under_way: dict[bytes, float] = field(default_factory=dict)
     """When each key may be renewed again, earliest first."""
 
     def flush(self) -> None:

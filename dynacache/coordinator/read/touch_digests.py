@@ -11,9 +11,9 @@ would survive unused. Digests are sent in slices to keep turns short.
 import struct
 from collections import defaultdict, deque
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from math import exp, inf
-
-import attrs
+from typing import Final
 
 from dynacache.cluster.placement.placement import Placement
 from dynacache.coordinator.cluster_view import ClusterView
@@ -23,50 +23,50 @@ from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 from dynacache.wire.messages import TOUCHED
 
-INTERVAL_S = 10.0
+INTERVAL_S: Final = 10.0
 """The longest interval between digests."""
 
-LEAST_INTERVAL_S = 0.1
+LEAST_INTERVAL_S: Final = 0.1
 """The shortest interval between digests."""
 
-DIGESTS_A_TURNOVER = 8
+DIGESTS_A_TURNOVER: Final = 8
 """Digests sent in the time that a new, unused entry stays in the cache."""
 
-_PACE_S = 2.0
+_PACE_S: Final = 2.0
 """The window over which the eviction rate is averaged."""
 
-DIGEST_LIMIT_COUNT = 2_048
+DIGEST_LIMIT_COUNT: Final = 2_048
 """Hashes in one message, of all groups together."""
 
-HASH_BYTES = 4
-_HASH_MASK = (1 << 32) - 1
+HASH_BYTES: Final = 4
+_HASH_MASK: Final = (1 << 32) - 1
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class TouchDigests:
     """The digests of one node; one of the cores that ``node.upkeep`` drives."""
 
     turn: Turn
     cluster: ClusterView
     engine: Engine
-    handlers: Mapping[int, Callable[[ConnectionId, NodeId, Message], None]] = attrs.field(init=False)
-    sent: int = attrs.field(init=False, default=0)
-    sent_keys: int = attrs.field(init=False, default=0)
-    received: int = attrs.field(init=False, default=0)
-    received_keys: int = attrs.field(init=False, default=0)
-    _taken_s: float = attrs.field(init=False)
+    handlers: Mapping[int, Callable[[ConnectionId, NodeId, Message], None]] = field(init=False)
+    sent: int = field(init=False, default=0)
+    sent_keys: int = field(init=False, default=0)
+    received: int = field(init=False, default=0)
+    received_keys: int = field(init=False, default=0)
+    _taken_s: float = field(init=False)
     """When reads were last taken from the store."""
 
-    _looked_s: float = attrs.field(init=False)
+    _looked_s: float = field(init=False)
     """When turnovers were last taken."""
 
-    _pace: float = attrs.field(init=False, default=0.0)
+    _pace: float = field(init=False, default=0.0)
     """Turnovers a second."""
 
-    _waiting: "deque[tuple[bytes, deque[int]]]" = attrs.field(init=False, factory=deque)
+    _waiting: "deque[tuple[bytes, deque[int]]]" = field(init=False, default_factory=deque)
     """Samples that have not been sent yet, by group prefix."""
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self.handlers = {TOUCHED: self._touched}
         self._taken_s = self._looked_s = self.turn.now_s
 

@@ -5,7 +5,8 @@ one of them may still use, so it has seen all that the pruned actors will ever w
 If an owner does not answer, a later write of the key tries again.
 """
 
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.local_store import LocalStore
@@ -21,13 +22,13 @@ from dynacache.versioning.actors import FLOOR, active_since
 from dynacache.versioning.layout import decode
 from dynacache.wire.messages import DONE
 
-_KEYS_LIMIT = 64
+_KEYS_LIMIT: Final = 64
 """Keys that one node prunes at a time."""
 
-_TIMEOUT_MS = 1_000
+_TIMEOUT_MS: Final = 1_000
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class ClockPruner:
     """Prunes the keys in ``LocalStore.long_clocks``."""
 
@@ -36,7 +37,7 @@ class ClockPruner:
     local: LocalStore
     reader: Reader
     writer: Writer
-    _reading: set[bytes] = attrs.field(factory=set)
+    _reading: set[bytes] = field(default_factory=set)
 
     def flush(self) -> None:
         """Start reading the keys noted in this turn."""

@@ -5,7 +5,7 @@ Otherwise it is written with the timestamp of its miss and yields to every versi
 may be written even if too few replicas answered: it can hide nothing, and a late invalidation still covers it.
 """
 
-import attrs
+from dataclasses import dataclass
 
 from dynacache.cluster.placement.partitions import fingerprint
 from dynacache.coordinator.local_store import LocalStore
@@ -15,7 +15,7 @@ from dynacache.versioning.context import covers
 from dynacache.versioning.fill_tokens import FillToken, make_fill_token, parse_fill_token
 
 
-@attrs.define
+@dataclass(slots=True)
 class FillLimits:
     """How old the miss behind a fill may be."""
 

@@ -6,11 +6,10 @@ before it stores the first. A change that is not stored has no effect.
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from random import Random
-from typing import Any
-
-import attrs
+from typing import Any, Final
 
 from dynacache.backup.core.entries import unpack_entry
 from dynacache.backup.core.records import record_of
@@ -60,11 +59,11 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import KEYED, REQUESTS
 
-_VALUE_FLAGS = packed.RAW | packed.FILL | packed.TAGGED | packed.SLIDING | packed.COMPRESSED
+_VALUE_FLAGS: Final = packed.RAW | packed.FILL | packed.TAGGED | packed.SLIDING | packed.COMPRESSED
 """Flags that a value keeps when it is rewritten."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Update:
     """One request, and what has been loaded for it."""
 
@@ -98,7 +97,7 @@ class Update:
         return self.view is not None and self.view.found
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Change:
     """The result of an operation."""
 
@@ -112,7 +111,7 @@ class Change:
     """Whether it is a delete that left the current value in place."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Operations:
     """The read-modify-write operations. All methods may raise ``DynacacheError``."""
 
@@ -202,8 +201,8 @@ class Operations:
         given = request.payload_flags & PAYLOAD_FLAGS
         if view is None or not view.found:
             length, _ = joined(0, b"", given, request.payload, is_first=True)
-            plain = attrs.evolve(request, flags=request.flags & ~FLAG_APPEND)
-            change = self._set(attrs.evolve(update, request=plain), route)
+            plain = replace(request, flags=request.flags & ~FLAG_APPEND)
+            change = self._set(replace(update, request=plain), route)
         else:
             length, payload = joined(view.flags & PAYLOAD_FLAGS, view.payload, given, request.payload)
             flags = view.flags & _VALUE_FLAGS & ~packed.FILL

@@ -5,6 +5,8 @@ acknowledged before it. A touch reads a strict quorum: an isolated replica must 
 version, which would reappear once its successor has expired. Other updates use the local record if it is complete.
 """
 
+from typing import Final
+
 from dynacache.coordinator.dispatch.requests import Request
 from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.read.operation import STRICT_LEVELS
@@ -17,8 +19,8 @@ from dynacache.versioning.collected import is_emptied
 from dynacache.wire.messages import CALL, DELETE, FLAG_APPEND, FLAG_PREVIOUS, INCREMENT, SET, TOUCH
 from dynacache.wire.requests import ACCUMULATING
 
-_UPSERTS = ACCUMULATING | {SET}
-_ADDING = frozenset(
+_UPSERTS: Final = ACCUMULATING | {SET}
+_ADDING: Final = frozenset(
     {
         "set.add",
         "hash.set",

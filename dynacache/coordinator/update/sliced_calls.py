@@ -6,10 +6,9 @@ the first slice is never definite, because part of the operation has been applie
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
-
-import attrs
 
 from dynacache.coordinator.dispatch.requests import Request
 from dynacache.coordinator.in_flight import InFlight
@@ -23,7 +22,7 @@ ITSELF: Final = -(1 << 62)
 """The connection on which a node answers itself."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Begun:
     """An operation with slices left."""
 
@@ -34,14 +33,14 @@ class _Begun:
     done: int = 0
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class InParts:
     """The sliced operations of one node. ``resume`` runs the next slice."""
 
     turn: Turn
     in_flight: InFlight
     resume: Callable[[ConnectionId, Request, Operate], None]
-    _begun: dict[int, _Begun] = attrs.field(factory=dict)
+    _begun: dict[int, _Begun] = field(default_factory=dict)
     _last: int = 0
 
     def answer(
@@ -71,7 +70,7 @@ class InParts:
 
     def _go_on(self, begun: _Begun) -> None:
         assert begun.rest is not None, "there is something left to do"
-        self.resume(ITSELF, attrs.evolve(begun.request, rid=begun.number), begun.rest)
+        self.resume(ITSELF, replace(begun.request, rid=begun.number), begun.rest)
 
     def _end(self, begun: _Begun, reply: Message) -> None:
         del self._begun[begun.number]

@@ -12,9 +12,9 @@ An atomic batch takes the same path with several updates. It stores nothing unti
 room for all versions. They share one timestamp, so of two concurrent batches the same one wins on every key.
 """
 
+from dataclasses import dataclass, field, replace
 from functools import partial
-
-import attrs
+from typing import Final
 
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.key_order import KeyOrder
@@ -42,11 +42,11 @@ from dynacache.versioning.collected import is_emptied
 from dynacache.versioning.extension import lacks_mark
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, BATCHED, CALL, DELETE, SET, TOUCH
 
-_READS_LIMIT = 3
+_READS_LIMIT: Final = 3
 """Quorum reads for one touch. It reads again if the key was written while it waited."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Job:
     """One client message: a single update, or a batch whose updates share a partition, level and timeout."""
 
@@ -55,13 +55,13 @@ class Job:
     updates: list[Update]
     is_batch: bool = False
     has_session: bool = False
-    reads: dict[Update, tuple[ReadOperation, Concluded]] = attrs.field(factory=dict)
+    reads: dict[Update, tuple[ReadOperation, Concluded]] = field(default_factory=dict)
     reads_left: int = 0
     until_s: float = 0.0
     """The deadline of a batch that waits for a sorted view."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Updater:
     """Runs all writes except the plain set. Errors raised to the caller mean that nothing was changed."""
 
@@ -74,10 +74,10 @@ class Updater:
     operations: Operations
     reader: Reader
     writer: Writer
-    parts: InParts = attrs.field(init=False)
-    leases: Leases = attrs.field(init=False)
+    parts: InParts = field(init=False)
+    leases: Leases = field(init=False)
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self.parts = InParts(self.turn, self.in_flight, self.start)
         self.leases = Leases(self.turn, self.local)
 
@@ -232,7 +232,7 @@ class Updater:
         if job.is_batch:
             retry = partial(self._reload, job)
         else:
-            retry = partial(self.start, job.connection, attrs.evolve(first.request, until_s=job.until_s), first.rest)
+            retry = partial(self.start, job.connection, replace(first.request, until_s=job.until_s), first.rest)
         self.in_flight.defer(job.connection, job.rid, retry)
 
     # Store and replicate

@@ -4,7 +4,7 @@ A replica without room for one record refuses them all, so that its readers neve
 the records later from hints or repair.
 """
 
-import attrs
+from dataclasses import dataclass
 
 from dynacache.coordinator.quorum.routes import Target
 from dynacache.coordinator.write.group import WriteGroup
@@ -14,7 +14,7 @@ from dynacache.types import NodeId
 from dynacache.wire.messages import TAKEN_UNCOUNTED, WHOLE_GROUP, WRITE
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class BatchGroup(WriteGroup):
     """A write group with a single entry in ``replies``, whose keys never continue alone."""
 

@@ -9,8 +9,8 @@ anti-entropy visits the partition first. See Dynamo, section 4.6, for sloppy quo
 """
 
 from collections.abc import Callable
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache import fast_paths
 from dynacache.coordinator.cluster_view import ClusterView
@@ -38,18 +38,18 @@ from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, LAG_REPLY, TAKEN_UNCOUN
 
 __all__ = ["BULK_BYTES", "WriteGroup"]
 
-BULK_BYTES = 256 * 1024
+BULK_BYTES: Final = 256 * 1024
 """A record larger than this travels on the peer's bulk connection, so that it delays no acknowledgement."""
 
-_RESEND_LIMIT = 3
-_UNCOUNTED = {
+_RESEND_LIMIT: Final = 3
+_UNCOUNTED: Final = {
     TAKEN_UNCOUNTED: "its replica is stale",
     BELOW_WATERMARK: "it may have evicted a newer version",
     DiskFailed.code: "it cannot write to its disk",
 }
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class WriteGroup(Pending):
     """Writes under way to one route.
 
@@ -65,9 +65,9 @@ class WriteGroup(Pending):
     level: int
     timeout_ms: int
     bulk: bool = False
-    replies: list[tuple[ConnectionId, Message]] = attrs.field(factory=list)
-    payload: list[bytes] = attrs.field(factory=list)
-    partitions: list[int] = attrs.field(factory=list)
+    replies: list[tuple[ConnectionId, Message]] = field(default_factory=list)
+    payload: list[bytes] = field(default_factory=list)
+    partitions: list[int] = field(default_factory=list)
     size_bytes: int = 0
     answered: bool = False
     request_id: int = 0
@@ -76,15 +76,15 @@ class WriteGroup(Pending):
     """Restarts the unanswered writes under the current owners."""
     rewrite: Callable[["WriteGroup", int, bytes], bool] | None = None
     """Writes the key at a position again above a rival, and takes its reply over; False if that is needless."""
-    tally: Tally = attrs.field(init=False)
-    waiting: dict[ConnectionId, Target] = attrs.field(factory=dict)
-    _used: set[NodeId] = attrs.field(factory=set)
+    tally: Tally = field(init=False)
+    waiting: dict[ConnectionId, Target] = field(default_factory=dict)
+    _used: set[NodeId] = field(default_factory=set)
     _sent_at_s: float = 0.0
     _resends: int = 0
     _digest: int = 0
     _is_over: bool = False
-    _solos: dict[int, "WriteGroup"] = attrs.field(factory=dict)
-    _refusals: dict[NodeId, int] = attrs.field(factory=dict)
+    _solos: dict[int, "WriteGroup"] = field(default_factory=dict)
+    _refusals: dict[NodeId, int] = field(default_factory=dict)
     """The code of each replica whose answer did not count."""
 
     def start(self) -> None:

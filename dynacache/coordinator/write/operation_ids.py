@@ -4,17 +4,17 @@ Only the key is kept with the id. A retry replicates the key's current record, w
 attempt's version. Ids live in two generations, so expiring them needs no queue and no timestamps.
 """
 
-import attrs
+from dataclasses import dataclass, field
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class OperationIds:
     """Keys by operation id, for ``lifetime_s`` or ``limit`` entries, whichever is less."""
 
     limit: int
     lifetime_s: float
-    _young: dict[bytes, bytes] = attrs.field(factory=dict)
-    _old: dict[bytes, bytes] = attrs.field(factory=dict)
+    _young: dict[bytes, bytes] = field(default_factory=dict)
+    _old: dict[bytes, bytes] = field(default_factory=dict)
     _turned_at_s: float = 0.0
 
     def remember(self, operation_id: bytes, key: bytes) -> None:

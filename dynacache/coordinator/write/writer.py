@@ -5,7 +5,8 @@ its route and consistency level, and ``flush`` sends the groups. A version is cr
 reachable and there is room for it, so an ``UnavailableError`` always means that nothing was changed.
 """
 
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.in_flight import InFlight
@@ -27,12 +28,12 @@ from dynacache.versioning import packed
 from dynacache.versioning.packed import MANY, TAGGED
 from dynacache.wire.messages import DONE, GROUP_LIMIT_KEYS
 
-_QUORUM = int(Level.QUORUM)
-_SPREAD_TIMEOUT_MS = 1_000
-_GROUP_LIMIT_BYTES = 4 * 1024 * 1024
+_QUORUM: Final = int(Level.QUORUM)
+_SPREAD_TIMEOUT_MS: Final = 1_000
+_GROUP_LIMIT_BYTES: Final = 4 * 1024 * 1024
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Writer:
     """Collects this turn's writes into groups."""
 
@@ -42,7 +43,7 @@ class Writer:
     in_flight: InFlight
     key_events: KeyEvents
     operations: OperationIds
-    groups: dict[tuple[Route, int, int, bool, int, bool], WriteGroup] = attrs.field(factory=dict)
+    groups: dict[tuple[Route, int, int, bool, int, bool], WriteGroup] = field(default_factory=dict)
 
     def set(
         self,

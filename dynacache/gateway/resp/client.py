@@ -1,10 +1,9 @@
 """What command handlers see: the state of one connection, and what all connections of a node share."""
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Protocol
-
-import attrs
 
 from dynacache.events import Message
 from dynacache.gateway.resp.native import Entry
@@ -64,7 +63,7 @@ class Host(Protocol):
         """End a connection's subscription, if it has one."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Shared:
     """The state of one listener."""
 
@@ -72,9 +71,9 @@ class Shared:
     random: Random
     request_limit_bytes: int
     reply_limit_bytes: int
-    pins: Pins = attrs.field(factory=Pins, init=False)
-    clients: dict[int, "Client"] = attrs.field(factory=dict, init=False)
-    blocked: dict[bytes, dict["Client", None]] = attrs.field(factory=dict, init=False)
+    pins: Pins = field(default_factory=Pins, init=False)
+    clients: dict[int, "Client"] = field(default_factory=dict, init=False)
+    blocked: dict[bytes, dict["Client", None]] = field(default_factory=dict, init=False)
     """The clients in a blocking pop by key, in order of arrival."""
 
     def is_pinned(self, connection: int, key: bytes) -> bool:
@@ -87,16 +86,16 @@ class Shared:
             next(iter(self.blocked[key])).wake()
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Transaction:
     """The commands since ``MULTI``."""
 
-    commands: list[tuple[Command, Sequence[bytes]]] = attrs.field(factory=list)
+    commands: list[tuple[Command, Sequence[bytes]]] = field(default_factory=list)
     size_bytes: int = 0
     has_failed: bool = False
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Client:
     """One connection."""
 
@@ -115,14 +114,14 @@ class Client:
     namespace: str = DEFAULT
     head: bytes = b""
     """The prefix of the namespace's keys."""
-    labels: dict[str, str] = attrs.field(factory=dict)
+    labels: dict[str, str] = field(default_factory=dict)
     """Its ``name``, ``lib-name`` and ``lib-ver``."""
     transaction: Transaction | None = None
     is_executing: bool = False
     """``EXEC`` is running, so no command blocks."""
-    watched: dict[bytes, Entry] = attrs.field(factory=dict)
-    channels: dict[bytes, None] = attrs.field(factory=dict)
-    patterns: dict[bytes, None] = attrs.field(factory=dict)
+    watched: dict[bytes, Entry] = field(default_factory=dict)
+    channels: dict[bytes, None] = field(default_factory=dict)
+    patterns: dict[bytes, None] = field(default_factory=dict)
     channel_namespace: str = DEFAULT
     """The namespace of its subscriptions."""
     is_closing: bool = False

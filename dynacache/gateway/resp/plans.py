@@ -6,6 +6,7 @@ earlier command has been answered, and later commands wait for it. Other connect
 """
 
 from collections.abc import Callable, Generator, Sequence
+from dataclasses import dataclass
 from types import GeneratorType
 from typing import Any, TypeVar
 
@@ -25,7 +26,7 @@ Plan = Any
 """A reply, an `Ask` or a `Script`."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Ask:
     """Native requests, and the function that makes the reply from theirs."""
 

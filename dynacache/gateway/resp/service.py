@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable, Sequence
+from typing import Final
 
 import trio
 
@@ -24,7 +25,7 @@ from dynacache.server.memory import ResidentMemory
 from dynacache.server.server import Server
 from dynacache.wire.messages import LISTEN
 
-_STARTING = "this node has not joined a cluster yet"
+_STARTING: Final = "this node has not joined a cluster yet"
 
 
 class RespService:

@@ -5,8 +5,8 @@ runs a native subscription on the node's own client.
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 
-import attrs
 import trio
 
 from dynacache.client.channels import Message
@@ -22,20 +22,20 @@ from dynacache.server.data_loop import DataLoop
 _Done = Callable[[CommandError | None], None]
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Subscriber:
-    scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     subscription: AsyncSubscription[Message] | None = None
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Subscriptions:
     """The native subscriptions of one listener, by connection."""
 
     loop: DataLoop
     native: AsyncClient
     nursery: trio.Nursery
-    _subscribers: dict[int, _Subscriber] = attrs.field(factory=dict, init=False)
+    _subscribers: dict[int, _Subscriber] = field(default_factory=dict, init=False)
 
     def change(self, client: Client, channels: Sequence[bytes], patterns: Sequence[bytes], done: _Done) -> None:
         """Replace a connection's channels and patterns. One change runs at a time."""

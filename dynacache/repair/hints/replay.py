@@ -12,10 +12,9 @@ partition first.
 
 from collections import deque
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from itertools import islice
-from typing import Any
-
-import attrs
+from typing import Any, Final
 
 from dynacache.config.hints import HintConfig
 from dynacache.coordinator.cluster_view import ClusterView
@@ -33,20 +32,20 @@ from dynacache.types import NodeId
 from dynacache.versioning import packed
 from dynacache.wire.messages import TAKEN_UNCOUNTED, WHOLE_GROUP, WRITE
 
-_FINAL = (TAKEN_UNCOUNTED, BELOW_WATERMARK)
+_FINAL: Final = (TAKEN_UNCOUNTED, BELOW_WATERMARK)
 """Answers after which sending a hint again would change nothing."""
-_OFFERS_PER_TICK = 200
-_CHECKS_PER_TICK = 1_000
-_TICK_S = 0.1
-_OFFERED_SHARE = 0.25
+_OFFERS_PER_TICK: Final = 200
+_CHECKS_PER_TICK: Final = 1_000
+_TICK_S: Final = 0.1
+_OFFERED_SHARE: Final = 0.25
 """The final share of its lifetime in which a hint is offered to all owners."""
-_SETTLINGS_BEFORE_OFFER = 2
+_SETTLINGS_BEFORE_OFFER: Final = 2
 """Multiples of ``settle_s`` before a refused delta is offered. By then a hint with the whole collection has arrived."""
-_OFFER_ATTEMPTS = 10
+_OFFER_ATTEMPTS: Final = 10
 """How often a failed offer is repeated in that share."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Delivery(Pending):
     """One batch in flight to its target."""
 
@@ -75,7 +74,7 @@ class _Delivery(Pending):
         return False
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class HintReplay:
     """Drives the replay of a hint store."""
 
@@ -88,11 +87,11 @@ class HintReplay:
     next_tick_s: float = 0.0
     is_durable: bool = False
     """Hints survive a restart, so a stopping node keeps those that it cannot hand over."""
-    _busy: dict[NodeId, _Delivery] = attrs.field(factory=dict)
-    _not_before_s: dict[NodeId, float] = attrs.field(factory=dict)
-    _to_check: Iterator[tuple[NodeId, bytes]] = attrs.field(factory=lambda: iter(()))
+    _busy: dict[NodeId, _Delivery] = field(default_factory=dict)
+    _not_before_s: dict[NodeId, float] = field(default_factory=dict)
+    _to_check: Iterator[tuple[NodeId, bytes]] = field(default_factory=lambda: iter(()))
     """Hints to check after a change of owners."""
-    _queue: deque[tuple[float, NodeId, bytes]] = attrs.field(factory=deque)
+    _queue: deque[tuple[float, NodeId, bytes]] = field(default_factory=deque)
     """Hints to offer, each with the earliest time to do so."""
     _offers: int = 0
     _is_stopping: bool = False

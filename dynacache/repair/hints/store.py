@@ -16,10 +16,9 @@ Only the most recently written hint of a key keeps the flag that lets this proce
 import struct
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from itertools import islice
-from typing import Any
-
-import attrs
+from typing import Any, Final
 
 from dynacache.config.hints import HintConfig
 from dynacache.errors import DynacacheError, Overloaded
@@ -30,20 +29,20 @@ from dynacache.versioning import packed
 from dynacache.versioning.kernel import covers
 from dynacache.versioning.layout import decode
 
-HINT_OVERHEAD_BYTES = 96
+HINT_OVERHEAD_BYTES: Final = 96
 """The memory of a hint without its key and its copy of a record."""
 
-SCAN_LIMIT = 2_000
+SCAN_LIMIT: Final = 2_000
 """Hints per target that one call of ``ending`` examines."""
 
-_MARK = struct.Struct("<8sIq???")
+_MARK: Final = struct.Struct("<8sIq???")
 """The fields of a ``Hint`` before its record."""
 
-_SEGMENT_BYTES = 1 << 17
-_CLEAN_COUNT = 64
+_SEGMENT_BYTES: Final = 1 << 17
+_CLEAN_COUNT: Final = 64
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Hint:
     """One record for one absent owner, as it was when it was read."""
 
@@ -69,7 +68,7 @@ def _new_queue(log: Log | None = None) -> Queue:
     return Queue(table)
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class HintStore:
     """Hints by target."""
 
@@ -78,10 +77,10 @@ class HintStore:
     """Returns a record without its invalidated versions, or None."""
     stored: Callable[[int, bytes], bytes | None] = lambda partition, key: None
     """Returns the local replica's record of a key."""
-    _by_target: dict[NodeId, Queue] = attrs.field(factory=dict)
-    _bytes_by_target: dict[NodeId, int] = attrs.field(factory=dict)
-    _marks_log: Log = attrs.field(factory=lambda: Log(_SEGMENT_BYTES))
-    _copies: Queue = attrs.field(factory=_new_queue)
+    _by_target: dict[NodeId, Queue] = field(default_factory=dict)
+    _bytes_by_target: dict[NodeId, int] = field(default_factory=dict)
+    _marks_log: Log = field(default_factory=lambda: Log(_SEGMENT_BYTES))
+    _copies: Queue = field(default_factory=_new_queue)
     _serial: int = 0
     total_bytes: int = 0
     on_change: Callable[[NodeId, bytes, Hint | None], None] | None = None
@@ -118,7 +117,7 @@ class HintStore:
             self._serial += 1
             hint = Hint(self._serial.to_bytes(8), partition, now_ms - age_ms, counted, False, by_key, merged)
         else:
-            hint = attrs.evolve(known, counted=known.counted or counted, by_key=by_key, record=merged)
+            hint = replace(known, counted=known.counted or counted, by_key=by_key, record=merged)
         grown = hint.size_bytes(key) - (0 if known is None else known.size_bytes(key))
         if grown > 0 and not self._room(target, grown, known is None):
             return False

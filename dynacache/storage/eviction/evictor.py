@@ -5,8 +5,8 @@ tombstone as on the other replicas.
 """
 
 import sys
-
-import attrs
+from dataclasses import dataclass
+from typing import Final
 
 from dynacache.storage.eviction.policy import PATIENCE_COUNT, EvictionPolicy
 from dynacache.storage.expiry.expirer import Expirer
@@ -14,22 +14,22 @@ from dynacache.storage.invalidation import Invalidation
 from dynacache.storage.records import due_of, leaves_nothing, read_expiry
 from dynacache.storage.store import Store
 
-EVICTION_COST = 8
+EVICTION_COST: Final = 8
 """Work units for one eviction. Examining an entry costs 1."""
 
-EVICT_COUNT = 64
+EVICT_COUNT: Final = 64
 """Most entries evicted in one batch."""
 
-RESERVE_BYTES = 1024 * 1024
+RESERVE_BYTES: Final = 1024 * 1024
 """Memory kept free for the next writes, or 1/256 of the limit if that is less."""
 
-RESERVE_COUNT = 32
+RESERVE_COUNT: Final = 32
 """Most entries evicted for the reserve in one turn."""
 
-_RESERVE_LOG = 8
+_RESERVE_LOG: Final = 8
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Evictor:
     """Evicts records and counts them. ``expired`` counts victims that had expired but were not yet due."""
 

@@ -8,28 +8,28 @@ is one call, no slower than a binary search.
 import struct
 from array import array
 from collections.abc import Iterable
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.storage.merkle.contributions import DELETED
 
 __all__ = ["NEVER_S", "Ghost", "GhostShard"]
 
-NEVER_S = 2**32 - 1
+NEVER_S: Final = 2**32 - 1
 """A second that does not come: ``earliest_s`` of a shard in which nothing ends."""
 
 Ghost = tuple[int, int, int, int]
 """(fingerprint, hybrid time, contribution with the bit ``DELETED``, second at which it goes or 0)."""
 
-_NUMBER = struct.Struct("=Q")
+_NUMBER: Final = struct.Struct("=Q")
 _pack_number, _unpack_number = _NUMBER.pack, _NUMBER.unpack_from
-_ROW = struct.Struct("=QQI")
-_ROW_BYTES = _ROW.size
+_ROW: Final = struct.Struct("=QQI")
+_ROW_BYTES: Final = _ROW.size
 _pack_row, _unpack_row = _ROW.pack, _ROW.unpack_from
-_TIME_OF_ROW = struct.Struct("=Q12x")
+_TIME_OF_ROW: Final = struct.Struct("=Q12x")
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class GhostShard:
     """The rows. The caller counts bytes and keeps trees."""
 
@@ -39,8 +39,8 @@ class GhostShard:
     deleted: int = 0
     """How many of the ghosts are marked ``DELETED``."""
 
-    numbers: bytearray = attrs.field(factory=bytearray)
-    rows: bytearray = attrs.field(factory=bytearray)
+    numbers: bytearray = field(default_factory=bytearray)
+    rows: bytearray = field(default_factory=bytearray)
 
     @property
     def count(self) -> int:

@@ -12,8 +12,8 @@ charged in advance; otherwise early evictions would use more memory than they fr
 """
 
 from collections.abc import Callable, Iterator, Sequence
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.storage.eviction.ghost_shard import NEVER_S, Ghost, GhostShard
 from dynacache.storage.eviction.gone import GoneKeys
@@ -24,22 +24,22 @@ from dynacache.types import MissReason
 
 __all__ = ["GHOST_BYTES", "GHOST_SHARD_BYTES", "PART_COUNT", "Ghosts", "ShardGhost"]
 
-GHOST_BYTES = 30
+GHOST_BYTES: Final = 30
 """Bytes of one ghost: 8 + 8 + 8 + 4 and what arrays keep in reserve."""
 
-GHOST_SHARD_BYTES = 400
+GHOST_SHARD_BYTES: Final = 400
 """Bytes of a part that has ghosts, beside the ghosts; counted for every one that may ever have any."""
 
-PART_COUNT = 256
+PART_COUNT: Final = 256
 """Ghosts of a part, at most."""
 
 ShardGhost = tuple[int, int, int, int, int]
 """A shard, and the parts of a ``Ghost`` that is left there."""
 
-_PREFIX_SHIFT = 64 - PREFIX_BITS
+_PREFIX_SHIFT: Final = 64 - PREFIX_BITS
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Ghosts:
     """The ghosts of every shard. ``count`` is their number, ``grace_s`` how long a tombstone is kept."""
 
@@ -49,15 +49,15 @@ class Ghosts:
     limit_bytes: int
     grace_s: int = 0
     count: int = 0
-    watermarks: Watermarks = attrs.field(factory=Watermarks)
+    watermarks: Watermarks = field(default_factory=Watermarks)
     on_leave: Callable[[Sequence[ShardGhost]], None] | None = None
     """Called with new ghosts."""
 
-    _parts: dict[int, GhostShard] = attrs.field(factory=dict)
+    _parts: dict[int, GhostShard] = field(default_factory=dict)
     """By ``shard << _part_bits | first bits of the fingerprint``."""
 
-    _part_bits: int = attrs.field(init=False)
-    _part_shift: int = attrs.field(init=False)
+    _part_bits: int = field(init=False)
+    _part_shift: int = field(init=False)
     _absent: int = -1
     """A fingerprint that was looked for in vain: a write asks first, and takes then."""
 
@@ -66,7 +66,7 @@ class Ghosts:
     _extent: int = 0
     """Shards that are counted."""
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self._part_bits = _part_bits(self.shard_limit)
         self._part_shift = 64 - self._part_bits
 

@@ -7,28 +7,28 @@ written; if the cell is full, it may have been removed long ago. The array takes
 
 from array import array
 from collections.abc import Iterable
+from dataclasses import dataclass, field
 from itertools import repeat
-
-import attrs
+from typing import Final
 
 from dynacache.storage.merkle.contributions import REST_BITS, digest
 from dynacache.types import MissReason
 
-PLACES = 4
+PLACES: Final = 4
 """Keys that a cell remembers."""
 
-_BYTES_A_CELL = 2_048
-_LEAST_CELLS = 1 << 5
-_MOST_CELLS = 1 << 22
+_BYTES_A_CELL: Final = 2_048
+_LEAST_CELLS: Final = 1 << 5
+_MOST_CELLS: Final = 1 << 22
 
-_PLACE_BITS = 16
-_PRINT_MASK = 0xFFFC
-_PRINT_SHIFT = REST_BITS - _PLACE_BITS
+_PLACE_BITS: Final = 16
+_PRINT_MASK: Final = 0xFFFC
+_PRINT_SHIFT: Final = REST_BITS - _PLACE_BITS
 """The print is the highest bits that a fingerprint has of its key's digest; the cell's number is the lowest."""
 
-_NEWER_MASK = (1 << _PLACE_BITS * (PLACES - 1)) - 1
-_OLDEST_SHIFT = _PLACE_BITS * (PLACES - 1)
-_REASONS = (None, MissReason.EXPIRED, MissReason.EVICTED, MissReason.INVALIDATED)
+_NEWER_MASK: Final = (1 << _PLACE_BITS * (PLACES - 1)) - 1
+_OLDEST_SHIFT: Final = _PLACE_BITS * (PLACES - 1)
+_REASONS: Final = (None, MissReason.EXPIRED, MissReason.EVICTED, MissReason.INVALIDATED)
 """By the last two bits of a place; an empty one is 0."""
 
 
@@ -38,14 +38,14 @@ def cells_of(limit_bytes: int) -> int:
     return 1 << (wanted.bit_length() - 1)
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class GoneKeys:
     """The memory."""
 
     cells: int
-    _cells: "array[int]" = attrs.field(init=False, repr=False)
+    _cells: "array[int]" = field(init=False, repr=False)
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         assert self.cells & (self.cells - 1) == 0, "cells are addressed by mask"
         assert self.cells <= 1 << _PRINT_SHIFT, "a print says nothing that the cell has said"
         self._cells = array("Q", bytes(8 * self.cells))

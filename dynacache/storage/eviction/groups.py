@@ -9,7 +9,9 @@ After a change of settings, ``tend`` walks the store and moves entries to the qu
 
 from collections import deque
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
 from random import Random
+from typing import Final
 
 import attrs
 
@@ -24,9 +26,9 @@ from dynacache.storage.merkle.contributions import key_hash
 from dynacache.storage.segments import WORK_BYTES_LOG, Entry
 from dynacache.storage.tables import Table
 
-_LEAST_REST = 0.05
-_GROUP_CELLS_PART = 16
-_MOVE_COST = 3
+_LEAST_REST: Final = 0.05
+_GROUP_CELLS_PART: Final = 16
+_MOVE_COST: Final = 3
 
 
 @attrs.frozen
@@ -59,7 +61,7 @@ def make_policy(name: str, live: Table, random: Random, limit_bytes: int) -> Evi
     raise InvalidOption(f"eviction: got {name!r}, expected one of {', '.join(EVICTION_POLICIES)}")
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Groups:
     """All groups of a store. ``routed`` says that not every entry belongs to ``default``."""
 
@@ -67,16 +69,16 @@ class Groups:
     random: Random
     limit_bytes: int
     policy_name: str
-    default: EvictionPolicy = attrs.field(init=False)
-    routed: bool = attrs.field(init=False, default=False)
-    _default: Group = attrs.field(init=False)
-    _named: dict[bytes, Group] = attrs.field(init=False, factory=dict)
-    _former: list[Group] = attrs.field(init=False, factory=list)
+    default: EvictionPolicy = field(init=False)
+    routed: bool = field(init=False, default=False)
+    _default: Group = field(init=False)
+    _named: dict[bytes, Group] = field(init=False, default_factory=dict)
+    _former: list[Group] = field(init=False, default_factory=list)
     """Groups that were replaced, and may still hold entries."""
 
-    _moves: Iterator[int] | None = attrs.field(init=False, default=None)
+    _moves: Iterator[int] | None = field(init=False, default=None)
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self._default = self._make(GroupSettings(b"", self.policy_name))
         self.default = self._default.policy
 

@@ -11,28 +11,29 @@ the array has four to eight cells per entry, and more while it is small. It doub
 from collections import deque
 from collections.abc import Iterable
 from math import inf
+from typing import Final
 
 from dynacache.storage.segments import Entry, Queue
 from dynacache.storage.tables import Table
 
-LEAST_CELLS = 1 << 17
+LEAST_CELLS: Final = 1 << 17
 """Cells of a policy before it grows, where the limit has room for them."""
 
-MOST_CELLS = 1 << 24
+MOST_CELLS: Final = 1 << 24
 """Cells beyond which a policy does not grow, because copying more would be a pause."""
 
-PATIENCE_COUNT = 256
+PATIENCE_COUNT: Final = 256
 """Entries that one search for victims may examine and keep."""
 
-READ_SAMPLE_SPAN = 15
+READ_SAMPLE_SPAN: Final = 15
 """One read in eight, on average, is reported to other replicas, besides those that a policy calls ``news``."""
 
-READS_LIMIT = 32_768
+READS_LIMIT: Final = 32_768
 """Reads that wait to be reported. They take a megabyte."""
 
-_CELLS_AN_ENTRY = 4
-_BYTES_A_FIRST_CELL = 16
-_BYTES_A_CELL = 32
+_CELLS_AN_ENTRY: Final = 4
+_BYTES_A_FIRST_CELL: Final = 16
+_BYTES_A_CELL: Final = 32
 
 
 class EvictionPolicy:

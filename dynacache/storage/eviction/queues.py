@@ -11,6 +11,8 @@ a use. A loop longer than the cache then keeps its first part instead of nothing
 traces, plain LFU with aging was never more than a point better.
 """
 
+from typing import Final
+
 from dynacache.storage.eviction.policy import EvictionPolicy
 from dynacache.storage.merkle.contributions import key_hash
 from dynacache.storage.segments import Entry, Queue
@@ -19,12 +21,12 @@ from dynacache.storage.tables import Table
 S3FIFO, LFU = (0.1, 3), (0.01, 15)
 """The small queue's share of the bytes, and the most uses that are counted."""
 
-LOOKS_COUNT = 128
+LOOKS_COUNT: Final = 128
 """Entries examined for one victim before the next is evicted however it was used; fewer when ``patience`` ends."""
 
-_NEWS = bytes([not cell for cell in range(256)])
-_SLACK = 1.25
-_PATIENCE_BYTES_LOG = 15
+_NEWS: Final = bytes([not cell for cell in range(256)])
+_SLACK: Final = 1.25
+_PATIENCE_BYTES_LOG: Final = 15
 """Moving ``2**_PATIENCE_BYTES_LOG`` bytes takes as much patience as examining an entry."""
 
 

@@ -10,6 +10,7 @@ memory was short.
 from bisect import insort
 from operator import itemgetter
 from random import Random
+from typing import Final
 
 from dynacache.storage.eviction.policy import EvictionPolicy
 from dynacache.storage.merkle.contributions import key_hash
@@ -17,19 +18,19 @@ from dynacache.storage.records import read_expiry
 from dynacache.storage.segments import Entry, Queue
 from dynacache.storage.tables import Table
 
-DRAW_COUNT = 7
+DRAW_COUNT: Final = 7
 """Entries drawn for one victim; more while the pool is nearly empty."""
 
-POOL_COUNT = 16
+POOL_COUNT: Final = 16
 
-_TRIES_COUNT = 32
-_TICK_MASK = 255
-_TICKS_IN_TURNOVER_LOG = 6
-_STEPS = [bytes([tick]) * 256 for tick in range(256)]
-_SPAN_LOG = 4
+_TRIES_COUNT: Final = 32
+_TICK_MASK: Final = 255
+_TICKS_IN_TURNOVER_LOG: Final = 6
+_STEPS: Final = [bytes([tick]) * 256 for tick in range(256)]
+_SPAN_LOG: Final = 4
 """The first read in each span of ``2**_SPAN_LOG`` ticks, a quarter of a turnover, is reported to other replicas."""
 
-_NEWS = [bytes([tick >> _SPAN_LOG != span for tick in range(256)]) for span in range(256 >> _SPAN_LOG)]
+_NEWS: Final = [bytes([tick >> _SPAN_LOG != span for tick in range(256)]) for span in range(256 >> _SPAN_LOG)]
 _rank_of = itemgetter(0)
 
 

@@ -4,7 +4,8 @@ A plain value that needs no tombstone is removed in the second of its expiry. Th
 so their Merkle trees stay equal. Any other record is replaced by what ``packed.clean`` leaves of it.
 """
 
-import attrs
+from dataclasses import dataclass
+from typing import Final
 
 from dynacache.storage.changes import Cause
 from dynacache.storage.expiry.tombstones import TombstoneCollector
@@ -14,11 +15,11 @@ from dynacache.storage.store import Store
 from dynacache.types import MissReason
 from dynacache.versioning import packed
 
-_TRIM_LOOKS = 8
+_TRIM_LOOKS: Final = 8
 """Tombstones that may be examined for each expired record, to make room for those that expiry leaves."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Expirer:
     """Expires records and counts them."""
 

@@ -10,23 +10,24 @@ not matter, and they need no timers.
 
 from array import array
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Final
 
-import attrs
 from pyroaring import BitMap
 
 from dynacache.storage.records import deleted_ms, deleted_s
 from dynacache.storage.tables import Table
 
-SWEEP_INTERVAL_MS = 10_000
+SWEEP_INTERVAL_MS: Final = 10_000
 """Least time between the starts of two sweeps, unless the grace is so short that a sixteenth of it is less."""
 
-HELD_RETRY_MS = 60_000
+HELD_RETRY_MS: Final = 60_000
 """After this long, or a quarter of the least grace if that is less, a tombstone that had to stay is looked at again."""
 
-SHARD_REAPER_BYTES = 16
+SHARD_REAPER_BYTES: Final = 16
 """What the reaper keeps of every shard."""
 
-_NEVER = 2**63
+_NEVER: Final = 2**63
 
 
 def never(shard: int, key: bytes) -> bool:
@@ -34,18 +35,18 @@ def never(shard: int, key: bytes) -> bool:
     return False
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Reaper:
     """The state of the sweep. ``next_ms`` is the earliest instant at which there may be work, None without any."""
 
     grace_min_ms: int
     grace_max_ms: int
     next_ms: int | None = None
-    _looks_ms: "array[int]" = attrs.field(factory=lambda: array("Q"))
-    _departures_s: "array[int]" = attrs.field(factory=lambda: array("Q"))
+    _looks_ms: "array[int]" = field(default_factory=lambda: array("Q"))
+    _departures_s: "array[int]" = field(default_factory=lambda: array("Q"))
     _first_departure_s: int = _NEVER
     """No tombstone leaves by the clock before; the earliest may leave later."""
-    _left: list[int] = attrs.field(factory=list)
+    _left: list[int] = field(default_factory=list)
 
     @property
     def grace_s(self) -> int:

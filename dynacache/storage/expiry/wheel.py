@@ -8,26 +8,26 @@ Reads never rely on the wheel: they check the record to the millisecond.
 """
 
 from bisect import bisect_left, insort
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Final
 
 from dynacache.storage.records import due_of
 from dynacache.storage.segments import OFFSET_BITS, WORK_BYTES_LOG, Entry, Log, Segment
 
-_OFFSET_MASK = (1 << OFFSET_BITS) - 1
-_NEVER_S = (1 << 64 - OFFSET_BITS) - 1
+_OFFSET_MASK: Final = (1 << OFFSET_BITS) - 1
+_NEVER_S: Final = (1 << 64 - OFFSET_BITS) - 1
 
 
-@attrs.define(eq=False, repr=False)
+@dataclass(eq=False, repr=False, slots=True)
 class ExpiryWheel:
     """Finds the entries that are due. ``count`` is the number of live entries with a TTL."""
 
     _log: Log
     count: int = 0
-    _firsts: list[int] = attrs.field(factory=list)
+    _firsts: list[int] = field(default_factory=list)
     """By segment number, a second before which none of its timers is due."""
 
-    _ready: list[int] = attrs.field(factory=list)
+    _ready: list[int] = field(default_factory=list)
     """The numbers of segments that have due timers."""
 
     _backlog: int = 0

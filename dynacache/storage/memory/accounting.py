@@ -1,11 +1,14 @@
 """What entries cost, and the store's memory by use."""
 
+from dataclasses import dataclass
+from typing import Final
+
 import attrs
 
-ENTRY_BYTES = 32
+ENTRY_BYTES: Final = 32
 """What an entry takes beside its key and record: a header, a slot in the index, a share of its bucket, and a timer."""
 
-TIMER_BYTES = 8
+TIMER_BYTES: Final = 8
 
 
 def stored_bytes(key: bytes, record: bytes) -> int:
@@ -13,7 +16,7 @@ def stored_bytes(key: bytes, record: bytes) -> int:
     return len(key) + len(record) + ENTRY_BYTES
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Budget:
     """The memory limit in force, and the running total that every part of the engine adds to."""
 

@@ -7,8 +7,8 @@ refused before anything is evicted. Deletes of held keys are never refused, and 
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-
-import attrs
+from dataclasses import dataclass
+from typing import Final
 
 from dynacache.errors import InvalidRequest, OutOfMemory
 from dynacache.storage.eviction.evictor import EVICT_COUNT, Evictor
@@ -18,19 +18,19 @@ from dynacache.storage.records import is_tombstone, value_bytes
 from dynacache.storage.store import Store
 from dynacache.storage.tables import Table
 
-ADMIT_SHARE = 0.85
+ADMIT_SHARE: Final = 0.85
 """Above this share of the limit, records from repair are kept only as ghosts."""
 
-FILL_SHARE = 0.95
+FILL_SHARE: Final = 0.95
 """One record from repair may fill the store up to this share of the limit."""
 
-_AHEAD_LOG = 10
+_AHEAD_LOG: Final = 10
 """A write frees 1/1024 of the limit more than it needs, because evicting in batches is cheaper."""
 
 _Records = Sequence[tuple[bytes, bytes]]
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Admission:
     """Decides whether writes fit, and counts those that it refuses."""
 

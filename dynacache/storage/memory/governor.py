@@ -11,23 +11,25 @@ Growth that buffers explain counts only once it has lasted for ``SPIKE_S``, so o
 """
 
 from collections import deque
+from dataclasses import dataclass, field
+from typing import Final
 
 import attrs
 
 from dynacache.config.memory import MemoryConfig
 from dynacache.errors import InvalidOption
 
-SPIKE_S = 1.0
+SPIKE_S: Final = 1.0
 """How long buffers must hold memory before entries are evicted for it."""
 
-SETTLE_S = 2.0
+SETTLE_S: Final = 2.0
 """The time in which an eviction or a trim should show in resident memory."""
 
-_FIRST_SHARE = 0.9
-_LEAST_SHARE = 0.25
+_FIRST_SHARE: Final = 0.9
+_LEAST_SHARE: Final = 0.25
 """A store with less of the limit than this is a mistake in the limit."""
 
-_TRIM_SHARE = 0.03
+_TRIM_SHARE: Final = 0.03
 """The share of the limit by which the heap must have grown before the allocator is trimmed."""
 
 
@@ -56,26 +58,26 @@ class Verdict:
     at_floor: bool
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Governor:
     """``store_limit_bytes`` is the store's current limit, and ``first_bytes`` the one that it started with."""
 
     settings: MemoryConfig
     first_bytes: int
-    store_limit_bytes: int = attrs.field(init=False)
-    resident_bytes: int = attrs.field(init=False, default=0)
+    store_limit_bytes: int = field(init=False)
+    resident_bytes: int = field(init=False, default=0)
     """The last measurement, without a spike."""
-    base_bytes: int = attrs.field(init=False, default=0)
+    base_bytes: int = field(init=False, default=0)
     """The heap at the first measurement: the interpreter and what it has loaded."""
 
-    _answered_bytes: int = attrs.field(init=False, default=0)
+    _answered_bytes: int = field(init=False, default=0)
     """The resident memory for which the limit was last lowered."""
-    _lowered_s: float = attrs.field(init=False, default=0.0)
-    _trimmed_s: float = attrs.field(init=False, default=-SETTLE_S)
-    _buffers: deque[tuple[float, int]] = attrs.field(init=False, factory=deque)
+    _lowered_s: float = field(init=False, default=0.0)
+    _trimmed_s: float = field(init=False, default=-SETTLE_S)
+    _buffers: deque[tuple[float, int]] = field(init=False, default_factory=deque)
     """The time and the buffered bytes of the measurements of the last ``SPIKE_S``."""
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self.store_limit_bytes = self.first_bytes
 
     @property

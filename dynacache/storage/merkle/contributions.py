@@ -10,42 +10,45 @@ deliberately writes collisions.
 """
 
 from collections.abc import Callable
+from typing import Final
 
 import mmh3
 
 from dynacache.versioning import packed
 
-PREFIX_BITS = 14
+PREFIX_BITS: Final = 14
 """Bits of a key's hash, below those of its partition, by which leaves are told apart."""
 
-PREFIX_MASK = (1 << PREFIX_BITS) - 1
+PREFIX_MASK: Final = (1 << PREFIX_BITS) - 1
 
-REST_BITS = 64 - PREFIX_BITS
+REST_BITS: Final = 64 - PREFIX_BITS
 """Bits of a fingerprint behind the key's place in the tree; they are the last of ``digest(key, 0)``."""
 
-REST_MASK = (1 << REST_BITS) - 1
+REST_MASK: Final = (1 << REST_BITS) - 1
 
-DELETED = 1
+DELETED: Final = 1
 """Bit of a ghost: it stands for a tombstone, or for a value that has expired."""
 
-LEAVES_TOMBSTONE = 2
+LEAVES_TOMBSTONE: Final = 2
 """Bit of a contribution: the entry is an expiring value that leaves a tombstone, or such a tombstone."""
 
-CONTRIBUTION_MASK = 2**64 - 4
+CONTRIBUTION_MASK: Final = 2**64 - 4
 
-PLAIN_PREFIX = slice(1, packed.HEADER_BYTES + 16)
+PLAIN_PREFIX: Final = slice(1, packed.HEADER_BYTES + 16)
 """The version prefix of a record whose clock has one actor."""
 
-PLAIN_HEADS = frozenset(bytes((packed.VALUE, flags, 1)) for flags in range(256) if not flags & packed.MAY_BE_OUTLIVED)
+PLAIN_HEADS: Final = frozenset(
+    bytes((packed.VALUE, flags, 1)) for flags in range(256) if not flags & packed.MAY_BE_OUTLIVED
+)
 """Bytes 1 to 3 of the records whose contribution is ``digest(record[PLAIN_PREFIX], seed) & CONTRIBUTION_MASK``."""
 
 key_hash: Callable[[bytes], int] = mmh3.mmh3_32_uintdigest
 
 digest: Callable[[bytes, int], int] = mmh3.mmh3_x64_128_uintdigest
 _VALUE, _TOMBSTONE, _MANY = packed.VALUE, packed.TOMBSTONE, packed.MANY
-_HEADER_BYTES = packed.HEADER_BYTES
-_NEVER = bytes(8)
-_REMAINS = bytes((_TOMBSTONE, packed.MAY_BE_OUTLIVED | packed.EXPIRED | packed.BLIND))
+_HEADER_BYTES: Final = packed.HEADER_BYTES
+_NEVER: Final = bytes(8)
+_REMAINS: Final = bytes((_TOMBSTONE, packed.MAY_BE_OUTLIVED | packed.EXPIRED | packed.BLIND))
 """Kind and flags of the tombstone that a value leaves."""
 
 

@@ -6,9 +6,9 @@ reading the trees.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
 from itertools import islice
-
-import attrs
+from typing import Final
 
 from dynacache import fast_paths
 from dynacache.storage.eviction.ghost_shard import Ghost
@@ -31,16 +31,16 @@ from dynacache.storage.records import HEAD
 from dynacache.storage.tables import Table
 from dynacache.versioning.packed import MANY, version_prefix
 
-PENDING_LIMIT_COUNT = 16_384
+PENDING_LIMIT_COUNT: Final = 16_384
 """Most updates that are ever deferred."""
 
-PENDING_BYTES = 320
+PENDING_BYTES: Final = 320
 """Memory charged for one deferred update."""
 
-_SHARD_BYTES = 4
+_SHARD_BYTES: Final = 4
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class MerkleIndex:
     """Keeps ``trees`` in step with the records. ``live`` has the live records and is only read."""
 
@@ -51,7 +51,7 @@ class MerkleIndex:
     hash_seed: int = 0
     """32 bits, the same on every node of a cluster. Set it before anything is stored."""
 
-    pending: dict[bytes, bytes] = attrs.field(factory=dict)
+    pending: dict[bytes, bytes] = field(default_factory=dict)
     """By key, the version prefix that its leaf still counts, followed by the shard. Tuples here would double the pause
     of a garbage collection."""
 

@@ -6,9 +6,8 @@ tombstone exists only on a stale replica, where it will not go by itself.
 """
 
 from collections.abc import Iterable
-from typing import Any
-
-import attrs
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.merkle.contributions import (
@@ -26,7 +25,7 @@ from dynacache.versioning.layout import MANY
 RESIDENT, TOMBSTONE, GHOST, REAPED = range(4)
 """Kinds of a listed entry: a value held, a tombstone held, a value remembered, a tombstone remembered."""
 
-NEAR_MS = 2_000
+NEAR_MS: Final = 2_000
 """What leaves sooner than this is not listed."""
 
 Listed = tuple[int, int, int, int, int, int, bytes | None]
@@ -36,7 +35,7 @@ ListedGhost = tuple[int, int, int, int, bool]
 """(fingerprint, version hash, timestamp, due second or 0, whether it stands for a tombstone)."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Listing:
     """One listing of leaves at ``level``."""
 
@@ -45,7 +44,7 @@ class Listing:
     grace_s: int
     level: int
     now_ms: int
-    _listed: list[Listed] = attrs.field(init=False, factory=list)
+    _listed: list[Listed] = field(init=False, default_factory=list)
 
     def records(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         """Add some (key, record) pairs."""

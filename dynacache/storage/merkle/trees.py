@@ -16,42 +16,43 @@ store in slices, each less the writes that it has had so far. The XOR of the two
 import sys
 from array import array
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
 from functools import reduce
 from operator import xor
+from typing import Final
 
-import attrs
 from pyroaring import BitMap
 
 from dynacache.storage.merkle.contributions import PREFIX_BITS, PREFIX_MASK
 
-LEAST_LEVEL = 3
-MOST_LEVEL = PREFIX_BITS
-KEYS_A_LEAF = 10
+LEAST_LEVEL: Final = 3
+MOST_LEVEL: Final = PREFIX_BITS
+KEYS_A_LEAF: Final = 10
 """Entries a leaf that a tree is built for; it grows at twice as many and shrinks at a quarter."""
 
-SHARD_TREE_BYTES = 24
+SHARD_TREE_BYTES: Final = 24
 """What an empty tree costs: a root and two places in lists."""
 
-GROWTH_COST = 3
+GROWTH_COST: Final = 3
 """An entry that is added to a growing tree counts as so many looked at, as its record has to be digested."""
 
-_GROWTH_LEAVES = 4
-_SUMMED_LEVEL = 6
+_GROWTH_LEAVES: Final = 4
+_SUMMED_LEVEL: Final = 6
 """Up to this level, XORing the leaves one by one is faster than folding them."""
 
-_JOURNAL_COUNT = 4_096
+_JOURNAL_COUNT: Final = 4_096
 """Changes that the journal may have before clean-up shortens it by so many a slice: a few tenths of a millisecond."""
 
-_JOURNAL_PART_LOG = 2
+_JOURNAL_PART_LOG: Final = 2
 """A fourth of the journal, where that is more: it must not grow for ever."""
 
-_JOURNAL_MOST_COUNT = 8_192
+_JOURNAL_MOST_COUNT: Final = 8_192
 """No slice takes more out of it: a millisecond or two."""
 
-_HASH_BITS = 32
-_LEAF_BYTES = 8
+_HASH_BITS: Final = 32
+_LEAF_BYTES: Final = 8
 _NONE: "array[int]" = array("Q")
-_EMPTY_BYTES = sys.getsizeof(_NONE)
+_EMPTY_BYTES: Final = sys.getsizeof(_NONE)
 
 
 def leaves_bytes(level: int) -> int:
@@ -82,7 +83,7 @@ def _xor(first: "array[int]", second: "array[int]") -> "array[int]":
     return array("Q", joined.to_bytes(size, "little"))
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class _Growth:
     """A tree on its way to a higher level. ``base`` is the old one as it was at the start."""
 
@@ -94,37 +95,37 @@ class _Growth:
     """The number of leaves that have been rebuilt."""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Trees:
     """The trees of all shards. ``partition_count`` gives the bits of a hash that are the partition's."""
 
     partition_count: int
-    leaves: "list[array[int]]" = attrs.field(factory=list)
+    leaves: "list[array[int]]" = field(default_factory=list)
     """By shard; an empty array before the first entry. While a tree grows, what has changed since the start."""
 
-    drops: list[int] = attrs.field(factory=list)
+    drops: list[int] = field(default_factory=list)
     """By shard: by how many bits a prefix is shifted right to give its place in ``leaves``."""
 
-    journal: "array[int]" = attrs.field(factory=lambda: array("I"))
+    journal: "array[int]" = field(default_factory=lambda: array("I"))
     """``shard << PREFIX_BITS | prefix`` of changes whose roots have not been brought up to date."""
 
-    _noted: BitMap = attrs.field(factory=BitMap)
+    _noted: BitMap = field(default_factory=BitMap)
     """What was taken out of the journal lest it grow for ever."""
 
-    changed: BitMap = attrs.field(factory=BitMap)
+    changed: BitMap = field(default_factory=BitMap)
     """Of the same; all that was in the journal since it was last taken."""
 
     size_bytes: int = 0
-    prefix_shift: int = attrs.field(init=False)
+    prefix_shift: int = field(init=False)
     """``hash >> prefix_shift & PREFIX_MASK`` is the prefix of a key's hash."""
 
-    _roots: "array[int]" = attrs.field(factory=lambda: array("Q"))
-    _outdated: set[int] = attrs.field(factory=set)
+    _roots: "array[int]" = field(default_factory=lambda: array("Q"))
+    _outdated: set[int] = field(default_factory=set)
     """Shards whose root is not that of their leaves."""
 
     _growth: _Growth | None = None
 
-    def __attrs_post_init__(self) -> None:
+    def __post_init__(self) -> None:
         self.prefix_shift = _HASH_BITS - (self.partition_count - 1).bit_length() - PREFIX_BITS
 
     def extend(self, shards: int) -> None:

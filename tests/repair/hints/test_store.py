@@ -1,8 +1,8 @@
 """The hint store is bounded, merges the hints of a key, and never drops one that it accepted."""
 
+from dataclasses import replace
 from random import Random
 
-import attrs
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
@@ -332,5 +332,5 @@ def test_records_admitted_together_are_all_accepted(sizes: list[tuple[int, int]]
 
 def _never_outlived(record: bytes) -> bytes:
     collection = opened(record)
-    dots = {dot: attrs.evolve(version, flags=0) for dot, version in collection.state.dots.items()}
-    return sealed(attrs.evolve(collection, state=attrs.evolve(collection.state, dots=dots)), 0)
+    dots = {dot: replace(version, flags=0) for dot, version in collection.state.dots.items()}
+    return sealed(replace(collection, state=replace(collection.state, dots=dots)), 0)
