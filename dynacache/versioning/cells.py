@@ -38,10 +38,14 @@ CELL_BYTES: Final = _HEAD.size
 TIME_LIMIT: Final = 1 << 61
 """Greater than every hybrid time."""
 
-_HAS_TAGS, _HAS_OLDEST, _HAS_SINCE = 4 * TIME_LIMIT, 2 * TIME_LIMIT, TIME_LIMIT
+_HAS_TAGS: Final = 4 * TIME_LIMIT
+_HAS_OLDEST: Final = 2 * TIME_LIMIT
+_HAS_SINCE: Final = TIME_LIMIT
 MARKS_AT: Final = 16
 """The offset of the byte that holds the origin flags."""
-_TAGS_MARK, _OLDEST_MARK, _SINCE_MARK = 0x80, 0x40, 0x20
+_TAGS_MARK: Final = 0x80
+_OLDEST_MARK: Final = 0x40
+_SINCE_MARK: Final = 0x20
 LEAST_MARK: Final = _SINCE_MARK
 """The smallest value of that byte with any flag set."""
 _TIME: Final = struct.Struct(">Q")

@@ -9,6 +9,7 @@ would otherwise return under the time of the latest increment.
 
 from collections.abc import Callable
 from dataclasses import replace
+from typing import Final
 
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import (
@@ -23,7 +24,10 @@ from dynacache.versioning.kernel import (
     remains,
 )
 
-ALIVE, DEAD, GUARDED, WIPED = range(4)
+ALIVE: Final = 0
+DEAD: Final = 1
+GUARDED: Final = 2
+WIPED: Final = 3
 """Unaffected; removed as by expiry; removed with a tombstone; removed without a trace, like all it superseded."""
 
 Fate = Callable[[Version], int]

@@ -22,10 +22,20 @@ from typing import Final
 from dynacache.errors import TooManySiblings
 from dynacache.versioning.actors import FLOOR, Actor, Dot
 
-REGISTER, TOMBSTONE, COUNTER, COLLECTION = 1, 2, 3, 4
+REGISTER: Final = 1
+TOMBSTONE: Final = 2
+COUNTER: Final = 3
+COLLECTION: Final = 4
 """Version kinds: a plain value, a delete, one actor's subtotal of a counter, and a collection's type, TTL and tags."""
 
-RAW, MAY_BE_OUTLIVED, BLIND, FILL, EXPIRED, TAGGED, SLIDING, COMPRESSED = 1, 2, 4, 8, 16, 32, 64, 128
+RAW: Final = 1
+MAY_BE_OUTLIVED: Final = 2
+BLIND: Final = 4
+FILL: Final = 8
+EXPIRED: Final = 16
+TAGGED: Final = 32
+SLIDING: Final = 64
+COMPRESSED: Final = 128
 """Version flags.
 
 - RAW: the payload is bytes, not msgpack.

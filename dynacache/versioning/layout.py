@@ -38,7 +38,7 @@ from dynacache.versioning.pruning import pruned
 HEADER: Final = struct.Struct(">BBBBBQQQ")
 """local, kind, flags, entry_count, dot_index, time, expire_ms, created_ms."""
 
-HEADER_BYTES: Final = HEADER.size
+HEADER_BYTES: Final[int] = HEADER.size
 
 ENTRY: Final = struct.Struct(">QII")
 """birth, writer, n."""
@@ -54,7 +54,9 @@ OWN_BASE: Final = 1
 OWN_MEMBERS: Final = 2
 """Bit of byte 0, with OWN_BASE: the collection was deleted, and our member actor may write the next one."""
 
-VALUE, TOMBSTONE, MANY = REGISTER, TOMBSTONE_VERSION, 3
+VALUE: Final[int] = REGISTER
+TOMBSTONE: Final[int] = TOMBSTONE_VERSION
+MANY: Final[int] = 3
 """Record kinds. The first two equal the kind of their only version."""
 
 COLLECTED: Final = 1
