@@ -4,7 +4,24 @@ from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-BOUNDS_S: Final = (5e-5, 1e-4, 2.5e-4, 5e-4, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
+BOUNDS_S: Final[tuple[float, ...]] = (
+    5e-5,
+    1e-4,
+    2.5e-4,
+    5e-4,
+    0.001,
+    0.0025,
+    0.005,
+    0.01,
+    0.025,
+    0.05,
+    0.1,
+    0.25,
+    0.5,
+    1.0,
+    2.5,
+    5.0,
+)
 """The inclusive upper bound of each bucket."""
 
 

@@ -20,6 +20,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 import msgpack
+from mypy_extensions import mypyc_attr
 
 from dynacache import fast_paths
 from dynacache.versioning.actors import Dot
@@ -77,6 +78,7 @@ class Collection:
     is_partial: bool = False
 
 
+@mypyc_attr(native_class=False)
 class Collected(bytes):
     """A record whose bytes are only the head.
 

@@ -310,7 +310,7 @@ def apply_touch(state: State, expire_ms: int, dot: Dot | None) -> State:
     """
     seen = resolve(state.dots, None)
     parts = [*seen.parts, *seen.collections[:1]]
-    if dot is not None and dot not in (seen.base, *seen.cells, *seen.collections):
+    if dot is not None and dot != seen.base and dot not in seen.cells and dot not in seen.collections:
         return state
     raised = {part: replace(state.dots[part], expire_ms=expire_ms) for part in parts}
     raised = {part: v for part, v in raised.items() if longest(state.dots[part].expire_ms, expire_ms) == expire_ms}

@@ -8,6 +8,7 @@ import re
 from typing import Any, Final
 
 import attrs
+from mypy_extensions import mypyc_attr
 
 from dynacache.errors import (
     AuthenticationFailed,
@@ -54,18 +55,22 @@ class CommandError(Exception):
         self.cause = cause
 
 
+@mypyc_attr(native_class=False)
 class Unordered(list[Any]):
     """A set in RESP3, an array in RESP2."""
 
 
+@mypyc_attr(native_class=False)
 class Pairs(list[tuple[Any, Any]]):
     """An array of pairs in RESP3, a flat array in RESP2."""
 
 
+@mypyc_attr(native_class=False)
 class Push(list[Any]):
     """An out-of-band message in RESP3, an array in RESP2."""
 
 
+@mypyc_attr(native_class=False)
 class Several(list[Any]):
     """Several replies to one command."""
 

@@ -49,7 +49,10 @@ _SEPARATELY: Final = "Reads each key separately."
 
 @command("ZADD", -4, WRITE, note="`INCR` with a condition reads the score, then adds to it.")
 def _zadd(client: Client, key: bytes, *arguments: bytes) -> Plan:
-    at = next((at for at, word in enumerate(arguments) if word.upper() not in (*_FLAGS, b"INCR")), len(arguments))
+    at = next(
+        (at for at, word in enumerate(arguments) if word.upper() not in _FLAGS and word.upper() != b"INCR"),
+        len(arguments),
+    )
     words, rest = {word.upper() for word in arguments[:at]}, arguments[at:]
     if not rest or len(rest) % 2:
         raise syntax_error()
