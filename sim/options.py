@@ -49,6 +49,8 @@ class Options:
     increment_share: float = 0.1
     first_factor: int = 0
     """Replication factor of the first named namespace, or 0 for the cluster's."""
+    first_colocated: bool = False
+    """Whether the first named namespace keeps its keys in one partition."""
     namespaces: int = 0
     """Named namespaces. Keys are spread over them and the default one."""
     tags: int = 0

@@ -91,6 +91,12 @@ class Restore:
         factor = current["settings"]["replication_factor"]
         if current["is_set"] and wanted.pop("replication_factor", factor) != factor:
             self.notes.append(f"{shown}: kept its replication factor, which cannot be changed")
+        is_colocated = current["settings"].get("colocated", False)  # an earlier release does not know the setting
+        if wanted.pop("colocated", False) != is_colocated:
+            if current["is_set"]:
+                self.notes.append(f"{shown}: is {'still' if is_colocated else 'not'} colocated, unlike in the backup")
+            else:
+                wanted["colocated"] = True
         try:
             namespace.configure(wanted, version=current["version"])
         except RequestError as error:

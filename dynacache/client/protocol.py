@@ -49,8 +49,9 @@ class ClientProtocol:
     """The last (member table, states) that the node pushed. The reader resets it to None."""
     compressions: Any = attrs.field(default=None, init=False)
     factors: Any = attrs.field(default=None, init=False)
+    colocated: Any = attrs.field(default=None, init=False)
     strong: Any = attrs.field(default=None, init=False)
-    """The compression and replication factors of namespaces, and the strong ones, pushed with the topology."""
+    """The settings of namespaces that are pushed with the topology."""
     hot: Any = attrs.field(default=None, init=False)
     """The hashes of the node's hot keys, pushed with the topology."""
     refusal: DynacacheError | None = attrs.field(default=None, init=False)
@@ -293,6 +294,7 @@ class ClientProtocol:
             self.factors = message[6] if len(message) > 6 else None
             self.strong = message[7] if len(message) > 7 else None
             self.hot = message[8] if len(message) > 8 else None
+            self.colocated = message[9] if len(message) > 9 else None
             if len(message) > 4:
                 self._learn_time(message[4], now_s)
         elif message[0] == TIME and len(message) >= 3:

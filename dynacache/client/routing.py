@@ -20,11 +20,11 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint, Misdirected
-from dynacache.cluster.placement.partitions import key_hash, partition_of_key
+from dynacache.cluster.placement.partitions import key_hash, partition_of_key, partitions_of
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberState, MemberTable
 from dynacache.errors import ClusterMismatch, InvalidRequest, ProtocolError
-from dynacache.namespaces.names import DEFAULT, FACTOR_LIMIT, check_name, prefix, with_factor
+from dynacache.namespaces.names import COLOCATED, DEFAULT, FACTOR_LIMIT, check_name, prefix, with_factor
 from dynacache.parsing import Address, format_address
 from dynacache.types import MEMBER_STOPPING
 
@@ -53,8 +53,8 @@ class Router:
     seeds: tuple[Endpoint, ...] = attrs.field(default=(), init=False)
     is_direct: bool | None = attrs.field(default=None, init=False)
     """Whether members are reached at their own addresses or by a `Detour`; None until one has been reached."""
-    _factors: dict[bytes, int] = attrs.field(factory=dict, init=False)
-    """Replication factors of the namespaces that set one, by key prefix."""
+    _layouts: dict[bytes, int] = attrs.field(factory=dict, init=False)
+    """The layouts of the namespaces that have one, by key prefix."""
     _by_node: dict[str, Endpoint] = attrs.field(factory=dict, init=False)
     _partitions: list[tuple[Endpoint, ...]] = attrs.field(factory=list, init=False)
     _shift: int = attrs.field(default=0, init=False)
@@ -73,7 +73,7 @@ class Router:
     def copy(self) -> "Router":
         """Return a router with the same topology and no connections or failures, for a forked process."""
         router = Router.from_seeds([seed.address for seed in self.seeds], self.pinned_cluster_id)
-        router.compressions, router.strong, router._factors = self.compressions, self.strong, self._factors
+        router.compressions, router.strong, router._layouts = self.compressions, self.strong, self._layouts
         router.on_hot, router.is_direct = self.on_hot, self.is_direct
         for seed, original in zip(router.seeds, self.seeds, strict=True):
             seed.node_id, seed.shared = original.node_id, original.shared
@@ -138,15 +138,16 @@ class Router:
 
     def _numbered(self, key: bytes) -> int:
         """Return the partition of a key with a namespace prefix or a hash tag."""
-        factor = self._factors.get(key[: 2 + key[1]], 0)
-        number = partition_of_key(with_factor(key, factor) if factor else key, self._shift)
+        layout = self._layouts.get(key[: 2 + key[1]], 0)
+        number = partition_of_key(with_factor(key, layout) if layout else key, self._shift)
         return number if number < len(self._partitions) else 0
 
     def numbers_of(self, head: bytes) -> range:
         """Return the partitions of the namespace with this key prefix; none before the first topology."""
-        count = 0 if self.table is None else self.table.partition_count
-        factor = self._factors.get(head, 0)
-        return range(factor * count, (factor + 1) * count)
+        if self.table is None:
+            return range(0)
+        layout = self._layouts.get(head, 0)
+        return partitions_of(with_factor(head, layout) if layout else head, self._shift)
 
     def owners_of(self, partition: int) -> tuple[Endpoint, ...]:
         """The owners of a partition in order of preference; none before the first topology."""
@@ -224,6 +225,7 @@ class Router:
         compressions: Any = None,
         factors: Any = None,
         source: Endpoint | None = None,
+        colocated: Any = None,
     ) -> None:
         """Take a pushed topology in wire form. Raises ProtocolError if it is malformed or from another cluster."""
         if not isinstance(states, dict):
@@ -242,11 +244,14 @@ class Router:
         if isinstance(compressions, dict):
             known = ((name, how) for name, how in compressions.items() if isinstance(name, str) and how == "zstandard")
             self.compressions.update(known)
-        self._factors = {
+        layouts = {
             prefix(name): factor
             for name, factor in (factors.items() if isinstance(factors, dict) else ())
             if type(factor) is int and 0 < factor <= FACTOR_LIMIT and _is_name(name)
         }
+        for name in filter(_is_name, colocated if isinstance(colocated, list | tuple) else ()):
+            layouts[prefix(name)] = layouts.get(prefix(name), 0) | COLOCATED
+        self._layouts = layouts
 
     def learn_strong(self, names: Any) -> None:
         """Take the strong namespaces of a pushed topology. Other threads never see one missing that remains."""

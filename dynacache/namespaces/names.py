@@ -2,15 +2,15 @@
 
 - Default namespace: the key itself, or ``00 00 key`` if it begins with byte 0 or ``{``.
 - Named namespace: ``00 len(name) name key``.
-- Between nodes, with a replication factor of its own: ``00 len(name)+1 name factor key``.
+- Between nodes, if it is colocated or has a replication factor of its own: ``00 len(name)+1 name layout key``.
 
 `qualify` is injective, and `split` rejects every key that it cannot produce. Escaping ``{`` puts keys with a
 leading hash tag among those that begin with byte 0, so placement need not search the others for a tag. Requests are
 not checked for an unescaped ``{``: it would only be a separate key that our clients cannot name.
 
-The factor is in the key so that a node can place it before it knows the namespace's settings. The node that
-receives a request adds it (`with_factor`), and clients never see it (`without_factor`). Every byte of a name is
-larger than any factor, so the forms are unambiguous.
+The *layout* is one byte: the factor, plus `COLOCATED`. It is in the key so that a node can place the key before it
+knows the namespace's settings. The node that receives a request adds it (`with_factor`), and clients never see it
+(`without_factor`). Every byte of a name is larger than any layout, so the forms are unambiguous.
 
 Names use few characters because they appear in configuration, metrics, file names and command lines. They start
 with a letter or digit, so that none looks like an option.
@@ -25,9 +25,13 @@ DEFAULT: Final = ""
 NAME_LIMIT: Final = 64
 """The most characters in a name."""
 OVERHEAD_LIMIT_BYTES: Final = NAME_LIMIT + 3
-"""The most bytes that qualifying adds to a key, including one for the replication factor."""
+"""The most bytes that qualifying adds to a key, including one for the layout."""
 FACTOR_LIMIT: Final = 9
-"""The largest replication factor. It is below every byte of a name."""
+"""The largest replication factor."""
+COLOCATED: Final = 16
+"""Added to the factor in the layout of a namespace whose keys share one partition."""
+LAYOUTS: Final = frozenset(range(1, FACTOR_LIMIT + 1)) | frozenset(range(COLOCATED, COLOCATED + FACTOR_LIMIT + 1))
+"""The layouts that a key can name."""
 
 _FIRST: Final = frozenset(b"abcdefghijklmnopqrstuvwxyz0123456789")
 _OTHERS: Final = _FIRST | frozenset(b"._-")
@@ -48,15 +52,12 @@ def check_name(name: object) -> str:
     )
 
 
-def prefix(name: str, factor: int = 0) -> bytes:
-    """Return a namespace's key prefix, which is empty for the default one.
-
-    ``factor`` is the namespace's own replication factor, or 0.
-    """
+def prefix(name: str, layout: int = 0) -> bytes:
+    """Return a namespace's key prefix, which is empty for the default one. Between nodes it includes the layout."""
     if not check_name(name):
         return b""
     return (
-        b"\x00%c%b%c" % (len(name) + 1, name.encode(), factor) if factor else b"\x00%c%b" % (len(name), name.encode())
+        b"\x00%c%b%c" % (len(name) + 1, name.encode(), layout) if layout else b"\x00%c%b" % (len(name), name.encode())
     )
 
 
@@ -96,7 +97,7 @@ def split(qualified: bytes) -> tuple[str, bytes]:
 
 
 def _clients(found: bytes) -> bytes:
-    """Return a client's prefix. Raises ``InvalidRequest`` if it contains a replication factor."""
+    """Return a client's prefix. Raises ``InvalidRequest`` if it contains a layout."""
     if bare(found[2:]) != found[2:]:
         raise InvalidRequest(f"key: got {found!r:.80}, expected a namespace prefix without a replication factor")
     return found
@@ -110,19 +111,19 @@ def namespace_of(qualified: bytes) -> str:
 
 
 def bare(name: bytes) -> bytes:
-    """Remove the replication factor from the name in a qualified key."""
-    return name[:-1] if name and 0 < name[-1] <= FACTOR_LIMIT else name
+    """Remove the layout from the name in a qualified key."""
+    return name[:-1] if name and name[-1] in LAYOUTS else name
 
 
-def with_factor(qualified: bytes, factor: int) -> bytes:
-    """Insert the replication factor into a well-formed key or key prefix of a named namespace."""
+def with_factor(qualified: bytes, layout: int) -> bytes:
+    """Insert the layout into a well-formed key or key prefix of a named namespace."""
     end = 2 + qualified[1]
-    return b"\x00%c%b%c%b" % (qualified[1] + 1, qualified[2:end], factor, qualified[end:])
+    return b"\x00%c%b%c%b" % (qualified[1] + 1, qualified[2:end], layout, qualified[end:])
 
 
 def without_factor(qualified: bytes) -> bytes:
-    """Remove the replication factor from a well-formed qualified key or key prefix."""
+    """Remove the layout from a well-formed qualified key or key prefix."""
     end = 2 + qualified[1] if len(qualified) > 2 and not qualified[0] else 0
-    if not 2 < end <= len(qualified) or qualified[end - 1] > FACTOR_LIMIT:
+    if not 2 < end <= len(qualified) or qualified[end - 1] not in LAYOUTS:
         return qualified
     return b"\x00%c%b%b" % (qualified[1] - 1, qualified[2 : end - 1], qualified[end:])

@@ -201,8 +201,9 @@ class Members:
             states[self.cluster.node_id] = MEMBER_STOPPING
         namespaces = self.namespaces
         settings = (namespaces.for_clients(), namespaces.factors_for_clients(), namespaces.strong_for_clients())
+        colocated = namespaces.colocated_for_clients()
         hot = [hashed for hashed, key in self.hot.items() if covers is None or covers(key)]
-        return (TOPOLOGY, 0, self.table.to_wire(), states, int(self.turn.now_s * 1000), *settings, hot)
+        return (TOPOLOGY, 0, self.table.to_wire(), states, int(self.turn.now_s * 1000), *settings, hot, colocated)
 
     def set_stopping(self, stopping: bool) -> None:
         """Start or stop refusing clients, and let them know."""

@@ -1,15 +1,16 @@
-"""Moves entries whose key carries a different replication factor than their namespace now has.
+"""Moves entries whose key carries a different layout than their namespace now has.
 
-A key includes its namespace's factor (``namespaces.names``). If the factor was set after the namespace was first
-used, or set differently on two sides of a network partition, requests no longer find the older keys. Each owner
-merges such records under the right key, locally or through hints, and then removes its own. Until then reads miss
-them.
+A key includes its namespace's replication factor and colocation (``namespaces.names``). If these were set after the
+key was written, or differently on two sides of a network partition, requests no longer find it. Each owner merges such
+records under the right key, locally or through hints, and then removes its own. Until then reads miss them.
 
 Warming and stale replicas wait until they are complete. If the settings changed more than ``stale_after_ms`` ago, a
 delete under the right key may have been reaped, so the records are dropped and logged instead.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Final
 
 from dynacache.cluster.metadata.namespaces import Namespaces
@@ -29,7 +30,7 @@ PARTITIONS_A_TICK: Final = 256
 """Partitions examined per tick."""
 
 ENTRIES_A_TICK: Final = 8_192
-"""Entries examined per tick, rounded up to a whole partition."""
+"""Entries examined per tick."""
 
 RECORDS_A_TICK: Final = 256
 """Records moved per tick."""
@@ -50,6 +51,8 @@ class Rehoming:
     _wanted: bool = False
     _left: list[int] = field(default_factory=list)
     """The partitions still to examine, the next one last."""
+    _keys: Iterator[bytes] | None = None
+    """The rest of the partition that is being examined."""
     _next_look_s: float = 0.0
     _unlogged: int = 0
 
@@ -68,7 +71,7 @@ class Rehoming:
 
     def tick(self) -> None:
         """Continue a scan, or start one if it is due."""
-        if not self.namespaces.any_factor or not self.namespaces.is_known:
+        if not self.namespaces.any_layout or not self.namespaces.is_known:
             return
         if not self._left and self.turn.now_s >= self._next_look_s:
             self._next_look_s = self.turn.now_s + INTERVAL_S
@@ -85,7 +88,7 @@ class Rehoming:
         return {"rehomed_entries": self.moved, "rehoming_dropped_entries": self.dropped}
 
     def _changed(self, name: str) -> None:
-        self._wanted = self._wanted or self.namespaces.any_factor
+        self._wanted = self._wanted or self.namespaces.any_layout
 
     def _holds_misplaced(self) -> bool:
         is_placed = self.namespaces.is_placed
@@ -95,24 +98,26 @@ class Rehoming:
     def _scan(self) -> None:
         room, looks, is_placed = RECORDS_A_TICK, ENTRIES_A_TICK, self.namespaces.is_placed
         for _ in range(min(PARTITIONS_A_TICK, len(self._left))):
-            entries = self._entries(self._left[-1])
-            looks -= len(entries)
-            misplaced = [(key, record) for key, record in entries if not key[0] and not is_placed(key)]
-            for key, record in misplaced[:room]:
-                if not self._move(self._left[-1], key, record):
-                    self._left.clear()
-                    self._wanted = True  # from the start, after a pause
+            partition = self._left[-1]
+            for key in self._rest_of(partition):
+                looks -= 1
+                if not is_placed(key) and (record := self.engine.peek(partition, key)) is not None:
+                    room -= 1
+                    if not self._move(partition, key, record):
+                        self._left, self._keys, self._wanted = [], None, True  # from the start, after a pause
+                        return
+                if room <= 0 or looks <= 0:
                     return
-            room -= len(misplaced)
-            if room < 0:
-                return
             self._left.pop()
-            if looks <= 0:
-                return
+            self._keys = None
 
-    def _entries(self, partition: int) -> list[tuple[bytes, bytes]]:
+    def _rest_of(self, partition: int) -> Iterator[bytes]:
         engine = self.engine
-        return [] if partition in engine.warming or partition in engine.stale else engine.store.items(partition)
+        if partition in engine.warming or partition in engine.stale or not engine.store.count_of(partition):
+            return iter(())
+        if self._keys is None:
+            self._keys = chain(engine.store.live.walk(partition), engine.store.tombstones.walk(partition))
+        return self._keys
 
     def _move(self, partition: int, key: bytes, record: bytes) -> bool:
         """Move one record. Return False if there is no room for it now."""

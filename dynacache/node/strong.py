@@ -1,18 +1,19 @@
 """Connects ``dynacache.strong`` to a node: builds its parts, routes requests to them, and guards changes of mode."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from functools import partial
 from random import Random
-from typing import Any, Final
+from typing import Any
 
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.config import Config
 from dynacache.coordinator.dispatch.forward import Forwarder
 from dynacache.coordinator.dispatch.gate import Handler
 from dynacache.coordinator.invalidate import parse_invalidation
-from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas
+from dynacache.errors import DynacacheError, InvalidRequest
 from dynacache.events import ConnectionId, Message
-from dynacache.namespaces.names import namespace_of, prefix
+from dynacache.namespaces.names import namespace_of
+from dynacache.node.emptiness import TIMEOUT_MS, Emptiness
 from dynacache.node.members import Members
 from dynacache.node.questions import Questions
 from dynacache.persistence.tables import DurableTables
@@ -25,32 +26,8 @@ from dynacache.strong.reconfiguration import Reconfiguration
 from dynacache.strong.service import Finished, Service, unsupported
 from dynacache.types import NodeId
 from dynacache.wire.epoch_names import TAG
-from dynacache.wire.messages import DONE, HOLDS, INVALIDATE, LOCK, PAXOS, PAXOS_REPLY, PAXOS_STATUS, SCAN
+from dynacache.wire.messages import DONE, HOLDS, INVALIDATE, LOCK, PAXOS, PAXOS_STATUS, SCAN
 from dynacache.wire.requests import LEVEL_AT, field_of
-
-_COMMAND_TIMEOUT_MS: Final = 800
-"""Less than a client's first attempt, so that it gets the reason for a failure."""
-
-
-@dataclass(eq=False, slots=True)
-class _Survey:
-    """Waits for every member to say that it holds no key of a namespace."""
-
-    name: str
-    left: int
-    finished: Finished
-    error: DynacacheError | None = None
-
-    def answered(self, message: Message) -> None:
-        self.count(_holds_data(self.name) if message[3] else None)
-
-    def failed(self) -> None:
-        self.count(NotEnoughReplicas("mode: a member did not answer; creating a strong namespace needs all of them"))
-
-    def count(self, error: DynacacheError | None) -> None:
-        self.error, self.left = self.error or error, self.left - 1
-        if not self.left:
-            self.finished(self.error)
 
 
 class Strong:
@@ -67,7 +44,7 @@ class Strong:
         engine: Engine,
         random: Random,
     ) -> None:
-        self.members, self.questions, self.engine = members, questions, engine
+        self.emptiness = Emptiness(members, questions, engine)
         self.namespaces: Namespaces = members.namespaces
         settings, cluster = config.coordination, members.cluster
         stored = len(durable.table("strong").entries)
@@ -124,7 +101,7 @@ class Strong:
         return {
             PAXOS: lambda connection, peer, message, now: self.group.serve(connection, message),
             PAXOS_STATUS: lambda connection, peer, message, now: self.group.take_status(peer.node_id, message),
-            HOLDS: lambda connection, peer, message, now: self._serve_holds(connection, message),
+            HOLDS: lambda connection, peer, message, now: self.emptiness.serve(connection, message),
         }
 
     def _invalidate(self, connection: ConnectionId, message: Message) -> None:
@@ -146,33 +123,16 @@ class Strong:
 
     def before_creating(self, name: str, finished: Finished) -> None:
         """Check that no member holds a key of a namespace, and that the acceptors work."""
-        links, peers = self.members.cluster.links, self.members.peers
-        if self.members.cluster.version < CLUSTER_VERSION:
-            raise InvalidRequest("mode: strong is available once every member has been upgraded")
-        if missing := [peer for peer in peers if not links.usable(peer)]:
-            raise NotEnoughReplicas(f"mode: strong needs every member to be up; missing: {', '.join(missing)}")
-        survey = _Survey(name, len(peers) + 2, finished)
-        for peer in peers:
-            self.questions.ask(peer, HOLDS, (name,), survey, _COMMAND_TIMEOUT_MS)
-        self.service.probe(_COMMAND_TIMEOUT_MS, survey.count)
-        survey.count(_holds_data(name) if self._holds(name) else None)
+        probe = partial(self.service.probe, TIMEOUT_MS)
+        self.emptiness.check(name, "mode: strong", CLUSTER_VERSION, _holds_data(name), finished, probe)
 
     def before_leaving(self, name: str, finished: Finished) -> None:
         """Check that a strong namespace has no key."""
-        self.service.require_empty(name, _COMMAND_TIMEOUT_MS, _holds_data(name), finished)
+        self.service.require_empty(name, TIMEOUT_MS, _holds_data(name), finished)
 
     def before_dropping(self, name: str, finished: Finished) -> None:
         """Delete the keys of a strong namespace."""
-        self.service.clear(name, None, _COMMAND_TIMEOUT_MS // 2, finished)
-
-    def _serve_holds(self, connection: ConnectionId, message: Message) -> None:
-        turn = self.group.turn
-        turn.effects.send(connection, (PAXOS_REPLY, message[1], turn.clock.last, self._holds(message[3])))
-
-    def _holds(self, name: str) -> bool:
-        census = self.engine.store.census
-        tenant = census.tenants.get(prefix(name), census.other)
-        return tenant.entries > 0
+        self.service.clear(name, None, TIMEOUT_MS // 2, finished)
 
     # Reports
 

@@ -50,7 +50,7 @@ def draw(seed: int, **fixed: Any) -> Options:
     factors = {name: min(getattr(options, name), options.nodes) for name in ("replication_factor", "first_factor")}
     if not options.namespaces or options.storage_limit_bytes < _ROOMY_STORE_BYTES:
         factors["first_factor"] = 0
-    return attrs.evolve(options, **factors)
+    return attrs.evolve(options, **factors, first_colocated=options.first_colocated and options.namespaces > 0)
 
 
 def _stream(draws: Draws, name: str) -> Stream:
@@ -178,6 +178,7 @@ def _settings(draws: Draws) -> dict[str, Any]:
         namespaces = max(namespaces, _stream(draws, "configured namespaces").choice([0, 1, 2]))
     factor = _stream(draws, "first_factor").weighted([(0, 3), (1, 1), (2, 1), (4, 0.5), (5, 1)])
     drawn = {"configure_share": share, "namespaces": namespaces, "first_factor": factor if namespaces else 0}
+    drawn["first_colocated"] = bool(namespaces) and _stream(draws, "first_colocated").chance(0.4)
     return drawn | (_wide_settings(draws) if share else {})
 
 

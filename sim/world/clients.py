@@ -345,7 +345,14 @@ class SimClient:
             if greeted:
                 self.router.greeted(link.endpoint, link.dialled, peer.peer_cluster_id, peer.peer_node_id)
             if topology is not None:
-                self.router.update(*topology, self.heap.now_s, protocol.compressions, protocol.factors, link.endpoint)
+                self.router.update(
+                    *topology,
+                    self.heap.now_s,
+                    protocol.compressions,
+                    protocol.factors,
+                    link.endpoint,
+                    protocol.colocated,
+                )
                 self.router.learn_strong(protocol.strong)
         except DynacacheError as error:
             self._lose(link, error)

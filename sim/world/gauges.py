@@ -181,8 +181,8 @@ def snapshot(machine: Machine, node: Node, left_out: Iterable[bytes] = ()) -> No
 
 def inside_of(node: Node, key: bytes) -> bytes:
     """Return a client's key as a node knows it."""
-    factor = 0 if key[0] else node.namespaces.factor(namespace_of(key))
-    return with_factor(key, factor) if factor else key
+    layout = 0 if key[0] else node.namespaces.layout(namespace_of(key))
+    return with_factor(key, layout) if layout else key
 
 
 def _remembered(node: Node, keys: Iterable[bytes]) -> dict[bytes, int]:

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import attrs
 
-from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.cluster.placement.partitions import COLOCATED, partition_of_key
 from dynacache.node import Node
 from dynacache.types import Level
 
@@ -156,14 +156,14 @@ class World:
         self.heap.after(GAUGE_INTERVAL_S, self._look)
 
     def choose_factor(self) -> Callable[[], bool]:
-        """Set the first namespace's replication factor. Return a test of whether every founder knows it."""
-        factor = factor_of(self.options, FIRST_NAMESPACE)
-        if factor:
+        """Set the first namespace's replication factor and colocation. Return a test that every founder knows them."""
+        factor, colocated = factor_of(self.options, FIRST_NAMESPACE), self.options.first_colocated
+        if factor or colocated:
             about = {"level": Level.ALL.value, "namespace": FIRST_NAMESPACE.encode()}
-            about["settings"] = {"replication_factor": factor}
+            about["settings"] = {"replication_factor": factor} | ({"colocated": True} if colocated else {})
             self.clients[0].start(Operation(_FACTOR_OPERATION, 0.0, 0, OperationKind.CONFIGURE, b"", about))
         nodes = [machine.node for machine in self.machines.values() if machine.node is not None]
-        return lambda: all(node.namespaces.factor(FIRST_NAMESPACE) == factor for node in nodes)
+        return lambda: all(node.namespaces.layout(FIRST_NAMESPACE) == factor + COLOCATED * colocated for node in nodes)
 
     def begin_safety(self, operations: Sequence[Operation], faults: Sequence[Fault]) -> None:
         """Put the workload and the faults on the heap, from now on."""

@@ -116,6 +116,7 @@ def configure(
     persistent: bool | None = None,
     compression: Literal["", "zstandard"] | None = None,
     replication_factor: int | None = None,
+    colocated: bool | None = None,
     version: _Version = None,
     level: _Level = "quorum",
 ) -> Result:
@@ -151,21 +152,18 @@ def configure(
     replication_factor
         Replicas per key, 1 to 9; 0 for the cluster's default. Allowed only when the namespace is first configured,
         and always waits for all nodes.
+    colocated
+        Keep all keys in one partition, so that scripts and transactions may use any of them. The namespace must be
+        empty and every node up.
     """
     given = {
-        "mode": mode,
-        "default_read_level": default_read_level,
-        "default_write_level": default_write_level,
+        "default_read_level": default_read_level, "default_write_level": default_write_level,
         "default_ttl_ms": _milliseconds("--default-ttl", default_ttl),
         "maximum_ttl_ms": _milliseconds("--maximum-ttl", maximum_ttl),
-        "sliding": sliding,
-        "eviction": eviction,
-        "memory_share": memory_share,
-        "key_events": key_events,
-        "persistent": persistent,
-        "compression": compression,
-        "replication_factor": replication_factor,
-    }
+        "mode": mode, "sliding": sliding, "eviction": eviction, "memory_share": memory_share,
+        "key_events": key_events, "persistent": persistent, "compression": compression,
+        "replication_factor": replication_factor, "colocated": colocated,
+    }  # fmt: skip
     options = {key: value for key, value in given.items() if value is not None}
     if not options:
         raise InvalidRequest("namespaces set: expected at least one setting (see --help)")

@@ -374,7 +374,9 @@ class Link:
                     self.router.is_direct = not self._detour.is_taken
                 self.endpoint.connections += 1
             if topology is not None:
-                self.router.update(*topology, now_s, protocol.compressions, protocol.factors, self.endpoint)
+                self.router.update(
+                    *topology, now_s, protocol.compressions, protocol.factors, self.endpoint, protocol.colocated
+                )
                 self.router.learn_strong(protocol.strong)
                 self.router.on_hot(peer.peer_node_id, protocol.hot)
         self.send()

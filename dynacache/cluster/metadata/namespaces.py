@@ -4,7 +4,7 @@ A namespace without an entry, or with the empty one that a drop leaves, has the 
 default namespace has settings, so that its requests pay for one test only.
 
 A namespace's replication factor is fixed by its first settings, because changing it would move all its data. Keys carry
-the factor (``namespaces.names``), and the settings returned for such a key have that factor.
+the factor and colocation as their layout (``namespaces.names``), and the settings returned for such a key have it.
 
 An entry's timestamp is its version, which a change may name as a precondition. During a network partition two changes
 may both succeed; the later one then wins as a whole.
@@ -17,11 +17,12 @@ from typing import Any, Final
 import attrs
 
 from dynacache.cluster.metadata.catalogue import Catalogue, Entry
-from dynacache.cluster.placement.partitions import factor_in
+from dynacache.cluster.placement.partitions import layout_in
 from dynacache.errors import InvalidRequest, NotReady, Overloaded
 from dynacache.namespaces.names import (
+    COLOCATED,
     DEFAULT,
-    FACTOR_LIMIT,
+    LAYOUTS,
     bare,
     check_name,
     namespace_of,
@@ -66,8 +67,8 @@ class Namespaces:
     """Whether some namespace is last-write-wins."""
     is_known: bool = True
     """False while a restarted node may lack settings that decide where keys live. It then serves no named namespace."""
-    any_factor: bool = False
-    """Whether some namespace has, or had, a replication factor of its own."""
+    any_layout: bool = False
+    """Whether some namespace is, or was, colocated or with a replication factor of its own."""
     _by_prefix: dict[bytes, NamespaceSettings] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -96,27 +97,37 @@ class Namespaces:
             raise NotReady("this node has just started and has not received the namespace settings yet")
 
     def _placed(self, start: bytes) -> NamespaceSettings:
-        """Return the settings for a key prefix, with the replication factor that such keys carry."""
+        """Return the settings for a key prefix, with the layout that such keys carry."""
         name = bare(start[2:]).decode()
         settings = self.named(name)
-        factor = factor_in(start) or self.factor(name)
-        return settings if settings.replication_factor == factor else attrs.evolve(settings, replication_factor=factor)
+        layout = layout_in(start) or self.layout(name)
+        if layout == settings.layout:
+            return settings
+        return attrs.evolve(settings, replication_factor=layout % COLOCATED, colocated=layout >= COLOCATED)
 
     def factor(self, name: str) -> int:
         """Return a namespace's own replication factor, or 0 for the cluster's."""
         factor = self.named(name).replication_factor
         return 0 if factor == self.cluster_factor else factor
 
+    def layout(self, name: str) -> int:
+        """Return the layout that a namespace's keys carry between nodes, or 0."""
+        return self.factor(name) + COLOCATED * self.named(name).colocated
+
+    def head(self, name: str) -> bytes:
+        """Return the prefix of a namespace's keys between nodes."""
+        return prefix(name, self.layout(name))
+
     def placed(self, key: bytes) -> bytes:
-        """Return a client's qualified key with its namespace's replication factor added. Raises as ``of``."""
-        factor = 0 if key[0] else self.of(key).replication_factor
-        return with_factor(key, factor) if factor and not factor_in(key) else key
+        """Return a client's qualified key with its namespace's layout added. Raises as ``of``."""
+        layout = 0 if key[0] else self.of(key).layout
+        return with_factor(key, layout) if layout and not layout_in(key) else key
 
     def is_placed(self, key: bytes) -> bool:
-        """Return whether a key carries its namespace's replication factor."""
-        if key[0] or not self.any_factor:
+        """Return whether a key carries its namespace's layout."""
+        if key[0] or not self.any_layout:
             return True
-        return factor_in(key) == self.factor(namespace_of(key))
+        return layout_in(key) == self.layout(namespace_of(key))
 
     def named(self, name: str) -> NamespaceSettings:
         """Return a namespace's settings, or the defaults."""
@@ -149,6 +160,10 @@ class Namespaces:
         self._check_factor(name, held, settings)
         if name == DEFAULT and settings.is_strong:
             raise InvalidRequest("mode: the default namespace cannot be strong; create a named one")
+        if name == DEFAULT and settings.colocated:
+            raise InvalidRequest(
+                "colocated: the default namespace (Redis database 0) cannot be colocated; use a named one, such as 1"
+            )
         if name == DEFAULT and settings.memory_share:
             raise InvalidRequest(
                 f"memory_share: got {settings.memory_share}, expected 0: the default namespace has what others leave"
@@ -194,6 +209,10 @@ class Namespaces:
         """Return the strong namespaces, in which clients may retry any write."""
         return sorted(name for name, each in self.by_name.items() if each.is_strong)
 
+    def colocated_for_clients(self) -> list[str]:
+        """Return the colocated namespaces, which clients need for routing."""
+        return sorted(name for name, each in self.by_name.items() if each.colocated)
+
     def _next(self, name: str, seen: int | None, stamp: int) -> int:
         version = self.version(name)
         if seen is not None and seen != version:
@@ -216,7 +235,9 @@ class Namespaces:
             return
         if value:
             settings = NamespaceSettings.from_value(value)
-            self.by_name[namespace] = settings if namespace else attrs.evolve(settings, replication_factor=0)
+            if namespace == DEFAULT:
+                settings = attrs.evolve(settings, replication_factor=0, colocated=False)
+            self.by_name[namespace] = settings
             self.dropped.discard(name)
         else:
             self.by_name.pop(namespace, None)
@@ -225,9 +246,9 @@ class Namespaces:
             self.default = self.by_name.get(namespace)
             self._by_prefix.pop(b"\x00\x00", None)
         else:
-            for factor in range(FACTOR_LIMIT + 1):
-                self._by_prefix.pop(prefix(namespace, factor), None)
-        self.any_factor = self.any_factor or bool(self.factor(namespace))
+            for layout in LAYOUTS | {0}:
+                self._by_prefix.pop(prefix(namespace, layout), None)
+        self.any_layout = self.any_layout or bool(self.layout(namespace))
         self.any_keeps_newest = any(each.keeps_newest for each in self.by_name.values())
         for listener in self.changed:
             listener(namespace)

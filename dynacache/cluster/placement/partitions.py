@@ -5,9 +5,9 @@ The mapping is the same on every platform and in every release. The partition co
 bootstrap (Dynamo, section 6.2, strategy 3), so ownership, repair and transfer share one unit and trees keep their
 shape.
 
-Keys of a namespace with its own replication factor f use the partitions from ``f * Q`` on. The factor is part of the
-key (a zero byte, a length, and that many bytes ending in the factor), so all nodes compute the same partition whatever
-they know of namespaces.
+Keys of a namespace with its own replication factor f use the partitions from ``f * Q`` on. Those of a *colocated*
+namespace are partitioned by the namespace alone. Both settings are part of the key (a zero byte, a length, and that
+many bytes ending in the *layout* byte), so all nodes compute the same partition whatever they know of namespaces.
 
 A key that begins with a non-empty *hash tag* is partitioned by its namespace and tag alone. ``{user:7}:cart`` and
 ``{user:7}:profile`` thus have the same owners and can share an atomic batch. The leaf still depends on the whole key,
@@ -29,7 +29,11 @@ DEFAULT_PARTITION_COUNT: Final = 1024
 MIN_PARTITION_COUNT: Final = 16
 MAX_PARTITION_COUNT: Final = 65_536
 MAX_FACTOR: Final = 9
-"""The largest replication factor. No namespace name has a byte this small, which is how a factor is recognized."""
+"""The largest replication factor."""
+COLOCATED: Final = 16
+"""A layout is a replication factor, or 0 for the cluster's, plus this if the namespace is colocated."""
+MAX_LAYOUT: Final = COLOCATED + MAX_FACTOR
+"""No namespace name has a byte this small, which is how a layout is recognized."""
 _OPENING: Final = ord("{")
 
 
@@ -62,9 +66,20 @@ def partition_of_key(key: bytes, shift: int) -> int:
     if key[0]:
         return mmh3_32_uintdigest(key, 0) >> shift
     start = 2 + key[1]
-    factor = key[start - 1]
+    layout = key[start - 1]
+    if COLOCATED <= layout <= MAX_LAYOUT:
+        return (mmh3_32_uintdigest(key[:start], 0) >> shift) + (layout - COLOCATED << HASH_BITS - shift)
     partition = mmh3_32_uintdigest(tag_in(key) or key if key[start : start + 1] == b"{" else key, 0) >> shift
-    return partition + (factor << HASH_BITS - shift) if factor <= MAX_FACTOR else partition
+    return partition + (layout << HASH_BITS - shift) if layout <= MAX_FACTOR else partition
+
+
+def partitions_of(head: bytes, shift: int) -> range:
+    """Return the partitions of the namespace whose keys begin with ``head`` between nodes."""
+    layout = layout_in(head) if head else 0
+    if layout >= COLOCATED:
+        only = partition_of_key(head, shift)
+        return range(only, only + 1)
+    return range(layout << HASH_BITS - shift, layout + 1 << HASH_BITS - shift)
 
 
 def tag_in(key: bytes) -> bytes:
@@ -74,12 +89,17 @@ def tag_in(key: bytes) -> bytes:
     return key[: end + 1] if end > start + 1 and key[start] == _OPENING else b""
 
 
-def factor_in(key: bytes) -> int:
-    """Return the replication factor that a qualified key names, 0 for the cluster's. Raises as `partition_of_key`."""
+def layout_in(key: bytes) -> int:
+    """Return the layout that a qualified key names, or 0. Raises as `partition_of_key`."""
     if key[0]:
         return 0
-    factor = key[1 + key[1]]
-    return factor if factor <= MAX_FACTOR else 0
+    layout = key[1 + key[1]]
+    return layout if layout <= MAX_FACTOR or COLOCATED <= layout <= MAX_LAYOUT else 0
+
+
+def factor_in(key: bytes) -> int:
+    """Return the replication factor that a qualified key names, 0 for the cluster's. Raises as `partition_of_key`."""
+    return layout_in(key) % COLOCATED
 
 
 def numbers_limit(partition_count: int) -> int:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from dynacache.cluster.metadata.namespaces import Namespaces
-from dynacache.cluster.placement.partitions import factor_in, key_hash, partition_of_key
+from dynacache.cluster.placement.partitions import key_hash, layout_in, partition_of_key
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.key_order import KeyOrder
@@ -83,7 +83,7 @@ class Hits:
     def _placed(self, key: bytes, level: object) -> bytes | None:
         """Return a key as nodes store it, or None if it needs a GET."""
         try:
-            if not self._serves(self.namespaces.of(key), level) or factor_in(key):
+            if not self._serves(self.namespaces.of(key), level) or layout_in(key):
                 return None
             placed = self.namespaces.placed(key)
         except DynacacheError:

@@ -20,6 +20,7 @@ from typing import Final
 import attrs
 
 from dynacache.cluster.metadata.namespaces import Namespaces
+from dynacache.cluster.placement.partitions import partitions_of
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.forward import Forwarder
@@ -28,7 +29,8 @@ from dynacache.coordinator.turn import Turn
 from dynacache.datatypes.reading import read
 from dynacache.errors import InvalidRequest, NotEnoughReplicas
 from dynacache.events import ConnectionId, Effects, Message
-from dynacache.namespaces.names import check_prefix, namespace_of, with_factor, without_factor
+from dynacache.namespaces.names import COLOCATED, DEFAULT, check_prefix, namespace_of, with_factor, without_factor
+from dynacache.namespaces.names import prefix as head_of
 from dynacache.storage.engine import Engine
 from dynacache.versioning.packed import HEADER, VALUE, wire
 from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
@@ -161,9 +163,18 @@ class Scanner:
         partition, after = unpack_cursor(cursor)
         if exports := flags & FLAG_EXPORT:
             flags |= FLAG_ONE_PARTITION
-        numbers = self._export_numbers(partition) if exports else self._numbers(prefix, partition, cursor, hops)
-        if not cursor:
-            partition, message = numbers.start, (*message[:2], pack_cursor(numbers.start), *message[3:])
+        layout, numbers = self._export_range(partition) if exports else self._range(prefix, partition, cursor, hops)
+        if partition >= numbers.stop or (
+            partition < numbers.start and layout >= COLOCATED and flags & FLAG_ONE_PARTITION
+        ):
+            # The client does not know that the namespace is colocated, and asks for each partition.
+            turn.effects.send(
+                connection, (SCANNED, rid, pack_cursor(numbers.start) if partition < numbers.start else b"", [])
+            )
+            return
+        if not cursor or partition < numbers.start:
+            partition, after = numbers.start, b""
+            message = (*message[:2], pack_cursor(partition), *message[3:])
         if timeout_ms > self.settings.longest_timeout_ms:
             raise InvalidRequest(f"timeout_ms: got {timeout_ms}, expected at most {self.settings.longest_timeout_ms}")
         if not self.cluster.routes.route(partition).complete:
@@ -171,9 +182,8 @@ class Scanner:
                 raise NotEnoughReplicas(f"scan: this node's replica of partition {partition} is incomplete")
             self.forwarder.forward(connection, message, timeout_ms or self.settings.read_timeout_ms, hops)
             return
-        factor = 0 if exports else partition // self.cluster.routes.placement.partition_count
-        if factor:
-            prefix, after = with_factor(prefix, factor), with_factor(after, factor) if after else after
+        if layout:
+            prefix, after = with_factor(prefix, layout), with_factor(after, layout) if after else after
         page = (_ExportPage if exports else _Page)(prefix, None, count or PAGE_COUNT, turn.now_ms, self.store)
         following = message[2]
         if self._counted_effects is not turn.effects:
@@ -190,35 +200,34 @@ class Scanner:
             self.in_flight.defer(connection, rid, partial(self.serve, connection, message, hops, until_s))
             return
         turn.counters.scans += 1
-        keys = [without_factor(key) for key in page.keys] if factor else page.keys
+        keys = [without_factor(key) for key in page.keys] if layout else page.keys
         reply = SCANNED, rid, following, keys
         turn.effects.send(connection, (*reply, page.records) if isinstance(page, _ExportPage) else reply)
 
-    def _export_numbers(self, partition: int) -> range:
+    def _export_range(self, partition: int) -> tuple[int, range]:
         if not self.cluster.routes.placement.has(partition):
             raise NotEnoughReplicas(f"scan: partition {partition} is not known to this node")
-        return range(partition, partition + 1)
+        return 0, range(partition, partition + 1)
 
-    def _numbers(self, prefix: bytes, partition: int, cursor: bytes, hops: int) -> range:
-        """Return the partitions for the replication factor of a prefix's namespace; a forwarding peer has chosen
-        them.
+    def _range(self, prefix: bytes, partition: int, cursor: bytes, hops: int) -> tuple[int, range]:
+        """Return the layout and partitions of a prefix's namespace. A forwarding peer has chosen the factor.
 
-        Raises ``NotReady`` if the factor is unknown, because an empty answer would mean an empty namespace.
+        Raises ``NotReady`` if the settings are unknown, because an empty answer would mean an empty namespace.
         """
         namespaces, placement = self.namespaces, self.cluster.routes.placement
-        factor = 0
-        if hops and cursor:
-            factor = partition // placement.partition_count
-        elif prefix[:1] == b"\0":
+        name = DEFAULT
+        if prefix[:1] == b"\0":
             namespaces.require_known()
-            factor = namespaces.factor(namespace_of(prefix))
+            name = namespace_of(prefix)
+        factor = partition // placement.partition_count if hops and cursor else namespaces.factor(name)
         first = factor * placement.partition_count
         numbers = range(first, first + placement.partition_count)
-        if not placement.has(first) or (cursor and partition not in numbers) or (factor and not prefix):
+        if not placement.has(first) or (cursor and partition not in numbers) or (factor and not name):
             raise InvalidRequest(
                 f"cursor: got partition {partition}, expected {first} to {numbers.stop - 1}; restart the scan"
             )
-        return numbers
+        layout = factor + COLOCATED * namespaces.named(name).colocated
+        return layout, partitions_of(head_of(name, layout), self.cluster.partition_shift)
 
     def _fill(self, page: _Page, partition: int, after: bytes, one: int, stop: int) -> bytes:
         """Fill a page from the partitions before ``stop``, and return the next cursor."""

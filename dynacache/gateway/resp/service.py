@@ -6,7 +6,7 @@ from typing import Final
 
 import trio
 
-from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.cluster.placement.partitions import partition_of_key, partitions_of
 from dynacache.entropy import draw_random, monotonic_now, wall_ms_now
 from dynacache.errors import AuthenticationFailed, NotReady
 from dynacache.events import Message, Note
@@ -80,9 +80,7 @@ class RespService:
 
     def partitions(self, namespace: str) -> range:
         """Return the partitions of a namespace."""
-        count = self.node.cluster.routes.placement.partition_count
-        first = self.node.namespaces.factor(namespace) * count
-        return range(first, first + count)
+        return partitions_of(self.node.namespaces.head(namespace), self.node.cluster.partition_shift)
 
     def is_strong(self, namespace: str) -> bool:
         """Return whether a namespace is known to be strong."""

@@ -12,7 +12,7 @@ import attrs
 
 from dynacache.cluster.metadata.catalogue import Catalogue, Entry
 from dynacache.cluster.metadata.namespaces import SETTINGS_KIND, Namespaces
-from dynacache.cluster.placement.partitions import factor_in
+from dynacache.cluster.placement.partitions import layout_in
 from dynacache.cluster.placement.table import FACTORS_LIMIT, FACTORS_PARTITION_LIMIT
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.turn import Turn
@@ -29,6 +29,7 @@ from dynacache.types import Level
 _ESCAPED = b"\x00\x00"
 """The prefix of keys of the default namespace that begin with byte 0."""
 _RETIRE_INTERVAL_S = 10.0
+_COLOCATION_VERSION = 3
 
 
 @attrs.frozen
@@ -59,7 +60,7 @@ class NamespaceAdmin:
     strong: Strong
     retention_ms: int
     """How long a dropped namespace is remembered, which is as long as epochs are."""
-    _announced: tuple[object, ...] = attrs.field(factory=lambda: ({}, {}, []))
+    _announced: tuple[object, ...] = attrs.field(factory=lambda: ({}, [], {}, []))
     _groups: tuple[str, tuple[GroupSettings, ...]] | None = None
     _next_retire_s: float = 0.0
 
@@ -80,12 +81,25 @@ class NamespaceAdmin:
         entry = self.namespaces.change(name, options, version, self.turn.timestamp())
         settings = NamespaceSettings.from_value(entry[2])
         if settings.is_strong != self.namespaces.named(name).is_strong:
+            if settings.colocated:
+                raise InvalidRequest("colocated: a strong namespace must first be given another mode")
             check = self.strong.before_creating if settings.is_strong else self.strong.before_leaving
             # The flush removes what was written to the store between the check and the change.
             return Later((entry,), Level.ALL, lambda: self.one(name), name.encode(), before=partial(check, name))
-        if self._require_room(settings.replication_factor, name) or options.get("mode") == "strong":
+        gets_factor = self._require_room(settings.replication_factor, name)
+        if settings.colocated != self.namespaces.named(name).colocated:
+            # What is written between the check and the change is rehomed.
+            return Later((entry,), Level.ALL, lambda: self.one(name), before=partial(self._before_colocating, name))
+        if gets_factor or options.get("mode") == "strong" or options.get("colocated"):
             write_level = Level.ALL  # a node that does not know it yet writes elsewhere
         return Later((entry,), write_level, lambda: self.one(name))
+
+    def _before_colocating(self, name: str, finished: Callable[[DynacacheError | None], None]) -> None:
+        refusal = InvalidRequest(
+            f"colocated: namespace {name} holds data, and this setting changes only while it is empty; use a new"
+            " namespace, or flush this one and wait until `namespaces show` reports no entries"
+        )
+        self.strong.emptiness.check(name, "colocated: this setting", _COLOCATION_VERSION, refusal, finished)
 
     def _require_room(self, factor: int, name: str) -> bool:
         """Return whether a namespace is getting its own replication factor. Raises if the cluster cannot have it."""
@@ -177,7 +191,8 @@ class NamespaceAdmin:
         if factor:
             self.members.add_factor(factor, namespaces.version(name) >> 16)
         self._group()
-        announced = namespaces.for_clients(), namespaces.factors_for_clients(), namespaces.strong_for_clients()
+        routing = namespaces.factors_for_clients(), namespaces.colocated_for_clients()
+        announced = namespaces.for_clients(), namespaces.strong_for_clients(), *routing
         if announced != self._announced:
             self._announced = announced
             self.members.topology_changed = True
@@ -185,11 +200,10 @@ class NamespaceAdmin:
     def _group(self) -> None:
         """Pass the namespaces with their own eviction policy or memory share to the store."""
         by_name = self.namespaces.by_name
-        factor_of = self.namespaces.factor
         default = by_name.get(DEFAULT)
         policy = (default.eviction if default else "") or self.engine.settings.eviction
         groups = tuple(
-            GroupSettings(prefix(name, factor_of(name)), settings.eviction, float(settings.memory_share))
+            GroupSettings(self.namespaces.head(name), settings.eviction, float(settings.memory_share))
             for name, settings in sorted(by_name.items())
             if name != DEFAULT and (settings.eviction or settings.memory_share)
         )
@@ -200,4 +214,4 @@ class NamespaceAdmin:
 
 def _name_of(tenant: Tenant) -> str:
     name = bare(tenant.prefix[2:]).decode("ascii", "replace")
-    return name if prefix(name, factor_in(tenant.prefix)) == tenant.prefix else repr(tenant.prefix)
+    return name if prefix(name, layout_in(tenant.prefix)) == tenant.prefix else repr(tenant.prefix)

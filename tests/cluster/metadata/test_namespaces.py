@@ -134,7 +134,7 @@ def test_keys_carry_a_factor_unless_it_is_the_cluster_default() -> None:
     namespaces = Namespaces(Catalogue(), 3)
     changed(namespaces, "wide", replication_factor=5)
     changed(namespaces, "same", replication_factor=3)
-    assert namespaces.any_factor
+    assert namespaces.any_layout
     assert (namespaces.factor("wide"), namespaces.factor("same"), namespaces.factor("none")) == (5, 0, 0)
     assert namespaces.factors_for_clients() == {"wide": 5}
     key = qualify("wide", b"k")

@@ -1,0 +1,83 @@
+"""Asks every member whether it holds a key of a namespace, before a change that only an empty namespace allows."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas
+from dynacache.events import ConnectionId, Message
+from dynacache.namespaces.names import LAYOUTS, prefix
+from dynacache.node.members import Members
+from dynacache.node.questions import Questions
+from dynacache.storage.engine import Engine
+from dynacache.wire.messages import HOLDS, PAXOS_REPLY
+
+TIMEOUT_MS: Final = 800
+"""Less than a client's first attempt, so that it gets the reason for a failure."""
+
+_Finished = Callable[[DynacacheError | None], None]
+
+
+@dataclass(eq=False, slots=True)
+class _Survey:
+    """Waits for every member's answer."""
+
+    subject: str
+    refusal: InvalidRequest
+    left: int
+    finished: _Finished
+    error: DynacacheError | None = None
+
+    def answered(self, message: Message) -> None:
+        self.count(self.refusal if message[3] else None)
+
+    def failed(self) -> None:
+        self.count(NotEnoughReplicas(f"{self.subject} needs every member to be up, but one did not answer"))
+
+    def count(self, error: DynacacheError | None) -> None:
+        self.error, self.left = self.error or error, self.left - 1
+        if not self.left:
+            self.finished(self.error)
+
+
+@dataclass(eq=False, slots=True)
+class Emptiness:
+    """Both sides of HOLDS."""
+
+    members: Members
+    questions: Questions
+    engine: Engine
+
+    def check(
+        self,
+        name: str,
+        subject: str,
+        version: int,
+        refusal: InvalidRequest,
+        finished: _Finished,
+        also: Callable[[_Finished], None] = lambda done: done(None),
+    ) -> None:
+        """Call ``finished`` with None if the namespace is empty and the check ``also`` passes.
+
+        ``subject`` names the change in errors. Raises unless every member is up and has the protocol ``version``.
+        """
+        cluster, peers = self.members.cluster, self.members.peers
+        if cluster.version < version:
+            raise InvalidRequest(f"{subject} is available once every member has been upgraded")
+        if missing := [peer for peer in peers if not cluster.links.usable(peer)]:
+            raise NotEnoughReplicas(f"{subject} needs every member to be up; missing: {', '.join(missing)}")
+        survey = _Survey(subject, refusal, len(peers) + 2, finished)
+        for peer in peers:
+            self.questions.ask(peer, HOLDS, (name,), survey, TIMEOUT_MS)
+        also(survey.count)
+        survey.count(refusal if self._holds(name) else None)
+
+    def serve(self, connection: ConnectionId, message: Message) -> None:
+        """Answer a peer."""
+        turn = self.members.turn
+        turn.effects.send(connection, (PAXOS_REPLY, message[1], turn.clock.last, self._holds(message[3])))
+
+    def _holds(self, name: str) -> bool:
+        census = self.engine.store.census
+        tenants = [tenant for layout in LAYOUTS | {0} if (tenant := census.tenants.get(prefix(name, layout)))]
+        return any(tenant.entries for tenant in tenants or [census.other])
