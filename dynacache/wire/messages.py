@@ -40,7 +40,8 @@ HAPPENED              rid, number of the last event sent (nil: no such subscript
 TOPOLOGY              rid=0, member table (wire form), {node id: state; 16 of itself while it serves no clients}, the
                       node's monotonic clock (ms), {namespace: how clients compress large values of it}={},
                       {namespace: its replication factor, if not the cluster's}={}, [strong namespace, ...]=[],
-                      [hash of a hot key, ...]=[]; pushed after the handshake and at each change
+                      [hash of a hot key, ...]=[], [colocated namespace, ...]=[]; pushed after the handshake and at
+                      each change
 TIME                  0, the node's monotonic clock (ms); answers a STAMP that asks, and one that made requests late
 node to node
 WRITE                 request_id, clock, digest, remaining_ms, hint_for (node id or nil), [key, record, key, ...],

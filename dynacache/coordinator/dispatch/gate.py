@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from dynacache.cluster.metadata.namespaces import Namespaces
-from dynacache.cluster.placement.partitions import factor_in, fingerprint, key_hash, partition_of_key
+from dynacache.cluster.placement.partitions import factor_in, fingerprint, key_hash, layout_in, partition_of_key
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.batches import Batcher
@@ -226,7 +226,7 @@ class Gate:
             if namespace.read_level and not (count > 3 and message[3]):
                 level = namespace.read_level
             if not key[0]:
-                if namespace.replication_factor:
+                if namespace.layout:
                     key = self._placed(message, namespace, hops)[2]
                 partition = partition_of_key(key, cluster.partition_shift)
         route = cluster.routes.table[partition] or cluster.routes.route(partition)
@@ -298,7 +298,7 @@ class Gate:
             if namespace.write_level and not (count > 5 and message[5]):
                 level = namespace.write_level
             if not key[0]:
-                if namespace.replication_factor:
+                if namespace.layout:
                     key = self._placed(message, namespace, hops)[2]
                 partition = partition_of_key(key, cluster.partition_shift)
         route = cluster.routes.table[partition] or cluster.routes.route(partition)
@@ -381,7 +381,7 @@ class Gate:
         if namespace.is_strong and kind != LEASE:
             self.strong(connection, message, hops, follows, namespace, None)
             return
-        placed = self._placed(message, namespace, hops) if namespace.replication_factor else message
+        placed = self._placed(message, namespace, hops) if namespace.layout else message
         request = self._parsed(placed, reading, namespace)
         partition = partition_of_key(request.key, self.cluster.partition_shift)
         route = self.cluster.routes.route(partition)
@@ -423,7 +423,7 @@ class Gate:
         namespace = self._namespace_of(message)
         if namespace.is_strong:
             raise LevelNotAvailable("a strong namespace does not support atomic batches; write its keys one by one")
-        if namespace.replication_factor:
+        if namespace.layout:
             message = self._placed(message, namespace, hops)
         return message, self._parsed(message, False, namespace)
 
@@ -432,10 +432,10 @@ class Gate:
         return self.namespaces.of(key) if type(key) is bytes and key else DEFAULTS
 
     def _placed(self, message: Message, namespace: NamespaceSettings, hops: int) -> Message:
-        """Put the namespace's replication factor into a request's key, unless a forwarding peer has done so."""
+        """Put the namespace's layout into a request's key, unless a forwarding peer has done so."""
         key = message[2]
-        if not factor_in(key):
-            key = with_factor(key, namespace.replication_factor)
+        if not layout_in(key):
+            key = with_factor(key, namespace.layout)
             message = (*message[:2], key, *message[3:])
         elif not hops:
             raise InvalidRequest(f"key: got {key!r:.80}, expected the name of a namespace without a replication factor")
