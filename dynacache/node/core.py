@@ -188,7 +188,7 @@ class Node:
         self.forwarder = Forwarder(turn, cluster, in_flight, settings, self.key_order)
         self.replica = Replica(turn, cluster, local, settings, self.catalogue)
         self.asker = Asker(turn, cluster, local, in_flight, settings, self.catalogue_sync)
-        self.reader = Reader(turn, cluster, local, in_flight, settings, self.asker)
+        self.reader = Reader(turn, cluster, local, in_flight, settings, self.asker, self.key_order)
         self.operations = OperationIds(settings.operation_id_limit, settings.operation_id_lifetime_s)
         self.writer = Writer(turn, cluster, local, in_flight, key_events, self.operations)
         local.spread = self.writer.spread

@@ -4,16 +4,16 @@ Most requests take effect in the turn they arrive and leave no trace here. One t
 *lane* for its key until it has been applied or answered, and later requests on that key queue in the lane. An atomic
 batch holds the lanes of all its keys.
 
-Four shortcuts keep a long pipeline on one key from costing a round trip per request: consecutive reads run together;
-requests behind a forwarded one travel in the same message, and the receiver orders them; requests behind a proposed one
-share its Paxos round, and the proposer orders them; and a quorum read also serves the writes that were already queued
-when it began.
+Three shortcuts keep a long pipeline on one key from costing a round trip per request: requests behind a forwarded one
+travel in the same message, and the receiver orders them; requests behind a proposed one share its Paxos round, and the
+proposer orders them; and a read of other replicas also serves the requests that were already queued when it began.
+Reads never run side by side, because the later one could get the older answer.
 """
 
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
@@ -52,6 +52,19 @@ class Queued:
 
 
 @dataclass(eq=False, slots=True)
+class SharedRead:
+    """The last read of other replicas in a run of consecutive reads. The ``Reader`` fills it in."""
+
+    turn: int = 0
+    """When it began."""
+    terms: object = None
+    """What another read must have in common with it."""
+    result: Any = None
+    is_current: bool = False
+    """The latest read of the run used it. Any other may have seen something newer."""
+
+
+@dataclass(eq=False, slots=True)
 class Lane:
     """The unfinished requests of one connection on one key."""
 
@@ -65,6 +78,7 @@ class Lane:
     read_turn: int = 0
     read_level: int = 0
     """When the last successful quorum read began, and its consistency level."""
+    shared_read: SharedRead | None = None
 
 
 @dataclass(eq=False, slots=True)
@@ -75,6 +89,8 @@ class KeyOrder:
     lanes: dict[ConnectionId, dict[bytes, Lane]] = field(default_factory=dict)
     queued_bytes: int = 0
     turn: int = 0
+    shared_read: SharedRead | None = None
+    """Set while a read starts that has other reads next to it in its lane."""
     _running: dict[ConnectionId, dict[int, tuple[bytes, ...]]] = field(default_factory=dict)
     _ready: deque[tuple[ConnectionId, bytes]] = field(default_factory=deque)
     _starting: Queued | None = None
@@ -191,15 +207,29 @@ class KeyOrder:
             return False
         if lane.mode in (FORWARDED, PROPOSED) and lane.turn == self.turn:
             return True
-        return not lane.running or (lane.mode == READING and queued.is_read)
+        return not lane.running
+
+    def _share(self, queued: Queued, lanes: dict[bytes, Lane]) -> SharedRead | None:
+        """Return the read that may answer a starting request, or an empty one for the reads behind it."""
+        if not queued.is_read:
+            for key in queued.keys:
+                lanes[key].shared_read = None
+            return None
+        lane = lanes[queued.keys[0]]
+        shared, queue = lane.shared_read, lane.queue
+        if shared is not None and shared.is_current and shared.turn >= queued.turn:
+            shared.is_current = False
+        else:
+            shared = lane.shared_read = SharedRead() if queue and len(queue) > 1 and queue[1].is_read else None
+        return shared
 
     def _start(
         self, connection: ConnectionId, queued: Queued, start: Callable[[ConnectionId, Queued, bool], None]
     ) -> None:
         lanes = self.lanes[connection]
-        self._starting = queued
+        self._starting, self.shared_read = queued, self._share(queued, lanes)
         start(connection, queued, any(lanes[key].mode == FORWARDED for key in queued.keys))
-        self._starting = None
+        self._starting = self.shared_read = None
         self.queued_bytes -= queued.size_bytes
         for key in queued.keys:
             lane = lanes[key]

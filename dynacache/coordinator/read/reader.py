@@ -6,15 +6,17 @@ that a ``ReadOperation``, which handles every other read, would give.
 """
 
 from dataclasses import dataclass
+from functools import partial
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.dispatch.key_order import KeyOrder, SharedRead
 from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route, Target
 from dynacache.coordinator.quorum.tally import required_answers
 from dynacache.coordinator.read.batch import Asker, FastItem
-from dynacache.coordinator.read.operation import ReadOperation, Then
+from dynacache.coordinator.read.operation import FLAG_UPDATE, Concluded, ReadOperation, Then
 from dynacache.coordinator.read.reply import reply_to_read
 from dynacache.coordinator.turn import Turn
 from dynacache.errors import Overloaded
@@ -24,7 +26,7 @@ from dynacache.versioning.attachments import ATTACHED, value_start
 from dynacache.versioning.context import Context
 from dynacache.versioning.packed import HEADER_BYTES, SLIDING, version_prefix
 from dynacache.versioning.packed import VALUE as KIND_VALUE
-from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_NEAR, MISS, PAYLOAD_FLAGS, VALUE
+from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_NEAR, FLAG_RECORD, MISS, PAYLOAD_FLAGS, VALUE
 
 _ONE, _ALL = int(Level.ONE), int(Level.ALL)
 """Looking up an enum member is too slow for the hot path."""
@@ -40,6 +42,7 @@ class Reader:
     in_flight: InFlight
     settings: CoordinationConfig
     asker: Asker
+    key_order: KeyOrder
 
     def get(
         self, connection: ConnectionId, rid: int, key: bytes, partition: int, route: Route, level: int, timeout_ms: int
@@ -102,11 +105,27 @@ class Reader:
             flags &= ~FLAG_MAY_MISS
         elif flags & FLAG_NEAR:
             level = Level.QUORUM
+        shared = self.key_order.shared_read
+        if shared is not None and self._may_share(key, partition, route, level, flags):
+            terms = key, level, timeout_ms, flags & (FLAG_MAY_MISS | FLAG_RECORD), minimum_context
+            if shared.terms == terms:
+                operation, outcome = shared.result
+                operation.rid, operation.flags, shared.is_current = rid, flags, True
+                then(operation, outcome)
+                return
+            shared.turn, shared.terms = self.key_order.turn, terms
+            then = partial(_keep, shared, then)
         parts = self.turn, self.cluster, self.local, self.in_flight, self.asker
         deadline_s = self.turn.now_s + timeout_ms / 1000
         ReadOperation(
             *parts, connection, rid, key, partition, route, level, deadline_s, then, flags, minimum_context
         ).begin()
+
+    def _may_share(self, key: bytes, partition: int, route: Route, level: int, flags: int) -> bool:
+        """A read with a lease must begin after it took the lease. One that waits for nobody has nothing to gain."""
+        if flags & FLAG_UPDATE:
+            return False
+        return level != _ONE or not route.complete or self.local.store.peek(partition, key) is None
 
     def _miss(self, connection: ConnectionId, rid: int, key: bytes, partition: int, level: int) -> None:
         """Answer a miss on a node that is the key's only replica."""
@@ -130,7 +149,7 @@ class Reader:
             or (len(route.owner_sets) > 1 and level not in (Level.ONE, Level.QUORUM))
         ):
             return False
-        return bool(route.sources)
+        return bool(route.sources) and self.key_order.shared_read is None
 
     def _peer(self, route: Route) -> Target:
         """Return the owner to compare with. It rotates to spread the load."""
@@ -141,3 +160,8 @@ class Reader:
             if links.by_node[chosen.node_id].incomplete_until_s > now_s:
                 chosen = others[(rounds + 1) % len(others)]
         return chosen
+
+
+def _keep(shared: SharedRead, then: Then, operation: ReadOperation, outcome: Concluded) -> None:
+    shared.result, shared.is_current = (operation, outcome), True
+    then(operation, outcome)
