@@ -86,6 +86,44 @@ def test_a_long_pipeline_on_one_key_takes_a_few_round_trips(owner):
     assert [reply[2] for reply in replies] == list(range(1, 201))
 
 
+@pytest.mark.parametrize(("level", "is_stored"), [(Level.ONE, False), (Level.QUORUM, True), (Level.ALL, True)])
+def test_a_long_pipeline_of_reads_of_one_key_takes_two_reads(level, is_stored):
+    cluster = FakeCluster()
+    name = cluster.owners(b"k")[0]
+    if is_stored:
+        cluster.ask(name, put(b"k", 1))
+    reads = [[m.GET, b"k", level, 0, m.FLAG_METADATA if index % 3 else 0] for index in range(200)]
+    replies = cluster.ask_many(name, reads, 4.5 * cluster.delay_s)
+    assert {reply[0] for reply in replies} == {m.VALUE if is_stored else m.MISS}
+    if is_stored:
+        assert [len(reply) for reply in replies] == [5 if index % 3 else 4 for index in range(200)]
+
+
+@pytest.mark.parametrize("sent_after_ms", [0.5, 1.5, 2.5, 3.5])
+@pytest.mark.parametrize("levels", ["42", "41", "2412", "22122", "24242"])
+def test_a_read_is_never_older_than_the_read_before_it(levels, sent_after_ms):
+    cluster = FakeCluster(pinned=True, repair=False)
+    first, _, third = cluster.owners(b"k")
+    for number in range(1, 5):  # the coordinator compares with each peer in turn
+        cluster.ask(first, put(b"k", 0))
+        cluster.ask(third, put(b"k", number), 0)
+        start = cluster.next_rid
+        cluster.ask_many(first, [[m.GET, b"k", int(each)] for each in levels], sent_after_ms / 1000)
+        cluster.ask(third, put(b"k", number + 10), 0.1)
+        values = [msgpack.unpackb(cluster.replies[start + index][0][3]) for index in range(len(levels))]
+        assert values == sorted(values)
+
+
+def test_a_read_does_not_take_the_result_of_one_that_began_before_it_arrived():
+    cluster = FakeCluster(pinned=True)
+    first = cluster.owners(b"k")[0]
+    cluster.ask(first, put(b"k", 0))
+    cluster.ask_many(first, [[m.GET, b"k", Level.ALL] for _ in range(3)], 3.5 * cluster.delay_s)
+    before = sum(message[0] == m.READ for *_, message in cluster.seen)
+    cluster.ask(first, [m.GET, b"k", Level.ALL])
+    assert sum(message[0] == m.READ for *_, message in cluster.seen) == before + 2
+
+
 def test_a_request_that_timed_out_in_the_queue_is_not_run():
     cluster = FakeCluster()
     cluster.delay_s = 0.2
