@@ -14,8 +14,6 @@ from socket import SHUT_WR
 from socket import socket as Socket
 from typing import Final
 
-import attrs
-
 from dynacache.config import NetworkConfig
 from dynacache.entropy import monotonic_now
 from dynacache.errors import AuthenticationFailed, DynacacheError, Overloaded, ProtocolError, TlsFailed
@@ -74,7 +72,7 @@ class Strangers:
         return next(iter(busiest))
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
 class Transport:
     """Every TCP connection of one node, and their selector."""
 
@@ -84,25 +82,25 @@ class Transport:
     note: Callable[[Note], None]
     request_limit_bytes: int = FRAME_LIMIT_BYTES
     """A larger request from a client is skipped instead of buffered."""
-    access: Access = attrs.Factory(lambda self: Access(self.note), takes_self=True)
+    access: Access = field(default_factory=lambda: Access(lambda _: None))
 
-    poller: Poller = attrs.field(factory=Poller, init=False)
-    by_descriptor: dict[int, Connection] = attrs.field(factory=dict, init=False)
-    by_number: dict[ConnectionId, Connection] = attrs.field(factory=dict, init=False)
-    inputs: list[Input] = attrs.field(factory=list, init=False)
+    poller: Poller = field(default_factory=Poller, init=False)
+    by_descriptor: dict[int, Connection] = field(default_factory=dict, init=False)
+    by_number: dict[ConnectionId, Connection] = field(default_factory=dict, init=False)
+    inputs: list[Input] = field(default_factory=list, init=False)
     """Inputs for the core's next turn."""
-    clients: int = attrs.field(default=0, init=False)
-    accepted: int = attrs.field(default=0, init=False)
-    refused: int = attrs.field(default=0, init=False)
-    sent_bytes: int = attrs.field(default=0, init=False)
-    lost: Callable[[Connection], None] = attrs.field(default=lambda _: None, init=False)
+    clients: int = field(default=0, init=False)
+    accepted: int = field(default=0, init=False)
+    refused: int = field(default=0, init=False)
+    sent_bytes: int = field(default=0, init=False)
+    lost: Callable[[Connection], None] = field(default=lambda _: None, init=False)
     """Called when a connection's socket is closed."""
-    link_limit_bytes: float = attrs.field(default=float("inf"), init=False)
+    link_limit_bytes: float = field(default=float("inf"), init=False)
     """Unsent output above which a stalled peer is disconnected, so that its writes become hints."""
-    _busy_links: set[Connection] = attrs.field(factory=set, init=False)
+    _busy_links: set[Connection] = field(default_factory=set, init=False)
     """Outbound connections with unsent output."""
-    _strangers: Strangers = attrs.field(factory=Strangers, init=False)
-    _last_number: int = attrs.field(default=0, init=False)
+    _strangers: Strangers = field(default_factory=Strangers, init=False)
+    _last_number: int = field(default=0, init=False)
 
     def adopt(
         self,

@@ -10,6 +10,7 @@ import trio
 from dynacache.config import NetworkConfig
 from dynacache.entropy import draw_nonce, monotonic_now
 from dynacache.events import Effects, Input, Message, Received, Writable
+from dynacache.server.access import Access
 from dynacache.server.data_loop import DataLoop, Other
 from dynacache.server.listener import bind
 from dynacache.server.transport import Transport
@@ -95,7 +96,12 @@ async def running_loop(
     core = core or ScriptedCore()
     listener, gossip = bind(network.host, 0)
     performed: list[Other] = []
-    transport = Transport(network, lambda: Acceptor(CLUSTER, "node", secret, draw_nonce()), performed.append)
+    transport = Transport(
+        network,
+        lambda: Acceptor(CLUSTER, "node", secret, draw_nonce()),
+        performed.append,
+        access=Access(performed.append),
+    )
     loop = DataLoop(network, core, transport, performed.append, listener, gossip, linger_s)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(loop.run)
