@@ -10,6 +10,7 @@ sends its output, shuts down its own direction, and discards input until the oth
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from socket import SHUT_WR
 from socket import socket as Socket
 from typing import Final
@@ -82,7 +83,7 @@ class Transport:
     note: Callable[[Note], None]
     request_limit_bytes: int = FRAME_LIMIT_BYTES
     """A larger request from a client is skipped instead of buffered."""
-    access: Access = field(default_factory=lambda: Access(lambda _: None))
+    access: Access = field(default_factory=partial(Access, lambda _: None))
 
     poller: Poller = field(default_factory=Poller, init=False)
     by_descriptor: dict[int, Connection] = field(default_factory=dict, init=False)
