@@ -63,6 +63,7 @@ def compile_into(work: Path, files: list[str], level: str = "2") -> None:
     )
     command = InParallel(Distribution({"ext_modules": extensions}))
     command.build_lib, command.build_temp = str(work / "lib"), str(work / "objects")
+    command.include_dirs = [str(work / "c" / "dynacache")]  # where mypyc puts the headers of that library
     command.ensure_finalized()
     command.run()
 

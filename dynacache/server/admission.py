@@ -89,7 +89,7 @@ class Admission:
             SMALL_BYTES, min(self._pool_bytes // 2, self.transport.network.client_high_water_bytes)
         )
         self.transport.lost = self._forget
-        self.transport.link_limit_bytes = self._pool_bytes
+        self.transport.link_limit_bytes = float(self._pool_bytes)
 
     def hold_all(self, hold: bool) -> None:
         """Keep every request waiting, or stop doing so."""

@@ -277,8 +277,9 @@ def _has_covered_member(collection: Collection, seen: State) -> bool:
 
     If not, the write that replaced the expired version had seen it expire, so its member dots must stay covered.
     """
-    cells = (cell for _, cells in collection.pages.items() for cell in listed(cells))
-    return collection.is_partial or any(kernel.covers(seen, cell_dot(cell)) for cell in cells)
+    if collection.is_partial:
+        return True
+    return any(kernel.covers(seen, cell_dot(cell)) for _, cells in collection.pages.items() for cell in listed(cells))
 
 
 def merge_members(first: Collection, incoming: dict[bytes, Cells], delta: State) -> Pages:

@@ -106,5 +106,5 @@ def may_end(context: Context, record: bytes) -> bool:
     collection = opened(record)
     if any(clock_covers(context.clock, dot) for dot in collection.state.dots):
         return True
-    cells = (cell_dot(cell) for _, cells in collection.pages.items() for cell in listed(cells))
-    return any(clock_covers(context.clock, dot) for dot in cells)
+    members = collection.pages.items()
+    return any(clock_covers(context.clock, cell_dot(cell)) for _, cells in members for cell in listed(cells))

@@ -305,7 +305,8 @@ class Operations:
     def _restore(self, update: Update, route: Route) -> Change:
         """Write an entry of a backup over the whole key (``backup.core.restoring``)."""
         request, turn, store = update.request, self.turn, self.local.store
-        partition, key, old = update.partition, request.key, update.record
+        partition, key = update.partition, request.key
+        old: bytes | None = update.record
         entry = alive(unpack_entry(request.entry), turn.now_ms, self.namespaces.of(key).maximum_ttl_ms)
         if entry is None:
             return Change(None, None, (RESULT, request.rid, EXPIRED))
