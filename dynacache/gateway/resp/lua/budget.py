@@ -1,0 +1,63 @@
+"""The limits of a script. The scripts of one ``MULTI`` share them."""
+
+from collections.abc import Callable
+from typing import Final
+
+from dynacache.gateway.resp.replies import CommandError
+
+INSTRUCTIONS_LIMIT: Final = 20_000_000
+"""Lua instructions. The work of library functions and commands is counted in the same unit."""
+MEMORY_LIMIT_BYTES: Final = 32 * 1024 * 1024
+CPU_LIMIT_S: Final = 1.0
+"""One instruction can take long, such as a comparison of two large strings, so counting them is not enough."""
+DEPTH_LIMIT: Final = 100
+"""How deeply the tables that leave or enter Lua may nest."""
+
+VALUE_INSTRUCTIONS: Final = 40
+VALUE_BYTES: Final = 64
+_BYTES_PER_INSTRUCTION: Final = 8
+
+
+class LimitExceeded(CommandError):
+    """Ends a script. It cannot be caught in Lua, and the script's transaction must change nothing."""
+
+    def __init__(self, limit: str) -> None:
+        super().__init__(f"ERR the script exceeded its limit of {limit}, and changed nothing")
+
+
+def out_of_memory() -> LimitExceeded:
+    """Return the error for the memory limit."""
+    return LimitExceeded(f"{MEMORY_LIMIT_BYTES >> 20} MiB of memory")
+
+
+class Budget:
+    """What a running script may still use. Its methods raise `LimitExceeded`."""
+
+    def __init__(self, cpu_s: Callable[[], float]) -> None:
+        """``cpu_s`` returns the CPU time used so far."""
+        self._cpu_s = cpu_s
+        self._deadline_s: float | None = None
+        self._instructions = 0.0
+        self.room_bytes = MEMORY_LIMIT_BYTES
+        """The memory that the current library function may use."""
+
+    def spend(self, instructions: float) -> None:
+        """Count work."""
+        self._instructions += instructions
+        if self._instructions > INSTRUCTIONS_LIMIT:
+            raise LimitExceeded(f"{INSTRUCTIONS_LIMIT:,} instructions")
+
+    def check_time(self) -> None:
+        """Read the clock. The time counts from the first call, so that most scripts never read it."""
+        now_s = self._cpu_s()
+        if self._deadline_s is None:
+            self._deadline_s = now_s + CPU_LIMIT_S
+        elif now_s > self._deadline_s:
+            raise LimitExceeded(f"{CPU_LIMIT_S:g} s of CPU time")
+
+    def build(self, values: int, size_bytes: int = 0) -> None:
+        """Count the work and memory for values that are built outside Lua."""
+        self.room_bytes -= values * VALUE_BYTES + size_bytes
+        if self.room_bytes < 0:
+            raise out_of_memory()
+        self.spend(values * VALUE_INSTRUCTIONS + size_bytes / _BYTES_PER_INSTRUCTION)
