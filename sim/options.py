@@ -71,6 +71,8 @@ class Options:
     """Whether most namespaces, including the default one, start in this mode, and settings changes choose a mode."""
     unnamed_share: float = 0.0
     """Share of reads and writes of values that use the namespace's default level."""
+    stray_share: float = 0.0
+    """Share of plain writes at ``quorum`` that are sent to another owner than the first, as Redis clients do."""
     compressing: bool = False
     """Whether settings changes turn compression on and off."""
     collection_types: tuple[str, ...] = ()

@@ -101,6 +101,7 @@ def _workload(draws: Draws) -> dict[str, Any]:
         "consensus_per_s": _stream(draws, "consensus_per_s").weighted([(0.0, 5), (12.0, 1)]),
         "loads_per_s": _stream(draws, "loads_per_s").weighted([(0.0, 5), (3.0, 1)]),
         "counter_ttls_per_s": _stream(draws, "counter_ttls_per_s").weighted([(0.0, 3), (3.0, 1)]),
+        "stray_share": _stream(draws, "stray_share").weighted([(0.0, 2), (0.5, 1)]),
         "touch_races": _stream(draws, "touch_races").chance(0.1),
         "sessions": _stream(draws, "sessions").weighted([(0, 4), (1, 1), (4, 1)]),
         "sliding_share": _stream(draws, "sliding_share").choice([0.0, 0.4, 0.8]) if ttl else 0.0,

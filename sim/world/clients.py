@@ -115,6 +115,7 @@ class SimClient:
         if session is not None:
             operation = attrs.evolve(operation, arguments=operation.arguments | {"level": 0, "full": True})
         call = first_call(self.requests, operation, kind, version)
+        call.spread = operation.arguments.get("owner", call.spread)
         if session is not None:
             session.begin(call)
         now_s = self.heap.now_s
