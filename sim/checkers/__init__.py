@@ -33,6 +33,7 @@ from . import (
     i21_history,
     i22_durability,
     i23_misses,
+    i24_first_owner,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -63,6 +64,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I21": i21_history.check,
     "I22": i22_durability.check,
     "I23": i23_misses.check,
+    "I24": i24_first_owner.check,
 }
 """Invariant to its checker."""
 

@@ -15,6 +15,7 @@ from . import (
     collections,
     datatypes,
     factors,
+    first_owner,
     forgetting,
     healing,
     invalidation,
@@ -42,6 +43,7 @@ BUGS: Final[Mapping[str, Bug]] = {
     for bug in (
         *versions.BUGS,
         *replication.BUGS,
+        *first_owner.BUGS,
         *storage.BUGS,
         *membership.BUGS,
         *healing.BUGS,

@@ -55,6 +55,7 @@ class Operation:
     - ``level`` (0 for the namespace's default) and the number of the ``session``;
     - ``value``, ``ttl_s``, ``sliding``, ``tags`` and ``delta`` of a write, and ``think_s`` between the steps of a
       fill;
+    - the place of the ``owner`` to send it to, if not the first;
     - ``full`` for a read that requests all metadata;
     - ``tag`` or ``pattern`` of an invalidation, and ``settings`` of a namespace;
     - ``prefix``, ``pattern`` and page size ``count`` of a scan;
@@ -106,6 +107,8 @@ def draw(options: Options, draws: Draws) -> tuple[Operation, ...]:
     operations = [_operation(options, draws, number, step_s) for number in range(count)]
     if options.sessions:
         operations = [_in_session(options, draws.stream("session", each.number), each) for each in operations]
+    if options.stray_share:
+        operations = [_astray(options, draws.stream("stray", each.number), each) for each in operations]
     operations += [_subscription(options, draws, index) for index in range(options.subscribers)]
     operations += _first_settings(options, draws)
     return tuple(sorted(operations, key=lambda operation: operation.at_s))
@@ -173,6 +176,13 @@ def _operation(options: Options, draws: Draws, number: int, step_s: float) -> Op
         if tags:
             arguments["tags"] = tags
     return Operation(number, at_s, client, kind, key, arguments)
+
+
+def _astray(options: Options, stream: Stream, operation: Operation) -> Operation:
+    is_plain = operation.kind in (OperationKind.SET, OperationKind.DELETE) and "session" not in operation.arguments
+    if not is_plain or operation.arguments.get("level") != Level.QUORUM or not stream.chance(options.stray_share):
+        return operation
+    return attrs.evolve(operation, arguments=operation.arguments | {"owner": stream.integer(1, 2)})
 
 
 def _in_session(options: Options, stream: Stream, operation: Operation) -> Operation:

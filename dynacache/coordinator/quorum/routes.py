@@ -42,6 +42,8 @@ class Route:
     owners: tuple[NodeId, ...]
     """All owners that writes are sent to."""
     owner_sets: tuple[tuple[NodeId, ...], ...]
+    first: NodeId
+    """The first reader that can be reached, which may be this node. Empty if there is none."""
     is_owner: bool
     complete: bool
     """This node is a reader, and its replica is neither warming nor stale."""
@@ -132,25 +134,26 @@ class Routes:
         spare = [node for node in preference[len(owners) :] if node == self.self_id or self.links.usable(node)]
         sets = placement.write_sets(partition)
         copy = (partition in self.copies.warming, partition in self.copies.stale)
+        first = next((node for node in readers if node not in absent), "")
         key = (
             frozenset(owners),
             frozenset(readers),
             tuple(map(frozenset, sets)) if len(sets) > 1 else None,
-            readers[0] if readers and self.self_id not in readers else "",
+            first,
             absent,
             tuple(spare[: len(absent)]),
             copy,
         )
         known = self._shared.get(key)
         if known is None:
-            known = self._shared[key] = self._make(partition, absent, spare, *copy)
+            known = self._shared[key] = self._make(partition, first, absent, spare, *copy)
         return known
 
     def _someone_away(self, owners: tuple[NodeId, ...]) -> bool:
         return any(node != self.self_id and not self.links.usable(node) for node in owners)
 
     def _make(
-        self, partition: int, absent: tuple[NodeId, ...], spare: list[NodeId], warming: bool, stale: bool
+        self, partition: int, first: NodeId, absent: tuple[NodeId, ...], spare: list[NodeId], warming: bool, stale: bool
     ) -> Route:
         owners, readers = self.placement.write_owners(partition), self.placement.owners(partition)
         owner_sets = tuple(tuple(each) for each in self.placement.write_sets(partition))
@@ -158,6 +161,8 @@ class Routes:
         is_owner, is_reader = own in owners, own in readers
         others = tuple(self._owner(node) for node in owners if node != own and node not in absent)
         sources = tuple(each for each in others if each.node_id in readers) if len(owner_sets) > 1 else others
+        if is_reader:  # the same order on every route, so that a turn's reads ask few peers
+            sources = tuple(sorted(sources, key=lambda each: (each.node_id < own, each.node_id)))
         pairs = dict(zip(spare, absent, strict=False))
         self_stands_for = own if is_owner else pairs.get(own, "")
         fallbacks = tuple(Target(node, self._connection(node), owner) for node, owner in pairs.items() if node != own)
@@ -175,6 +180,7 @@ class Routes:
             readers=readers,
             owners=owners,
             owner_sets=owner_sets,
+            first=first,
             is_owner=is_owner,
             complete=is_reader and not warming and not stale,
             counts_self=counts_self,

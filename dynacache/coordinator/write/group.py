@@ -4,6 +4,9 @@ One acknowledgement and one tally cover the whole group. A key that a replica re
 Clients are answered once: when every owner set has a quorum, when all replicas have answered, or at the deadline. If
 the owners change, the unanswered writes restart, so a quorum is always counted under one member table.
 
+Above level ``one`` a quorum also needs the first reachable owner, which decides conditional writes and answers misses
+alone. If it refuses or is slow, it is marked as lagging and any quorum will do.
+
 An owner that has not acknowledged gets a hint, on a fallback node or here. If there is no room for the hint,
 anti-entropy visits the partition first. See Dynamo, section 4.6, for sloppy quorums and hinted handoff.
 """
@@ -19,6 +22,7 @@ from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.links import Link
 from dynacache.coordinator.quorum.routes import Route, Target
 from dynacache.coordinator.quorum.tally import Tally
+from dynacache.coordinator.quorum.timeline import timeout_class_ms
 from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.watermarks import BELOW_WATERMARK
 from dynacache.errors import (
@@ -79,6 +83,8 @@ class WriteGroup(Pending):
     tally: Tally = field(init=False)
     waiting: dict[ConnectionId, Target] = field(default_factory=dict)
     _used: set[NodeId] = field(default_factory=set)
+    _first: NodeId = ""
+    """The first owner, while the clients' answers wait for it."""
     _sent_at_s: float = 0.0
     _resends: int = 0
     _digest: int = 0
@@ -95,6 +101,8 @@ class WriteGroup(Pending):
         self._sent_at_s = self.turn.now_s
         self._digest = self.cluster.digest
         self.request_id = self.in_flight.add(self, self.timeout_ms, self.in_flight.settings.replica_timeout_ms)
+        if self.level > Level.ONE and self.cluster.version >= 3 and route.first not in ("", self.cluster.node_id):
+            self._await_first()
         if self.turn.disk_failed:
             self.tally = Tally.at_level(self.level, route.owner_sets)
             self._refusals[self.cluster.node_id] = DiskFailed.code
@@ -103,11 +111,27 @@ class WriteGroup(Pending):
             for owner in route.absent:
                 self._missed_by(owner)
             self._send_to_fallbacks()
-        if self.tally.won():
+        if self.tally.won() and not self._first:
             self._answer()
         if not self.waiting:
             self.overdue()
             del self.in_flight.pending[self.request_id]
+
+    def _await_first(self) -> None:
+        """Wait for the first owner, unless it has just been slow. A short timeout leaves time to go on without it."""
+        if not self.cluster.links.link(self.route.first).avoid_s:
+            self._first = self.route.first
+            patience_ms = timeout_class_ms(self.timeout_ms // 3)
+            if patience_ms < self.in_flight.settings.replica_timeout_ms:
+                self.in_flight.attention.add(self.turn.now_s, patience_ms, self.request_id)
+
+    def _release(self) -> None:
+        """Stop waiting for the first owner, and answer what has a quorum."""
+        self._first = ""
+        for group in (*self._solos.values(), self):
+            group._first = ""
+            if group.tally.won() and not group.answered:
+                group._answer()
 
     def _first_tally(self) -> Tally:
         """Return the tally with this node's own write, which is the same for every group of the route and level."""
@@ -134,6 +158,10 @@ class WriteGroup(Pending):
             self._except(target, exceptions)
         else:
             self._acknowledged(target)
+        if target.node_id == self._first and target not in self.waiting.values():
+            if exceptions and any(code == BELOW_WATERMARK for _, code in exceptions):
+                self._missed_by(self._first)
+            self._release()
         if self.waiting:
             return False
         if not self.answered or self._solos or self.route.absent or not fast_paths.enabled:
@@ -147,12 +175,19 @@ class WriteGroup(Pending):
         target = self.waiting.pop(connection, None)
         if target is not None:
             self._missed_by(target.stands_for)
+            if target.node_id == self._first:
+                self._release()
             if not self._stand_in(target):
                 self._hint(target)
         return self._finished()
 
     def slow(self) -> None:
         """Count a timeout against the slow replicas, and ask fallback nodes if the level is not reached yet."""
+        if self._first:
+            self._missed_by(self._first)
+            self._release()
+        if (self.turn.now_s - self._sent_at_s) * 1000 + 1 < self.in_flight.settings.replica_timeout_ms:
+            return
         for connection, target in list(self.waiting.items()):
             link = self.cluster.links.by_connection.get(connection)
             if link is not None and link.connection == connection:
@@ -281,7 +316,7 @@ class WriteGroup(Pending):
     def _acknowledged(self, target: Target) -> None:
         for solo in self._solos.values():
             solo._acknowledged(target)
-        if self.tally.add(target.node_id, target.stands_for) and not self.answered:
+        if self.tally.add(target.node_id, target.stands_for) and not (self.answered or self._first):
             self._answer()
 
     def _answer(self) -> None:
@@ -335,7 +370,7 @@ class WriteGroup(Pending):
             solo._refusals[target.node_id] = code
             if code not in _UNCOUNTED:
                 solo._hint(target)
-        if self.tally.add(target.node_id, target.stands_for) and not self.answered:
+        if self.tally.add(target.node_id, target.stands_for) and not (self.answered or self._first):
             self._answer()
 
     def _send_whole(self, target: Target, positions: list[int]) -> bool:
@@ -361,7 +396,7 @@ class WriteGroup(Pending):
     def _split(self, position: int) -> "WriteGroup":
         """Return a group for one key, with the acknowledgements so far."""
         solo = WriteGroup(self.turn, self.cluster, self.local, self.in_flight, self.route, self.level, self.timeout_ms)
-        solo.answered = self.answered
+        solo.answered, solo._first = self.answered, self._first
         solo.payload = self.payload[2 * position : 2 * position + 2]
         solo.partitions = [self.partitions[position]]
         solo._refusals = dict(self._refusals)

@@ -62,13 +62,13 @@ def test_an_owner_sends_to_the_two_others() -> None:
     assert [route.write_needed[level] for level in (1, 2, 3, 4)] == [0, 1, 1, 2]
 
 
-def test_partitions_with_the_same_owners_share_a_route() -> None:
+def test_partitions_with_the_same_owners_and_first_owner_share_a_route() -> None:
     routes = _routes("b", "c", "d", "e")
-    by_owners: dict[frozenset[str], set[int]] = {}
+    by_owners: dict[tuple[str, frozenset[str]], set[int]] = {}
     for partition in range(64):
         owners = PLACEMENT.owners(partition)
         if "a" in owners:
-            by_owners.setdefault(frozenset(owners), set()).add(id(routes.route(partition)))
+            by_owners.setdefault((owners[0], frozenset(owners)), set()).add(id(routes.route(partition)))
     assert by_owners
     assert all(len(each) == 1 for each in by_owners.values())
 
@@ -153,7 +153,7 @@ def test_reads_ask_readers_and_writes_go_to_every_set(state: MemberState) -> Non
         assert {each.node_id for each in route.others} == set(owners) - {own}
         assert {each.node_id for each in route.sources} == set(readers) - {own}
         assert [each.node_id for each in route.spares] == [name for name in owners if name not in readers]
-        assert (route.sources == route.others) == (len(placement.write_sets(partition)) == 1)
+        assert (set(route.sources) == set(route.others)) == (len(placement.write_sets(partition)) == 1)
         assert route.coordinates
         assert route.complete
 

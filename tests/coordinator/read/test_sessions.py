@@ -111,6 +111,7 @@ def test_a_sessions_write_supersedes_its_read_despite_a_slow_clock() -> None:
     """The second coordinator has neither got the first write yet nor heard of its time: both are kept."""
     cluster = FakeCluster(3, wall_offset_ms={"n1": 400})
     cluster.paused = {"n3"}
+    cluster.nodes["n1"].links.link("n3").avoid_s = 0.001  # or the write would wait for its first owner
     seen = put(cluster, "n1", b"first")[3]["v"]
     cluster.paused = set()
     assert put(cluster, "n3", b"second", seen)[0] == DONE

@@ -45,7 +45,7 @@ def test_the_reply_waits_for_exactly_the_level(level: int, acknowledgements: int
 def test_a_batch_is_one_message_to_each_owner_and_one_acknowledgement() -> None:
     cluster = FakeCluster(3)
     cluster.seen.clear()
-    replies = cluster.ask_many("n1", [_set(b"key %d" % index, b"value") for index in range(50)])
+    replies = cluster.ask_many("n1", [_set(b"{key}%d" % 0, b"value %d" % index) for index in range(50)])
     assert all(reply[0] == DONE for reply in replies)
     kinds = [content[0] for *_, content in cluster.seen]
     assert kinds.count(WRITE) == 2
@@ -139,11 +139,11 @@ def test_full_replicas_take_deletes() -> None:
 
 def test_one_full_replica_of_three_matters_only_if_the_level_needs_it() -> None:
     cluster = FakeCluster(3, Config(storage=StorageSettings(eviction="noeviction")))
-    cluster.nodes["n2"].engine.store.set_limit(1)
+    cluster.nodes["n3"].engine.store.set_limit(1)
     assert cluster.ask("n1", _set(b"key", b"value"))[0] == DONE
     assert cluster.ask("n1", _set(b"key", b"value", Level.ALL))[2] == ReplicasFull.code
-    cluster.paused = {"n3"}
-    assert cluster.ask("n1", _set(b"key", b"value", timeout_ms=200), 0.3)[2] == TimedOut.code, "n3 may have taken it"
+    cluster.paused = {"n2"}
+    assert cluster.ask("n1", _set(b"key", b"value", timeout_ms=200), 0.3)[2] == TimedOut.code, "n2 may have taken it"
 
 
 def test_the_coordinator_keeps_hints_for_replicas_that_miss_the_deadline() -> None:

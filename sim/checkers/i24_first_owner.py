@@ -1,0 +1,62 @@
+"""I24: on a healthy cluster, a key's first owner holds a write before it is acknowledged above level ``one``.
+
+That owner answers misses alone and decides conditional writes. A coordinator goes on without one that is slow, full
+or unreachable, so runs in which that can happen without a fault are not judged.
+"""
+
+from bisect import bisect_left
+
+import attrs
+
+from dynacache.versioning.layout import decode
+
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationRecord
+from ..recording.ledger import Mint, Seen, covered
+from .case import SETTERS, Case
+from .ordering import named
+
+_ROOMY_BYTES = 1024 * 1024
+_QUICK_SHARE = 0.1
+"""A delay below this share of the replica timeout makes no replica slow."""
+
+
+def check(evidence: Evidence) -> list[Violation]:
+    """Return a violation for each value that was acknowledged before its first owner had it."""
+    options, case = evidence.options, Case.of(evidence)
+    quick_s = _QUICK_SHARE * options.replica_timeout_ms / 1000
+    if options.delay_mean_s > quick_s or min(options.storage_limit_bytes, options.peer_high_water_bytes) < _ROOMY_BYTES:
+        return []
+    faults = [
+        each for each in case.conditions.faults if each[2].kind != "delay" or each[2].arguments["extra_s"] > quick_s
+    ]
+    conditions = attrs.evolve(case.conditions, faults=faults)
+    found = []
+    for write, mints in case.acknowledged():
+        if write.kind in SETTERS and mints and conditions.is_healthy(write.call_s, write.return_s or evidence.end_s):
+            first = _first_owner(evidence, write)
+            if first and not any(_has_seen(case, first, write, mint) for mint in mints):
+                text = f"{named(write)} was acknowledged before its first owner {first} had it"
+                found.append(Violation("I24", write.key, text, (write.call_sequence, write.return_sequence or 0)))
+    return found
+
+
+def _first_owner(evidence: Evidence, write: OperationRecord) -> str:
+    """Return nothing for a key whose namespace may have its own replication factor."""
+    position = bisect_left(evidence.tables, write.call_sequence, key=lambda each: each.sequence)
+    partition = evidence.partitions.get(write.key)
+    if partition is None or not position or (evidence.tables[-1].factors and not write.key[0]):
+        return ""
+    return evidence.tables[position - 1].owners[partition][0]
+
+
+def _has_seen(case: Case, node_id: str, write: OperationRecord, mint: Mint) -> bool:
+    """A version that has expired, was invalidated or has lost to another may leave no trace."""
+    events = [each for each in case.events_of(write.key) if each.sequence < (write.return_sequence or 0)]
+    states = [decode(each.after) for each in events if each.node_id == node_id and each.after and not each.place]
+    return (
+        any(covered(Seen(state.context, state.cloud), mint.dot) for state in states)
+        or any(at_s <= (write.return_s or 0.0) + case.conditions.skew_s for at_s in case.expiries_s(write.key))
+        or case.invalidated(write.key, mint.dot)
+        or "token_sequence" in write.metadata
+    )

@@ -1,0 +1,86 @@
+"""A write above level one waits for the first reachable owner, and no longer than that owner deserves."""
+
+import pytest
+
+from dynacache.config import Config, StorageSettings
+from dynacache.types import Level
+from dynacache.wire.messages import DELETE, DONE, GET, MISS, SET
+from tests.fake_cluster import FakeCluster
+
+
+def _set(value=b"value", level=Level.QUORUM, timeout_ms=2_000):
+    return [SET, b"key", 1, value, level, timeout_ms]
+
+
+def _settled(**given):
+    cluster = FakeCluster(3, **given)
+    cluster.run(2.0)
+    return cluster, *cluster.owners(b"key")
+
+
+def _last_reply(cluster):
+    return cluster.replies.get(cluster.next_rid - 1, [[None]])[0][0]
+
+
+@pytest.mark.parametrize("level", [Level.QUORUM, Level.STRICT_QUORUM])
+def test_the_reply_waits_for_the_first_owner(level):
+    cluster, first, second, _ = _settled()
+    cluster.paused = {first}
+    assert cluster.ask(second, _set(level=level), 0.3) is None
+    cluster.paused = set()
+    cluster.run(0.1)
+    assert _last_reply(cluster) == DONE
+    assert not cluster.nodes[second].links.link(first).missed_ms
+
+
+def test_it_waits_for_no_other_owner_and_not_at_level_one():
+    cluster, first, second, third = _settled()
+    cluster.paused = {third}
+    assert cluster.ask(second, _set(), 0.05)[0] == DONE
+    cluster.paused = {first}
+    assert cluster.ask(second, _set(level=Level.ONE), 0.0)[0] == DONE
+
+
+@pytest.mark.parametrize(("timeout_ms", "within_s"), [(2_000, 0.55), (200, 0.1)])
+def test_a_silent_first_owner_is_marked_as_lagging_and_the_write_succeeds(timeout_ms, within_s):
+    cluster, first, second, _ = _settled()
+    cluster.paused = {first}
+    assert cluster.ask(second, _set(timeout_ms=timeout_ms), within_s)[0] == DONE
+    assert cluster.nodes[second].links.link(first).missed_ms
+
+
+def test_a_first_owner_that_refuses_is_marked_as_lagging():
+    cluster, first, second, _ = _settled(config=Config(storage=StorageSettings(eviction="noeviction")))
+    cluster.nodes[first].engine.store.set_limit(1)
+    assert cluster.ask(second, _set(), 0.02)[0] == DONE
+    assert cluster.nodes[first].cluster.is_lagging
+
+
+def test_a_lost_connection_ends_the_wait():
+    cluster, first, second, _ = _settled()
+    cluster.paused = {first}
+    assert cluster.ask(second, _set(), 0.05) is None
+    cluster.cut_link(first, second)
+    assert _last_reply(cluster) == DONE
+
+
+def test_older_clusters_take_any_quorum():
+    cluster, first, second, _ = _settled()
+    cluster.nodes[second].cluster.version = 2
+    cluster.paused = {first}
+    assert cluster.ask(second, _set(), 0.05)[0] == DONE
+
+
+@pytest.mark.parametrize("write", [_set(b"plain"), [DELETE, b"key"]])
+def test_a_write_wins_over_one_that_the_first_owner_made_without_seeing_it(write):
+    cluster, first, second, third = _settled()
+    cluster.ask(first, _set(b"old"))
+    cluster.paused = {first}
+    assert cluster.ask(second, [*write], 0.02) is None
+    cluster.ask(first, _set(b"computed from old", Level.ONE), 0.0)
+    cluster.paused = set()
+    cluster.run(0.2)
+    assert cluster.replies[cluster.next_rid - 2][0][0] == DONE
+    for name in (first, second, third):
+        reply = cluster.ask(name, [GET, b"key", Level.ONE])
+        assert reply[3] == b"plain" if write[0] == SET else reply[0] == MISS
