@@ -32,7 +32,7 @@ SLICE_S: Final = 0.0025
 """The interval between slices while the limit is being lowered."""
 
 SWEEP_SLICE_S: Final = 0.002
-"""The interval between slices while invalidated entries are being removed, or segments cleaned."""
+"""The interval between slices during a sweep or a purge, or while segments are being cleaned."""
 
 STEP_BYTES: Final = 256 * 1024
 """How far the limit is lowered between two slices, at most."""
@@ -90,7 +90,7 @@ class Cleaning:
             self.due_s = turn.now_s + SLICE_S
         elif self._rate:
             self.due_s = turn.now_s + (0.0 if self._behind else EXPIRY_SLICE_S)
-        elif engine.invalidation.is_sweeping or engine.store.needs_cleaning:
+        elif engine.cleanup.is_behind:
             self.due_s = turn.now_s + SWEEP_SLICE_S
         else:
             self.due_s = turn.now_s + self._pause_s()

@@ -15,7 +15,7 @@ The same check runs when the first peer answers after a jump forward that no pee
 extended while the clock was ahead cannot be corrected.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -35,8 +35,10 @@ from dynacache.wire.messages import CLOCK, CLOCKED
 _LOOKED_AT_MS: Final = 50
 """A larger move of the wall clock is evaluated at once, and a smaller one with the next answers."""
 
-_CLEANSED_PER_TICK: Final = 10_000
+_CLEANSED_PER_TICK: Final = 4_000
 """Records examined in one slice of the clean-up."""
+
+_REMOVAL_COST: Final = 8
 
 
 def is_dated_after(record: bytes, limit_ms: int) -> bool:
@@ -69,8 +71,8 @@ class Quarantine:
     times: int = 0
     """How often the node has quarantined itself."""
     _ran_ahead: bool = False
-    _cleansed: int | None = None
-    """The next partition to clean up, None outside a clean-up."""
+    _cleansed: Iterator[tuple[int, list[tuple[bytes, bytes]]]] | None = None
+    """The records that are still to be examined, with their partitions. None outside a clean-up."""
     _logged: set[NodeId] = field(default_factory=set)
 
     def look(self, now: Instant) -> bool:
@@ -144,7 +146,8 @@ class Quarantine:
         else:
             self._log_skewed(now, linked)
         if trust is Trust.SAFE and self._ran_ahead and self._cleansed is None:
-            self._cleansed = 0
+            store = self.engine.store
+            self._cleansed = ((shard, items) for shard in range(store.shard_count) for items in store.batches(shard))
             self.give_up_writes()
         self._set(trust is Trust.SAFE and self._cleansed is None)
 
@@ -165,16 +168,15 @@ class Quarantine:
         """Remove one slice of the records dated in the future, and serve again after the last."""
         limit_ms = now.wall_ms + self.turn.clock.max_skew_ms
         looked = 0
-        while self._cleansed is not None and looked < _CLEANSED_PER_TICK:
-            if self._cleansed >= self.engine.store.shard_count:
-                self._return(now, limit_ms)
-                return
-            items = self.engine.store.items(self._cleansed)
-            looked += len(items)
+        for partition, items in self._cleansed or ():
             for key, record in items:
                 if is_dated_after(record, limit_ms):
-                    self.engine.store.remove(self._cleansed, key)
-            self._cleansed += 1
+                    self.engine.store.remove(partition, key)
+                    looked += _REMOVAL_COST
+            looked += len(items)
+            if looked >= _CLEANSED_PER_TICK:
+                return
+        self._return(now, limit_ms)
 
     def _return(self, now: Instant, limit_ms: int) -> None:
         turn = self.turn

@@ -1,6 +1,7 @@
 """Loads a data directory into a new node."""
 
 import struct
+import sys
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager, suppress
 from zlib import crc32
@@ -67,6 +68,7 @@ def load(node: Node, stored: Stored) -> Generator[int, None, bool]:
     ]:
         cleared += any(table.shards[partition].count for table in (engine.store.live, engine.store.tombstones))
         engine.replica.clear(partition)
+        engine.purges.advance(partition, sys.maxsize)
     dropped = {
         "the entries do not fit in memory": engine.evicted + records.too_large,
         "the tombstones do not fit in their share of memory": engine.absence.tombstones_evicted,

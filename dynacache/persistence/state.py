@@ -126,8 +126,10 @@ class StateChanges:
         """Return the rows of a frame, and start anew. State that may safely lag behind is compared only here."""
         node, rows, self._rows = self.node, self._rows, {}
         log, watermarks = node.epoch_log, node.engine.ghosts.watermarks.highest
-        is_distrusting = bool(node.engine.invalidation.distrusted)
+        is_distrusting = node.engine.invalidation.distrusted
         lazy = {b"epochs": [log.rows(), dict(log.watermarks), is_distrusting], b"known": node.namespaces.is_known}
+        purges = node.engine.purges.running.items()
+        lazy[b"purges"] = [[shard, each.before_ms] for shard, some in purges for each in some if not each.for_suspects]
         rows |= {(_NODE, key): value for key, value in lazy.items() if self._logged.get(key) != value}
         self._logged = lazy
         if watermarks != self._watermarks:
@@ -271,6 +273,10 @@ class StateLoader:
         end = node.members.placement.numbers_end
         warming, stale, departing = (unpack_partitions(each, end) for each in self._row(b"partitions", [b""] * 3))
         context.departing = departing - context.owned
+        for partition, before_ms in self._row(b"purges", []):  # The log still has records that they were to remove.
+            warming.add(partition)
+            if before_ms:
+                node.engine.replica.discard_older(partition, before_ms)
         node.engine.stale |= stale & (context.owned | context.departing)
         for second, partitions in self._row(b"synced", []):
             for partition in unpack_partitions(partitions, end):

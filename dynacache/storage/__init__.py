@@ -4,6 +4,7 @@
 Each part depends only on those listed before it:
 
 ``store``              the records and every structure that must change with them; reports each change (``changes``)
+``purges``             removes records from whole partitions, in steps
 ``absence``            what is known about keys that are not held: ghosts and watermarks
 ``expiry.tombstones``  reaps and evicts tombstones
 ``expiry.expirer``     removes expired records

@@ -15,6 +15,7 @@ from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.eviction.ghosts import Ghosts
 from dynacache.storage.eviction.watermarks import Watermarks
 from dynacache.storage.merkle.contributions import DELETED, LEAVES_TOMBSTONE, REST_BITS, fingerprint, key_hash
+from dynacache.storage.purges import Purges
 from dynacache.storage.records import read_times
 from dynacache.storage.store import Store
 from dynacache.types import MissReason
@@ -29,6 +30,7 @@ class Absence:
     """Answers questions about absent keys, and moves records and ghosts behind the watermark."""
 
     _store: Store
+    _purges: Purges
     _ghosts: Ghosts
     _watermarks: Watermarks
     witnessed: int = 0
@@ -69,6 +71,8 @@ class Absence:
 
     def doubts(self, partition: int, key: bytes, record: bytes) -> bool:
         """Return whether a record is below the watermark and nothing is known here about its key."""
+        if self._purges.running:
+            self._purges.check(partition, key)
         return (
             partition in self._watermarks.highest
             and read_times(record)[0] < self._watermarks.of(partition)

@@ -3,12 +3,17 @@
 A bucket is a ``bytes`` object of 12-byte slots, which ``bytes.find`` searches in C. Buckets split and merge one at a
 time (linear hashing), so the index never pauses to resize. They are ordered by *position*: the bits of the hash below
 those of the partition. The Merkle tree has the same order, so a leaf's entries are neighbours.
+
+Anyone can construct keys whose Murmur3 hashes are equal, whatever the seed. So a full bucket *spills* further keys into
+a ``dict``, whose hash is keyed. Its order is that of insertion, so runs stay deterministic.
 """
 
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
+
+from dynacache.storage.merkle.contributions import PREFIX_BITS
 
 SLOT: Final = struct.Struct("<III")
 """A key's hash, and the segment number and offset of its entry."""
@@ -18,59 +23,92 @@ SLOT_BYTES: Final = SLOT.size
 SPLIT_COUNT: Final = 20
 """Mean entries per bucket above which one splits. Below a quarter of that, two merge."""
 
+FULL_BYTES: Final = 96 * SLOT_BYTES
+"""The size of a full bucket, which ordinary keys do not reach."""
+
 
 @dataclass(eq=False, repr=False, slots=True)
 class Buckets:
-    """The first ``split`` buckets cover ``2**shift`` positions each, and the others twice as many."""
+    """A complete binary tree in a list: bucket ``n`` splits into ``2 * n`` and ``2 * n + 1``, and is then empty.
 
-    mask: int
-    """Gives the position of a hash."""
+    A position is in bucket ``(span | position) >> shift`` if that is below ``end``, and otherwise in its parent.
+    """
+
+    span: int
+    """The number of positions, a power of two."""
 
     shift: int
-    split: int = 0
+    end: int = 2
     count: int = 0
-    slots: list[bytes] = field(default_factory=lambda: [b""])
+    slots: list[bytes] = field(default_factory=lambda: [b"", b""])
+    spilled: dict[int, dict[bytes, bytes]] | None = None
+    """By tree position and key, the slots that did not fit in their buckets."""
 
-    def number(self, position: int) -> int:
-        """Return the number of the bucket that covers a position."""
-        number = position >> self.shift
-        return number if number < self.split else number + self.split >> 1
-
-    def locate(self, slot: bytes, hashed: int) -> tuple[int, int]:
-        """Return the number of the bucket that holds a slot, and the slot's offset in it."""
-        number = (hashed & self.mask) >> self.shift
-        if number >= self.split:
-            number = number + self.split >> 1
+    def swap(self, hashed: int, key: bytes, old: bytes, slot: bytes) -> None:
+        """Replace a key's slot, or remove it if ``slot`` is empty."""
+        number = (hashed % self.span | self.span) >> self.shift
+        if number >= self.end:
+            number >>= 1
         bucket = self.slots[number]
-        at = bucket.index(slot)
+        at = bucket.find(old)
         while at % SLOT_BYTES:
-            at = bucket.index(slot, at + 1)
-        return number, at
+            if at < 0:
+                self.spill(hashed, key, slot)
+                return
+            at = bucket.find(old, at + 1)
+        self.slots[number] = bucket[:at] + slot + bucket[at + SLOT_BYTES :]
+
+    def spill(self, hashed: int, key: bytes, slot: bytes) -> None:
+        """Set the slot of a key that is not in its bucket, or remove it if ``slot`` is empty."""
+        spilled, prefix = self.spilled or {}, self._prefix(hashed % self.span)
+        if slot:
+            spilled.setdefault(prefix, {})[key] = slot
+        else:
+            del spilled[prefix][key]
+            if not spilled[prefix]:
+                del spilled[prefix]
+        self.spilled = spilled or None
+
+    def find_spilled(self, hashed: int, key: bytes) -> bytes:
+        """Return the slot of a spilled key, or nothing."""
+        return (self.spilled or {}).get(self._prefix(hashed % self.span), {}).get(key, b"")
+
+    def _prefix(self, position: int) -> int:
+        return (position << PREFIX_BITS) // self.span
 
     def between(self, first: int, end: int) -> Iterator[tuple[int, int, int]]:
-        """Yield the slots of a range of positions."""
-        mask = self.mask
-        for bucket in self.slots[self.number(first) : self.number(end - 1) + 1]:
-            for slot in SLOT.iter_unpack(bucket):
-                if first <= slot[0] & mask < end:
-                    yield slot
+        """Yield the slots of a range of tree positions."""
+        span = self.span
+        low, high = first * span >> PREFIX_BITS, end * span >> PREFIX_BITS
+        number, last = (span | low) >> self.shift, (span | high - 1) >> self.shift
+        buckets = self.slots[number : last + 1] + self.slots[max(number, self.end) >> 1 : (last >> 1) + 1]
+        for slot in SLOT.iter_unpack(b"".join(buckets)):
+            if low <= slot[0] % span < high:
+                yield slot
+        if spilled := self.spilled:
+            for prefix in range(first, end):
+                if prefix in spilled:
+                    yield from SLOT.iter_unpack(b"".join(spilled[prefix].values()))
 
     def grow(self) -> None:
         """Split the next bucket."""
-        if not self.shift and self.split + 1 == len(self.slots):
+        if self.end + 2 == 2 * self.span:
             return
-        number, (byte, bit) = self.split, divmod(self.shift, 8)
+        number, (byte, bit) = self.end >> 1, divmod(self.shift, 8)
         bucket, bit = self.slots[number], 1 << bit
-        slots = [bucket[at : at + SLOT_BYTES] for at in range(0, len(bucket), SLOT_BYTES)]
-        low, high = [slot for slot in slots if not slot[byte] & bit], [slot for slot in slots if slot[byte] & bit]
-        self.slots[number : number + 1] = b"".join(low), b"".join(high)
-        self.split += 2
-        if self.split == len(self.slots):
-            self.shift, self.split = self.shift - 1, 0
+        halves: tuple[list[bytes], list[bytes]] = [], []
+        for at in range(0, len(bucket), SLOT_BYTES):
+            halves[1 if bucket[at + byte] & bit else 0].append(bucket[at : at + SLOT_BYTES])
+        self.slots[number] = b""
+        self.slots += b"".join(halves[0]), b"".join(halves[1])
+        self.end += 2
+        if self.end.bit_count() == 1:
+            self.shift -= 1
 
     def shrink(self) -> None:
         """Merge the two buckets that were split last."""
-        if not self.split:
-            self.shift, self.split = self.shift + 1, len(self.slots)
-        self.split = number = self.split - 2
-        self.slots[number : number + 2] = [self.slots[number] + self.slots[number + 1]]
+        if self.end.bit_count() == 1:
+            self.shift += 1
+        self.end -= 2
+        self.slots[self.end >> 1] = self.slots[-2] + self.slots[-1]
+        del self.slots[-2:]

@@ -1,7 +1,8 @@
 """Background work of the engine, in slices short enough to run between requests.
 
 Budgets are in work units: examining one entry costs 1. Whatever is removed by time is removed in the same second on
-every replica, so Merkle trees may be compared only when nothing is overdue (``sweep``).
+every replica, so Merkle trees may be compared only when nothing is overdue (``sweep``). What is left to do in a
+large shard can make equal replicas look different, but is done in each range before that is listed (``settle_range``).
 """
 
 from dataclasses import dataclass
@@ -14,10 +15,17 @@ from dynacache.storage.expiry.expirer import Expirer
 from dynacache.storage.expiry.tombstones import TombstoneCollector
 from dynacache.storage.invalidation import Invalidation
 from dynacache.storage.memory.admission import Admission
+from dynacache.storage.purges import Purges
 from dynacache.storage.store import Store
 
 SWEEP_COUNT: Final = 1_000
 """The budget of one call of ``sweep``."""
+
+SETTLE_COUNT: Final = 2_000
+"""The budget that all calls of ``settle`` share in one millisecond."""
+
+_AWAITED_COUNT: Final = 1_024
+"""``sweep`` does not wait for a shard with more tombstones: others could fall due before every pass ends."""
 
 _MOVE_COST: Final = 3
 """Work units for moving an entry out of a segment that is being cleaned."""
@@ -33,6 +41,7 @@ class Cleanup:
     """Schedules the work of the other parts."""
 
     _store: Store
+    _purges: Purges
     _absence: Absence
     _tombstones: TombstoneCollector
     _expirer: Expirer
@@ -41,9 +50,11 @@ class Cleanup:
     _admission: Admission
     _next_ghosts_ms: int = 0
     _next_resized: int = 0
+    _settled_ms: int = 0
+    _settled_count: int = 0
 
     def collect(self, now_ms: int, budget_count: int | None = None) -> int:
-        """Run one slice: expire, reap, resize trees, sweep invalidated records, evict down to the limits, and clean.
+        """Run one slice: expire, reap, resize trees, purge, sweep invalidated records, evict to the limits, clean.
 
         Return the work done. Less than the budget (``settings.collect_count`` by default) means that nothing is left to
         do before ``next_deadline_ms``.
@@ -55,7 +66,7 @@ class Cleanup:
         store.key_orders.tend(now_ms)
         store.ghosts.watermarks.tend(now_ms)
         done = self._expirer.expire_due(now_ms, budget)
-        for step in (self._tombstones.reap, self._tend, self._invalidation.sweep):
+        for step in (self._tombstones.reap, self._tend, self._purges.run, self._invalidation.sweep):
             if done < budget:
                 done += step(now_ms, budget - done)
         if done < budget and store.budget.used_bytes > store.budget.limit_bytes:
@@ -66,12 +77,20 @@ class Cleanup:
             done += self._trim_groups(budget - done)
         return done + EVICTION_COST * self._tombstones.trim(budget - done)
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether a long job is under way, so that the next slice should follow soon."""
+        store = self._store
+        return bool(
+            self._purges.running or store.reaper.is_sweeping or self._invalidation.is_sweeping or store.needs_cleaning
+        )
+
     def next_deadline_ms(self) -> int | None:
         """Return when ``collect`` next has work, or None."""
         store, groups = self._store, self._store.groups
         if store.budget.used_bytes > store.budget.limit_bytes and groups.evictable_bytes:
             return store.now_ms
-        if len(store.index.pending) > _SETTLED_PER_SLICE or store.needs_cleaning:
+        if len(store.index.pending) > _SETTLED_PER_SLICE or store.needs_cleaning or self._purges.running:
             return store.now_ms
         if store.trees.has_work or (groups.routed and (groups.is_moving or self._above_share() is not None)):
             return store.now_ms
@@ -83,21 +102,32 @@ class Cleanup:
         store, now_s = self._store, now_ms // 1000
         store.now_ms = now_ms
         looked = self._expirer.expire_due(now_ms, SWEEP_COUNT)
-        for due, step in ((store.ghosts, self._absence.sweep_ghosts), (store.reaper, self._tombstones.reap_shard)):
-            if looked >= SWEEP_COUNT:
+        if looked >= SWEEP_COUNT:
+            return False
+        for shard in store.ghosts.due_shards(now_s):
+            if (looked := looked + self._absence.sweep_ghosts(shard)) >= SWEEP_COUNT:
                 return False
-            for shard in due.due_shards(now_s):
-                looked += step(shard)
+        for shard in store.reaper.due_shards(now_s):
+            if store.tombstones.shards[shard].count <= _AWAITED_COUNT:
+                looked += self._tombstones.reap_shard(shard, SWEEP_COUNT - looked)
                 if looked >= SWEEP_COUNT:
                     return False
         return store.index.settle(SWEEP_COUNT - looked)
 
     def settle(self, shard: int) -> None:
-        """Bring one shard's tree up to date, without its invalidated records and its due ghosts and tombstones."""
-        self._invalidation.sweep_shard(shard)
+        """Bring a shard's tree up to date. As far as ``SETTLE_COUNT`` allows, remove what is purged, invalidated or
+        due first."""
+        if self._settled_ms != self._store.now_ms:
+            self._settled_ms, self._settled_count = self._store.now_ms, 0
+        for step in (self._purges.advance, self._invalidation.sweep_shard, self._tombstones.reap_shard):
+            self._settled_count += step(shard, SETTLE_COUNT - self._settled_count)
         self._store.index.settle()
         self._absence.sweep_ghosts(shard)
-        self._tombstones.reap_shard(shard)
+
+    def settle_range(self, shard: int, first: int, end: int) -> int:
+        """Remove all that is purged, invalidated or due in a range of tree positions; return the work done."""
+        done = self._purges.check_range(shard, first, end) + self._invalidation.sweep_range(shard, first, end)
+        return done + self._tombstones.reap_range(shard, first, end)
 
     def _tend(self, now_ms: int, budget: int) -> int:
         """Remove due ghosts, move entries between eviction groups, and resize trees."""

@@ -24,7 +24,7 @@ from dynacache.storage.expiry.expirer import Expirer
 from dynacache.storage.expiry.tombstones import TombstoneCollector
 from dynacache.storage.invalidation import Invalidation
 from dynacache.storage.memory.admission import Admission
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.purges import Purges
 from dynacache.storage.records import due_of, is_tombstone, leaves_nothing, read_expiry, read_times
 from dynacache.storage.replica import Replica
 from dynacache.storage.statistics import StorageStatistics
@@ -48,9 +48,11 @@ _SINGLE_BYTES: Final = packed.HEADER_BYTES + 16
 _VALUE_FLAGS: Final = packed.RAW | packed.MAY_BE_OUTLIVED | packed.FILL | packed.COMPRESSED
 _merge = packed.merge
 
-_read_single = struct.Struct(">HBBB8xQ8x12sI").unpack_from
-"""Return a record's first two bytes (the kind, if byte 0 is clear), flags, clock length, index, expiry, first actor and
-that actor's counter."""
+_read_single = struct.Struct(">5s8xQ8x12sI").unpack_from
+"""Return a record's head (the bytes before its timestamp), expiry, first actor and that actor's counter."""
+
+_SINGLE_HEADS: Final = frozenset(bytes((0, _VALUE, flags, 1, 0)) for flags in range(256) if not flags & ~_VALUE_FLAGS)
+"""The heads of the values that ``merge_newer`` takes."""
 
 
 class Engine:
@@ -64,18 +66,19 @@ class Engine:
 
     def __init__(self, settings: StorageSettings, partition_count: int, random: Random) -> None:
         self.store = store = Store(settings, partition_count, random)
-        self.absence = absence = Absence(store, store.ghosts, store.ghosts.watermarks)
+        self.purges = purges = Purges(store)
+        self.absence = absence = Absence(store, purges, store.ghosts, store.ghosts.watermarks)
         self.tombstones = tombstones = TombstoneCollector(store, absence)
         self.expirer = expirer = Expirer(store, tombstones)
-        self.invalidation = invalidation = Invalidation(store, absence)
-        self.evictor = evictor = Evictor(store, expirer, invalidation)
+        self.invalidation = invalidation = Invalidation(store, purges, absence)
+        self.evictor = evictor = Evictor(store, purges, expirer, invalidation)
         self.admission = admission = Admission(store, store.budget, evictor)
-        self.cleanup = Cleanup(store, absence, tombstones, expirer, invalidation, evictor, admission)
-        self.replica = Replica(store, absence, admission, self.cleanup)
+        self.cleanup = Cleanup(store, purges, absence, tombstones, expirer, invalidation, evictor, admission)
+        self.replica = Replica(store, purges, absence, admission, self.cleanup)
         self.budget, self.groups, self.ghosts, self.trees = store.budget, store.groups, store.ghosts, store.trees
         self.key_orders = store.key_orders
 
-        self._live, self._deleted = store.live, store.tombstones
+        self._live, self._deleted, self._purging = store.live, store.tombstones, purges.running
         self._next_sample = self.hits = self.misses = self.discarded = 0
         self.sampled_keys: deque[tuple[int, bytes]] = deque(maxlen=_SAMPLED_KEYS_LIMIT)
         """The partitions and keys of the latest sampled hits."""
@@ -87,23 +90,33 @@ class Engine:
 
     # Reading.
 
-    def get(self, partition: int, key: bytes, now_ms: int) -> bytes | None:
-        """Return a key's live record or tombstone, or None. A hit counts as a use."""
+    def get(self, partition: int, key: bytes, now_ms: int, plain_bytes: int = -1) -> bytes | None:
+        """Return a key's live record or tombstone, or None. A hit counts as a use.
+
+        With ``plain_bytes``, anything but a single value of at most that size gives None and is not counted.
+        """
+        if self._purging:
+            self.purges.check(partition, key)
         record = self._live.get(partition, key)
-        if record is None:
+        if plain_bytes >= 0:
+            if record is None or record[1] != _VALUE or len(record) > plain_bytes:
+                return None
+        elif record is None:
             self.misses += 1
             return self._deleted.get(partition, key) if self._deleted.count else None
         (expire_ms,) = read_expiry(record)
         if expire_ms and expire_ms <= now_ms:
             self.misses += 1
             left = self._expire(partition, key, record, now_ms)
+            if plain_bytes >= 0:
+                return None
             return self.invalidation.check(partition, key, left) if left and self.invalidation.unswept else left
         if self.invalidation.unswept and (left := self.invalidation.check(partition, key, record)) is not record:
             self.misses += 1
-            return left
+            return None if plain_bytes >= 0 else left
         self.hits = hits = self.hits + 1
-        policy = self.groups.default if not self.groups.routed or key[0] else self.groups.policy_of(key)
-        cells, hashed = policy.cells, key_hash(key)
+        policy = self.groups.default if key[0] or not self.groups.routed else self.groups.policy_of(key)
+        cells, hashed = policy.cells, self._live.hashed
         slot = hashed & policy.mask
         cell = cells[slot]
         cells[slot] = policy.steps[cell]
@@ -117,8 +130,8 @@ class Engine:
 
     def peek(self, partition: int, key: bytes) -> bytes | None:
         """Return the record or tombstone as it is held, expired or not, without counting a use."""
-        if self.invalidation.distrusted:
-            self.invalidation.evict_suspects(partition)
+        if self._purging:
+            self.purges.check(partition, key)
         record = self._live.get(partition, key)
         return self._deleted.get(partition, key) if record is None and self._deleted.count else record
 
@@ -158,7 +171,7 @@ class Engine:
                 return
         old = self._live.get(partition, key)
         if old is None:
-            buried = self._deleted.get(partition, key) is not None
+            buried = self._deleted.count > 0 and self._deleted.get(partition, key) is not None
             self.store.insert(partition, key, record, cause, self.admission, buried)
         else:
             self.store.replace(partition, key, old, record, cause, self.admission)
@@ -206,6 +219,8 @@ class Engine:
         An expired record, on either side, counts as what is left of it.
         """
         self.store.now_ms = now_ms
+        if self._purging:
+            self.purges.check(partition, key)
         try:
             if self.invalidation.active:
                 invalidation = self.invalidation
@@ -259,25 +274,20 @@ class Engine:
         That record is a single unexpired value that follows the single unexpired value held, from the same actor, or
         the next write of a counter or collection. ``incoming`` need not have been validated.
         """
-        if type(incoming) is not bytes or len(incoming) < _SINGLE_BYTES:
+        if type(incoming) is not bytes or len(incoming) < _SINGLE_BYTES or self._purging:
             return False
         held = self._live.get(partition, key)
         if held is None:
             return False
         if held[1] == _MANY:
             return incoming[1] == _MANY and self._merge_successor(partition, key, held, incoming, now_ms)
-        head, flags, count, index, expire_ms, actor, n = _read_single(incoming)
-        held_head, held_flags, held_count, _, held_expire_ms, held_actor, held_n = _read_single(held)
+        head, expire_ms, actor, n = _read_single(incoming)
+        held_head, held_expire_ms, held_actor, held_n = _read_single(held)
         if (
-            head != _VALUE
-            or held_head != _VALUE
-            or count != 1
-            or held_count != 1
-            or index
+            head not in _SINGLE_HEADS
+            or (head != held_head and not _may_follow(held_head, head, expire_ms))
             or held_actor != actor
             or held_n >= n
-            or flags & ~_VALUE_FLAGS
-            or (expire_ms and held_flags & ~flags & _MAY_BE_OUTLIVED)
             or (expire_ms and expire_ms <= now_ms)
             or (held_expire_ms and held_expire_ms <= now_ms)
             or (self.invalidation.active and self.invalidation.epochs.left(key, incoming) is not incoming)
@@ -292,7 +302,7 @@ class Engine:
 
     def _merge_successor(self, shard: int, key: bytes, held: bytes, incoming: bytes, now_ms: int) -> bool:
         invalidation = self.invalidation
-        if 0 < read_expiry(held)[0] <= now_ms or 0 < read_expiry(incoming)[0] <= now_ms or invalidation.distrusted:
+        if 0 < read_expiry(held)[0] <= now_ms or 0 < read_expiry(incoming)[0] <= now_ms:
             return False
         merged = successor(held, incoming) if held[3] <= PRUNE_ABOVE_ACTORS else None
         if merged is None:
@@ -375,3 +385,9 @@ class Engine:
             tombstones_evicted=absence.tombstones_evicted,
             unconfirmed_evicted=absence.unconfirmed_evicted,
         )
+
+
+def _may_follow(held_head: bytes, head: bytes, expire_ms: int) -> bool:
+    """Return whether a value may replace the one held, given heads that differ."""
+    is_single = not held_head[0] and held_head[1] == _VALUE and held_head[3] == 1
+    return is_single and not (expire_ms and held_head[2] & ~head[2] & _MAY_BE_OUTLIVED)

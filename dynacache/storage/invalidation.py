@@ -8,11 +8,11 @@ An index from tags to keys would cost each entry more than its tags do, and woul
 tag is large. A sweep costs a microsecond or two per entry and can run later.
 
 A node that has missed retired epochs *distrusts* its records below their watermarks (``node.epoch_retirement``). It
-evicts them one shard at a time, before the shard is next used or when the sweep reaches it.
+evicts them with a purge of every shard.
 """
 
 from array import array
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -20,10 +20,12 @@ from dynacache.storage.absence import Absence
 from dynacache.storage.changes import Cause
 from dynacache.storage.epochs import Epochs
 from dynacache.storage.merkle.contributions import CONTRIBUTION_MASK, PLAIN_HEADS
+from dynacache.storage.purges import Purge, Purges
 from dynacache.storage.records import HEAD, due_of, is_tombstone, read_times
 from dynacache.storage.segments import WORK_BYTES_LOG, Entry
 from dynacache.storage.store import Store
-from dynacache.storage.tables import PREFIX_END
+from dynacache.storage.tables import BATCH_COUNT, Table
+from dynacache.storage.walks import advance
 from dynacache.types import MissReason
 from dynacache.versioning import packed
 from dynacache.wire.epoch_names import parse_epoch_name
@@ -34,22 +36,15 @@ SWEEP_REST_MS: Final = 10_000
 REMOVAL_COST: Final = 3
 """Work units for removing an entry. Examining one costs at least 1."""
 
-_EVICTION_COST: Final = 8
-
-_PART: Final = 256
-"""Entries swept between two checks of the budget."""
-
 
 @dataclass(eq=False, slots=True)
 class Invalidation:
     """Applies ``epochs`` to the store. Call ``epochs_risen`` or ``epochs_dropped`` after each change to them."""
 
     _store: Store
+    _purges: Purges
     _absence: Absence
     epochs: Epochs = field(default_factory=Epochs)
-    distrusted: set[int] = field(default_factory=set)
-    """Shards that may hold records which a missed epoch has invalidated."""
-
     active: bool = False
     """Whether there are any epochs."""
 
@@ -71,8 +66,8 @@ class Invalidation:
 
     _clean_generation: int = 0
     _shard_at: int = 0
-    _prefix_at: int = 0
-    """The tree position that the sweep has reached in its shard."""
+    _walks: dict[int, Iterator[int]] = field(default_factory=dict)
+    """The shards that are partly swept."""
 
     _next_sweep_ms: int = 0
 
@@ -88,9 +83,10 @@ class Invalidation:
 
     def epochs_dropped(self) -> None:
         """Note that epochs were dropped. This needs no sweep."""
-        self.active = bool(self.epochs or self.distrusted)
+        self.active = bool(self.epochs)
         if not self.active:
             self.unswept, self._sweeping, self._clean_generation = False, 0, self._generation
+            self._walks.clear()
 
     def hurry(self) -> None:
         """Start the next sweep without the usual rest."""
@@ -99,7 +95,7 @@ class Invalidation:
     @property
     def is_swept(self) -> bool:
         """Whether every invalidated record has been removed."""
-        return not self.unswept
+        return not self.unswept and not self.distrusted
 
     @property
     def is_sweeping(self) -> bool:
@@ -131,27 +127,21 @@ class Invalidation:
         """Return whether a retired epoch may have invalidated some of a record."""
         return self._retired.left(key, record) is not record
 
-    def distrust(self) -> bool:
-        """Schedule the eviction of all suspect records. Return False if there are no records or it was scheduled."""
-        was_scheduled = bool(self.distrusted)
-        self.distrusted = {shard for shard, index in enumerate(self._store.live.shards) if index.count}
-        if self.distrusted:
-            self.epochs_risen()
-            self.hurry()
-        return bool(self.distrusted) and not was_scheduled
+    @property
+    def distrusted(self) -> bool:
+        """Whether the store may hold records that a missed epoch has invalidated."""
+        return any(purge.for_suspects for purges in self._purges.running.values() for purge in purges)
 
-    def evict_suspects(self, shard: int) -> int:
-        """Evict a shard's suspect records if it is distrusted; return the work done."""
-        if shard not in self.distrusted:
-            return 0
-        self.distrusted.remove(shard)
-        live, evicted = self._store.live, 0
-        for key in live.walk(shard):
-            if (record := live.get(shard, key)) is not None and self.is_suspect(key, record):
-                self._evict(shard, key, record)
-                evicted += 1
-        self._absence.unconfirmed_evicted += evicted
-        return live.shards[shard].count + (1 + _EVICTION_COST) * evicted
+    def distrust(self) -> bool:
+        """Start to evict all suspect records. Return False if there are no records or that had been started."""
+        was_started = self.distrusted
+        shards = [shard for shard, index in enumerate(self._store.live.shards) if index.count]
+        for shard in shards:
+            self._purges.start(shard, Purge(self._is_suspect_value, self._evict, for_suspects=True))
+        return bool(shards) and not was_started
+
+    def _is_suspect_value(self, key: bytes, record: bytes) -> bool:
+        return self.is_suspect(key, record) and not is_tombstone(record)
 
     def _evict(self, shard: int, key: bytes, record: bytes) -> None:
         """Evict a whole record, because removing a part of it would spread to replicas where that part is valid.
@@ -165,14 +155,13 @@ class Invalidation:
         second = max(due_of(record), store.now_ms // 1000 + 1) if is_plain and read_times(record)[1] else 0
         store.reduce(shard, key, None, Cause.EVICT)
         store.gone_keys.add(key, MissReason.EVICTED)
+        self._absence.unconfirmed_evicted += 1
         self._absence.witness(shard, (number, read_times(record)[0], contribution, second))
 
     # Held records.
 
     def check(self, shard: int, key: bytes, record: bytes) -> bytes | None:
         """Replace a held record or tombstone by what the epochs leave of it, and return that."""
-        if self.distrusted and self.evict_suspects(shard) and self._store.peek(shard, key) is None:
-            return None
         left = self.epochs.left(key, record)
         if left is not record:
             self._reduce(shard, key, left)
@@ -204,28 +193,28 @@ class Invalidation:
         if not self.unswept or (not self._sweeping and now_ms < self._next_sweep_ms):
             return 0
         if not self._sweeping:
-            self._sweeping, self._shard_at, self._prefix_at = self._generation, 0, 0
+            self._sweeping, self._shard_at = self._generation, 0
             self._next_sweep_ms = now_ms + SWEEP_REST_MS
             self.sweeps += 1
         looks, shards = budget, self._store.shard_count
         while looks > 0 and self._shard_at < shards:
-            looks -= self._sweep_part(self._shard_at, looks)
-            if self._prefix_at >= PREFIX_END:
-                self._finish_shard(self._shard_at, self._sweeping)
-                self._shard_at, self._prefix_at = self._shard_at + 1, 0
+            looks -= 1 + self._sweep_until(self._shard_at, self._sweeping, looks)
+            self._shard_at += self._is_clean(self._shard_at, self._sweeping)
         if self._shard_at >= shards:
             self._clean_generation, self._sweeping = self._sweeping, 0
             self.unswept = self._clean_generation != self._generation
         return budget - max(0, looks)
 
-    def sweep_shard(self, shard: int) -> None:
-        """Sweep one shard now, before it is listed or compared."""
-        if self.unswept and not self._is_clean(shard, self._generation):
-            self.evict_suspects(shard)
-            step = self._step(shard, _PART)
-            for first in range(0, PREFIX_END, step):
-                self._sweep_range(shard, first, min(PREFIX_END, first + step))
-            self._finish_shard(shard, self._generation)
+    def sweep_shard(self, shard: int, budget: int) -> int:
+        """Sweep some of a shard ahead of its turn; return the work done."""
+        return self._sweep_until(shard, self._generation, budget) if self.unswept else 0
+
+    def sweep_range(self, shard: int, first: int, end: int) -> int:
+        """Sweep a range of tree positions now, before it is listed; return the work done."""
+        if not self.unswept or self._is_clean(shard, self._generation):
+            return 0
+        tables = self._store.live, self._store.tombstones
+        return sum([self._sweep_entries(shard, table, table.entries(shard, first, end)) for table in tables])
 
     def next_sweep_ms(self) -> int | None:
         """Return when the sweep next has work, or None."""
@@ -233,35 +222,32 @@ class Invalidation:
             return None
         return self._store.now_ms if self._sweeping else max(self._store.now_ms, self._next_sweep_ms)
 
-    def _sweep_part(self, shard: int, looks: int) -> int:
-        """Sweep the next keys of a shard; return the work done, which is about ``looks`` at most."""
-        evicting = self.evict_suspects(shard)
-        if self._is_clean(shard, self._sweeping):
-            self._prefix_at = PREFIX_END
-            return evicting
-        first, step = self._prefix_at, self._step(shard, min(looks // self.epochs.look_cost, _PART))
-        self._prefix_at = min(PREFIX_END, first + step)
-        return 1 + evicting + self._sweep_range(shard, first, self._prefix_at)
+    def _sweep_until(self, shard: int, generation: int, budget: int) -> int:
+        """Sweep a shard until it is clean for a generation or the budget is spent; return the work done."""
+        done = 0
+        while done < budget and not self._is_clean(shard, generation):
+            if shard not in self._walks:
+                self._walks[shard] = self._walk(shard)
+            done += advance(self._walks[shard], budget - done)
+        return done
 
-    def _step(self, shard: int, count: int) -> int:
-        """Return how many tree positions hold about ``count`` entries, or fewer if records are large."""
-        live = self._store.live
-        count = max(1, count // (1 + (live.size_bytes // max(1, live.count) >> WORK_BYTES_LOG)))
-        return min(live.step(shard, count), self._store.tombstones.step(shard, count))
+    def _walk(self, shard: int) -> Iterator[int]:
+        generation = self._generation
+        for table in (self._store.live, self._store.tombstones):
+            for entries in table.batches(shard, BATCH_COUNT // self.epochs.look_cost):
+                yield self._sweep_entries(shard, table, entries)
+        self._finish_shard(shard, generation)
+        del self._walks[shard]
 
-    def _sweep_range(self, shard: int, first: int, end: int) -> int:
-        """Check the records and tombstones in a range of tree positions; return the work done."""
-        store, left_of, pending = self._store, self.epochs.left, self._store.index.pending
-        tombstones, entries = store.tombstones.entries(shard, first, end), store.live.entries(shard, first, end)
+    def _sweep_entries(self, shard: int, table: Table, entries: list[Entry]) -> int:
+        """Check some records or tombstones; return the work done."""
+        left_of, pending = self.epochs.left, self._store.index.pending
         plain: list[Entry] = []
         records: list[bytes] = []
-        done = self.epochs.look_cost * (len(tombstones) + len(entries))
-        self.swept += len(tombstones) + len(entries)
-        for entry in tombstones:
-            record = store.tombstones.record(entry)
-            done += REMOVAL_COST * (self.check(shard, entry[3], record) is not record)
+        done = self.epochs.look_cost * len(entries)
+        self.swept += len(entries)
         for entry in entries:
-            key, record = entry[3], store.live.record(entry)
+            key, record = entry[3], table.record(entry)
             left = left_of(key, record)
             done += (entry[4] >> WORK_BYTES_LOG) + REMOVAL_COST * (left is not record)
             if left is None and record[HEAD] in PLAIN_HEADS and key not in pending:

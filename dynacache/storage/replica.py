@@ -5,9 +5,8 @@ whatever each has evicted, expired or reaped.
 """
 
 from array import array
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from itertools import chain
 
 from pyroaring import BitMap
 
@@ -18,6 +17,7 @@ from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.memory.admission import Admission
 from dynacache.storage.merkle.contributions import DELETED, PREFIX_BITS, REST_BITS
 from dynacache.storage.merkle.listing import Listed, ListedGhost, Listing
+from dynacache.storage.purges import Purge, Purges
 from dynacache.storage.records import is_tombstone, read_times
 from dynacache.storage.snapshot import Snapshot, unpack_ghosts
 from dynacache.storage.store import Store
@@ -29,6 +29,7 @@ class Replica:
     """The operations that repair needs."""
 
     _store: Store
+    _purges: Purges
     _absence: Absence
     _admission: Admission
     _cleanup: Cleanup
@@ -57,6 +58,10 @@ class Replica:
         folded = self._store.trees.folded(partition, level)
         return array("Q", [folded[leaf] for leaf in leaves])
 
+    def leaf_size(self, partition: int, level: int) -> int:
+        """Return about how many entries a leaf has at a level, at least 1."""
+        return max(1, self._store.count_of(partition) >> level)
+
     def leaf_entries(self, partition: int, level: int, leaves: BitMap, now_ms: int) -> list[Listed]:
         """Return the ``Listing`` of some leaves at a level. Raises ValueError if the tree is smaller."""
         store = self._store
@@ -65,6 +70,7 @@ class Replica:
         store.trees.check_level(partition, level)
         listing = Listing(store.trees, store.index.hash_seed, store.reaper.grace_s, level, now_ms)
         for first, end in _ranges(leaves, PREFIX_BITS - level):
+            self._cleanup.settle_range(partition, first, end)
             listing.records(store.versions(partition, first, end))
             listing.ghosts(store.ghosts.between(partition, first, end))
         return listing.sorted()
@@ -73,10 +79,13 @@ class Replica:
         """Return the held keys that have these fingerprints."""
         store, found = self._store, {}
         for first, end in _ranges(sorted({wanted >> REST_BITS for wanted in fingerprints}), 0):
-            for key in store.live.keys(partition, first, end) + store.tombstones.keys(partition, first, end):
-                if (number := store.fingerprint(key)) in fingerprints:
+            for key in store.keys(partition, first, end):
+                if (number := store.fingerprint(key)) in fingerprints and self._is_held(partition, key):
                     found[number] = key
         return found
+
+    def _is_held(self, partition: int, key: bytes) -> bool:
+        return not self._purges.check(partition, key) or self._store.peek(partition, key) is not None
 
     def check_trees(self, partition: int) -> bool:
         """Return whether a tree equals one rebuilt from its partition. Slow; for checkers."""
@@ -133,21 +142,25 @@ class Replica:
         ]
         self.witness_many(partition, versions, superseding=True)
 
-    # Whole partitions.
+    # Whole partitions. Records go by ``purges``. Ghosts go at once, as the settings bound a partition's share of them.
 
     def discard_older(self, partition: int, before_ms: int) -> None:
         """Discard all versions and ghosts from before a time. For a replica that was out of contact for too long."""
-        keys = chain(self._store.live.walk(partition), self._store.tombstones.walk(partition))
-        self.discard_entries(partition, keys, (), before_ms)
-        self._absence.drop_ghosts(partition, self._ghosts_before(partition, before_ms << 16))
+        time = before_ms << 16
+        purge = Purge(
+            lambda key, record: packed.since(record, time) is not record,
+            lambda shard, key, record: self._discard_before(shard, key, time),
+            before_ms=before_ms,
+        )
+        self._absence.drop_ghosts(partition, self._ghosts_before(partition, time))
+        self._purge(partition, purge)
 
     def discard_entries(self, partition: int, keys: Iterable[bytes], ghosts: Iterable[int], before_ms: int) -> None:
         """As ``discard_older``, for some keys and some ghosts (by fingerprint)."""
         for key in keys:
             self._discard_before(partition, key, before_ms << 16)
-        if wanted := set(ghosts):
-            older = self._ghosts_before(partition, before_ms << 16)
-            self._absence.drop_ghosts(partition, [number for number in older if number in wanted])
+        found = [self._store.ghosts.find(partition, number, 0) for number in sorted(ghosts)]
+        self._absence.drop_ghosts(partition, [ghost[0] for ghost in found if ghost and ghost[1] < before_ms << 16])
 
     def _ghosts_before(self, partition: int, time: int) -> list[int]:
         return [ghost[0] for ghost in self._store.ghosts.of(partition) if ghost[1] < time]
@@ -166,28 +179,41 @@ class Replica:
             self._store.replace(partition, key, record, kept, Cause.DISCARD, self._admission)
         return kept is None
 
-    def evict_unlisted(self, partition: int, watermark: int, keys: set[bytes], ghosts: bytes) -> None:
-        """Evict all that is below the watermark of a transfer's source and missing from its ``keys`` and ``ghosts``."""
-        store, absence, number_of = self._store, self._absence, self._store.index.fingerprint
-        numbers = {ghost[0] for ghost in unpack_ghosts(ghosts)}
-        for table, evict in ((store.live, absence.evict), (store.tombstones, absence.evict_tombstone)):
-            for key in table.walk(partition):
-                record = None if key in keys else table.get(partition, key)
-                is_doubted = record is not None and read_times(record)[0] < watermark and number_of(key) not in numbers
-                if is_doubted and store.may_evict(partition, key):
-                    evict(partition, key)
-        if unlisted := set(self._ghosts_before(partition, watermark)) - numbers:
-            absence.drop_ghosts(partition, sorted(unlisted.difference(map(number_of, keys))))
+    def evict_unlisted(self, partition: int, watermark: int, is_listed: Callable[[int], bool]) -> None:
+        """Evict all that is below the watermark of a transfer's source, unless the source listed its fingerprint."""
+        store, absence = self._store, self._absence
+
+        def condemns(key: bytes, record: bytes) -> bool:
+            is_doubted = read_times(record)[0] < watermark and not is_listed(store.fingerprint(key))
+            return is_doubted and store.may_evict(partition, key)
+
+        def evict(shard: int, key: bytes, record: bytes) -> None:
+            (absence.evict_tombstone if is_tombstone(record) else absence.evict)(shard, key)
+
+        older = self._ghosts_before(partition, watermark)
+        absence.drop_ghosts(partition, [number for number in older if not is_listed(number)])
+        self._purge(partition, Purge(condemns, evict))
 
     def clear(self, partition: int) -> None:
         """Remove everything that is held or remembered of a partition."""
+        store = self._store
         self._absence.clear(partition)
-        self._store.clear(partition)
+        store.clear_ghosts(partition)
+        purge = Purge(
+            lambda key, record: True,
+            lambda shard, key, record: store.reduce(shard, key, None, Cause.CLEAR, marked=False),
+            finish=store.release_tree,
+        )
+        self._purge(partition, purge)
+
+    def _purge(self, partition: int, purge: Purge) -> None:
+        self._purges.start(partition, purge)
+        self._cleanup.settle(partition)
 
     def snapshot(self, partition: int) -> Snapshot:
         """Return a view from which a partition can be read in pages while it changes."""
         self._cleanup.settle(partition)
-        return Snapshot(self._store, partition)
+        return Snapshot(self._store, partition, self._cleanup.settle_range)
 
 
 def _ranges(leaves: Iterable[int], drop: int) -> list[list[int]]:

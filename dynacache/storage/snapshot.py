@@ -6,7 +6,7 @@ stay valid, so a lost page can be requested again.
 """
 
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Final
@@ -39,23 +39,34 @@ def unpack_ghosts(content: bytes) -> list[Ghost]:
     return list(_GHOST.iter_unpack(content))
 
 
+class Fingerprints:
+    """A set of fingerprints at eight bytes each, which never pauses to resize."""
+
+    __slots__ = ("_parts",)
+
+    def __init__(self) -> None:
+        self._parts: dict[int, bytearray] = {}
+
+    def add(self, number: int) -> None:
+        """Add a fingerprint."""
+        self._parts.setdefault(number >> REST_BITS, bytearray()).extend(number.to_bytes(8))
+
+    def __contains__(self, number: int) -> bool:
+        return number.to_bytes(8) in self._parts.get(number >> REST_BITS, b"")
+
+
 @dataclass(eq=False, slots=True)
 class Snapshot:
     """One partition. The first page's cursor is 0."""
 
     _store: Store
     _partition: int
+    _settle_range: Callable[[int, int, int], int]
     is_wanted: Callable[[int], bool] = lambda number: True
     """Selects keys and ghosts by fingerprint."""
 
     _starts: list[int] = field(default_factory=lambda: [0])
     """By cursor, the first fingerprint of its page."""
-
-    def contents(self) -> tuple[list[bytes], bytes]:
-        """Return all keys, and the packed ghosts."""
-        found = [item for number, item in self._from(0) if self.is_wanted(number)]
-        ghosts = [item for item in found if not isinstance(item, bytes)]
-        return [item for item in found if isinstance(item, bytes)], pack_ghosts(ghosts)
 
     def page(self, cursor: int, limit_bytes: int) -> tuple[list[bytes], bytes, int | None]:
         """Return ([key, record, key, record, ...], packed ghosts, cursor of the next page or None after the last).
@@ -64,27 +75,37 @@ class Snapshot:
         """
         if not 0 <= cursor < len(self._starts):
             raise ValueError(f"cursor: got {cursor}, expected 0 to {len(self._starts) - 1}")
+        store, shard, start, looks = self._store, self._partition, self._starts[cursor], 0
         records: list[bytes] = []
         ghosts: list[Ghost] = []
-        for looks, (number, item) in enumerate(self._from(self._starts[cursor])):
-            record = None
-            if is_wanted := self.is_wanted(number):
-                record = self._store.peek(self._partition, item) if isinstance(item, bytes) else None
-                limit_bytes -= PACKED_GHOST_BYTES if record is None else len(item) + len(record) + _PAIR_BYTES
-            if looks >= PAGE_LOOKS_COUNT or (limit_bytes < 0 and (records or ghosts)):
-                self._starts.append(number)
-                return records, pack_ghosts(ghosts), len(self._starts) - 1
-            if is_wanted and not isinstance(item, bytes):
-                ghosts.append(item)
-            elif isinstance(item, bytes) and record is not None:
-                records += item, wire(record)
+        for first, end in store.slices(shard, start >> REST_BITS):
+            if looks >= PAGE_LOOKS_COUNT:
+                return self._cut(records, ghosts, first << REST_BITS)
+            settled = self._settle_range(shard, first, end)
+            for number, item in self._between(first, end, start):
+                record = None
+                if is_wanted := self.is_wanted(number):
+                    record = store.peek(shard, item) if isinstance(item, bytes) else None
+                    limit_bytes -= PACKED_GHOST_BYTES if record is None else len(item) + len(record) + _PAIR_BYTES
+                if looks >= PAGE_LOOKS_COUNT or (limit_bytes < 0 and (records or ghosts)):
+                    return self._cut(records, ghosts, number)
+                looks += 1
+                if is_wanted and not isinstance(item, bytes):
+                    ghosts.append(item)
+                elif isinstance(item, bytes) and record is not None:
+                    records += item, wire(record)
+            looks += settled
         return records, pack_ghosts(ghosts), None
 
-    def _from(self, start: int) -> Iterator[tuple[int, bytes | Ghost]]:
-        """Yield (fingerprint, key or ghost) in order."""
+    def _cut(self, records: list[bytes], ghosts: list[Ghost], following: int) -> tuple[list[bytes], bytes, int]:
+        self._starts.append(following)
+        return records, pack_ghosts(ghosts), len(self._starts) - 1
+
+    def _between(self, first: int, end: int, start: int) -> list[tuple[int, bytes | Ghost]]:
+        """Return (fingerprint, key or ghost) of a range of tree positions, in order and from a fingerprint on."""
         store, shard = self._store, self._partition
-        for first, end in store.slices(shard, start >> REST_BITS):
-            keys = store.live.keys(shard, first, end) + store.tombstones.keys(shard, first, end)
-            found: list[tuple[int, bytes | Ghost]] = [(store.fingerprint(key), key) for key in keys]
-            found += [(ghost[0], ghost) for ghost in store.ghosts.between(shard, first, end)]
-            yield from sorted([each for each in found if each[0] >= start], key=itemgetter(0))
+        found: list[tuple[int, bytes | Ghost]] = [
+            (store.fingerprint(key), key) for key in store.keys(shard, first, end)
+        ]
+        found += [(ghost[0], ghost) for ghost in store.ghosts.between(shard, first, end)]
+        return sorted([each for each in found if each[0] >= start], key=itemgetter(0))

@@ -219,8 +219,18 @@ class Store:
         return self.tombstones.get(partition, key) if record is None else record
 
     def items(self, partition: int) -> list[tuple[bytes, bytes]]:
-        """Return a copy of a partition's (key, record) pairs in a deterministic order, tombstones last."""
+        """Return a partition's (key, record) pairs in a deterministic order, tombstones last. For checkers."""
         return self.live.items(partition) + self.tombstones.items(partition)
+
+    def keys(self, shard: int, first: int, end: int) -> list[bytes]:
+        """Return the keys of the records and tombstones in a range of tree positions."""
+        return self.live.keys(shard, first, end) + self.tombstones.keys(shard, first, end)
+
+    def batches(self, shard: int) -> Iterator[list[tuple[bytes, bytes]]]:
+        """Yield the (key, record) pairs of ``Table.batches``, tombstones last."""
+        for table in (self.live, self.tombstones):
+            for entries in table.batches(shard):
+                yield [(entry[3], table.record(entry)) for entry in entries]
 
     def fingerprint(self, key: bytes) -> int:
         """Return the number that identifies a key in listings and ghosts. Its top bits give its leaf."""
@@ -289,19 +299,22 @@ class Store:
             self.on_change(shard, key, tombstone if buried else None, record, cause)
         if used_bytes > budget.limit_bytes:
             room.shrink(key)
-        if self.log.dead_bytes:
+        if self.log.dead_bytes > self.log.segment_bytes + (self.live.size_bytes >> DEAD_LOG):
             self._clean_for(size)
 
     def replace(self, shard: int, key: bytes, old: bytes, record: bytes, cause: Cause, room: Room) -> None:
         """Store a live record in place of the live record ``old``, and count a use."""
-        if growth := len(record) - len(old):
-            room.admit(shard, key, record, growth)
-            self._resize(key, growth)
-        self.live.replace(shard, key, record)
+        growth = 0
+        if not self.live.overwrite(key, old, record):
+            if growth := len(record) - len(old):
+                room.admit(shard, key, record, growth)
+                self._resize(key, growth)
+            self.live.replace(shard, key, record)
+        hashed = self.live.hashed
         if key not in self.index.pending:
             self.index.replace(shard, key, old, record)
-        policy = self.groups.default if not self.groups.routed or key[0] else self.groups.policy_of(key)
-        cells, slot = policy.cells, key_hash(key) & policy.mask
+        policy = self.groups.default if key[0] or not self.groups.routed else self.groups.policy_of(key)
+        cells, slot = policy.cells, hashed & policy.mask
         cells[slot] = policy.steps[cells[slot]]
         if self.on_change is not None:
             self.on_change(shard, key, old, record, cause)
@@ -378,22 +391,18 @@ class Store:
         """Keep a ghost whose hash is already in the tree."""
         self.budget.used_bytes += self.ghosts.add(shard, ghost, self.now_ms // 1000)
 
-    def clear(self, shard: int) -> None:
-        """Remove a partition's records, tombstones, ghosts, watermark and tree."""
-        before = self.ghosts.size_bytes
+    def clear_ghosts(self, shard: int) -> None:
+        """Remove a partition's ghosts and watermark."""
+        before, ghosts = self.ghosts.size_bytes, self.ghosts.between(shard, 0, PREFIX_END)
+        prefixes = [ghost[0] >> REST_BITS for ghost in ghosts]
+        self.trees.toggle_many(shard, prefixes, [ghost[2] & ~DELETED for ghost in ghosts])
         self.ghosts.clear(shard)
         self.budget.used_bytes += self.ghosts.size_bytes - before
-        for table in (self.live, self.tombstones):
-            for key in table.walk(shard):
-                record = table.get(shard, key)
-                assert record is not None
-                if table is self.live:
-                    self._remove_live(shard, key, record)
-                else:
-                    self._drop_tombstone(shard, key)
-                if self.on_change is not None:
-                    self.on_change(shard, key, record, None, Cause.CLEAR)
-        self.budget.used_bytes += self.trees.clear(shard)
+
+    def release_tree(self, shard: int) -> None:
+        """Free the tree of a partition, if it is empty."""
+        if not self.count_of(shard):
+            self.budget.used_bytes += self.trees.clear(shard)
 
     # Evicting takes two steps, because ghosts are cheaper in batches.
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from dynacache.storage.buckets import SLOT, SLOT_BYTES, SPLIT_COUNT, Buckets
+from dynacache.storage.buckets import FULL_BYTES, SLOT, SLOT_BYTES, SPLIT_COUNT, Buckets
 from dynacache.storage.expiry.wheel import ExpiryWheel
 from dynacache.storage.memory.accounting import ENTRY_BYTES
 from dynacache.storage.merkle.contributions import PREFIX_BITS, key_hash
@@ -22,10 +22,14 @@ from dynacache.versioning.layout import VALUE
 PREFIX_END: Final = 1 << PREFIX_BITS
 """The end of a walk through a shard, which goes by tree position."""
 
+BATCH_COUNT: Final = 64
+"""Entries in one step of a walk."""
+
 _VERSIONS_BYTES: Final = 4_200
 """More than the header and clock of any single value."""
 
 _pack_header, _read_sizes = HEADER.pack, struct.Struct("<3xHI").unpack_from
+_pack_tag = struct.Struct("<I").pack
 _pack_slot, _read_place = SLOT.pack, struct.Struct("<4xII").unpack_from
 
 
@@ -41,24 +45,28 @@ class Table:
     size_bytes: int = 0
     """The ``stored_bytes`` of all entries."""
 
+    hashed: int = 0
+    """The hash of the key that was last looked up."""
+
     _heap: dict[tuple[int, bytes], bytes] = field(default_factory=dict)
     _segments: list[Segment] = field(init=False)
-    _bits: int = field(init=False)
+    _span: int = field(init=False)
     _key: bytes | None = None
     """The key of the latest lookup, or None if the table has changed since."""
 
     _shard: int = 0
     _record: Any = None
-    _place: tuple[int, ...] = ()
+    _place: Any = (None, 0, 0, 0)
+    """The segment, the entry's offset, and the start and length of its record."""
 
     def __post_init__(self) -> None:
-        self._segments, self._bits = self.log.segments, 32 - (self.partition_count - 1).bit_length()
+        self._segments, self._span = self.log.segments, 1 << 32 - (self.partition_count - 1).bit_length()
 
     def extend(self, shards: int, first: int = 0) -> None:
         """Add empty shards, numbered from ``first``. Numbers that are skipped share one that stays empty."""
-        mask = (1 << self._bits) - 1
-        self.shards += [Buckets(mask, self._bits - 1)] * (first + shards - len(self.shards))
-        self.shards[first : first + shards] = [Buckets(mask, self._bits - 1) for _ in range(shards)]
+        span, shift = self._span, self._span.bit_length() - 2
+        self.shards += [Buckets(span, shift)] * (first + shards - len(self.shards))
+        self.shards[first : first + shards] = [Buckets(span, shift) for _ in range(shards)]
 
     # By key.
 
@@ -66,59 +74,72 @@ class Table:
         """Return a key's record, or None."""
         if key is self._key and shard == self._shard:
             return self._record  # type: ignore[no-any-return]
-        index, hashed = self.shards[shard], key_hash(key)
-        number = (hashed & index.mask) >> index.shift
-        bucket = index.slots[number if number < index.split else number + index.split >> 1]
-        at = bucket.find(tag := hashed.to_bytes(4, "little"))
+        index = self.shards[shard]
+        self.hashed = hashed = key_hash(key)
+        self._key = key
+        self._shard = shard
+        number = (hashed % index.span | index.span) >> index.shift
+        bucket = index.slots[number if number < index.end else number >> 1]
+        if index.spilled is not None:
+            bucket = index.find_spilled(hashed, key) or bucket
+        at = bucket.find(_pack_tag(hashed))
         while at >= 0:
             if not at % SLOT_BYTES:
-                self._place = number, offset = _read_place(bucket, at)
-                data = self._segments[number].data
+                number, offset = _read_place(bucket, at)
+                segment = self._segments[number]
+                data = segment.data
                 key_size, size = _read_sizes(data, offset)
-                offset += HEADER_BYTES
-                if data[offset : (start := offset + key_size)] == key:
-                    self._key = key
-                    self._shard = shard
+                start = offset + HEADER_BYTES + key_size
+                if data[offset + HEADER_BYTES : start] == key:
+                    self._place = segment, offset, start, size
                     self._record = record = data[start : start + size] or self._heap[shard, key]
                     return record
-            at = bucket.find(tag, at + 1)
-        self._key, self._shard, self._record = key, shard, None
+            at = bucket.find(_pack_tag(hashed), at + 1)
+        self._record = None
         return None
 
     def find(self, shard: int, key: bytes) -> "Entry | None":
         """Return a key's entry, or None."""
-        record = self.get(shard, key)
-        if record is None:
+        if self.get(shard, key) is None:
             return None
-        number, offset = self._place
-        return self._segments[number], offset, shard, key, len(record) if type(record) is bytes else 0
+        segment, offset, _, size = self._place
+        return segment, offset, shard, key, size
 
     def insert(self, shard: int, key: bytes, record: bytes, queue: Queue) -> None:
         """Add a key that is not held to the end of a queue."""
         index, hashed = self.shards[shard], key_hash(key)
-        number = (hashed & index.mask) >> index.shift
-        if number >= index.split:
-            number = number + index.split >> 1
-        index.slots[number] += self._append(shard, key, hashed, record, queue)
+        number = (hashed % index.span | index.span) >> index.shift
+        if number >= index.end:
+            number >>= 1
+        bucket, slot = index.slots[number], self._append(shard, key, hashed, record, queue)
+        if len(bucket) < FULL_BYTES:
+            index.slots[number] = bucket + slot
+        else:
+            index.spill(hashed, key, slot)
         size, self._key = len(key) + len(record) + ENTRY_BYTES, None
         queue.count += 1
         queue.size_bytes += size
         self.count += 1
         self.size_bytes += size
         index.count += 1
-        if index.count > SPLIT_COUNT * len(index.slots):
+        if 2 * index.count > SPLIT_COUNT * index.end:
             index.grow()
+
+    def overwrite(self, key: bytes, old: bytes, record: bytes) -> bool:
+        """Replace ``old`` in place and return True, if it was just looked up and ``record`` has the same length."""
+        segment, offset, start, size = self._place
+        if key is not self._key or old is not self._record or len(record) != size or type(record) is not bytes:
+            return False
+        segment.data[start : start + size] = self._record = record
+        if old[EXPIRY] != record[EXPIRY] and self.wheel is not None:
+            self.wheel.change(segment, offset, old, record)
+        return True
 
     def replace(self, shard: int, key: bytes, record: bytes) -> None:
         """Replace the record of a held key. If its length changes, it goes to the end of its queue."""
-        old: Any = self._record if key is self._key and shard == self._shard else self.get(shard, key)
-        number, offset = self._place
-        segment = self._segments[number]
-        if (size := len(record)) == len(old) and type(record) is type(old) is bytes:
-            start = offset + HEADER_BYTES + len(key)
-            segment.data[start : start + size] = self._record = record
-            if old[EXPIRY] != record[EXPIRY] and self.wheel is not None:
-                self.wheel.change(segment, offset, old, record)
+        old: Any = self.get(shard, key)
+        segment, offset, _, size = self._place
+        if len(record) == size and self.overwrite(key, old, record):
             return
         growth = len(record) - len(old)
         segment.queue.size_bytes += growth
@@ -128,8 +149,7 @@ class Table:
             if self.wheel is not None:
                 self.wheel.change(segment, offset, old, record)
             return
-        entry = segment, offset, shard, key, len(old) if type(old) is bytes else 0
-        self._rewrite(entry, old, record, segment.queue)
+        self._rewrite((segment, offset, shard, key, size), old, record, segment.queue)
 
     def remove(self, shard: int, key: bytes) -> bytes | None:
         """Remove a key; return its record, or None if it was not held."""
@@ -161,20 +181,23 @@ class Table:
 
     def drop(self, entry: Entry, record: bytes) -> None:
         """Remove an entry, given its record."""
-        segment, offset, shard, key, _ = entry
+        segment, offset, shard, key, length = entry
         index, hashed = self.shards[shard], key_hash(key)
-        number, at = index.locate(_pack_slot(hashed, segment.number, offset), hashed)
-        bucket = index.slots[number]
-        index.slots[number] = bucket[:at] + bucket[at + SLOT_BYTES :]
+        index.swap(hashed, key, _pack_slot(hashed, segment.number, offset), b"")
         index.count -= 1
-        if 4 * index.count < SPLIT_COUNT * (len(index.slots) - 1):
+        if 8 * index.count < SPLIT_COUNT * (index.end - 2):
             index.shrink()
         size, queue = len(key) + len(record) + ENTRY_BYTES, segment.queue
         queue.count -= 1
         queue.size_bytes -= size
         self.count -= 1
         self.size_bytes -= size
-        self._kill(entry, record)
+        if not length:
+            del self._heap[shard, key]
+        if record[EXPIRY] != NEVER and self.wheel is not None:
+            self.wheel.count -= 1
+        self._key = None
+        self.log.kill(segment, offset, HEADER_BYTES + len(key) + length)
 
     def move(self, entry: Entry, queue: Queue) -> None:
         """Move an entry to the end of a queue."""
@@ -206,14 +229,16 @@ class Table:
 
     def _rewrite(self, entry: Entry, old: bytes, record: bytes, queue: Queue) -> None:
         """Append a key's record, and kill its old entry."""
-        segment, offset, shard, key, _ = entry
-        index, hashed = self.shards[shard], key_hash(key)
-        number, at = index.locate(_pack_slot(hashed, segment.number, offset), hashed)
-        bucket, slot = index.slots[number], self._append(shard, key, hashed, record, queue)
-        index.slots[number] = bucket[:at] + slot + bucket[at + SLOT_BYTES :]
-        self._kill(entry, old)
-        if type(record) is not bytes:
-            self._heap[shard, key] = record
+        segment, offset, shard, key, length = entry
+        if not length:
+            del self._heap[shard, key]
+        hashed = key_hash(key)
+        slot = self._append(shard, key, hashed, record, queue)
+        self.shards[shard].swap(hashed, key, _pack_slot(hashed, segment.number, offset), slot)
+        if old[EXPIRY] != NEVER and self.wheel is not None:
+            self.wheel.count -= 1
+        self._key = None
+        self.log.kill(segment, offset, HEADER_BYTES + len(key) + length)
 
     def _append(self, shard: int, key: bytes, hashed: int, record: bytes, queue: Queue) -> bytes:
         """Write an entry; return its slot."""
@@ -235,40 +260,43 @@ class Table:
             self.wheel.add(segment, offset, record)
         return _pack_slot(hashed, segment.number, offset)
 
-    def _kill(self, entry: Entry, record: bytes) -> None:
-        segment, offset, shard, key, size = entry
-        if not size:
-            del self._heap[shard, key]
-        if record[EXPIRY] != NEVER and self.wheel is not None:
-            self.wheel.count -= 1
-        self._key = None
-        self.log.kill(segment, offset, HEADER_BYTES + len(key) + size)
-
     # By tree position.
 
     def entries(self, shard: int, first: int = 0, end: int = PREFIX_END) -> list[Entry]:
         """Return the entries in a range of tree positions."""
-        index, shift, segments = self.shards[shard], self._bits - PREFIX_BITS, self._segments
+        index, segments = self.shards[shard], self._segments
         if not index.count:
             return []
-        slots = index.between(first << shift, end << shift)
-        return [entry for _, number, offset in slots if (entry := segments[number].entry(offset))]
-
-    def step(self, shard: int, count: int) -> int:
-        """Return how many tree positions hold about ``count`` entries of a shard."""
-        return max(1, PREFIX_END * count // max(1, self.shards[shard].count))
+        return [entry for _, number, offset in index.between(first, end) if (entry := segments[number].entry(offset))]
 
     def keys(self, shard: int, first: int = 0, end: int = PREFIX_END) -> list[bytes]:
         """Return the keys in a range of tree positions."""
         return [entry[3] for entry in self.entries(shard, first, end)]
 
+    def batches(self, shard: int, count: int = BATCH_COUNT) -> Iterator[list[Entry]]:
+        """Yield a shard's entries, about ``count`` at a time, or fewer if records are large.
+
+        Every walk through a whole shard uses this cursor. The table may change between two batches, and a key that
+        stays is in exactly one.
+        """
+        count = max(1, count // (1 + (self.size_bytes // max(1, self.count) >> WORK_BYTES_LOG)))
+        index, first, most = self.shards[shard], 0, 0
+        while first < PREFIX_END and index.count:
+            most = max(most, index.count)  # Removing what lies behind does not thin out what lies ahead.
+            end = min(PREFIX_END, first + max(1, PREFIX_END * count // most))
+            entries, first = self.entries(shard, first, end), end
+            if len(entries) <= 2 * count:
+                yield entries
+                continue
+            keys = [entry[3] for entry in entries]
+            entries.clear()
+            for at in range(0, len(keys), count):
+                yield [entry for key in keys[at : at + count] if (entry := self.find(shard, key))]
+
     def walk(self, shard: int) -> Iterator[bytes]:
-        """Yield a shard's keys, a few at a time. The table may change meanwhile; a key that stays is yielded once."""
-        first = 0
-        while first < PREFIX_END:
-            end = min(PREFIX_END, first + self.step(shard, 128))
-            yield from self.keys(shard, first, end)
-            first = end
+        """Yield the keys of ``batches``."""
+        for entries in self.batches(shard):
+            yield from [entry[3] for entry in entries]
 
     def items(self, shard: int) -> list[tuple[bytes, bytes]]:
         """Return a copy of a shard's (key, record) pairs."""

@@ -36,8 +36,8 @@ _TAGGED: dict[str, Any] = {"hint_settle_s": 1.0, "exchange_interval_s": 1.0, "co
 
 
 def _every_other(original: Callable[..., int]) -> Callable[..., int]:
-    def sweep(self: Invalidation, shard: int, first: int, end: int) -> int:
-        return original(self, shard, first, end) if shard % 2 else 0
+    def sweep(self: Invalidation, shard: int, *given: Any) -> int:
+        return original(self, shard, *given) if shard % 2 else 0
 
     return sweep
 
@@ -346,7 +346,7 @@ BUGS = (
     Bug(
         "the sweep forgets partitions", "I3",
         "a sweep passes by every other partition, and takes the store for swept",
-        (Patch(Invalidation, "_sweep_range", _every_other),), _invalidated,
+        (Patch(Invalidation, "_sweep_entries", _every_other),), _invalidated,
     ),
     Bug(
         "epochs do not judge what comes in", "I3",

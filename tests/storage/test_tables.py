@@ -37,6 +37,7 @@ class Tables(RuleBasedStateMachine):
         """Few bits give equal hashes, and tags that also match across the fields of slots."""
         self.patch.setattr(tables, "key_hash", lambda key: key_hash(key) & kept_bits)
         self.patch.setattr(tables, "SPLIT_COUNT", 2)
+        self.patch.setattr(tables, "FULL_BYTES", 12 * buckets.SLOT_BYTES)
 
     def teardown(self):
         self.patch.undo()
@@ -106,7 +107,7 @@ def test_buckets_stay_short_and_go_with_their_entries():
     assert max(map(len, table.shards[0].slots)) < 4 * buckets.SPLIT_COUNT * buckets.SLOT_BYTES
     for number in range(5_000):
         table.remove(0, key_of(number))
-    assert table.shards[0].slots == [b""]
+    assert table.shards[0].slots == [b"", b""]
     assert not any(table.log.segments)
 
 

@@ -308,8 +308,8 @@ class Exchange:
         """Hand a partition over again if a record arrived after it was dropped."""
         self._strays_due_s = self.port.now_s + self.settings.exchange_interval_s
         if others := self.context.owned.flip(0, self.port.placement.numbers_end):
-            roots = self.engine.replica.roots
-            self.context.departing.update([each for each in others if roots[each]])
+            roots, purging = self.engine.replica.roots, self.engine.purges.running
+            self.context.departing.update([each for each in others if roots[each] and each not in purging])
 
     def _hand_over(self) -> None:
         """Push departing partitions to their owners, and drop those that enough owners have."""
@@ -322,6 +322,8 @@ class Exchange:
             # Enough new owners to overlap every past write quorum.
             needed = witnesses(placement.factor_of(partition), len(owners))
             if not owners or len([node_id for node_id in owners if node_id in done]) >= needed:
+                if self.engine.purges.running:  # one at a time, because ghosts go at once
+                    continue
                 self.engine.replica.clear(partition)
                 self.engine.stale.discard(partition)
                 context.departing.discard(partition)

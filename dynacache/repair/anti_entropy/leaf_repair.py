@@ -26,6 +26,9 @@ from dynacache.wire.messages import ENTRIES, GROUP_LIMIT_KEYS, RECORDS, WHOLE_GR
 LEAVES_LIMIT = 256
 """The maximum number of leaves listed in one message."""
 
+LISTED_LIMIT = 1_536
+"""About how many entries are listed in one message, unless a single leaf has more."""
+
 SCAN_LIMIT = 4
 """The maximum number of partitions listed in one message."""
 
@@ -91,15 +94,19 @@ def _chunks(session: Session, nodes: Iterable[int]) -> Iterator[list[_Part]]:
         partition, level, leaf = forest.locate(node)
         leaves.setdefault((partition not in dirty, partition, level), []).append(leaf)
     chunk: list[_Part] = []
-    count = 0
+    count = listed = 0
     for (_, partition, level), group in sorted(leaves.items()):
-        for index in range(0, len(group), LEAVES_LIMIT):
-            part = group[index : index + LEAVES_LIMIT]
-            if chunk and (len(chunk) >= SCAN_LIMIT or count + len(part) > LEAVES_LIMIT):
+        size = session.context.engine.replica.leaf_size(partition, level)
+        step = max(1, min(LEAVES_LIMIT, LISTED_LIMIT // size))
+        for index in range(0, len(group), step):
+            part = group[index : index + step]
+            is_full = count + len(part) > LEAVES_LIMIT or listed + size * len(part) > LISTED_LIMIT
+            if chunk and (len(chunk) >= SCAN_LIMIT or is_full):
                 yield chunk
-                chunk, count = [], 0
+                chunk, count, listed = [], 0, 0
             chunk.append((partition, level, part))
             count += len(part)
+            listed += size * len(part)
     if chunk:
         yield chunk
 

@@ -255,7 +255,7 @@ class Transfer:
         if self._bucket.wait_s(cost) or source.bucket.wait_s(cost):
             return [], 0
         limit = max(_MIN_PAGE_BYTES, min(limit, limit * room // cost))
-        busy = BitMap()
+        busy = BitMap(self.store.purges.running)  # A purge would have to remember each record that arrives.
         for other in self.sources.values():
             if other is not source and (other.asked is not None or other.begun):
                 busy |= other.taking

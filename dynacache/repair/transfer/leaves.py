@@ -43,8 +43,11 @@ class EqualLeaves:
             BitMap(leaf for leaf, digest in ours if digest == reduce(xor, theirs[leaf * width : (leaf + 1) * width])),
         )
 
-    def select(self, store: Engine, partition: int, *, equal: bool) -> Snapshot:
-        """Return a snapshot of the equal leaves, or of the others."""
-        pages, shift = store.replica.snapshot(partition), 64 - self.level
-        pages.is_wanted = lambda number: (number >> shift in self.leaves) == equal
+    def __contains__(self, fingerprint: int) -> bool:
+        return fingerprint >> 64 - self.level in self.leaves
+
+    def others(self, store: Engine, partition: int) -> Snapshot:
+        """Return a snapshot of the leaves that differ."""
+        pages = store.replica.snapshot(partition)
+        pages.is_wanted = lambda number: number not in self
         return pages

@@ -18,6 +18,7 @@ from dynacache.repair.transfer.callbacks import Fresh
 from dynacache.repair.transfer.messages import Outcome, Part
 from dynacache.repair.transfer.source import PartialTransfer
 from dynacache.storage.engine import REFUSED, TAKEN, Engine
+from dynacache.storage.snapshot import unpack_ghosts
 
 _ASSUMED_AGE_MS = 6_000
 """Age of the watermark that is assumed for a protocol 1 source: recent, but below the writes in flight."""
@@ -42,8 +43,10 @@ class Merger:
         partition, records, fresh = part.partition, part.records, self.fresh
         if part.ghosts:
             self.store.replica.take_ghosts(partition, part.ghosts, is_first)
-        begun.keys.update(records[::2])
-        begun.ghosts.extend(part.ghosts)
+        for key in records[::2]:
+            begun.listed.add(self.store.store.fingerprint(key))
+        for number, *_ in unpack_ghosts(part.ghosts):
+            begun.listed.add(number)
         for index in range(0, len(records), 2):
             key = records[index]
             if not is_first and self.store.absence.doubts(partition, key, records[index + 1]):
@@ -80,9 +83,8 @@ class Merger:
             self.store.absence.inherit_watermark(part.partition, self.port.now_ms - _ASSUMED_AGE_MS << 16)
         elif part.watermark:
             if begun.complete and not part.equal:
-                if part.skipped is not None:
-                    keys, ghosts = part.skipped.select(self.store, part.partition, equal=True).contents()
-                    begun.keys.update(keys)
-                    begun.ghosts.extend(ghosts)
-                self.store.replica.evict_unlisted(part.partition, part.watermark, begun.keys, bytes(begun.ghosts))
+                skipped = part.skipped or ()
+                self.store.replica.evict_unlisted(
+                    part.partition, part.watermark, lambda number: number in begun.listed or number in skipped
+                )
             self.store.absence.inherit_watermark(part.partition, part.watermark)

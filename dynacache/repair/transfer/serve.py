@@ -116,6 +116,8 @@ class Server:
             if kept is None or kept.partition != partition or kept.number != cursor >> _POSITION_BITS:
                 self.refused += 1
                 return Part(partition, Outcome.LOST)
+        elif partition in self.store.purges.running:  # Its digests still count what is being removed.
+            return Part(partition, Outcome.BUSY)
         elif wanted.root == self.store.replica.root(partition):
             # A root of 0 asks for everything, so it says nothing about what the puller holds.
             return Part(
@@ -124,7 +126,7 @@ class Server:
         elif wanted.leaves:
             self._number += 1
             skipped = EqualLeaves.compare(self.store, partition, wanted.leaves)
-            kept = _Open(partition, self._number, skipped.select(self.store, partition, equal=False), 0.0, skipped)
+            kept = _Open(partition, self._number, skipped.others(self.store, partition), 0.0, skipped)
         else:
             self._number += 1
             kept = _Open(partition, self._number, self.store.replica.snapshot(partition), 0.0)

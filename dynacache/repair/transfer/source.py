@@ -17,6 +17,7 @@ from dynacache.events import Message
 from dynacache.repair.transfer.messages import PARTITIONS_PER_PULL, RECORD_COST_BYTES, Page
 from dynacache.repair.transfer.rate import TokenBucket
 from dynacache.repair.transfer.warming import ReplicaState
+from dynacache.storage.snapshot import Fingerprints
 from dynacache.types import NodeId
 
 _LEAST_WINDOW = 8
@@ -46,9 +47,8 @@ class PartialTransfer:
     since_ms: int
     lacking: bool = False
     """Whether the source was stale and had values for which there was no room here."""
-    keys: set[bytes] = attrs.field(factory=set)
-    ghosts: bytearray = attrs.field(factory=bytearray)
-    """The keys and packed ghosts that the source has sent so far."""
+    listed: Fingerprints = attrs.field(factory=Fingerprints)
+    """The keys and ghosts that the source has sent so far."""
 
 
 @attrs.define(eq=False)

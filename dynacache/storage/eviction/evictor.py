@@ -11,6 +11,7 @@ from typing import Final
 from dynacache.storage.eviction.policy import PATIENCE_COUNT, EvictionPolicy
 from dynacache.storage.expiry.expirer import Expirer
 from dynacache.storage.invalidation import Invalidation
+from dynacache.storage.purges import Purges
 from dynacache.storage.records import due_of, leaves_nothing, read_expiry
 from dynacache.storage.store import Store
 
@@ -34,6 +35,7 @@ class Evictor:
     """Evicts records and counts them. ``expired`` counts victims that had expired but were not yet due."""
 
     _store: Store
+    _purges: Purges
     _expirer: Expirer
     _invalidation: Invalidation
     evicted: int = 0
@@ -62,6 +64,8 @@ class Evictor:
             if entry is None:
                 break
             done += 1
+            if self._purges.running and self._purges.check(entry[2], entry[3]):
+                continue
             record = store.live.record(entry)
             if (store.wheel.count or self._invalidation.unswept) and self._remove_if_dead(entry[2], entry[3], record):
                 continue

@@ -25,6 +25,7 @@ from dynacache.storage.memory.accounting import ENTRY_BYTES
 from dynacache.storage.merkle.contributions import key_hash
 from dynacache.storage.segments import WORK_BYTES_LOG, Entry
 from dynacache.storage.tables import Table
+from dynacache.storage.walks import advance
 
 _LEAST_REST: Final = 0.05
 _GROUP_CELLS_PART: Final = 16
@@ -123,12 +124,9 @@ class Groups:
 
     def tend(self, budget: int) -> int:
         """Move some entries to their new policies; return the work done."""
-        done = 0
-        if self._moves is not None:
-            for work in self._moves:
-                done += work
-                if done >= budget:
-                    return done
+        if self._moves is None:
+            return 0
+        if (done := advance(self._moves, budget)) < budget:
             self._moves, self._former, self.routed = None, [], bool(self._named)
         return done
 

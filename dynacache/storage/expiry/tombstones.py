@@ -8,8 +8,11 @@ from pyroaring import BitMap
 
 from dynacache.storage.absence import Absence
 from dynacache.storage.changes import Cause
-from dynacache.storage.records import deleted_ms
+from dynacache.storage.records import deleted_ms, deleted_s
 from dynacache.storage.store import Store
+
+_LOOK_COST: Final = 4
+"""Work units for examining a tombstone, and perhaps reaping it."""
 
 _TRIM_COST: Final = 8
 """Work units for evicting a tombstone."""
@@ -33,23 +36,38 @@ class TombstoneCollector:
     reaped_early: int = 0
 
     def reap(self, now_ms: int, budget: int) -> int:
-        """Reap tombstones that are due or confirmed, examining about ``budget``; return how many were examined."""
-        store, held = self._store, (self.warming, self.stale)
-        dropped, looked = store.reaper.sweep(store.tombstones, now_ms, budget, held, self._is_confirmed)
+        """Reap some tombstones that are due or confirmed; return the work done."""
+        store, held, count = self._store, (self.warming, self.stale), -(-budget // _LOOK_COST)
+        dropped, looked = store.reaper.sweep(store.tombstones, now_ms, count, held, self._is_confirmed)
         for shard, key, is_early in dropped:
             self._reap_one(shard, key, is_early)
-        return looked
+        return _LOOK_COST * looked
 
-    def reap_shard(self, shard: int) -> int:
-        """Reap a shard's tombstones whose grace period has ended; return how many were examined."""
-        store = self._store
-        if not store.reaper.is_due(shard, store.now_ms // 1000) or shard in self.warming or shard in self.stale:
+    def reap_shard(self, shard: int, budget: int) -> int:
+        """Reap some of a shard's tombstones whose grace period has ended; return the work done."""
+        store, done = self._store, 0
+        while done < budget and self._is_due(shard):
+            count = -((done - budget) // _LOOK_COST)
+            dropped, looked = store.reaper.examine(store.tombstones, shard, store.now_ms, count, ())
+            for _, key, _ in dropped:
+                self._reap_one(shard, key, False)
+            done += looked + (_LOOK_COST - 1) * len(dropped)
+        return done
+
+    def reap_range(self, shard: int, first: int, end: int) -> int:
+        """As ``reap_shard``, for a whole range of tree positions."""
+        if not self._is_due(shard):
             return 0
-        entries = store.tombstones.items(shard)
-        looked = len(entries)
-        for _, key, is_early in store.reaper.examine(shard, entries, store.now_ms, ()):
-            self._reap_one(shard, key, is_early)
-        return looked
+        store = self._store
+        entries = store.tombstones.entries(shard, first, end)
+        for entry in entries:
+            if deleted_s(store.tombstones.record(entry)) + store.reaper.grace_s <= store.now_ms // 1000:
+                self._reap_one(shard, entry[3], False)
+        return _LOOK_COST * len(entries)
+
+    def _is_due(self, shard: int) -> bool:
+        is_due = self._store.reaper.is_due(shard, self._store.now_ms // 1000)
+        return is_due and shard not in self.warming and shard not in self.stale
 
     def _is_confirmed(self, shard: int, key: bytes) -> bool:
         return self._has_ghost_room(shard, key) and self.confirmed(shard, self._store.index.prefix(key))

@@ -60,7 +60,8 @@ class FakeStore:
         self.records: list[dict[bytes, bytes]] = [{} for _ in range(partition_count)]
         self.ghosts = FakeGhosts([b""] * partition_count)
         self.watermarks = {}
-        self.absence = self.replica = self.store = self
+        self.absence = self.replica = self.store = self.purges = self
+        self.running = {}
         self.snapshots = 0
         self.is_full = False
         self.refused: set[bytes] = set()
@@ -107,9 +108,14 @@ class FakeStore:
     def inherit_watermark(self, partition, time):
         self.watermarks[partition] = max(time, self.watermark(partition))
 
-    def evict_unlisted(self, partition, watermark, keys, ghosts):
+    def fingerprint(self, key):
+        return mmh3_x64_128_utupledigest(key, 0)[0]
+
+    def evict_unlisted(self, partition, watermark, is_listed):
         held = self.records[partition].items()
-        self.records[partition] = {key: each for key, each in held if key in keys or packed.time_of(each) >= watermark}
+        self.records[partition] = {
+            key: each for key, each in held if is_listed(self.fingerprint(key)) or packed.time_of(each) >= watermark
+        }
 
     def take_ghosts(self, partition: int, ghosts: bytes, confirmed: bool) -> None:
         self.ghosts[partition] += ghosts

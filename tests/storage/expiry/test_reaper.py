@@ -65,11 +65,11 @@ def test_a_slice_ends_near_its_budget_and_asks_for_more() -> None:
     reaper, tables = filled(400)
     now_ms = START_MS + GRACE_MS
     dropped, looked = reaper.sweep(tables, now_ms, 50, NOTHING_HELD)
-    assert looked == len(dropped) == 100, "one shard at a time"
+    assert 50 <= looked == len(dropped) < 100
     assert reaper.next_ms == now_ms
-    for _ in range(3):
+    while reaper.is_sweeping:
         dropped += reaper.sweep(tables, now_ms, 50, NOTHING_HELD)[0]
-    assert len(set(dropped)) == 400
+    assert len(set(dropped)) == len(dropped) == 400
 
 
 def test_a_held_partition_keeps_its_tombstones_until_it_is_released() -> None:

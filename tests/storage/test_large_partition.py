@@ -1,0 +1,123 @@
+"""No step takes work in proportion to one partition, or to keys with equal hashes. Work is counted in calls."""
+
+import cProfile
+import struct
+
+import pytest
+from pyroaring import BitMap
+
+from dynacache.storage.buckets import FULL_BYTES
+from dynacache.storage.merkle.contributions import key_hash
+from dynacache.versioning.actors import ActorIssuer
+from dynacache.wire.epoch_names import FLUSH, epoch_name
+from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
+
+COUNT = 8_000
+CALLS_LIMIT = 2 * COUNT
+"""Merely listing the partition takes more."""
+
+LATER_MS = START_MS + 5_000
+LATER = LATER_MS << 16
+
+
+def calls(step, *arguments):
+    profile = cProfile.Profile(builtins=False)
+    profile.runcall(step, *arguments)
+    return sum(entry.callcount for entry in profile.getstats())
+
+
+def filled(record=None, keys=None):
+    engine = engine_of(1, limit_bytes=64 << 20, gc_grace_min_ms=4_000, gc_grace_max_ms=4_000)
+    for key in keys or map(key_of, range(COUNT)):
+        engine.put(0, key, record or value(8))
+    while engine.cleanup.collect(START_MS, COUNT) >= COUNT:
+        pass
+    return engine
+
+
+def flush(engine):
+    engine.invalidation.epochs.raise_to(FLUSH, b"", b"", LATER)
+    engine.invalidation.epochs_risen()
+
+
+def distrust(engine):
+    engine.invalidation.set_retired({epoch_name(FLUSH, b""): LATER})
+    engine.invalidation.distrust()
+
+
+PURGES = {
+    "clear": lambda engine: engine.replica.clear(0),
+    "discard_older": lambda engine: engine.replica.discard_older(0, LATER_MS),
+    "evict_unlisted": lambda engine: engine.replica.evict_unlisted(0, LATER, lambda number: False),
+    "distrust": distrust,
+}
+REMOVALS = {**PURGES, "flush": flush, "reap": lambda engine: engine.cleanup.sweep(LATER_MS)}
+
+
+def finish(engine):
+    while engine.store.live.count + engine.store.tombstones.count:
+        assert calls(engine.cleanup.collect, LATER_MS) < CALLS_LIMIT
+
+
+@pytest.mark.parametrize("name", REMOVALS)
+def test_a_removal_goes_in_bounded_steps_and_shows_at_once(name):
+    engine = filled(tombstone() if name == "reap" else None)
+    replica, level = engine.replica, engine.trees.level(0)
+    assert calls(REMOVALS[name], engine) < CALLS_LIMIT
+    assert calls(replica.root, 0) < CALLS_LIMIT
+    assert calls(replica.snapshot(0).page, 0, 1 << 20) < 2 * CALLS_LIMIT
+    assert engine.store.live.count + engine.store.tombstones.count > COUNT // 2
+    last = BitMap([(1 << level) - 1])
+    assert not [entry for entry in replica.leaf_entries(0, level, last, LATER_MS) if entry[6]]
+    if name != "reap":
+        assert calls(engine.get, 0, key_of(0), LATER_MS) < 100
+        assert not any(engine.get(0, key_of(number), LATER_MS) for number in range(100))
+    finish(engine)
+    assert replica.check_trees(0)
+    assert engine.store.usage() == engine.store.recount()
+
+
+@pytest.mark.parametrize("name", PURGES)
+def test_a_purge_spares_what_arrives_later_and_merges_it_with_nothing(name):
+    engine, arrived = filled(), value(9, issuer=ActorIssuer(2))
+    PURGES[name](engine)
+    for number in range(50):
+        engine.merge(0, key_of(number), arrived, START_MS)
+    while engine.purges.running:
+        engine.cleanup.collect(START_MS)
+    assert dict(engine.store.items(0)) == {key_of(number): arrived for number in range(50)}
+    assert engine.store.on_change is None
+    assert engine.replica.check_trees(0)
+
+
+def test_a_purged_record_leaves_no_ghost_if_eviction_reaches_it_first():
+    engine = filled()
+    engine.replica.discard_older(0, LATER_MS)
+    assert engine.evictor.evict_one()
+    assert not engine.ghosts.count
+
+
+def colliding_keys(count):
+    """Return keys with one Murmur3 hash. The second block of each cancels the state that the first leaves."""
+    mask, first, second = 2**32 - 1, 0xCC9E2D51, 0x1B873593
+
+    def rotated(number, bits):
+        return (number << bits | (number & mask) >> 32 - bits) & mask
+
+    def key(number):
+        state = rotated(rotated(number * first, 15) * second, 13) * 5 + 0xE6546B64
+        block = rotated(state * pow(second, -1, 2**32), 17) * pow(first, -1, 2**32) & mask
+        return struct.pack("<II", number, block)
+
+    return [key(number << 8 | 1) for number in range(count)]
+
+
+def test_keys_with_equal_hashes_cost_a_bounded_amount_each():
+    keys = colliding_keys(2_000)
+    assert len(set(map(key_hash, keys))) == 1
+    engine = filled(keys=keys)
+    assert max(map(len, engine.store.live.shards[0].slots)) <= FULL_BYTES
+    assert all(engine.get(0, key, START_MS) for key in keys)
+    flush(engine)
+    finish(engine)
+    assert engine.store.live.shards[0].spilled is None
