@@ -5,6 +5,8 @@
     DynacacheError
     ├── RequestError            the request is wrong; nothing was changed
     │   ├── InvalidRequest      a malformed or out-of-range argument
+    │   │   ├── CrossPartition  a program uses keys of several partitions
+    │   │   └── TransactionTooLarge  a program does more than one transaction can
     │   ├── InvalidContext      a malformed version, or one of another key
     │   ├── WrongType           the operation does not apply to the stored type
     │   ├── TooManySiblings     too many concurrent versions of a key
@@ -55,6 +57,7 @@ __all__ = [
     "ClusterMismatch",
     "ConditionFailed",
     "ConnectionLost",
+    "CrossPartition",
     "DataDirectoryRefused",
     "DiskFailed",
     "DynacacheError",
@@ -82,6 +85,7 @@ __all__ = [
     "TimedOut",
     "TlsFailed",
     "TooManySiblings",
+    "TransactionTooLarge",
     "UnavailableError",
     "UncertainError",
     "Unconfirmed",
@@ -112,6 +116,18 @@ class InvalidRequest(RequestError):
     """An argument is malformed or out of range."""
 
     code = 11
+
+
+class CrossPartition(InvalidRequest):
+    """A program, such as a Lua script, uses keys of several partitions."""
+
+    code = 17
+
+
+class TransactionTooLarge(InvalidRequest):
+    """A program has more operations, changes or results than one transaction can hold."""
+
+    code = 18
 
 
 class InvalidContext(RequestError):

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.turn import Turn
-from dynacache.coordinator.update.sliced_calls import ITSELF
+from dynacache.coordinator.update.acknowledgements import ITSELF
 from dynacache.events import Stopped
 from dynacache.node.members import Members
 from dynacache.node.questions import count_foreground

@@ -43,11 +43,14 @@ from dynacache.coordinator.read.sliding_ttl import Slider
 from dynacache.coordinator.read.touch_digests import TouchDigests
 from dynacache.coordinator.replica import Replica
 from dynacache.coordinator.turn import Turn
+from dynacache.coordinator.update.acknowledgements import ITSELF, Acknowledgements
 from dynacache.coordinator.update.clock_pruner import ClockPruner
 from dynacache.coordinator.update.fills import FillLimits
 from dynacache.coordinator.update.operations import Operations
-from dynacache.coordinator.update.sliced_calls import ITSELF
+from dynacache.coordinator.update.programs import Programs
+from dynacache.coordinator.update.transaction import Site
 from dynacache.coordinator.update.updater import Updater
+from dynacache.coordinator.update.watches import Watches
 from dynacache.coordinator.write.operation_ids import OperationIds
 from dynacache.coordinator.write.writer import Writer
 from dynacache.events import (
@@ -164,10 +167,13 @@ class Node:
             turn, cluster, self.namespaces, config.observability, self.engine, random, self.members.set_hot
         )
         self.push = Push(turn, cluster, self.engine, self.catalogue, self.observed.key_events)
+        self.programs = Programs(Tokens(self.catalogue), self.push.channels)
+        self.interpreters = self.programs.interpreters
         self._build_coordinator(founded_ms=now.wall_ms if complete else 0)
         self.strong = Strong(
-            config, incarnation, self.durable, self.members, self.forwarder, self.questions, self.engine, random
-        )
+            config, incarnation, self.durable, self.members, self.forwarder, self.questions, self.engine, random,
+            self.programs,
+        )  # fmt: skip
         self._build_repair()
         self._build_housekeeping(now)
         self.commands = self._build_admin()
@@ -194,9 +200,11 @@ class Node:
         local.spread = self.writer.spread
         self.fill_limits = FillLimits(min(settings.fill_lifetime_ms, self.config.storage.gc_grace_min_ms), founded_ms)
         operations = Operations(turn, cluster, local, self.namespaces, self.random, self.fill_limits)
-        self.updater = Updater(
-            turn, cluster, local, in_flight, self.key_order, key_events, operations, self.reader, self.writer
-        )
+        site = Site(
+            turn, cluster, local, in_flight, self.key_order, key_events, operations, self.reader, self.writer,
+            Acknowledgements(turn), Watches(turn),
+        )  # fmt: skip
+        self.updater = Updater(site, self.programs)
         self.slider = Slider(turn, cluster, local, self.namespaces, self.reader, self.writer)
         self.pruner = ClockPruner(turn, cluster, local, self.reader, self.writer)
 
@@ -279,7 +287,7 @@ class Node:
         turn, cluster, members, exchange = self.turn, self.cluster, self.members, self.exchange
         explainer = Explainer(turn, cluster, members, self.engine, self.hints, exchange, self.quarantine.watch)
         sources = self.upkeep, self.cleaning, self.catalogue_sync, self.rehoming, self.invalidator, self.retirement
-        self.token_admin = TokenAdmin(turn, Tokens(self.catalogue), self.catalogue_sync, self.config.network.has_secret)
+        self.token_admin = TokenAdmin(turn, self.programs.tokens, self.catalogue_sync, self.config.network.has_secret)
         backups = Backups(turn, members, self.catalogue, self.config.storage.gc_grace_max_ms)
         self.reports = Reports(
             turn, cluster, self.in_flight, members, self.engine, self.replay, exchange, self.transfer, self.ring,
@@ -361,7 +369,7 @@ class Node:
             if self.writer.groups:
                 self.writer.flush()
             if ITSELF in effects.sends:
-                self.updater.parts.end_turn()
+                self.updater.site.acknowledgements.end_turn()
             has_waiting = self.key_order.lanes or forwarder.loopback or LOOPBACK in effects.sends
             if not (has_waiting and self.gate.advance()) and not turn.endings:
                 break

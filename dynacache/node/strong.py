@@ -10,6 +10,7 @@ from dynacache.config import Config
 from dynacache.coordinator.dispatch.forward import Forwarder
 from dynacache.coordinator.dispatch.gate import Handler
 from dynacache.coordinator.invalidate import parse_invalidation
+from dynacache.coordinator.update.programs import Programs
 from dynacache.errors import DynacacheError, InvalidRequest
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import namespace_of
@@ -43,6 +44,7 @@ class Strong:
         questions: Questions,
         engine: Engine,
         random: Random,
+        programs: Programs,
     ) -> None:
         self.emptiness = Emptiness(members, questions, engine)
         self.namespaces: Namespaces = members.namespaces
@@ -60,7 +62,7 @@ class Strong:
         self.proposer = proposer = Proposer(group, random, settings.pending_limit)
         self.reconfiguration = Reconfiguration(group, proposer)
         self.reclamation = Reclamation(group, lambda: self.reconfiguration.is_leading)
-        self.service = Service(group, proposer, settings, forwarder, forwarder.key_order)
+        self.service = Service(group, proposer, settings, forwarder, forwarder.key_order, programs)
         self._epoch = 0
         group.changed.append(self._follow_configuration)
         if acceptor.configuration is not None:

@@ -24,6 +24,7 @@ from dynacache.wire.messages import (
     HITS,
     MISS,
     SET,
+    TRANSACT,
     VALUE,
 )
 from dynacache.wire.requests import REQUESTS, position
@@ -151,7 +152,7 @@ class RequestMeter:
     def _label_of(self, message: Message) -> str | None:
         try:
             key = message[2][0][1] if message[0] == BATCH else message[2]
-            key = key[0] if message[0] == GET_HITS else key
+            key = key[0] if message[0] in (GET_HITS, TRANSACT) else key
             return self.label(split(key)[0]) if type(key) is bytes else None
         except (InvalidRequest, LookupError, TypeError):
             return None

@@ -66,6 +66,11 @@ def _batch(grant: Grant, message: Message) -> bool:
     return all(grant.covers(item[1]) for item in message[2])
 
 
+def _program(grant: Grant, message: Message) -> bool:
+    """Its coordinator checks each operation against the token that it names."""
+    return field_of(message, "token") == grant.id and keys_at(2)(grant, message)
+
+
 def _channels(grant: Grant, message: Message) -> bool:
     """Channels count as keys."""
     _, head, channels, patterns, _ = fields_of(message, allows_more=True)
@@ -97,6 +102,7 @@ _SCOPES: Final[dict[int, Scope]] = {
     **{kind: key_at(at) for kind, at in (positions("key") | positions("prefix")).items()},
     **{kind: keys_at(at) for kind, at in positions("keys").items()},
     kinds.BATCH: _batch,
+    kinds.TRANSACT: _program,
     kinds.INVALIDATE: _invalidation,
     kinds.LISTEN: _channels,
     kinds.TRACK: NO_KEYS,  # it receives only the keys that the token covers

@@ -16,25 +16,29 @@ from dynacache.coordinator.dispatch.forward import Forwarder
 from dynacache.coordinator.dispatch.key_order import FORWARDED, PROPOSED, KeyOrder
 from dynacache.coordinator.dispatch.requests import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS, Request, parse
 from dynacache.coordinator.read.scan import scan_fields
-from dynacache.errors import DynacacheError, InvalidRequest, LevelNotAvailable, TimedOut
+from dynacache.coordinator.update.programs import Program, Programs
+from dynacache.errors import CrossPartition, DynacacheError, InvalidRequest, LevelNotAvailable, TimedOut
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import prefix, split
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.strong.acceptor import KEY_AT, LOCK_FORM, PAGE_COUNT
 from dynacache.strong.group import Group
 from dynacache.strong.operations import KeyOperation, LockOperation, check_request
-from dynacache.strong.proposer import Proposer
+from dynacache.strong.programs import ONE_KEY, ProgramOperation
+from dynacache.strong.proposer import Operation, Proposer
 from dynacache.strong.walks import Visit, Walk
 from dynacache.types import Level
 from dynacache.wire.cursors import pack_cursor, unpack_cursor
 from dynacache.wire.messages import (
     CALL,
+    DELETE,
     FLAG_ONE_PARTITION,
     FLAG_RECORD,
     FLAG_RETRY,
     GET,
     PAYLOAD_SLIDING,
     SCANNED,
+    TRANSACT,
     USER_KEY_LIMIT_BYTES,
 )
 from dynacache.wire.patterns import compile_pattern
@@ -57,6 +61,7 @@ class Service:
     settings: CoordinationConfig
     forwarder: Forwarder
     key_order: KeyOrder
+    programs: Programs
 
     def serve(
         self,
@@ -68,13 +73,12 @@ class Service:
         parsed: Request | None,
     ) -> None:
         """Serve a request on one key. ``follows``: the previous one on its key was forwarded, so this one is too."""
-        request, is_read = parsed or self._parse(message), message[0] == GET
-        if is_read and request.flags & FLAG_RECORD:
-            raise unsupported("the export of records")
-        if request.tags or request.fill is not None or request.payload_flags & PAYLOAD_SLIDING:
-            raise unsupported("tags" if request.tags else "fill tokens" if request.fill else "sliding TTLs")
-        check_request(request)
-        key = request.key
+        program = self._program(message) if message[0] == TRANSACT else None
+        if program is None:
+            request = _supported(parsed) if parsed else self._parse(message)
+        else:  # it is routed like a write of its key
+            request = self._parse((DELETE, message[1], program.keys[0], 0, program.timeout_ms))
+        key, is_read = request.key, message[0] == GET
         partition = partition_of_key(key, self.group.cluster.partition_shift)
         is_retry = not is_read and bool(request.flags & FLAG_RETRY)
         is_elsewhere = follows or self._has_earlier_proposer(partition, hops, is_retry)
@@ -85,7 +89,11 @@ class Service:
             return
         self.key_order.begin(connection, request.rid, (key,), PROPOSED)
         self.group.wake()
-        operation = KeyOperation(self.group, connection, request.rid, request, namespace)
+        operation: Operation
+        if program is None:
+            operation = KeyOperation(self.group, connection, request.rid, request, namespace)
+        else:
+            operation = ProgramOperation(self.group, connection, request.rid, program, namespace, self._parse)
         self.proposer.submit(pack_cursor(partition, key), operation, is_read, request.timeout_ms)
 
     def _has_earlier_proposer(self, partition: int, hops: int, is_retry: bool) -> bool:
@@ -102,7 +110,13 @@ class Service:
         if not REQUESTS[kind].in_strong:
             raise unsupported("collections" if kind == CALL else "this request")
         timeout_ms = settings.read_timeout_ms if kind == GET else settings.write_timeout_ms
-        return parse(message, Level.STRONG, timeout_ms, settings.longest_timeout_ms, is_strong=True)
+        return _supported(parse(message, Level.STRONG, timeout_ms, settings.longest_timeout_ms, is_strong=True))
+
+    def _program(self, message: Message) -> Program:
+        program = self.programs.parse(message, self.group.cluster.version, self.settings.longest_timeout_ms)
+        if len(program.keys) > 1:
+            raise CrossPartition(ONE_KEY)
+        return program
 
     def lock(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Serve ``LOCK``. A lease lasts longer by the allowed clock skew, so that it never ends early."""
@@ -175,6 +189,16 @@ class Service:
                 turn.call_at(turn.now_s, lambda: walk.step(stepped))
 
         walk.step(stepped)
+
+
+def _supported(request: Request) -> Request:
+    """Raise ``RequestError`` unless a strong namespace can serve a request."""
+    if request.operation == GET and request.flags & FLAG_RECORD:
+        raise unsupported("the export of records")
+    if request.tags or request.fill is not None or request.payload_flags & PAYLOAD_SLIDING:
+        raise unsupported("tags" if request.tags else "fill tokens" if request.fill else "sliding TTLs")
+    check_request(request)
+    return request
 
 
 def _matcher(pattern: bytes) -> Callable[[bytes], object]:

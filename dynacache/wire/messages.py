@@ -28,7 +28,7 @@ DONE                  rid, applied, metadata=nil
 NUMBER                rid, value, metadata=nil
 BATCHED               rid, nil, [answer without its rid, ...], metadata=nil; or, where conditions do not hold and
                       nothing was done, rid, [place of such a request, ...], [], metadata=nil
-RESULT                rid, what the operation returns, metadata=nil; answers a CALL
+RESULT                rid, what the operation returns, metadata=nil; answers a CALL or a TRANSACT
 ERROR                 rid, code, text; under the rid 0 it says why the connection is about to be closed
 REPORTED              rid, map
 PONG                  rid
@@ -211,6 +211,7 @@ EVENTS: Final = 42
 UNSUBSCRIBE: Final = 43
 LEASE: Final = 44
 GET_HITS: Final = 45
+TRANSACT: Final = 46
 REPORT: Final = 48
 PING: Final = 49
 COMMAND: Final = 50

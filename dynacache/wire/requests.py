@@ -85,7 +85,7 @@ _ROWS: Final = (
     RequestType(
         kinds.GET, "get",
         dict(key=..., level=0, timeout_ms=0, flags=0, context=None, seen=None, part=None, lease=None),
-        _READ, metric="get", reply=ReplySize.VALUE, keyed=True, in_strong=True,
+        _READ, metric="get", reply=ReplySize.VALUE, keyed=True, in_batch=True, in_strong=True,
     ),
     # Answered by DONE. ``fill`` is the token of a miss, and a fill releases its ``lease``.
     RequestType(
@@ -123,11 +123,19 @@ _ROWS: Final = (
         _WRITE, Retry.NEVER, writes=True, metric="collection_write", reply=ReplySize.MEMBERS, carries_data=True,
         keyed=True, in_batch=True, accumulates=True,
     ),
-    # 1 to 1,024 writes without their rids, on distinct keys of one partition: all or none. Answered by BATCHED.
+    # 1 to 1,024 requests without their rids, on keys of one partition: all or none. Reads and repeated keys need
+    # version 3. Answered by BATCHED.
     RequestType(
         kinds.BATCH, "batch",
         dict(requests=..., level=0, timeout_ms=0, seen=None),
         _WRITE, Retry.NEVER, writes=True, metric="batch", carries_data=True,
+    ),
+    # A program on the partition of 1 to 1,024 declared keys (``coordinator.update.programs``). ``token`` is the id of
+    # the sender's token, whose rights it has. Answered by RESULT (version 3).
+    RequestType(
+        kinds.TRANSACT, "transact",
+        dict(keys=..., language=..., program=None, token="", level=0, timeout_ms=0),
+        _READ, Retry.NEVER, writes=True, metric="transaction", reply=ReplySize.UNKNOWN, carries_data=True,
     ),
     # Answered by SCANNED. The first cursor is empty.
     RequestType(
@@ -263,6 +271,8 @@ def keys_of(message: _Message) -> tuple[bytes, ...]:
     if message[0] == kinds.BATCH and isinstance(named, list | tuple):
         items = (item for item in named if isinstance(item, list | tuple) and len(item) > 1)
         return tuple(dict.fromkeys(item[1] for item in items if type(item[1]) is bytes))
+    if message[0] == kinds.TRANSACT and isinstance(named, list | tuple):
+        return tuple(dict.fromkeys(key for key in named if type(key) is bytes))
     return (named,) if type(named) is bytes and message[0] in KEYED else ()
 
 

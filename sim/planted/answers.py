@@ -9,7 +9,7 @@ from typing import Any
 
 from dynacache.coordinator.dispatch.key_order import KeyOrder
 from dynacache.coordinator.dispatch.requests import Request
-from dynacache.coordinator.update import updater
+from dynacache.coordinator.update import transaction
 from dynacache.errors import OutOfMemory
 from dynacache.storage.memory.admission import Admission
 from dynacache.types import Level
@@ -32,7 +32,7 @@ def _reads_as_at_quorum(original: Callable[..., bool]) -> Callable[..., bool]:
     return always_reads
 
 
-WITHOUT_READ = Patch(updater, "always_reads", _reads_as_at_quorum)
+WITHOUT_READ = Patch(transaction, "always_reads", _reads_as_at_quorum)
 """Also used by bugs in the write path that the read before a strict write would mask."""
 
 

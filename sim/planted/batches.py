@@ -6,7 +6,8 @@ Repair fixes a partly replicated batch within seconds, so the final state alone 
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordinator.update.updater import Job, Updater
+from dynacache.coordinator.dispatch.requests import Request
+from dynacache.coordinator.update.sequences import Batch
 from dynacache.coordinator.write.batch_group import BatchGroup
 
 from ..recording.history import OperationKind
@@ -23,17 +24,14 @@ def _without_the_last(original: Callable[..., None]) -> Callable[..., None]:
     return send
 
 
-def _one_by_one(original: Callable[..., None]) -> Callable[..., None]:
-    def apply(self: Updater, job: Job, route: Any) -> None:
-        for update in job.updates[:-1] if job.is_batch else ():
-            if not self.operations.holds(update):
-                break
-            if (stored := self.operations.apply(update, route).stored) is not None:
-                self.local.put(route, update.partition, update.request.key, stored)
-                update.held = stored
-        original(self, job, route)
+def _one_by_one(original: Callable[..., Any]) -> Callable[..., Any]:
+    def step(self: Any, request: Request) -> Any:
+        outcome, stored = original(self, request), self.copies[request.key].stored
+        if stored is not None and isinstance(self, Batch) and request is not self.requests[-1]:
+            self.site.local.put(self.route, self.partition, request.key, stored)
+        return outcome
 
-    return apply
+    return step
 
 
 def _batch(script: Script, at_s: float, *kinds: OperationKind) -> None:
@@ -67,7 +65,7 @@ BUGS = (
     Bug(
         "conditions of a batch are checked while it is written", "I18",
         "each write of a batch is stored before the condition of the next one is judged",
-        (Patch(Updater, "_apply", _one_by_one),), _taken_already,
+        (Patch(Batch, "step", _one_by_one),), _taken_already,
     ),
 )  # fmt: skip
 """Bugs in the atomicity of batches."""

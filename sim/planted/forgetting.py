@@ -6,7 +6,7 @@ from typing import Any
 from dynacache.coordinator.read import operation
 from dynacache.coordinator.read.keys_in_use import KeysInUse
 from dynacache.coordinator.read.operation import ReadOperation
-from dynacache.coordinator.update import updater
+from dynacache.coordinator.update import transaction
 
 from ..recording.history import OperationKind
 from ..runner.run import Scenario
@@ -85,7 +85,7 @@ BUGS = (
         "a TTL is extended although the write that replaces the value may expire without a tombstone",
         (
             Patch(operation, "marked", lambda _: lambda record: record),
-            Patch(updater, "lacks_mark", lambda _: lambda record: False),
+            Patch(transaction, "lacks_mark", lambda _: lambda record: False),
         ),
         _cut_off_during_touches, _has_touch_before_partition,
     ),

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from dynacache.coordinator.dispatch.requests import parse
+from dynacache.coordinator.update.operations import Update
 from dynacache.types import Level, WriteCondition
 from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG
 from dynacache.wire.messages import (
@@ -79,9 +80,9 @@ def test_a_value_removed_between_read_and_write_counts_as_absent() -> None:
     node = cluster.nodes["n1"]
     read = cluster.record("n1", b"k")
     assert cluster.ask("n1", list(ENDS["flush"]))[0] == DONE
-    update = node.updater.operations.prepare(parse([SET, 1, b"k", RAW, b"v2", 0, 0, 0, 0, 2], 2, 500, 60_000))
+    update = Update(parse([SET, 1, b"k", RAW, b"v2", 0, 0, 0, 0, 2], 2, 500, 60_000), cluster.partition(b"k"))
     update.record = read
-    assert not node.updater.operations.holds(update)
+    assert not node.updater.site.operations.holds(update)
 
 
 # By version.

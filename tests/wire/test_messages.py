@@ -43,6 +43,7 @@ KINDS = {
     "INVALIDATE": 37,
     "CALL": 38,
     "BATCH": 39,
+    "TRANSACT": 46,
     "REPORT": 48,
     "PING": 49,
     "COMMAND": 50,

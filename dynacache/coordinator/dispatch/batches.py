@@ -1,80 +1,148 @@
-"""Validates an atomic batch and passes it to the updater, or forwards it.
+"""Validates an atomic batch or a program, and starts its transaction or forwards it.
 
-A batch holds sets, deletes, touches, increments and collection changes on distinct keys of one partition, which keys
-with the same hash tag share. Each replica applies all of it or nothing. Repair, however, works key by key, and both
-sides of a network partition may accept conflicting batches.
+Their keys are in one partition, which keys with the same hash tag share. Each replica applies all of the effects or
+none. Repair, however, works key by key, and both sides of a network partition may accept conflicting transactions.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, Final
 
+from dynacache.cluster.metadata.namespaces import Namespaces
+from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config.coordination import CoordinationConfig
-from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.forward import Forwarder
-from dynacache.coordinator.dispatch.key_order import FORWARDED, WRITING, KeyOrder
+from dynacache.coordinator.dispatch.key_order import FORWARDED, WRITING
 from dynacache.coordinator.dispatch.requests import NO_STRONG_LEVEL, Request
 from dynacache.coordinator.read.sessions import follow
-from dynacache.coordinator.turn import Turn
-from dynacache.coordinator.update.operations import Update
+from dynacache.coordinator.update.programs import Programs
 from dynacache.coordinator.update.read_policy import needs_first_owner
-from dynacache.coordinator.update.updater import Job, Updater
-from dynacache.errors import InvalidRequest, LevelNotAvailable
+from dynacache.coordinator.update.reads import is_read
+from dynacache.coordinator.update.sequences import Batch, Interpreted, apart, shown
+from dynacache.coordinator.update.transaction import Site
+from dynacache.errors import CrossPartition, InvalidRequest, LevelNotAvailable
 from dynacache.events import ConnectionId, Message
-from dynacache.namespaces.names import without_factor
+from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.types import Level
 from dynacache.versioning.marks import parse_mark
-from dynacache.wire.messages import BATCH_LIMIT_COUNT
-from dynacache.wire.requests import ACCUMULATING, fields_of, keys_of
+from dynacache.wire.messages import BATCH, BATCH_LIMIT_COUNT, GET, TRANSACT
+from dynacache.wire.requests import ACCUMULATING, IN_BATCH, build, field_of, fields_of, keys_of, only_reads
 
 _RID: Final = 0
 """The request id given to the requests inside a batch."""
+_UPGRADE: Final = "reads and repeated keys are available once every member has been upgraded"
 
 
 @dataclass(eq=False, slots=True)
 class Batcher:
-    """Serves BATCH. ``read_request`` is the gate's parser for one of its requests."""
+    """Serves BATCH and TRANSACT. ``read_request`` is the gate's parser for one request on a key."""
 
-    turn: Turn
-    cluster: ClusterView
+    site: Site
+    programs: Programs
     settings: CoordinationConfig
-    key_order: KeyOrder
-    updater: Updater
+    namespaces: Namespaces
     forwarder: Forwarder
     read_request: Callable[[Message, int], tuple[Message, Request]]
+    strong: Callable[[ConnectionId, Message, int, bool, NamespaceSettings, Request | None], None]
 
     def serve(self, connection: ConnectionId, message: Message, hops: int, follows: bool) -> None:
-        """Begin a batch or forward it; always forward one that ``follows`` a forwarded request. Raises
+        """Begin a transaction or forward it; always forward one that ``follows`` a forwarded request. Raises
         ``DynacacheError`` with nothing changed."""
+        if message[0] == BATCH:
+            self._serve_batch(connection, message, hops, follows)
+        else:
+            self._serve_program(connection, message, hops, follows)
+
+    def _serve_batch(self, connection: ConnectionId, message: Message, hops: int, follows: bool) -> None:
+        site = self.site
         rid, items, level, timeout_ms, seen = _fields(message)
-        read = [self.read_request((item[0], _RID, *item[1:]), hops) for item in items]
+        read = [self._read_item((item[0], _RID, *item[1:]), hops) for item in items]
         requests = [request for _, request in read]
-        level = level or max(request.level for request in requests)
+        level, timeout_ms = self._terms(level or max(request.level for request in requests), timeout_ms)
+        for each in requests:
+            each.level, each.timeout_ms, each.seen = level, timeout_ms, seen if each.operation in ACCUMULATING else None
+        keys = [request.key for request in requests]
+        partition = self._partition(keys, InvalidRequest)
+        has_repeats = len(set(keys)) < len(keys)
+        if has_repeats and site.cluster.version < 3:
+            raise InvalidRequest(f"batch: got {shown(max(keys, key=keys.count))} twice; {_UPGRADE}")
+        is_exclusive = site.cluster.version >= 3 or any(map(needs_first_owner, requests))
+        if follows or self._is_elsewhere(partition, hops, is_exclusive):
+            placed = [(item[0], *item[2:]) for item, _ in read]
+            self.forwarder.forward(connection, (BATCH, rid, placed, level, timeout_ms, seen), timeout_ms, hops)
+            site.key_order.begin(connection, rid, keys_of(message), FORWARDED)
+            return
+        site.key_order.begin(connection, rid, keys_of(message), WRITING)
+        if seen is not None:
+            follow(site.turn, seen)
+        site.turn.counters.writes += len(requests) - sum(map(is_read, requests))
+        Batch(site, connection, rid, partition, requests, seen is not None).run()
+
+    def _serve_program(self, connection: ConnectionId, message: Message, hops: int, follows: bool) -> None:
+        site, rid = self.site, message[1]
+        program = self.programs.parse(message, site.cluster.version, self.settings.longest_timeout_ms)
+        namespaces = [self.namespaces.of(key) for key in program.keys]
+        if strong := [each for each in namespaces if each.is_strong]:
+            self.strong(connection, message, hops, follows, strong[0], None)
+            return
+        program.keys = [self.read_request((GET, _RID, key), hops)[1].key for key in program.keys]
+        partition = self._partition(program.keys, CrossPartition)
+        level = program.level or max(each.write_level or self.settings.default_write_level for each in namespaces)
+        program.level, program.timeout_ms = self._terms(level, program.timeout_ms)
+        if follows or self._is_elsewhere(partition, hops, True):
+            placed = build(
+                TRANSACT, keys=program.keys, language=field_of(message, "language"), program=program.description,
+                token=field_of(message, "token"), level=program.level, timeout_ms=program.timeout_ms,
+            )  # fmt: skip
+            self.forwarder.forward(connection, (TRANSACT, rid, *placed[2:]), program.timeout_ms, hops)
+            site.key_order.begin(connection, rid, keys_of(message), FORWARDED)
+            return
+        site.key_order.begin(connection, rid, keys_of(message), WRITING)
+        Interpreted(site, connection, rid, partition, program, self._read_step).run()
+
+    def _read_item(self, message: Message, hops: int) -> tuple[Message, Request]:
+        """Parse one request of a batch. Also return its message with the key that nodes use."""
+        if type(message[0]) is not int or message[0] not in IN_BATCH:
+            raise InvalidRequest(f"batch: got a request of kind {message[0]!r:.40}, expected one on a single key")
+        if only_reads(message) and self.site.cluster.version < 3:
+            raise InvalidRequest(f"batch: got a read; {_UPGRADE}")
+        if self._is_strong(message):
+            raise LevelNotAvailable("a strong namespace does not support atomic batches; write its keys one by one")
+        return self.read_request(message, hops)
+
+    def _read_step(self, message: Message) -> Request:
+        """Parse one request of a program."""
+        if self._is_strong(message):
+            raise CrossPartition("a transaction cannot use both a strong namespace and another one")
+        return self.read_request(message, 0)[1]
+
+    def _is_strong(self, message: Message) -> bool:
+        key = message[2]
+        return type(key) is bytes and bool(key) and self.namespaces.of(key).is_strong
+
+    def _terms(self, level: int, timeout_ms: int) -> tuple[int, int]:
+        """Check a transaction's level and timeout."""
         timeout_ms = timeout_ms or self.settings.write_timeout_ms
         if level == Level.STRONG:
             raise LevelNotAvailable(NO_STRONG_LEVEL)
         if not 0 < level < Level.STRONG or timeout_ms > self.settings.longest_timeout_ms:
             expected = f"levels 1 to {int(Level.ALL)} and at most {self.settings.longest_timeout_ms} ms"
-            raise InvalidRequest(f"batch: got level {level} and {timeout_ms} ms, expected {expected}")
-        requests = [
-            replace(each, level=level, timeout_ms=timeout_ms, seen=seen if each.operation in ACCUMULATING else None)
-            for each in requests
-        ]
-        updates = [self.updater.operations.prepare(request) for request in requests]
-        _check_keys(updates)
-        route = self.cluster.routes.route(updates[0].partition)
-        defers = any(map(needs_first_owner, requests)) and self.forwarder.earlier_owners(updates[0].partition, hops)
-        if follows or defers or not route.coordinates:
-            placed = [(item[0], *item[2:]) for item, _ in read]
-            self.forwarder.forward(connection, (message[0], rid, placed, level, timeout_ms, seen), timeout_ms, hops)
-            self.key_order.begin(connection, rid, keys_of(message), FORWARDED)
-            return
-        self.key_order.begin(connection, rid, keys_of(message), WRITING)
-        if seen is not None:
-            follow(self.turn, seen)
-        self.updater.writer.check(route, level)
-        self.turn.counters.writes += len(updates)
-        self.updater.run(Job(connection, rid, updates, is_batch=True, has_session=seen is not None), route)
+            raise InvalidRequest(f"transaction: got level {level} and {timeout_ms} ms, expected {expected}")
+        return level, timeout_ms
+
+    def _partition(self, keys: list[bytes], error: type[InvalidRequest]) -> int:
+        """Return the one partition of some keys."""
+        shift = self.site.cluster.partition_shift
+        partition = partition_of_key(keys[0], shift)
+        for key in keys[1:]:
+            if partition_of_key(key, shift) != partition:
+                raise error(apart(keys[0], key))
+        return partition
+
+    def _is_elsewhere(self, partition: int, hops: int, is_exclusive: bool) -> bool:
+        if not self.site.cluster.routes.route(partition).coordinates:
+            return True
+        return is_exclusive and bool(self.forwarder.earlier_owners(partition, hops))
 
 
 def _fields(message: Message) -> tuple[int, list[list[Any]], int, int, bytes | None]:
@@ -89,24 +157,3 @@ def _fields(message: Message) -> tuple[int, list[list[Any]], int, int, bytes | N
     if seen is not None:
         parse_mark(seen)
     return message[1], list(items), level, timeout_ms, seen
-
-
-def _check_keys(requests: list[Update]) -> None:
-    """Raise ``InvalidRequest`` unless the keys are distinct and in one partition."""
-    first = requests[0]
-    seen: set[bytes] = set()
-    for each in requests:
-        key = each.request.key
-        if each.partition != first.partition:
-            raise InvalidRequest(
-                f"batch: {_shown(first)} and {_shown(each)} are in different partitions; the keys of a batch must"
-                " begin with the same hash tag, such as {user:7}:cart and {user:7}:profile"
-            )
-        if key in seen:
-            raise InvalidRequest(f"batch: got {_shown(each)} twice, expected every key once")
-        seen.add(key)
-
-
-def _shown(update: Update) -> str:
-    key = without_factor(update.request.key)
-    return repr(key if key[0] else key[2 + key[1] :])[:100]

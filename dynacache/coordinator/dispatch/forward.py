@@ -24,12 +24,11 @@ from dynacache.events import ConnectionId, Message
 from dynacache.wire.cursors import unpack_cursor
 from dynacache.wire.messages import (
     ANSWERS_LIMIT_BYTES,
-    BATCH,
     ERROR,
     FORWARD,
     SCAN,
 )
-from dynacache.wire.requests import LEASE_AT, OPERATION_ID_AT, field_of, mark_retry, only_reads
+from dynacache.wire.requests import LEASE_AT, OPERATION_ID_AT, field_of, keys_of, mark_retry, only_reads
 
 LOOPBACK: Final = -(1 << 61)
 """The connection on which a node forwards to itself, as the last choice."""
@@ -200,7 +199,7 @@ class Forwarder:
     def _choices(self, message: Message, hops: int) -> list[ConnectionId]:
         if message[0] == SCAN:
             return list(self.cluster.routes.route(unpack_cursor(message[2])[0]).forward_to)
-        key = message[2][0][1] if message[0] == BATCH else message[2]
+        key = message[2] if type(message[2]) is bytes else keys_of(message)[0]
         partition = partition_of_key(key, self.cluster.partition_shift)
         route = self.cluster.routes.route(partition)
         if not route.coordinates:

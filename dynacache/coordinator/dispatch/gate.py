@@ -38,6 +38,7 @@ from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.read.reply import reply_to_read
 from dynacache.coordinator.read.sessions import FLAG_MARK, follow, level_for
 from dynacache.coordinator.turn import Turn
+from dynacache.coordinator.update.coalescing import Coalescer
 from dynacache.coordinator.update.read_policy import needs_first_owner
 from dynacache.coordinator.update.updater import Updater
 from dynacache.coordinator.write.group import BULK_BYTES
@@ -46,7 +47,6 @@ from dynacache.errors import (
     ClockUnsafe,
     DynacacheError,
     InvalidRequest,
-    LevelNotAvailable,
     NotReady,
     Overloaded,
     error_from_code,
@@ -72,9 +72,10 @@ from dynacache.wire.messages import (
     SET,
     STAMP,
     TIME,
+    TRANSACT,
     USER_KEY_LIMIT_BYTES,
 )
-from dynacache.wire.requests import IN_BATCH, KEYED, only_reads, positions
+from dynacache.wire.requests import ACCUMULATING, KEYED, only_reads, positions
 
 Handler = Callable[[ConnectionId, Message, int], None]
 """Serves one kind of request, given the connection, the message and how often it was forwarded."""
@@ -119,24 +120,33 @@ class Gate:
     strong: Callable[[ConnectionId, Message, int, bool, NamespaceSettings, Request | None], None]
     """Serves a request on a key of a strong namespace. A plain set comes already parsed."""
     batcher: Batcher = field(init=False)
+    coalescer: Coalescer = field(init=False)
     is_pinned: Callable[[ConnectionId, bytes], bool] | None = field(default=None, init=False)
     """Says which requests go to the key's first owner, for clients that cannot route them there themselves."""
 
     def __post_init__(self) -> None:
         self.batcher = Batcher(
-            self.turn, self.cluster, self.settings, self.key_order, self.updater, self.forwarder, self._read_one
-        )
+            self.updater.site, self.updater.programs, self.settings, self.namespaces, self.forwarder, self._read_one,
+            self.strong,
+        )  # fmt: skip
+        self.coalescer = Coalescer(self.updater, self.forwarder, self._read_one)
 
     def serve(self, connection: ConnectionId, messages: list[Message], hops: int = 0) -> None:
         """Serve a batch of requests from one connection."""
         reads = writes = 0
         order = self.key_order
-        lanes = order.lanes
+        lanes, gathered = order.lanes, self.coalescer.gathered
         left = iter(messages)
         terms: _Terms | None = None
         for message in left:
             try:
                 kind = message[0]
+                if (
+                    gathered
+                    and (kind in ACCUMULATING or connection in lanes)
+                    and self.coalescer.offer(connection, message, hops)
+                ):
+                    continue
                 if (
                     connection in lanes
                     and (kind != GET or message[2] in lanes[connection])
@@ -363,7 +373,7 @@ class Gate:
             self.command(connection, message)
             return
         serve = self.handlers.get(kind)
-        if serve is None and kind not in KEYED and kind != BATCH:
+        if serve is None and kind not in KEYED and kind not in (BATCH, TRANSACT):
             raise InvalidRequest(f"message kind: got {kind!r}, expected a client request")
         if self.cluster.is_stopping:
             raise NotReady(self.cluster.why_replaced or "this node is stopping or drained; try another node")
@@ -373,7 +383,7 @@ class Gate:
         if serve is not None:
             serve(connection, message, hops)
             return
-        if kind == BATCH:
+        if kind not in KEYED:
             self.batcher.serve(connection, message, hops, follows)
             return
         reading = only_reads(message)
@@ -406,7 +416,7 @@ class Gate:
             self.turn.counters.writes += int(kind != SET)
             if request.seen is not None:
                 follow(self.turn, request.seen)
-            self.updater.start(connection, request)
+            self.coalescer.start(connection, message, request, partition)
 
     def _with_lease(self, request: Request, partition: int, hops: int) -> tuple[Request, bool]:
         """Return a request with a lease, and whether another node grants it. Any owner may serve a fresh value."""
@@ -417,15 +427,11 @@ class Gate:
         return replace(request, lease=None), False
 
     def _read_one(self, message: Message, hops: int) -> tuple[Message, Request]:
-        """Parse one write of a batch. Also return its message with the replication factor in the key."""
-        if only_reads(message) or message[0] not in IN_BATCH:
-            raise InvalidRequest(f"batch: got a request of kind {message[0]!r:.40}, expected one that writes a key")
+        """Parse a request outside strong namespaces. Also return its message with the key that nodes use."""
         namespace = self._namespace_of(message)
-        if namespace.is_strong:
-            raise LevelNotAvailable("a strong namespace does not support atomic batches; write its keys one by one")
         if namespace.layout:
             message = self._placed(message, namespace, hops)
-        return message, self._parsed(message, False, namespace)
+        return message, self._parsed(message, only_reads(message), namespace)
 
     def _namespace_of(self, message: Message) -> NamespaceSettings:
         key = message[2] if len(message) > 2 else None

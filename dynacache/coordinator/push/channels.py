@@ -121,15 +121,8 @@ class Channels(Subscriptions[Listener]):
 
     def publish(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Queue a message for its subscribers, and answer how many are connected. Raises ``InvalidRequest``."""
-        channel, flags, payload, identity = fields_of(message, allows_more=True)
-        if type(channel) is not bytes or type(payload) is not bytes or flags & ~PAYLOAD_FLAGS or hops:
-            raise InvalidRequest("publish: expected a channel, payload flags and a payload")
-        if identity is not None and (type(identity) is not bytes or len(identity) != _ID_BYTES):
-            raise InvalidRequest(f"publish: id: got {identity!r:.80}, expected {_ID_BYTES} bytes")
-        if len(payload) > PUBLISH_LIMIT_BYTES:
-            raise InvalidRequest(f"a message can be at most {PUBLISH_LIMIT_BYTES} bytes, got {len(payload)}")
-        namespace, name = split(channel)
-        receivers = self._receivers(namespace, _checked("channel", name))
+        channel, flags, payload, identity = fields = fields_of(message, allows_more=True)
+        receivers = self._addressed(fields, hops)
         self.published += 1
         if receivers:
             size_bytes = len(channel) + len(payload) + _MESSAGE_BYTES
@@ -139,8 +132,22 @@ class Channels(Subscriptions[Listener]):
                 listener.add(event)
                 self._wake(listener)
             self._shed()
-        connected = sum(listener.connection is not None for listener in receivers)
-        self.turn.effects.send(connection, (NUMBER, message[1], connected))
+        self.turn.effects.send(connection, _count(message, receivers))
+
+    def audience(self, message: Message) -> Message:
+        """Return what ``publish`` would answer, or raise as it would."""
+        return _count(message, self._addressed(fields_of(message, allows_more=True), 0))
+
+    def _addressed(self, fields: list[Any], hops: int) -> dict[Listener, None]:
+        channel, flags, payload, identity = fields
+        if type(channel) is not bytes or type(payload) is not bytes or flags & ~PAYLOAD_FLAGS or hops:
+            raise InvalidRequest("publish: expected a channel, payload flags and a payload")
+        if identity is not None and (type(identity) is not bytes or len(identity) != _ID_BYTES):
+            raise InvalidRequest(f"publish: id: got {identity!r:.80}, expected {_ID_BYTES} bytes")
+        if len(payload) > PUBLISH_LIMIT_BYTES:
+            raise InvalidRequest(f"a message can be at most {PUBLISH_LIMIT_BYTES} bytes, got {len(payload)}")
+        namespace, name = split(channel)
+        return self._receivers(namespace, _checked("channel", name))
 
     def listen(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Open a subscription, or replace its channels and patterns. Raises ``InvalidRequest`` or ``Overloaded``."""
@@ -225,6 +232,10 @@ class Channels(Subscriptions[Listener]):
         listener.took(listener.last)
         self._register(listener, (), ())
         super()._end(number)
+
+
+def _count(message: Message, receivers: dict[Listener, None]) -> Message:
+    return NUMBER, message[1], sum(listener.connection is not None for listener in receivers)
 
 
 def _checked(what: str, name: object) -> bytes:

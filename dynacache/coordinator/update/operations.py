@@ -1,12 +1,12 @@
 """The apply step of an update: check the condition, then compute the new version from the loaded record.
 
 To add an operation, write a method that returns a ``Change`` and list it in ``_OPERATIONS``. Its message fields are
-declared in ``wire.requests``. Nothing here loads, stores or sends, so an atomic batch can compute all its changes
+declared in ``wire.requests``. Nothing here loads, stores or sends, so a transaction can compute all its changes
 before it stores the first. A change that is not stored has no effect.
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from random import Random
 from typing import Any, Final
@@ -15,7 +15,7 @@ from dynacache.backup.core.entries import unpack_entry
 from dynacache.backup.core.records import record_of
 from dynacache.backup.core.restoring import EXPIRED, RESTORED, Absence, alive, obstacle
 from dynacache.cluster.metadata.namespaces import Namespaces
-from dynacache.cluster.placement.partitions import fingerprint, partition_of_key
+from dynacache.cluster.placement.partitions import fingerprint
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.requests import Request
 from dynacache.coordinator.local_store import LocalStore
@@ -63,33 +63,44 @@ _VALUE_FLAGS: Final = packed.RAW | packed.FILL | packed.TAGGED | packed.SLIDING 
 """Flags that a value keeps when it is rewritten."""
 
 
-@dataclass(eq=False, slots=True)
 class Update:
-    """One request, and what has been loaded for it."""
+    """One operation, and the working copy of its key."""
 
-    request: Request
-    partition: int
-    context: Context | None = None
-    fill: FillToken | None = None
-    rest: Operate | None = None
-    """The remaining work of a collection operation that runs in slices."""
-    time: int = 0
-    """The timestamp that an atomic batch gives all its versions; 0 for a single update."""
-    held: bytes | None = None
-    """The local record."""
-    record: bytes | None = None
-    """The result of the quorum read, if any. ``Operations.holds`` merges ``held`` into it."""
-    view: View | None = None
-    reads: int = 0
-    """Quorum reads begun for this update."""
-    is_read: bool = False
-    """Other replicas were asked."""
-    blind: bool = False
-    """Too few of them answered."""
-    confirms: bool = False
-    """They were asked only whether a collection has members that this node missed."""
-    evicted: int = 0
-    """The newest timestamp that one of them may have evicted."""
+    __slots__ = (
+        "blind", "context", "evicted", "fill", "held", "is_own", "is_read", "latest", "partition", "record", "request",
+        "rest", "sent", "stored", "time", "unchanged", "view",
+    )  # fmt: skip
+
+    def __init__(self, request: Request, partition: int) -> None:
+        self.request = request
+        self.partition = partition
+        self.context: Context | None = None
+        self.fill: FillToken | None = None
+        self.rest: Operate | None = None
+        """The remaining work of a collection operation that runs in slices."""
+        self.time = 0
+        """The timestamp of its version; 0 for the clock's next one."""
+        self.held: bytes | None = None
+        """The working copy before this operation."""
+        self.record: bytes | None = None
+        """The result of the quorum read, if any. ``Operations.holds`` merges ``held`` into it."""
+        self.view: View | None = None
+        self.is_read = False
+        """Other replicas were asked."""
+        self.blind = False
+        """Too few of them answered."""
+        self.evicted = 0
+        """The newest timestamp that one of them may have evicted."""
+        self.is_own = False
+        """The transaction has written all that the key holds, so no other replica knows more."""
+        self.latest: bytes | None = None
+        """The working copy after this operation, if it changed it."""
+        self.stored: bytes | None = None
+        """The working copy, if any operation so far has changed it."""
+        self.sent: list[bytes] = []
+        """The records that replicate those changes."""
+        self.unchanged: bytes | None = None
+        """The version of a watched key, as long as no change counts (``watches``)."""
 
     @property
     def found(self) -> bool:
@@ -122,9 +133,9 @@ class Operations:
     random: Random
     fill_limits: FillLimits
 
-    def prepare(self, request: Request) -> Update:
+    def prepare(self, request: Request, partition: int) -> Update:
         """Parse the version or fill token that a request carries."""
-        update = Update(request, partition_of_key(request.key, self.cluster.partition_shift))
+        update = Update(request, partition)
         if request.context is not None:
             update.context = parse_context(request.context, fingerprint(request.key))
         if request.fill is not None:
@@ -134,13 +145,19 @@ class Operations:
             raise InvalidContext("the version is dated ahead of this node's clock")
         return update
 
+    def look(self, update: Update) -> View | None:
+        """Decode the current value."""
+        update.record = record = self._current(update)
+        update.view = view = None if record is None else read(record, self.turn.now_ms)
+        return view
+
     def holds(self, update: Update) -> bool:
         """Decode the current value and return whether it meets the request's condition."""
         request, context = update.request, update.context
         if request.operation == CALL:  # unconditional, and applied to the local record
             return True
-        update.record = record = self._current(update)
-        update.view = view = None if record is None else read(record, self.turn.now_ms)
+        view = self.look(update)
+        record = update.record
         if request.flags & (FLAG_PREVIOUS | FLAG_APPEND) and view is not None and view.collection:
             raise WrongType("the previous value is a collection; use that type's operations")
         if update.fill is not None:
@@ -179,9 +196,10 @@ class Operations:
         return DONE, update.request.rid, False, *self._metadata(update, route, update.record, is_seen=False)
 
     def _set(self, update: Update, route: Route) -> Change:
+        return self._append(update, route) if update.request.flags & FLAG_APPEND else self._overwrite(update, route)
+
+    def _overwrite(self, update: Update, route: Route) -> Change:
         request = update.request
-        if request.flags & FLAG_APPEND:
-            return self._append(update, route)
         flags, payload, time = request.payload_flags, request.payload, 0
         if request.tags:
             flags, payload = flags | packed.TAGGED, join_tags(request.tags) + payload
@@ -201,8 +219,7 @@ class Operations:
         given = request.payload_flags & PAYLOAD_FLAGS
         if view is None or not view.found:
             length, _ = joined(0, b"", given, request.payload, is_first=True)
-            plain = replace(request, flags=request.flags & ~FLAG_APPEND)
-            change = self._set(replace(update, request=plain), route)
+            change = self._overwrite(update, route)
         else:
             length, payload = joined(view.flags & PAYLOAD_FLAGS, view.payload, given, request.payload)
             flags = view.flags & _VALUE_FLAGS & ~packed.FILL

@@ -110,7 +110,6 @@ def test_keys_of_different_partitions_are_refused_by_name() -> None:
     for word in ("{cart}:a", "cart:b", "hash tag"):
         assert word in reply[3]
     assert cluster.record("n1", A) is None
-    assert "twice" in batch(cluster, put(A, b"x"), [DELETE, A])[3]
 
 
 @pytest.mark.parametrize(
@@ -122,7 +121,7 @@ def test_keys_of_different_partitions_are_refused_by_name() -> None:
         [[SET]],
         [[[]]],
         [[[SET]]],
-        [[[GET, A]]],
+        [[[GET]]],
         [[[BATCH, [[DELETE, A]]]]],
         [[[SET, 7, RAW, b"x"]]],
         [[[DELETE, A]], 9],
@@ -267,7 +266,7 @@ def test_collections_are_changed_together_with_values() -> None:
     before = cluster.record("n1", B)
     assert batch(cluster, [CALL, B, NUMBERS["set.remove"], [[b"x"]]], put(C, b"z", WriteCondition.IF_PRESENT))[2] == [1]
     assert batch(cluster, [CALL, B, NUMBERS["set.remove"], [[b"x"]]], [INCREMENT, A, 1])[2] == WrongType.code
-    assert batch(cluster, [CALL, B, NUMBERS["set.size"], []])[2] == InvalidRequest.code
+    assert batch(cluster, [CALL, B, NUMBERS["set.size"], []])[3] == [[RESULT, 2]]
     assert batch(cluster, [CALL, B, NUMBERS["set.remove"], [[b"z"]]])[2:] == [None, [[RESULT, 0]]]
     assert cluster.record("n1", B) == before
 

@@ -11,7 +11,7 @@ from dynacache.errors import InvalidRequest, TimedOut, UncertainError, error_fro
 from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.versioning.cells import CELL_BYTES, listed
-from dynacache.versioning.collected import opened, sealed
+from dynacache.versioning.collected import member_count, opened, sealed
 from dynacache.versioning.pages import PAGE_MEMBERS, unpack_page
 from dynacache.wire.messages import BATCH, CALL, DONE, ERROR, RESULT, SET
 from tests.coordinator.update.test_collection_calls import KEY, NUMBERS, call
@@ -44,7 +44,7 @@ def test_the_client_gets_the_total_and_all_replicas_agree(size: int) -> None:
     assert [len(replies) for replies in cluster.replies.values()] == [1] * len(cluster.replies)
     for name in cluster.nodes:
         assert call(cluster, name, "sorted_set.size", level=Level.ALL) == 0
-        assert not cluster.nodes[name].updater.parts._begun
+        assert not cluster.nodes[name].updater.site.acknowledgements.awaited
 
 
 def test_no_turn_decodes_many_pages(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -131,8 +131,10 @@ def test_an_interrupted_call_has_an_unknown_outcome() -> None:
 
 def test_a_batch_refuses_what_cannot_be_done_at_once() -> None:
     cluster = filled()
-    reply = cluster.ask("n1", [BATCH, [REMOVAL[:4]]], 0.5)
+    push = [CALL, KEY + b"list", NUMBERS["list.push_left"], [[b"x"] * COUNT]]
+    reply = cluster.ask("n1", [BATCH, [push, push, [*push[:2], NUMBERS["list.trim"], [0, 1]]]], 0.5)
     assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
-    assert "outside the batch" in reply[3]
-    assert call(cluster, "n1", "sorted_set.size") == COUNT
-    assert cluster.ask("n1", [BATCH, [[*REMOVAL[:3], [0, 100]]]], 0.5)[3] == [[RESULT, 100]]
+    assert "outside the transaction" in reply[3]
+    assert cluster.holders(push[1]) == []
+    assert cluster.ask("n1", [BATCH, [REMOVAL[:4]]], 0.5)[3] == [[RESULT, 5_000]]
+    assert [member_count(cluster.record(name, KEY)) for name in cluster.nodes] == [1_000] * 3

@@ -1,0 +1,32 @@
+"""Lets a node act when one of its own writes has reached its consistency level, or has failed to."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynacache.coordinator.turn import Turn
+from dynacache.events import Message
+
+ITSELF: Final = -(1 << 62)
+"""The connection on which a node answers itself."""
+
+
+@dataclass(eq=False, slots=True)
+class Acknowledgements:
+    """Passes the replies on ``ITSELF`` to those who wait for them."""
+
+    turn: Turn
+    awaited: dict[int, Callable[[Message], bool]] = field(default_factory=dict)
+    _last: int = 0
+
+    def expect(self, then: Callable[[Message], bool]) -> int:
+        """Return a request id whose replies go to ``then``, until it returns True."""
+        self._last += 1
+        self.awaited[self._last] = then
+        return self._last
+
+    def end_turn(self) -> None:
+        """Handle this turn's replies."""
+        for message in self.turn.effects.sends.pop(ITSELF, ()):
+            if self.awaited[message[1]](message):
+                del self.awaited[message[1]]

@@ -1,0 +1,281 @@
+"""Runs one turn's counter and collection writes to a key as one transaction, with one replicated change.
+
+Such a write waits for the end of the turn, and holds its connection's lane meanwhile (``key_order``). Later ones with
+the same level and timeout join it, from any connection. Any other request that would have to wait for it makes it run
+at once. Consecutive like operations become one call (``datatypes.combining``).
+
+Clients cannot tell: each write gets its own reply or error. If the combined change cannot be stored, the writes run
+one by one.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import accumulate
+from typing import Any, Final
+
+from dynacache.coordinator.dispatch.forward import Forwarder
+from dynacache.coordinator.dispatch.key_order import WRITING
+from dynacache.coordinator.dispatch.requests import Request
+from dynacache.coordinator.update.acknowledgements import ITSELF
+from dynacache.coordinator.update.transaction import Transaction
+from dynacache.coordinator.update.updater import Single, Updater
+from dynacache.datatypes.combining import combined
+from dynacache.datatypes.operations import OPERATIONS
+from dynacache.errors import DynacacheError
+from dynacache.events import ConnectionId, Message
+from dynacache.wire.messages import CALL, DONE, ERROR, INCREMENT, NUMBER, PING, RESULT, STAMP
+from dynacache.wire.requests import ACCUMULATING, keys_of, only_reads, position
+
+_LIMIT_COUNT: Final = 1_024
+"""Writes of one transaction."""
+_SMALL: Final = 1 << 48
+"""So many increments below this size cannot overflow on the way to a sum below 2**62."""
+_SLICED_NAMES: Final = ("list.remove", "list.trim", "sorted_set.remove_range", "sorted_set.remove_by_score")
+_SLICED: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _SLICED_NAMES)
+"""Operations that may take several turns."""
+_DELTA_AT: Final = position(INCREMENT, "delta")
+_ID_AT: Final = position(INCREMENT, "operation_id")
+_CALL_AT: Final = position(CALL, "call")
+_ARGUMENTS_AT: Final = position(CALL, "arguments")
+
+
+class _Run:
+    """Consecutive writes that differ only in their operand: the amount of an increment or the arguments of a call."""
+
+    __slots__ = ("message", "operands", "request", "senders")
+
+    def __init__(self, connection: ConnectionId, message: Message, request: Request) -> None:
+        self.message = message
+        self.request = request
+        self.senders = [(connection, request.rid)]
+        self.operands: list[Any] = [request.arguments if request.operation == CALL else request.delta]
+
+    def take(self, connection: ConnectionId, message: Message) -> bool:
+        """Add an unchecked request if it is like the first. Raises ``InvalidRequest`` for its arguments."""
+        first = self.message
+        if message[0] != first[0] or len(message) != len(first):
+            return False
+        if message[0] == CALL:
+            arguments, rest = message[_ARGUMENTS_AT], _ARGUMENTS_AT + 1
+            if message[_CALL_AT] != first[_CALL_AT] or message[rest:] != first[rest:] or type(arguments) is not list:
+                return False
+            self.operands.append(OPERATIONS[self.request.call].check(arguments))
+        else:
+            delta, rest = message[_DELTA_AT], _DELTA_AT + 1
+            if type(delta) is not int or message[rest:_ID_AT] != first[rest:_ID_AT]:
+                return False
+            if len(message) > _ID_AT and message[_ID_AT + 1 :] != first[_ID_AT + 1 :]:
+                return False
+            self.operands.append(delta)
+        self.senders.append((connection, message[1]))
+        return True
+
+    def single(self, place: int) -> Request:
+        """Return the request of one write."""
+        rid, operand = self.senders[place][1], self.operands[place]
+        if self.request.operation == CALL:
+            return replace(self.request, rid=rid, arguments=operand)
+        return replace(self.request, rid=rid, delta=operand)
+
+
+class _Gathering:
+    """The writes to one key that wait for the end of the turn."""
+
+    __slots__ = ("count", "holders", "partition", "runs")
+
+    def __init__(self, connection: ConnectionId, run: _Run, partition: int) -> None:
+        self.partition = partition
+        self.runs = [run]
+        self.holders = {connection: run.request.rid}
+        """The request that holds the lane of each connection."""
+        self.count = 1
+
+
+@dataclass(eq=False, slots=True)
+class Coalescer:
+    """The gathered writes of one node. ``parse`` is the gate's parser for one request."""
+
+    updater: Updater
+    forwarder: Forwarder
+    parse: Callable[[Message, int], tuple[Message, Request]]
+    gathered: dict[bytes, _Gathering] = field(default_factory=dict)
+    """By the key as it was sent."""
+
+    def start(self, connection: ConnectionId, message: Message, request: Request, partition: int) -> None:
+        """Run or gather a write that holds its lane. One that others queue behind runs at once."""
+        key, site = message[2], self.updater.site
+        if not _may_wait(request) or key in self.gathered or site.key_order.lanes[connection][key].queue:
+            Single(self.updater, connection, request, partition).run()
+            return
+        if not self.gathered:
+            site.turn.at_end(self.flush)
+        self.gathered[key] = _Gathering(connection, _Run(connection, message, request), partition)
+
+    def offer(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+        """Let an unchecked request join, or else run the writes that it must follow. Return whether it has joined."""
+        kind = message[0]
+        if kind in ACCUMULATING and type(message[2]) is bytes:
+            gathering = self.gathered.get(message[2])
+            if gathering is None:
+                return False
+            if self._join(gathering, connection, message, hops):
+                return True
+        elif kind in (STAMP, PING):
+            return False
+        for key in keys_of(message) or list(self.gathered):
+            gathering = self.gathered.get(key)
+            if gathering is not None and connection in gathering.holders:
+                self._run(self.gathered.pop(key))
+        return False
+
+    def flush(self) -> None:
+        """Run all gathered writes."""
+        gatherings = list(self.gathered.values())
+        self.gathered.clear()
+        for gathering in gatherings:
+            self._run(gathering)
+
+    def _join(self, gathering: _Gathering, connection: ConnectionId, message: Message, hops: int) -> bool:
+        site, rid = self.updater.site, message[1]
+        is_new = connection not in gathering.holders
+        if is_new and message[2] in site.key_order.lanes.get(connection, ()):
+            return False
+        if gathering.count >= _LIMIT_COUNT:
+            self._run(self.gathered.pop(message[2]))
+            return False
+        # An owner that is not the first takes some writes and forwards others.
+        if type(rid) is not int or (gathering.count == 1 and self.forwarder.earlier_owners(gathering.partition, 0)):
+            return False
+        run = gathering.runs[-1]
+        if not run.take(connection, message):
+            if only_reads(message):
+                return False
+            request, first = self.parse(message, hops)[1], run.request
+            if not _may_wait(request) or request.level != first.level or request.timeout_ms != first.timeout_ms:
+                return False
+            gathering.runs.append(_Run(connection, message, request))
+        gathering.count += 1
+        site.turn.counters.writes += 1
+        if is_new:
+            gathering.holders[connection] = rid
+            site.key_order.begin(connection, rid, (message[2],), WRITING)
+        return True
+
+    def _run(self, gathering: _Gathering) -> None:
+        if gathering.count == 1:
+            run = gathering.runs[0]
+            Single(self.updater, run.senders[0][0], run.request, gathering.partition).run()
+        else:
+            _Coalesced(self.updater, gathering).run()
+
+
+def _may_wait(request: Request) -> bool:
+    """Return whether a write can be gathered. Its reply must not describe its own version."""
+    is_kind = request.operation == INCREMENT or (request.operation == CALL and request.call not in _SLICED)
+    return is_kind and not request.flags and request.seen is None
+
+
+class _Coalesced(Transaction):
+    """Gathered writes. One that fails gets its error, and the others go on."""
+
+    def __init__(self, updater: Updater, gathering: _Gathering) -> None:
+        run = gathering.runs[0]
+        (connection, rid), first = run.senders[0], run.request
+        super().__init__(updater.site, connection, rid, first.key, gathering.partition, first.level, first.timeout_ms)
+        self.updater = updater
+        self.gathering = gathering
+
+    def operate(self) -> None:
+        site = self.site
+        answers: list[tuple[ConnectionId, Message]] = []
+        failures: list[tuple[ConnectionId, int, DynacacheError]] = []
+        for run in self.gathering.runs:
+            results = self._together(run) if len(run.senders) > 1 else None
+            if results is not None:
+                kind = RESULT if run.request.operation == CALL else NUMBER
+                answers += [
+                    (each[0], (kind, each[1], result)) for each, result in zip(run.senders, results, strict=True)
+                ]
+                continue
+            for place, (connection, rid) in enumerate(run.senders):
+                try:
+                    change = self.apply(self.load(run.single(place) if place else run.request))
+                except DynacacheError as error:
+                    failures.append((connection, rid, error))
+                else:
+                    assert change is not None, "these writes have no condition"
+                    answers.append((connection, change.reply))
+        try:
+            payload = self.store()
+        except DynacacheError:
+            self._one_by_one()
+            return
+        number = site.acknowledgements.expect(partial(self._answer, answers, failures))
+        if self.replicate(payload, (ITSELF, (DONE, number, True))):
+            for connection, rid in self.gathering.holders.items():
+                site.key_order.finish(connection, rid)
+
+    def fail(self, error: DynacacheError) -> None:
+        for run in self.gathering.runs:
+            for connection, rid in run.senders:
+                self.site.turn.fail(connection, rid, error)
+
+    def _together(self, run: _Run) -> list[Any] | None:
+        """Apply a run as one operation and return each write's result, or change nothing and return None."""
+        site, request, operands = self.site, run.request, run.operands
+        if site.key_events.subscriptions or request.key in site.watches.keys:  # these follow each write
+            return None
+        try:
+            if request.operation == INCREMENT:
+                return self._sum(request, operands)
+            operate = combined(request.call, operands)
+            if operate is None:
+                return None
+            update = self.load(request)
+            update.rest = operate
+            change = self.apply(update)
+        except DynacacheError:
+            return None
+        assert change is not None, "a collection operation has no condition"
+        results: list[Any] = change.reply[2]
+        return results
+
+    def _sum(self, request: Request, deltas: list[Any]) -> list[Any] | None:
+        if type(deltas[0]) is not int or max(deltas) >= _SMALL or min(deltas) <= -_SMALL:
+            return None
+        before, sums = self.copies.copy(), list(accumulate(deltas))
+        update = self.load(replace(request, delta=sums[-1]))
+        update.sent = update.sent.copy()
+        change = self.apply(update)
+        assert change is not None, "an increment has no condition"
+        total = change.reply[2]
+        if type(total) is not int or abs(total) >= 1 << 62:
+            self.copies = before
+            return None
+        first = total - sums[-1]
+        return [first + each for each in sums]
+
+    def _one_by_one(self) -> None:
+        then: Callable[[], None] | None = None
+        for run in reversed(self.gathering.runs):
+            for place in reversed(range(len(run.senders))):
+                connection, rid = run.senders[place]
+                self.site.key_order.begin(connection, rid, (run.message[2],), WRITING)
+                single = Single(self.updater, connection, run.single(place), self.partition)
+                single.then, then = then, single.run
+        assert then is not None
+        then()
+
+    def _answer(
+        self,
+        answers: list[tuple[ConnectionId, Message]],
+        failures: list[tuple[ConnectionId, int, DynacacheError]],
+        outcome: Message,
+    ) -> bool:
+        turn = self.site.turn
+        for connection, rid, error in failures:
+            turn.fail(connection, rid, error)
+        for connection, reply in answers:
+            turn.effects.send(connection, (ERROR, reply[1], *outcome[2:]) if outcome[0] == ERROR else reply)
+        return True

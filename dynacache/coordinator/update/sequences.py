@@ -1,0 +1,203 @@
+"""The transactions that a client asks for: atomic batches and programs. They may read, and may repeat keys."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.coordinator.dispatch.key_order import size_of
+from dynacache.coordinator.dispatch.requests import Request
+from dynacache.coordinator.read.sessions import mark_of
+from dynacache.coordinator.update.acknowledgements import ITSELF
+from dynacache.coordinator.update.programs import Program, Scope
+from dynacache.coordinator.update.reads import is_read, reply_to
+from dynacache.coordinator.update.transaction import Interrupted, Site, Transaction
+from dynacache.errors import CrossPartition, DynacacheError, InvalidRequest, RequestError, TransactionTooLarge
+from dynacache.events import ConnectionId, Message
+from dynacache.namespaces.names import without_factor
+from dynacache.wire.messages import BATCH_LIMIT_BYTES, BATCHED, GET, RESULT
+
+_SLICES_LIMIT: Final = 16
+"""The further slices of large collection operations that one transaction may run back to back."""
+
+
+class _Sequence(Transaction):
+    """Runs reads and writes one after the other."""
+
+    slices = 0
+    hits = 0
+    misses = 0
+
+    def begin(self) -> None:
+        """Start an attempt, or start it afresh."""
+        self.copies, self.events = {}, []
+        self.slices = self.hits = self.misses = 0
+        self.stamp()
+
+    def step(self, request: Request) -> tuple[Message, bool]:
+        """Run one operation. Return its reply, and whether its condition held."""
+        site = self.site
+        if is_read(request):
+            update = self.load(request, only_reads=True)
+            reply = reply_to(update, site.operations)
+            self.hits += update.found
+            self.misses += not update.found
+            return reply, True
+        update = self.load(request)
+        change = self.apply(update)
+        if change is None:
+            return site.operations.refusal(update, self.route), False
+        reply = change.reply
+        while change.rest is not None:
+            self.slices += 1
+            if self.slices > _SLICES_LIMIT:
+                raise TransactionTooLarge(
+                    "an operation would change too many members at once; send it outside the transaction"
+                )
+            update = self.load(request)
+            update.rest = change.rest
+            change = self.apply(update)
+            assert change is not None, "a collection operation has no condition"
+            reply = (RESULT, reply[1], reply[2] + change.reply[2], *change.reply[3:])
+        return reply, True
+
+    def commit(self, reply: Message, then: Callable[[], None] | None = None) -> None:
+        """Store and replicate the writes. When the level is reached or cannot be, call ``then`` and answer."""
+        site, counters = self.site, self.site.turn.counters
+        size = size_of(reply)
+        if size > BATCH_LIMIT_BYTES:
+            raise TransactionTooLarge(f"the results take {size} bytes together, expected at most {BATCH_LIMIT_BYTES}")
+        payload = self.store()
+        site.turn.reply_bytes += size
+        counters.hits += self.hits
+        counters.misses += self.misses
+        counters.reads += self.hits + self.misses
+        answer = self.connection, reply
+        if then is not None:
+            answer = ITSELF, (reply[0], site.acknowledgements.expect(partial(self._acknowledged, then)), *reply[2:])
+        if self.replicate(payload, answer):
+            site.key_order.finish(self.connection, self.rid)
+
+    def _acknowledged(self, then: Callable[[], None], reply: Message) -> bool:
+        then()
+        self.site.turn.effects.send(self.connection, (reply[0], self.rid, *reply[2:]))
+        return True
+
+
+class Batch(_Sequence):
+    """Requests that are applied only if every condition holds and none of them fails."""
+
+    def __init__(
+        self, site: Site, connection: ConnectionId, rid: int, partition: int, requests: list[Request], has_session: bool
+    ) -> None:
+        super().__init__(site, connection, rid, b"", partition, requests[0].level, requests[0].timeout_ms)
+        self.requests = requests
+        self.has_session = has_session
+
+    def fail(self, error: DynacacheError) -> None:
+        """Older clients do not know the code of ``TransactionTooLarge``."""
+        super().fail(InvalidRequest(f"batch: {error}") if isinstance(error, TransactionTooLarge) else error)
+
+    def operate(self) -> None:
+        self.begin()
+        replies: list[Message] = []
+        refused: list[int] = []
+        failure: RequestError | None = None
+        size = 0
+        for position, request in enumerate(self.requests):
+            try:
+                if self.wanted:  # only look for further keys to read
+                    self.load(request, is_read(request))
+                    continue
+                reply, holds = self.step(request)
+            except RequestError as error:
+                failure = failure or error
+                continue
+            replies.append([reply[0], *reply[2:]])
+            size += size_of(reply)
+            if size > BATCH_LIMIT_BYTES:
+                raise InvalidRequest(f"batch: its results take more than {BATCH_LIMIT_BYTES} bytes together")
+            if not holds:
+                refused.append(position)
+        if refused:
+            self.begin()
+        elif failure is not None:
+            raise failure
+        answer = (BATCHED, self.rid, refused, []) if refused else (BATCHED, self.rid, None, replies)
+        self.commit((*answer, {"v": mark_of(self.site.turn, None)}) if self.has_session else answer)
+
+
+class Interpreted(_Sequence):
+    """A program. ``parse`` checks one of its requests, and gives it the key that nodes use."""
+
+    def __init__(
+        self,
+        site: Site,
+        connection: ConnectionId,
+        rid: int,
+        partition: int,
+        program: Program,
+        parse: Callable[[Message], Request],
+    ) -> None:
+        key = program.keys[0] if len(program.keys) == 1 else b""
+        super().__init__(site, connection, rid, key, partition, program.level, program.timeout_ms)
+        self.program = program
+        self.parse = parse
+
+    def operate(self) -> None:
+        self.begin()
+        scope = _Copies(self)
+        result = scope.interpret()
+        self.commit((RESULT, self.rid, result), scope.publish if scope.messages else None)
+        self.site.turn.counters.writes += scope.writes
+
+
+class _Copies(Scope):
+    """The scope of a program whose keys are replicated."""
+
+    def __init__(self, transaction: Interpreted) -> None:
+        super().__init__(transaction.program, transaction.site.turn.now_ms)
+        self.transaction = transaction
+        self.writes = 0
+
+    def run_on_key(self, request: Message) -> Message:
+        parsed = self._parsed(request)
+        self.writes += not is_read(parsed)
+        return self.transaction.step(parsed)[0]
+
+    def version_of(self, key: bytes) -> bytes:
+        site, update = self.transaction.site, self.transaction.load(self._parsed((GET, 0, key)), only_reads=True)
+        site.operations.look(update)
+        return site.watches.watch(update.request.key, update.record)
+
+    def read_declared(self) -> None:
+        transaction = self.transaction
+        for key in self.program.keys:
+            transaction.load(Request(GET, 0, key, transaction.level, transaction.timeout_ms), only_reads=True)
+        if transaction.wanted:
+            raise Interrupted
+
+    def forget_writes(self) -> None:
+        self.transaction.begin()
+
+    def _parsed(self, message: Message) -> Request:
+        transaction = self.transaction
+        request = transaction.parse(message)
+        if partition_of_key(request.key, transaction.site.cluster.partition_shift) != transaction.partition:
+            raise CrossPartition(apart(self.program.keys[0], request.key))
+        request.level, request.timeout_ms = transaction.level, transaction.timeout_ms
+        return request
+
+
+def apart(first: bytes, second: bytes) -> str:
+    """Return the text of the error for two keys that cannot be in one transaction."""
+    return (
+        f"{shown(first)} and {shown(second)} are in different partitions; the keys of a transaction must begin with"
+        " the same hash tag, such as {user:7}:cart and {user:7}:profile, or be in a colocated namespace"
+    )
+
+
+def shown(key: bytes) -> str:
+    """Return a key as its user wrote it."""
+    key = without_factor(key)
+    return repr(key if key[0] else key[2 + key[1] :])[:100]

@@ -1,0 +1,69 @@
+"""Turns consecutive calls of one operation into a single call, whose result is the list of theirs."""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import accumulate, chain, pairwise
+from typing import Any, Final
+
+from dynacache.datatypes.arguments import ITEMS_LIMIT
+from dynacache.datatypes.members import Call, Members, Operate, Outcome
+from dynacache.datatypes.operations import OPERATIONS
+
+_Calls = Sequence[Sequence[Any]]
+"""The checked arguments of each call."""
+
+
+def combined(number: int, calls: _Calls) -> Operate | None:
+    """Return an operation that ignores its arguments and makes these calls, or None if they must be made singly."""
+    operation = OPERATIONS[number]
+    combine = _COMBINERS.get(operation.name)
+    if combine is None or (len(calls[0]) > 1 and any(each[1] for each in calls)):  # a condition
+        return None
+    sizes = [each[0] if combine is _pop else len(each[0]) for each in calls]
+    if sum(sizes) > ITEMS_LIMIT or not all(sizes):
+        return None
+    return partial(combine, operation.operate, calls, sizes)
+
+
+def _together(calls: _Calls) -> list[Any]:
+    return [list(chain.from_iterable([each[0] for each in calls])), *calls[0][1:]]
+
+
+def _push(operate: Operate, calls: _Calls, sizes: list[int], members: Members, _: Any, call: Call) -> Outcome:
+    """Each call returns the new length."""
+    lengths = list(accumulate(sizes, initial=len(members)))
+    return Outcome(lengths[1:], operate(members, _together(calls), call).changes)
+
+
+def _pop(operate: Operate, calls: _Calls, sizes: list[int], members: Members, _: Any, call: Call) -> Outcome:
+    """Each call returns the next values."""
+    outcome = operate(members, [sum(sizes)], call)
+    parts = [outcome.result[start:stop] for start, stop in pairwise(accumulate(sizes, initial=0))]
+    return Outcome(parts, outcome.changes)
+
+
+def _add(
+    first: int, width: int, operate: Operate, calls: _Calls, sizes: list[int], members: Members, _: Any, call: Call
+) -> Outcome:
+    """Each call returns how many of its members are new. They are every ``width``-th item from ``first``."""
+    changes = operate(members, _together(calls), call).changes
+    new = {change.member for change in changes if not change.replaces}
+    counts = [0] * len(calls)
+    for place, arguments in enumerate(calls):
+        if not new:
+            break
+        before = len(new)
+        new.difference_update(arguments[0][first::width])
+        counts[place] = before - len(new)
+    return Outcome(counts, changes)
+
+
+_COMBINERS: Final[dict[str, Callable[..., Outcome]]] = {
+    "list.push_left": _push,
+    "list.push_right": _push,
+    "list.pop_left": _pop,
+    "list.pop_right": _pop,
+    "set.add": partial(_add, 0, 1),
+    "hash.set": partial(_add, 0, 3),
+    "sorted_set.add": partial(_add, 1, 2),
+}

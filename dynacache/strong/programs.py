@@ -1,0 +1,76 @@
+"""A program on one key of a strong namespace. It runs inside the change function, so it is linearizable."""
+
+from collections.abc import Callable
+from copy import copy
+from dataclasses import dataclass, fields
+from typing import Any, Final
+
+from dynacache.coordinator.dispatch.requests import Request
+from dynacache.coordinator.update.programs import Program, Scope
+from dynacache.errors import CrossPartition, DynacacheError
+from dynacache.events import ConnectionId, Message
+from dynacache.namespaces.settings import NamespaceSettings
+from dynacache.strong.group import Group
+from dynacache.strong.operations import KeyOperation
+from dynacache.strong.proposer import Operation
+from dynacache.strong.state import State
+from dynacache.wire.messages import RESULT
+
+ONE_KEY: Final = "a transaction in a strong namespace can use only one key"
+
+
+@dataclass(eq=False, slots=True)
+class ProgramOperation(Operation):
+    """Runs a program on a copy of the register. ``parse`` checks one of its requests."""
+
+    group: Group
+    connection: ConnectionId
+    rid: int
+    program: Program
+    namespace: NamespaceSettings
+    parse: Callable[[Message], Request]
+
+    def apply(self, state: State) -> tuple[Scope, Any]:
+        """Return the attempt with its result."""
+        scope = _Register(self, state)
+        result = scope.interpret()
+        for each in fields(State):
+            setattr(state, each.name, getattr(scope.state, each.name))
+        return scope, result
+
+    def finish(self, result: Any) -> None:
+        """Publish the messages of the attempt that was accepted, and answer."""
+        if isinstance(result, DynacacheError):
+            self.group.turn.fail(self.connection, self.rid, result)
+        else:
+            result[0].publish()
+            self.group.turn.effects.send(self.connection, (RESULT, self.rid, result[1]))
+
+
+class _Register(Scope):
+    def __init__(self, operation: ProgramOperation, state: State) -> None:
+        super().__init__(operation.program, operation.group.turn.now_ms)
+        self.operation = operation
+        self.loaded = state
+        self.state = copy(state)
+
+    def run_on_key(self, request: Message) -> Message:
+        outer = self.operation
+        self._require_declared(request[2])
+        parsed = outer.parse(request)
+        parsed.operation_id = None
+        operation: Operation = KeyOperation(outer.group, outer.connection, parsed.rid, parsed, outer.namespace)
+        operation.is_read = False
+        reply: Message = operation.apply(self.state)
+        return reply
+
+    def version_of(self, key: bytes) -> bytes:
+        self._require_declared(key)
+        return b"%d %d %d" % (self.state.version, self.state.expire_ms, self.state.found)
+
+    def forget_writes(self) -> None:
+        self.state = copy(self.loaded)
+
+    def _require_declared(self, key: Any) -> None:
+        if key != self.program.keys[0]:
+            raise CrossPartition(ONE_KEY)
