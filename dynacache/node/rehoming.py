@@ -9,7 +9,7 @@ delete under the right key may have been reaped, so the records are dropped and 
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
@@ -21,19 +21,17 @@ from dynacache.coordinator.turn import Turn
 from dynacache.errors import DynacacheError
 from dynacache.namespaces.names import namespace_of, without_factor
 from dynacache.storage.engine import Engine
+from dynacache.storage.walks import advance
 from dynacache.versioning.packed import strip_local
 
 INTERVAL_S: Final = 1.0
 """The pause between checks for misplaced entries, and before a retry when a hint did not fit."""
 
-PARTITIONS_A_TICK: Final = 256
-"""Partitions examined per tick."""
+TICK_COUNT: Final = 4_096
+"""Work units per tick. Examining an entry costs 1."""
 
-ENTRIES_A_TICK: Final = 8_192
-"""Entries examined per tick."""
-
-RECORDS_A_TICK: Final = 256
-"""Records moved per tick."""
+_MOVE_COST: Final = 16
+_PARTITION_COST: Final = 16
 
 
 @dataclass(eq=False, slots=True)
@@ -49,10 +47,7 @@ class Rehoming:
     dropped: int = 0
     """Records too old to be moved."""
     _wanted: bool = False
-    _left: list[int] = field(default_factory=list)
-    """The partitions still to examine, the next one last."""
-    _keys: Iterator[bytes] | None = None
-    """The rest of the partition that is being examined."""
+    _walk: Iterator[int] | None = None
     _next_look_s: float = 0.0
     _unlogged: int = 0
 
@@ -62,23 +57,24 @@ class Rehoming:
     @property
     def is_walking(self) -> bool:
         """Whether partitions remain to be examined."""
-        return bool(self._left)
+        return self._walk is not None
 
     @property
     def is_idle(self) -> bool:
         """Whether no entry is known to be misplaced."""
-        return not self._wanted and not self._left and not self._holds_misplaced()
+        return not self._wanted and not self.is_walking and not self._holds_misplaced()
 
     def tick(self) -> None:
         """Continue a scan, or start one if it is due."""
         if not self.namespaces.any_layout or not self.namespaces.is_known:
             return
-        if not self._left and self.turn.now_s >= self._next_look_s:
+        if self._walk is None and self.turn.now_s >= self._next_look_s:
             self._next_look_s = self.turn.now_s + INTERVAL_S
             if self._wanted or self._holds_misplaced():
                 self._wanted = False
-                self._left = [partition for numbers in self.engine.store.partitions for partition in numbers]
-        self._scan()
+                self._walk = self._scan()
+        if self._walk is not None and advance(self._walk, TICK_COUNT) < TICK_COUNT:
+            self._walk = None
         if self._unlogged:
             self.turn.note("namespace.entries_dropped", "warning", entries=self._unlogged)
             self._unlogged = 0
@@ -95,29 +91,19 @@ class Rehoming:
         tenants = self.engine.store.census.tenants.values()
         return any(tenant.entries and not is_placed(tenant.prefix) for tenant in tenants)
 
-    def _scan(self) -> None:
-        room, looks, is_placed = RECORDS_A_TICK, ENTRIES_A_TICK, self.namespaces.is_placed
-        for _ in range(min(PARTITIONS_A_TICK, len(self._left))):
-            partition = self._left[-1]
-            for key in self._rest_of(partition):
-                looks -= 1
-                if not is_placed(key) and (record := self.engine.peek(partition, key)) is not None:
-                    room -= 1
-                    if not self._move(partition, key, record):
-                        self._left, self._keys, self._wanted = [], None, True  # from the start, after a pause
-                        return
-                if room <= 0 or looks <= 0:
-                    return
-            self._left.pop()
-            self._keys = None
-
-    def _rest_of(self, partition: int) -> Iterator[bytes]:
+    def _scan(self) -> Iterator[int]:
         engine = self.engine
-        if partition in engine.warming or partition in engine.stale or not engine.store.count_of(partition):
-            return iter(())
-        if self._keys is None:
-            self._keys = chain(engine.store.live.walk(partition), engine.store.tombstones.walk(partition))
-        return self._keys
+        for partition in chain(*engine.store.partitions):
+            yield _PARTITION_COST
+            for entries in engine.store.batches(partition):
+                if partition in engine.warming or partition in engine.stale:
+                    break
+                misplaced = [key for key, _ in entries if not key[0] and not self.namespaces.is_placed(key)]
+                for key in misplaced:
+                    if (record := engine.peek(partition, key)) is not None and not self._move(partition, key, record):
+                        self._wanted = True  # from the start, after a pause
+                        return
+                yield len(entries) + _MOVE_COST * len(misplaced)
 
     def _move(self, partition: int, key: bytes, record: bytes) -> bool:
         """Move one record. Return False if there is no room for it now."""

@@ -15,6 +15,7 @@ from dynacache.types import Level, NodeId
 from dynacache.wire.epoch_names import FLUSH, epoch_name
 from dynacache.wire.messages import COMMAND, DELETE, DONE, ERROR, GET, MISS, REPORTED, SCAN, SCANNED, SET, VALUE
 from tests.fake_cluster import FakeCluster
+from tests.storage.builders import key_of, value
 
 RAW = 1
 
@@ -142,8 +143,7 @@ def test_entries_that_are_too_old_are_dropped_and_logged() -> None:
 
 
 def test_a_scan_runs_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rehoming, "RECORDS_A_TICK", 7)
-    monkeypatch.setattr(rehoming, "PARTITIONS_A_TICK", 100)
+    monkeypatch.setattr(rehoming, "TICK_COUNT", 1_600)
     cluster = FakeCluster(3)
     cluster.run(3.0)
     keys = written(cluster, "n1", "web", 50)
@@ -153,21 +153,15 @@ def test_a_scan_runs_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     assert values(cluster, "n1", keys) == {b"1"}
 
 
-def test_a_slice_examines_a_bounded_number_of_entries(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rehoming, "ENTRIES_A_TICK", 1)
+def test_a_step_examines_a_bounded_number_of_entries_of_one_partition() -> None:
     cluster = FakeCluster(1)
     cluster.run(3.0)
-    written(cluster, "n1", "web", 20)
-    assert set_factor(cluster, "n1", "other", 2)[0] == REPORTED
     walk = cluster.nodes["n1"].rehoming
-    cluster.run(2.0)
-    everything = [number for numbers in walk.engine.store.partitions for number in numbers]
-    held = sum(bool(walk.engine.store.items(number)) for number in everything)
-    walk._left[:], ticks = everything, 0
-    while walk.is_walking:
-        walk._scan()
-        ticks += 1
-    assert 15 < held <= ticks <= held + len(everything) // rehoming.PARTITIONS_A_TICK + 1
+    for number in range(2_000):
+        walk.engine.put(0, key_of(number), value())
+    steps = list(walk._scan())
+    assert max(steps) < 200
+    assert sum(steps) > 2_000
 
 
 def test_without_factors_nothing_is_scanned() -> None:

@@ -19,7 +19,7 @@ from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.settings import DEFAULTS, NamespaceSettings
 from dynacache.types import Level
 from dynacache.versioning.attachments import ATTACHED, value_start
-from dynacache.versioning.packed import HEADER_BYTES, SLIDING, VALUE
+from dynacache.versioning.packed import HEADER_BYTES, SLIDING
 from dynacache.wire.messages import HIT_LIMIT_BYTES, HITS, HITS_LIMIT_KEYS, PAYLOAD_FLAGS
 
 __all__ = ["Hits"]
@@ -55,10 +55,8 @@ class Hits:
                 continue
             partition = key_hash(key) >> shift if key[0] else partition_of_key(placed, shift)
             route = routes.table[partition] or routes.route(partition)
-            record = store.peek(partition, placed) if route.coordinates and route.complete else None
-            if record is None or record[1] != VALUE or len(record) > room_bytes:
-                continue
-            if store.get(partition, placed, now_ms) != record:  # expired or invalidated
+            record = store.get(partition, placed, now_ms, room_bytes) if route.coordinates and route.complete else None
+            if record is None:
                 continue
             offset = HEADER_BYTES + 16 * record[3]
             if record[2] & ATTACHED:

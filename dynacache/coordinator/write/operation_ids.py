@@ -1,35 +1,54 @@
 """Remembers the operation ids of recent sets and deletes, so that a client's retry creates no second version.
 
-Only the key is kept with the id. A retry replicates the key's current record, which contains or supersedes the first
-attempt's version. Ids live in two generations, so expiring them needs no queue and no timestamps.
+Only a 16-byte digest of the id and its key is kept. A retry replicates the key's current record, which contains or
+supersedes the first attempt's version. Ids live in two generations, so expiring them needs no queue and no timestamps.
 """
 
 from dataclasses import dataclass, field
+from typing import Final
+
+from mmh3 import mmh3_32_uintdigest as _hash
+from mmh3 import mmh3_x64_128_digest as _digest
+
+_IDS_PER_BUCKET: Final = 32
 
 
 @dataclass(eq=False, slots=True)
 class OperationIds:
-    """Keys by operation id, for ``lifetime_s`` or ``limit`` entries, whichever is less."""
+    """Operations, for ``lifetime_s`` or ``limit`` entries, whichever is less."""
 
     limit: int
     lifetime_s: float
-    _young: dict[bytes, bytes] = field(default_factory=dict)
-    _old: dict[bytes, bytes] = field(default_factory=dict)
+    _buckets: list[bytes] = field(init=False)
+    """Digests, oldest first."""
+
+    _old_bytes: list[int] = field(init=False)
+    """By bucket, the length of its older generation."""
+
+    _count: int = field(init=False)
+    _young: int = 0
+    _old: int = 0
     _turned_at_s: float = 0.0
+
+    def __post_init__(self) -> None:
+        self._count = self.limit // _IDS_PER_BUCKET + 1
+        self.forget()
 
     def remember(self, operation_id: bytes, key: bytes) -> None:
         """Record that an operation was applied to ``key``."""
-        if len(self._young) >= self.limit // 2:
+        if self._young >= self.limit // 2:
             self._turn()
-        self._young[operation_id] = key
+        self._young += 1
+        self._buckets[_hash(operation_id) % self._count] += _digest(operation_id + key, len(key))
 
     def recall(self, operation_id: bytes, key: bytes) -> bool:
         """Return whether the operation is known to have been applied to ``key`` here."""
-        return (self._young.get(operation_id) or self._old.get(operation_id)) == key
+        return self._buckets[_hash(operation_id) % self._count].find(_digest(operation_id + key, len(key))) >= 0
 
     def forget(self) -> None:
         """Forget every operation, so that retries are applied again."""
-        self._young, self._old = {}, {}
+        self._buckets, self._old_bytes = [b""] * self._count, [0] * self._count
+        self._young = self._old = 0
 
     def tick(self, now_s: float) -> None:
         """Drop the older generation when its lifetime has passed."""
@@ -39,8 +58,10 @@ class OperationIds:
 
     def __len__(self) -> int:
         """Return how many ids are remembered."""
-        return len(self._young) + len(self._old)
+        return self._young + self._old
 
     def _turn(self) -> None:
-        self._old = self._young
-        self._young = {}
+        if len(self):
+            self._buckets = [bucket[old:] for bucket, old in zip(self._buckets, self._old_bytes, strict=True)]
+            self._old_bytes = list(map(len, self._buckets))
+            self._young, self._old = 0, self._young
