@@ -15,32 +15,35 @@ from dynacache.bench.options import BenchOptions
 from dynacache.bench.redis_servers import RedisLink, has_redis, start_redis
 from dynacache.bench.report import Record, log, table
 from dynacache.bench.running import run_isolated
+from dynacache.bench.server_overhead import KEY_BYTES, entry, measure_servers, room
 from dynacache.cli.output import Result
 from dynacache.config import StorageSettings
 from dynacache.harness.processes import ProcessGroup, StartFailed
 from dynacache.harness.resources import resident_bytes
 from dynacache.server.collector import calm
 
-_KEY_BYTES = 39
 _TTLS_S = (0.0, 3600.0)
 _REDIS_POLICY = "allkeys-lru"
 _REDIS_BATCH = 500
 
 
 def measure_overhead(options: BenchOptions) -> Result:
-    """Measure each policy that keeps per-entry data, and Redis if it is installed, with and without a TTL."""
+    """Measure each policy that keeps per-entry data, and Redis if it is installed, with and without a TTL, and
+    then whole servers."""
     entries, value_bytes, fills = options.entries, options.value_size(64), []
     for eviction in ("lru", "lfu", "s3fifo"):
         log(f"filling an engine with {entries:,} entries under {eviction}")
         fills += [run_isolated(fill_engine, entries, value_bytes, ttl_s, eviction) for ttl_s in _TTLS_S]
     redis = [_fill_redis(entries, value_bytes, ttl_s) for ttl_s in _TTLS_S] if has_redis() else []
     tables = [table("overhead per entry", fills)] + ([table("Redis", redis)] if redis else [])
-    return Result({"fills": fills, "redis": redis}, tables=tuple(tables))
+    servers = measure_servers(entries, value_bytes)
+    tables.append(table("whole servers, with a TTL", servers))
+    return Result({"fills": fills, "redis": redis, "servers": servers}, tables=tuple(tables))
 
 
 def fill_engine(entries: int, value_bytes: int, ttl_s: float, eviction: str) -> Record:
     """Fill an engine in this process, and return what that cost."""
-    draws, settings = random.Random(7), StorageSettings(limit_bytes=_room(entries, value_bytes), eviction=eviction)
+    draws, settings = random.Random(7), StorageSettings(limit_bytes=room(entries, value_bytes), eviction=eviction)
     gc.collect()
     store = Store(settings, 1024, draws)
     calm()
@@ -48,13 +51,13 @@ def fill_engine(entries: int, value_bytes: int, ttl_s: float, eviction: str) -> 
     insert_ms = insert_cpu_ms = 0.0
     for number in range(entries):
         expire_ms = START_MS + 1 + int(ttl_s * 1000 * draws.random()) if ttl_s else 0
-        wall_ms, cpu_ms = _timed(store.put, *_entry(number, value_bytes), (START_MS << 16) + number, expire_ms)
+        wall_ms, cpu_ms = _timed(store.put, *entry(number, value_bytes), (START_MS << 16) + number, expire_ms)
         insert_ms, insert_cpu_ms = max(insert_ms, wall_ms), max(insert_cpu_ms, cpu_ms)
     after = resident_bytes() or 0, store.engine.store.usage().total_bytes
     collections = [_timed(gc.collect) for _ in range(5)]
     return {
         "eviction": eviction,
-        "key_bytes": _KEY_BYTES,
+        "key_bytes": KEY_BYTES,
         "value_bytes": value_bytes,
         **_overheads(entries, value_bytes, ttl_s, before, after),
         "longest_insert_ms": round(insert_ms, 3),
@@ -74,7 +77,7 @@ def _fill_redis(entries: int, value_bytes: int, ttl_s: float) -> Record:
         return resident, int(link.info("used_memory"))
 
     log(f"filling Redis with {entries:,} entries")
-    limit = ("--maxmemory", str(_room(entries, value_bytes)), "--maxmemory-policy", _REDIS_POLICY)
+    limit = ("--maxmemory", str(room(entries, value_bytes)), "--maxmemory-policy", _REDIS_POLICY)
     ttl = (b"PX", b"%d" % (ttl_s * 1000)) if ttl_s else ()
     with ProcessGroup() as group:
         redis = start_redis(group, *limit, replicas=0)
@@ -82,25 +85,16 @@ def _fill_redis(entries: int, value_bytes: int, ttl_s: float) -> Record:
             before = memory()
             for first in range(0, entries, _REDIS_BATCH):
                 numbers = range(first, min(first + _REDIS_BATCH, entries))
-                link.pipeline([(b"SET", *_entry(number, value_bytes), *ttl) for number in numbers], len(numbers))
+                link.pipeline([(b"SET", *entry(number, value_bytes), *ttl) for number in numbers], len(numbers))
             overheads = _overheads(entries, value_bytes, ttl_s, before, memory())
             if (held := link.ask("DBSIZE")) != f":{entries}":
                 raise StartFailed(f"redis-server holds {held[1:]} of {entries} entries")
     return {"version": redis.version, "eviction": _REDIS_POLICY, **overheads}
 
 
-def _room(entries: int, value_bytes: int) -> int:
-    """Return a memory limit at which nothing is evicted."""
-    return 64 * 2**20 + entries * (400 + _KEY_BYTES + value_bytes)
-
-
-def _entry(number: int, value_bytes: int) -> tuple[bytes, bytes]:
-    return b"%0*d" % (_KEY_BYTES, number), b"%0*d" % (value_bytes, number)
-
-
 def _overheads(entries: int, value_bytes: int, ttl_s: float, before: tuple[int, int], after: tuple[int, int]) -> Record:
     resident, accounted = (
-        round((new - old) / entries - _KEY_BYTES - value_bytes, 1) for old, new in zip(before, after, strict=True)
+        round((new - old) / entries - KEY_BYTES - value_bytes, 1) for old, new in zip(before, after, strict=True)
     )
     return {
         "entries": entries,

@@ -74,6 +74,8 @@ def test_memory(bench):
     report, _ = bench("--memory --entries 10000")
     assert [(fill["entries"], fill["evicted"]) for fill in report["fills"]] == [(10_000, 0)] * 6
     assert all(80 < fill["accounted_overhead_bytes"] < 400 for fill in report["fills"])
+    assert report["servers"][0]["server"] == "dynacache"
+    assert all(0 < row["resident_overhead_bytes"] < 1_000 for row in report["servers"])
 
 
 @slow
