@@ -14,6 +14,7 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 _VALUES = {"1": True, "true": True, "yes": True, "": False, "0": False, "false": False, "no": False}
+_UNITS_LIMIT = 8
 
 
 def is_wanted() -> bool:
@@ -33,23 +34,28 @@ def sources(root: Path, settings: dict[str, Any]) -> list[str]:
     return sorted(path.relative_to(root).as_posix() for path in wanted - unwanted if path.name != "__init__.py")
 
 
-def compile_into(work: Path, files: list[str], level: str = "2") -> None:
+def compile_into(work: Path, files: list[str], level: str = "1") -> None:
     """Build the extensions under ``work / "lib"``, from the sources under the current directory."""
     from mypyc.build import mypycify
     from setuptools import Distribution
     from setuptools.command.build_ext import build_ext
 
     class InParallel(build_ext):
-        """All modules form one library, whose files setuptools would compile one by one."""
+        """Compiles the library's modules as one unit per core. Their shared header is too large to read for each."""
 
         def build_extensions(self) -> None:
-            one_by_one = self.compiler.compile
+            serially, cores = self.compiler.compile, min(os.cpu_count() or 1, _UNITS_LIMIT)
 
-            def together(files: list[str], **options: Any) -> list[str]:
-                with ThreadPoolExecutor(os.cpu_count()) as pool:
-                    return [made for each in pool.map(lambda f: one_by_one([f], **options), files) for made in each]
+            def in_parallel(files: list[str], **options: Any) -> list[str]:
+                modules = sorted((each for each in files if "__native_dynacache" in each), key=os.path.getsize)
+                units = [work / "c" / f"unit{number}.c" for number in range(cores if modules else 0)]
+                for number, unit in enumerate(units):
+                    unit.write_text("".join(f'#include "{each}"\n' for each in modules[number::cores]))
+                files = [*map(str, units), *(each for each in files if each not in modules)]
+                with ThreadPoolExecutor(cores) as pool:
+                    return [made for made, *_ in pool.map(lambda each: serially([each], **options), files)]
 
-            self.compiler.compile = together
+            self.compiler.compile = in_parallel
             super().build_extensions()
 
     flags = ["--config-file=", "--ignore-missing-imports", "--follow-imports=silent", f"--cache-dir={work / 'mypy'}"]

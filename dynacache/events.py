@@ -11,8 +11,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-import attrs
-
 from dynacache.types import NodeId, Role
 
 ConnectionId = int
@@ -21,7 +19,7 @@ Message = list[Any] | tuple[Any, ...]
 Received = tuple[ConnectionId, list[Message]]
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Connected:
     """A connection finished its handshake. ``node_id`` is the authenticated peer, or None for a client."""
 
@@ -33,7 +31,7 @@ class Connected:
     """Returns whether the client may see a key, if its token is restricted."""
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Disconnected:
     """A connection closed. If it could not be opened, ``connection`` is 0 and ``node_id`` names the peer."""
 
@@ -41,21 +39,21 @@ class Disconnected:
     node_id: NodeId | None = None
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Blocked:
     """A connection's unsent output passed its high-water mark; a blocked peer counts as unreachable."""
 
     connection: ConnectionId
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Writable:
     """A blocked connection drained below its low-water mark."""
 
     connection: ConnectionId
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class DatagramReceived:
     """A membership datagram arrived."""
 
@@ -63,14 +61,14 @@ class DatagramReceived:
     address: Address
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class LoopLag:
     """The event loop woke ``seconds`` late."""
 
     seconds: float
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class MemoryMeasured:
     """The process's memory use, and how much of it is unsent output."""
 
@@ -78,14 +76,14 @@ class MemoryMeasured:
     buffer_bytes: int = 0
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class StopRequested:
     """The node must stop by ``deadline_s`` (monotonic seconds), without leaving the ring."""
 
     deadline_s: float
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class TablesSynced:
     """The first ``position`` changes to the durable tables are on disk."""
 
@@ -98,7 +96,7 @@ Input = (
 )  # fmt: skip
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Connect:
     """Keep two outbound links to this peer, for requests and for bulk data, and reconnect until `Disconnect`."""
 
@@ -106,14 +104,14 @@ class Connect:
     address: Address
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Disconnect:
     """Drop the links to this peer and stop reconnecting."""
 
     node_id: NodeId
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Close:
     """Close a connection after sending its pending output."""
 
@@ -121,7 +119,7 @@ class Close:
     reason: str
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Note:
     """An event to log or count. ``fields`` are plain values."""
 
@@ -130,17 +128,17 @@ class Note:
     level: str = "info"
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Stopped:
     """A requested stop is complete: nothing is in flight, and peers were notified."""
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class TrimMemory:
     """Return the allocator's free memory to the operating system, unless that was just done."""
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Halt:
     """The process must exit with this reason, for example because its node id is taken."""
 

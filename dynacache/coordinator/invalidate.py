@@ -20,8 +20,6 @@ from functools import partial
 from math import ceil
 from typing import Final, Protocol
 
-import attrs
-
 from dynacache.cluster.metadata.catalogue import Entry
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.in_flight import InFlight, Pending
@@ -74,7 +72,7 @@ class EpochsPort(Protocol):
         """Return the catalogue entries that make a new epoch known."""
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Invalidation:
     """A validated request. ``argument`` is the tag or the pattern; ``entries`` are replicated along with the epoch."""
 

@@ -6,9 +6,8 @@ idempotent. Operations can rely on the form of their arguments.
 
 import math
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
-
-import attrs
 
 from dynacache.errors import InvalidRequest
 
@@ -29,7 +28,7 @@ _SHOWN_CHARACTERS: Final = 60
 Check = Callable[[str, Any], Any]
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Parameter:
     """One argument of an operation."""
 

@@ -112,7 +112,8 @@ class VisibleMembers:
     def kept(self, index: Index[Any]) -> Any:
         return self.orders.of(self.key, index, self.pages, self.type_code)
 
-    ordered = kept
+    def ordered(self, order: Index[Any]) -> Any:
+        return self.kept(order)
 
     def elements(self) -> Elements:
         if not self.is_mixed:

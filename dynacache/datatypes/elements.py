@@ -6,14 +6,13 @@ needs. Unlike a sorted set, a list needs no separate index (``orders``).
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
-
-import attrs
+from dataclasses import dataclass
 
 from dynacache.versioning.cells import Cells, newest_payload
 from dynacache.versioning.pages import IN_ORDER, Pages, unpack_page
 
 
-@attrs.frozen(eq=False)
+@dataclass(frozen=True, eq=False, slots=True)
 class Elements:
     """A snapshot of a list. ``pages`` must hold only its elements."""
 

@@ -16,7 +16,6 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
 
-import attrs
 from sortedcontainers import SortedList
 
 from dynacache.datatypes.elements import Elements
@@ -62,7 +61,7 @@ class Index(Protocol[ViewT]):
         ...
 
 
-@attrs.frozen(eq=False)
+@dataclass(frozen=True, eq=False, slots=True)
 class Order:
     """An ``Index`` that sorts members.
 

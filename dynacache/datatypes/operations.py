@@ -6,9 +6,8 @@ protocol, so only append: a new operation after the last of its type, and a new 
 
 import math
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
-
-import attrs
 
 from dynacache.datatypes import bitmaps, hashes, hyperloglogs, lists, sets, sorted_sets
 from dynacache.datatypes.arguments import (
@@ -53,7 +52,7 @@ _ROWS: Final = 16
 """The operation numbers reserved for each type."""
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Operation:
     """One operation of one type."""
 

@@ -8,8 +8,6 @@ its place. The hot path reads a plain VALUE's header itself.
 from dataclasses import dataclass, replace
 from functools import reduce
 
-import attrs
-
 from dynacache.datatypes.counter import payload_of, plain_sum
 from dynacache.datatypes.register import number_of
 from dynacache.versioning import kernel
@@ -22,7 +20,7 @@ from dynacache.versioning.layout import COLLECTED, ENTRY_BYTES, HEADER, HEADER_B
 from dynacache.versioning.successors import plain_counter
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Sibling:
     """A concurrent value that lost. The fields are those of a ``View``."""
 

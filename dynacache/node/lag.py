@@ -11,8 +11,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-import attrs
-
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.quorum.links import Link
 from dynacache.coordinator.turn import Turn
@@ -24,7 +22,7 @@ from dynacache.wire.messages import LAG, LAG_REPLY
 _POLL_S: Final = 1.0
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class _Pulled:
     then: Callable[[], None]
 

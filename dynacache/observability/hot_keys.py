@@ -18,8 +18,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-import attrs
-
 from dynacache.events import Message
 from dynacache.observability.busy_keys import BusyKeys
 from dynacache.observability.space_saving import SpaceSaving
@@ -39,7 +37,7 @@ _STRIDES = 2 * SAMPLED_ONE_IN - 1
 """Strides are 1 to this, all equally often."""
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class HotKey:
     """One key; the rate is at most ``reads_per_s`` and at least that less ``error_per_s``, but for sampling."""
 

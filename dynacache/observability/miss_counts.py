@@ -16,8 +16,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-import attrs
-
 from dynacache.observability.space_saving import SpaceSaving
 from dynacache.types import MissReason
 
@@ -33,7 +31,7 @@ NO_PREFIX: Final = b""
 _REASONS: Final = max(MissReason) + 1
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class PrefixMisses:
     """One row. ``prefix`` is qualified by its namespace as keys are; ``by_reason`` is indexed by ``MissReason``."""
 

@@ -18,7 +18,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
-import attrs
 import trio
 
 from dynacache.config import NetworkConfig
@@ -78,7 +77,7 @@ class Core(Protocol):
         ...
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class LoopStatistics:
     """Totals since the start, and the connections open now."""
 

@@ -16,8 +16,6 @@ from dataclasses import dataclass, field
 from itertools import accumulate, chain, groupby, islice, takewhile
 from typing import Final
 
-import attrs
-
 from dynacache.storage.tables import Table
 
 SMALL_COUNT = 2_048
@@ -39,7 +37,7 @@ _ESCAPED, _UNESCAPED = b"\0\0", b"\1"
 """Where the keys of the default namespace begin; those of all others lie between the two (``namespaces.names``)."""
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class _Run:
     """Sorted keys, joined into one string."""
 

@@ -1,11 +1,11 @@
 """A snapshot of one engine's counters and memory use, for metrics, the command line and the simulator."""
 
-import attrs
+from dataclasses import dataclass
 
 from dynacache.storage.memory.accounting import Usage
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class StorageStatistics:
     """Figures of one engine at one moment."""
 

@@ -12,9 +12,8 @@ versions that were never read.
 """
 
 import struct
+from dataclasses import dataclass
 from typing import Final
-
-import attrs
 
 from dynacache.errors import InvalidContext
 from dynacache.versioning.actors import Actor
@@ -38,7 +37,7 @@ _PREFIX: Final = struct.Struct(">BQ")
 CONTEXT_LIMIT_BYTES: Final = _PREFIX.size + ENTRY_BYTES * ENTRY_LIMIT
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Context:
     """The version vector that a reader saw, decoded and packed, and whether it found a value."""
 

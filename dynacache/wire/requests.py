@@ -12,9 +12,8 @@ connection. Fields are append-only. Trailing ones may be omitted, and then have 
 
 import enum
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final
-
-import attrs
 
 from dynacache.datatypes.operations import is_read
 from dynacache.errors import InvalidRequest
@@ -44,7 +43,7 @@ class ReplySize(enum.Enum):
     UNKNOWN = enum.auto()
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class RequestType:
     """One row of the table."""
 
@@ -69,12 +68,11 @@ class RequestType:
     """Strong namespaces support it."""
     accumulates: bool = False
     """It builds on the current value, so its coordinator must have the version that a session has seen."""
-    at: Mapping[str, int] = attrs.field(init=False)
+    at: Mapping[str, int] = field(init=False)
     """The position of each field in a message."""
 
-    @at.default
-    def _positions(self) -> Mapping[str, int]:
-        return {name: position for position, name in enumerate(self.fields, 2)}
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "at", {name: position for position, name in enumerate(self.fields, 2)})
 
 
 _READ, _WRITE, _ADMIN, _BY_NAME = "read", "write", "admin", ""

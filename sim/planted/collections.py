@@ -9,7 +9,6 @@ from dataclasses import replace
 from types import ModuleType, SimpleNamespace
 from typing import Any, Final
 
-import attrs
 import msgpack
 
 from dynacache.coordinator import replica
@@ -224,7 +223,7 @@ def _never(original: Callable[..., bool]) -> Callable[..., bool]:
 
 def _at_one(original: Callable[..., None]) -> Callable[..., None]:
     def read(self: Caller, connection: Any, request: Any, partition: int, route: Any) -> None:
-        original(self, connection, attrs.evolve(request, level=Level.ONE), partition, route)
+        original(self, connection, replace(request, level=Level.ONE), partition, route)
 
     return read
 

@@ -1,9 +1,8 @@
 """Planted bugs in invalidation: timestamping, replicating and retiring markers, tags, and late cache fills."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
-
-import attrs
 
 from dynacache.coordinator.invalidate import Invalidator
 from dynacache.coordinator.update import operations
@@ -68,7 +67,7 @@ def _soon_over(original: Callable[..., bool]) -> Callable[..., bool]:
 
 def _now(original: Callable[..., Any]) -> Callable[..., Any]:
     def parse(turn: Any, key: bytes, token: bytes) -> Any:
-        return attrs.evolve(parse_fill(turn, key, token), time=turn.clock.last)
+        return replace(parse_fill(turn, key, token), time=turn.clock.last)
 
     return parse
 

@@ -9,7 +9,6 @@ replaces exactly one unreachable owner, in rendezvous order (Dynamo, section 4.6
 
 from dataclasses import dataclass, field
 
-import attrs
 from pyroaring import BitMap
 
 from dynacache.cluster.placement.placement import Placement
@@ -29,7 +28,7 @@ class Target:
     stands_for: NodeId
 
 
-@attrs.frozen(eq=False)
+@dataclass(frozen=True, eq=False, slots=True)
 class Route:
     """How one partition is reached from this node.
 
@@ -61,7 +60,7 @@ class Route:
     forward_to: tuple[ConnectionId, ...]
     write_needed: tuple[int, ...]
     """The acknowledgements needed from other nodes, by ``Level``; -1 if the level cannot be reached now."""
-    tallies: dict[int, Tally] = attrs.field(factory=dict, repr=False)
+    tallies: dict[int, Tally] = field(default_factory=dict, repr=False)
     """By level, the tally that a write starts with. Writes fill this in, and copy from it."""
 
     @property
@@ -202,7 +201,7 @@ class Routes:
         return self.links.link(node_id).connection
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class _Reachable:
     """The owners that can acknowledge a write, directly or through a fallback node."""
 

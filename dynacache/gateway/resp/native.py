@@ -1,9 +1,8 @@
 """The native requests that commands are made of. Keys are qualified with their namespace."""
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
-
-import attrs
 
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.operations import OPERATIONS
@@ -28,7 +27,7 @@ from dynacache.wire.messages import (
 _NUMBERS: Final = {operation.name: number for number, operation in OPERATIONS.items()}
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Entry:
     """What a read found at a key."""
 

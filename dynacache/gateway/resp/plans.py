@@ -10,8 +10,6 @@ from dataclasses import dataclass
 from types import GeneratorType
 from typing import Any, TypeVar
 
-import attrs
-
 from dynacache.errors import DynacacheError, LevelNotAvailable, WrongType, error_from_code
 from dynacache.events import Message
 from dynacache.gateway.resp.replies import CommandError, translated
@@ -68,7 +66,7 @@ class Ask:
         return Ask(self.requests, lambda *replies: convert(finish(*replies)), fallback and script, self.takes_errors)
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Sleep:
     """Pauses a script for this long, or until its connection is woken."""
 

@@ -5,9 +5,9 @@ and ``dict`` a map. The classes here stand for the rest.
 """
 
 import re
+from dataclasses import dataclass
 from typing import Any, Final
 
-import attrs
 from mypy_extensions import mypyc_attr
 
 from dynacache.errors import (
@@ -75,7 +75,7 @@ class Several(list[Any]):
     """Several replies to one command."""
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Text:
     """Text for a person: a verbatim string in RESP3, a bulk string in RESP2."""
 

@@ -13,8 +13,6 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-import attrs
-
 from dynacache.config.storage import EVICTION_POLICIES
 from dynacache.errors import InvalidOption
 from dynacache.namespaces.settings import GROUPS_LIMIT
@@ -32,7 +30,7 @@ _GROUP_CELLS_PART: Final = 16
 _MOVE_COST: Final = 3
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class GroupSettings:
     """What sets a group apart. ``policy`` may be empty for the node's; ``memory_share`` 0 for none of its own."""
 
@@ -41,7 +39,7 @@ class GroupSettings:
     memory_share: float = 0.0
 
 
-@attrs.frozen(eq=False)
+@dataclass(frozen=True, eq=False, slots=True)
 class Group:
     """A group at work."""
 

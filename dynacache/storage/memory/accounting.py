@@ -3,8 +3,6 @@
 from dataclasses import dataclass
 from typing import Final
 
-import attrs
-
 ENTRY_BYTES: Final = 32
 """What an entry takes beside its key and record: a header, a slot in the index, a share of its bucket, and a timer."""
 
@@ -24,7 +22,7 @@ class Budget:
     used_bytes: int = 0
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Usage:
     """Bytes by share. Their sum is what the limit bounds."""
 

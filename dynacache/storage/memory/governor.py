@@ -14,8 +14,6 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Final
 
-import attrs
-
 from dynacache.config.memory import MemoryConfig
 from dynacache.errors import InvalidOption
 
@@ -49,7 +47,7 @@ def first_limit(settings: MemoryConfig, resident_bytes: int) -> int:
     return room_bytes
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class Verdict:
     """The store's limit, whether to trim the allocator, and whether the floor keeps the process above its limit."""
 

@@ -3,9 +3,8 @@
 import operator
 import re
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
-
-import attrs
 
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import INTEGER_MAX, at_least, each_option, integer, one_of, syntax_error
@@ -77,7 +76,7 @@ def _getbit(client: Client, key: bytes, offset: bytes) -> Ask:
     return _on_string(native.call(key, "bitmap.get", at), key, lambda value: _bits(value, at, 1))
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class _Range:
     """An inclusive range of bytes or bits. Negative bounds count from the end."""
 
@@ -161,7 +160,7 @@ def _bitop(client: Client, name: bytes, target: bytes, *keys: bytes) -> Script[i
     return length
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class _Field:
     """One operation of ``BITFIELD``."""
 

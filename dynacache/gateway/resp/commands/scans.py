@@ -5,9 +5,8 @@ partition, and the cursor is the number of the next one. Any node can continue f
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
-
-import attrs
 
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import integer, options, syntax_error
@@ -28,7 +27,7 @@ _KEY_BYTES: Final = 64
 """What a key in a reply takes besides its length."""
 
 
-@attrs.frozen
+@dataclass(frozen=True, slots=True)
 class _Options:
     cursor: int
     pattern: bytes | None
