@@ -20,7 +20,7 @@ from typing import Final
 
 from dynacache import fast_paths
 from dynacache.versioning import fates, kernel
-from dynacache.versioning.actors import Dot, may_write_members
+from dynacache.versioning.actors import WRITER_LIMIT, Dot, may_write_members
 from dynacache.versioning.attachments import ANY_TAG, join_tags, tags_of
 from dynacache.versioning.cells import Cells, cell_dated_tags, cell_dot, cell_origin, cell_time, listed
 from dynacache.versioning.collected import Collection
@@ -45,6 +45,10 @@ def merge(first: Collection, second: Collection) -> Collection:
     first, second = _with_missed_expiry(first, second), _with_missed_expiry(second, first)
     first, second = _without_yielded_dots(first, second), _without_yielded_dots(second, first)
     state = kernel.merge(first.state, second.state)
+    for side in (first.state, second.state):
+        for dot, version in side.dots.items():
+            if version.ttl_time and dot not in state.dots:
+                state = _with_confirmed_expiry(state, version)
     if not first.is_partial and all(version.kind != COLLECTION for version in state.dots.values()):
         return Collection(state)  # the write that replaced the collection had seen the unlisted members
     if second.is_partial:
@@ -259,12 +263,31 @@ def _with_missed_expiry(collection: Collection, other: Collection) -> Collection
     return replace(collection, state=replace(collection.state, dots={**dots, **expired}))
 
 
+def _is_confirmed(version: Version) -> bool:
+    """Return whether a version is the tombstone of an expiry that a quorum has confirmed (``extension``)."""
+    return version.kind == TOMBSTONE and 0 < version.created_ms <= version.ttl_time >> 16
+
+
+def _with_confirmed_expiry(state: State, replaced: Version) -> State:
+    """Keep the members of a collection expired if a write that extended its TTL has arrived too late.
+
+    That write supersedes the tombstone, so it is added again, under a dot that every replica derives alike.
+    """
+    end_ms = replaced.created_ms
+    is_extended = any(each.kind == COLLECTION and each.created_ms < end_ms for each in state.dots.values())
+    if not (is_extended and _is_confirmed(replaced) and replaced.flags & BLIND):
+        return state
+    actor = end_ms << 16, WRITER_LIMIT
+    return kernel.merge(state, State({actor: 1}, frozenset(), {(actor, 1): replaced}))
+
+
 def _without_yielded_dots(collection: Collection, other: Collection) -> Collection:
     """Forget the member dots of an expired YIELDING collection that is still live on the other replica."""
     if collection.pages.count:
         return collection
     for dot, version in collection.state.dots.items():
-        if version.kind == TOMBSTONE and version.flags & YIELDING and kernel.covers(other.state, dot):
+        is_yielding = version.kind == TOMBSTONE and version.flags & YIELDING and not _is_confirmed(version)
+        if is_yielding and kernel.covers(other.state, dot):
             held = other.state.dots.get(dot)
             is_live_there = _has_covered_member(other, collection.state) if held is None else held.kind != TOMBSTONE
             if is_live_there:

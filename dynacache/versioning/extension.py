@@ -3,14 +3,20 @@
 A value normally expires without a tombstone. If a disconnected replica had extended the version before it, that one
 would then come back. So a quorum first marks a version MAY_BE_OUTLIVED, and only then may any replica extend it. Every
 later write meets the mark, at its coordinator or at a replica, inherits it, and leaves a tombstone when it expires.
+
+An extension beats the tombstone of a replica that missed it, but one that reached no quorum must not bring back a key
+that a client has seen expire. So a quorum read that finds the tombstone *confirms* it, and stores that on a quorum
+before it answers. The confirmed tombstone has a ``ttl_time`` later than any change to the TTL, and wins every merge.
 """
 
 from dataclasses import replace
 
 from dynacache.versioning import packed
-from dynacache.versioning.collected import is_collected, opened, sealed
-from dynacache.versioning.kernel import MAY_BE_OUTLIVED, Version
-from dynacache.versioning.layout import HEADER, MANY, VALUE, decode, encode
+from dynacache.versioning.actors import Dot
+from dynacache.versioning.collected import is_collected, is_single, opened, sealed
+from dynacache.versioning.kernel import EXPIRED, MAY_BE_OUTLIVED, Version
+from dynacache.versioning.layout import HEADER, MANY, VALUE, decode
+from dynacache.versioning.successors import plain_counter
 
 
 def lacks_mark(record: bytes) -> bool:
@@ -26,13 +32,34 @@ def marked(record: bytes) -> bytes:
         return record
     if record[1] != MANY:
         return record[:2] + bytes([record[2] | MAY_BE_OUTLIVED]) + record[3:]
-    state = decode(record)
-    dots = {
-        dot: replace(version, flags=version.flags | MAY_BE_OUTLIVED) if _lacks_mark(version) else version
-        for dot, version in state.dots.items()
+    unmarked = {dot: each for dot, each in decode(record).dots.items() if _lacks_mark(each)}
+    return _with(record, {dot: replace(each, flags=each.flags | MAY_BE_OUTLIVED) for dot, each in unmarked.items()})
+
+
+def may_be_revived(record: bytes) -> bool:
+    """Return whether a key has expired here, and an extension on another replica would still undo that."""
+    return not is_collected(record) and bool(_unconfirmed(record))
+
+
+def _unconfirmed(record: bytes) -> dict[Dot, Version]:
+    if record[1] != MANY:
+        if record[1] == VALUE or not record[2] & EXPIRED:
+            return {}
+    elif is_single(record) if is_collected(record) else plain_counter(record) is not None:
+        return {}
+    return {
+        dot: each
+        for dot, each in decode(record).dots.items()
+        if each.flags & EXPIRED and each.flags & MAY_BE_OUTLIVED and each.ttl_time >> 16 < each.created_ms
     }
-    state = replace(state, dots=dots)
-    return sealed(replace(opened(record), state=state), record[0]) if is_collected(record) else encode(state, record[0])
+
+
+def confirmed(record: bytes, now_ms: int) -> bytes:
+    """Return a record whose expiries are final, or the argument if they already are."""
+    ended = {dot: each for dot, each in _unconfirmed(record).items() if each.created_ms <= now_ms}  # else invalidated
+    if not ended:
+        return record
+    return _with(record, {dot: replace(each, ttl_time=each.created_ms << 16) for dot, each in ended.items()})
 
 
 def missed_mark(newer: bytes, older: bytes) -> bool:
@@ -45,3 +72,8 @@ def missed_mark(newer: bytes, older: bytes) -> bool:
 
 def _lacks_mark(version: Version) -> bool:
     return version.expire_ms != 0 and not version.flags & MAY_BE_OUTLIVED
+
+
+def _with(record: bytes, versions: dict[Dot, Version]) -> bytes:
+    before = opened(record)
+    return sealed(replace(before, state=replace(before.state, dots={**before.state.dots, **versions})), record[0])

@@ -32,12 +32,13 @@ from dynacache.events import ConnectionId
 from dynacache.types import Level, MissReason, NodeId
 from dynacache.versioning import packed
 from dynacache.versioning.context import Context, reaches
-from dynacache.versioning.extension import marked
+from dynacache.versioning.extension import confirmed, marked
 from dynacache.versioning.sketches import from_answer, is_large, sketch
 from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_RECORD
 
 CONFIRMED_REPAIR_VERSION: Final = 3
-"""The protocol version from which a confirmed hit is stored on owners that have evicted the key."""
+"""The protocol version from which a confirmed hit is stored on owners that have evicted the key, and a quorum read
+confirms an expiry."""
 
 FLAG_UPDATE: Final = 512
 """A write follows the read, and must not build on a local record that the read could not confirm."""
@@ -354,6 +355,9 @@ class ReadOperation:
         found = self.merged
         if self.flags & FLAG_EXTEND and not self.route.is_alone:
             self.merged = marked(found)
+        is_confirming = self._confirm_expiry(self.merged)
+        if self.done:
+            return
         self._repair_self()
         older, unfilled = self._repair_targets()
         self._fill(self._restore(unfilled))
@@ -361,7 +365,7 @@ class ReadOperation:
             self._finish(unrepaired=False)
             return
         tally = self._holders()
-        if self.level in STRICT_LEVELS and len(self.route.owner_sets) > 1 and not tally.won():
+        if is_confirming or (self.level in STRICT_LEVELS and len(self.route.owner_sets) > 1 and not tally.won()):
             known = {each.node_id for each in older} | set(tally.machines)
             older += [each for each in self.route.others if each.node_id not in known]
         if not older:
@@ -378,6 +382,21 @@ class ReadOperation:
         self.repairing = True
         group.then, group.tally = self.repaired, tally
         group.start()
+
+    def _confirm_expiry(self, found: bytes) -> bool:
+        """Make an expiry final before a client sees it (``versioning.extension``). Return whether there is one."""
+        if self.level == Level.ONE or self.connection == NOBODY or self.flags & FLAG_RECORD or self.route.is_alone:
+            return False
+        final = confirmed(found, self.turn.now_ms)
+        if final is found and not 0 < packed.HEADER.unpack_from(found)[6] <= self.turn.now_ms:
+            return False
+        if self.cluster.version < CONFIRMED_REPAIR_VERSION or not self._has_majority(packed.time_of(found)):
+            return False
+        if final is found:
+            self.restart()  # it has expired since the replicas answered
+            return False
+        self.merged = final
+        return True
 
     def _restore(self, unfilled: list[Target]) -> list[Target]:
         """Store a confirmed hit on the owners that may have evicted it. Return the ``unfilled`` that did not get it."""

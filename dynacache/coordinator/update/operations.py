@@ -290,7 +290,7 @@ class Operations:
         return Change(done.local, done.replica, (RESULT, request.rid, done.result), done.rest)
 
     def _touch(self, update: Update, route: Route) -> Change:
-        """Set the key's TTL. Shortening or removing the TTL of a single value is a write over that version.
+        """Set the key's TTL. Shortening the TTL of a single value is a write over that version.
 
         That write keeps the timestamp of the value it repeats, so it never wins over a concurrent set.
         """
@@ -305,7 +305,7 @@ class Operations:
             assert done.replica is not None, "a collection that is visible has members"
             return Change(done.local, done.replica, reply)
         is_many, extends = record[1] == packed.MANY, longest(view.expire_ms, expire_ms) == expire_ms
-        if is_many or (extends and expire_ms):
+        if is_many or extends:
             if is_many and self.cluster.version >= 2:
                 touched = packed.set_expiry(record, expire_ms, self.turn.clock.last, self.turn.now_ms)
             elif extends:

@@ -16,6 +16,7 @@ from dynacache.datatypes.sorted_sets import COUNT_CHANGED
 from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.versioning.collected import is_emptied
+from dynacache.versioning.extension import may_be_revived
 from dynacache.wire.messages import CALL, DELETE, FLAG_APPEND, FLAG_PREVIOUS, INCREMENT, SET, TOUCH
 from dynacache.wire.requests import ACCUMULATING
 
@@ -69,7 +70,7 @@ def is_enough(request: Request, route: Route, held: bytes | None) -> bool:
         return False
     if request.operation not in ACCUMULATING:
         return True
-    if is_emptied(held):
+    if is_emptied(held) or (request.level != Level.ONE and may_be_revived(held)):
         return route.is_alone
     return request.seen is None or has_seen(held, request.seen)
 
