@@ -157,6 +157,9 @@ class Replica:
                 for (key, record), known in zip(records, held, strict=True)
             ]
             with store.admission.at_once(partition, merged):
+                for key, record in records:
+                    if store.absence.doubts(partition, key, record) and (code := refusal(self.cluster.version, record)):
+                        return [[WHOLE_GROUP, code]]
                 # Making room may have evicted the collection that a delta applies to.
                 lacking = [place for place, each in enumerate(records) if self.local.lacks_base(partition, *each)]
                 if lacking:
