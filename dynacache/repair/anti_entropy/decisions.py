@@ -25,7 +25,7 @@ from dynacache.repair.anti_entropy.differences import (
 )
 from dynacache.repair.anti_entropy.session import Session
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS
-from dynacache.storage.merkle.listing import REAPED, RESIDENT
+from dynacache.storage.merkle.listing import GHOST, NEAR_MS, REAPED, RESIDENT
 from dynacache.versioning import packed
 from dynacache.versioning.sketches import is_large
 
@@ -59,7 +59,7 @@ class Decisions:
         context = session.context
         now_ms, our_room = context.port.now_ms, context.engine.admission.room()
         young_ms = now_ms - context.settings.young_ms
-        soon_s = (now_ms + context.settings.young_ms) // 1000
+        soon_s = (now_ms + NEAR_MS) // 1000  # the peer may have left these out of its listing
         self._levels[partition] = level
         witness: list[Entry] = []
         our_watermark = context.engine.absence.watermark(partition)
@@ -69,10 +69,12 @@ class Decisions:
             key = our_key or their_key
             action = decide(our, their, has_room(our_room, key), has_room(self.their_room, key))
             only, watermark = (their, our_watermark) if our is None else (our, 0 if their else their_watermark)
+            leaf = context.forest.node(partition, level, fingerprint >> 64 - level)
+            if only and not (our and their) and self._is_stray_ghost(leaf, only, watermark):
+                action = TELL if our else WITNESS
             if action == LEAVE:
                 context.counters.forgotten_differences += watermark > 0
                 continue
-            leaf = context.forest.node(partition, level, fingerprint >> 64 - level)
             if only and key and self._is_below(partition, only, key, watermark):
                 context.counters.forgotten_differences += 1
                 if only.kind == RESIDENT and action != WITNESS and not session.one_way:
@@ -146,6 +148,14 @@ class Decisions:
         if entry.time_ms << 16 >= watermark:
             return False
         return entry.kind != RESIDENT or self.session.context.engine.store.may_evict(partition, key)
+
+    def _is_stray_ghost(self, leaf: int, entry: Entry, watermark: int) -> bool:
+        """Return whether a ghost would differ for ever, as it does when the other side has invalidated the value.
+
+        It waits for the leaf's second repair, so that a side which only missed the value can get it from a third owner.
+        """
+        is_repeated = leaf in self.session.view.unsettled and not self.session.one_way
+        return is_repeated and entry.kind == GHOST and entry.time_ms << 16 > watermark
 
     def _goes_to_last_owner(self, partition: int) -> bool:
         """Return whether we leave a single owner behind. It has nobody to ask about a delete that it missed and we

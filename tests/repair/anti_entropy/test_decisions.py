@@ -1,5 +1,6 @@
 """The initiator's decisions about differing entries."""
 
+import attrs
 import pytest
 
 from dynacache.repair.anti_entropy.decisions import Decisions, Side
@@ -91,9 +92,10 @@ def test_a_ghost_against_nothing_is_left_alone() -> None:
     assert case.decisions.orders() == []
 
 
-@pytest.mark.parametrize(("age_ms", "expire_in_s"), [(500, 0), (5_000, 1)])
+@pytest.mark.parametrize(("age_ms", "expire_in_s"), [(400, 0), (5_000, 1), (5_000, 2)])
 def test_young_or_expiring_entries_are_postponed(age_ms: int, expire_in_s: int) -> None:
     case = _Case()
+    case.session.context.settings = attrs.evolve(case.session.context.settings, young_ms=500)
     expire_s = case.owner.now_ms // 1000 + expire_in_s if expire_in_s else 0
     case.decisions.decide(PARTITION, 3, {}, case.side(case.keys[0], age_ms=age_ms, expire_s=expire_s))
     assert case.decisions.later == {case.decisions.leaf(case.keys[0])}

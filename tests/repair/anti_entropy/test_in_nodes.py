@@ -232,3 +232,14 @@ def test_stale_replicas_that_sync_before_learning_of_an_invalidation_do_not_keep
     cluster.run(20)
     assert not any(node.engine.stale for node in cluster.nodes.values())
     assert cluster.holders(b"key") == []
+
+
+def test_trees_become_equal_after_the_invalidation_of_a_value_that_one_owner_had_evicted() -> None:
+    cluster = _cluster()
+    _set(cluster, "n1", [b"key"], b"value", Level.ALL)
+    partition = cluster.partition(b"key")
+    cluster.run(10.0)  # an older value is invalidated without a tombstone
+    assert cluster.nodes["n3"].engine.evictor.evict_one()
+    assert cluster.ask("n1", [INVALIDATE, FLUSH, b"", b"", Level.ALL], 30.0)[0] == DONE
+    assert cluster.holders(b"key") == []
+    assert len({node.engine.replica.root(partition) for node in cluster.nodes.values()}) == 1
