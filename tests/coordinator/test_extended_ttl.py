@@ -3,10 +3,24 @@
 import pytest
 
 from dynacache.datatypes.operations import OPERATIONS
-from dynacache.types import Level
+from dynacache.types import Level, MissReason, WriteCondition
+from dynacache.versioning import packed
 from dynacache.versioning.layout import decode
 from dynacache.versioning.packed import RAW, SLIDING, TOMBSTONE
-from dynacache.wire.messages import CALL, DONE, GET, INCREMENT, MISS, RESULT, SET, TOUCH, VALUE, WRITE
+from dynacache.wire.messages import (
+    CALL,
+    DELETE,
+    DONE,
+    FLAG_METADATA,
+    GET,
+    INCREMENT,
+    MISS,
+    RESULT,
+    SET,
+    TOUCH,
+    VALUE,
+    WRITE,
+)
 from tests.fake_cluster import FakeCluster
 
 KEY = b"key"
@@ -21,7 +35,7 @@ OLD = {
 
 def expiry(cluster, name):
     record = cluster.record(name, KEY)
-    return record and max(version.expire_ms or 1 << 62 for version in decode(record).dots.values())
+    return record and max(each.expire_ms or 1 << 62 for each in decode(record).dots.values() if each.kind != TOMBSTONE)
 
 
 def isolate_once_extended(cluster, name, before):
@@ -90,6 +104,77 @@ def test_a_replica_that_missed_an_extension_does_not_undo_it_with_its_tombstone(
         after = cluster.ask(name, list(read))
         assert (after[0], sorted(after[-1])) == (before[0], sorted(before[-1]))
     assert before[0] in (VALUE, RESULT)
+
+
+def interrupted(kind, extension):
+    """Return a cluster and its owners, the first cut off with an extension of a key that has expired on the others."""
+    cluster = FakeCluster(3)
+    owners = cluster.owners(KEY)
+    if kind == "unread set":  # created without a quorum read
+        cluster.ask(owners[0], [DELETE, KEY, Level.ALL])
+        cluster.ask(owners[0], [*OLD["set"][:4], Level.QUORUM, 0, 2_500])
+    else:
+        cluster.ask(owners[0], list(OLD[kind]))
+    before = expiry(cluster, owners[0])
+    cluster.ask(owners[0], list(extension), 0.0)
+    isolate_once_extended(cluster, owners[0], before)
+    cluster.run(4.0)
+    return cluster, owners
+
+
+def after_healing(cluster, request):
+    """Return what each node answers at once, and again after repair."""
+    cluster.heal()
+    cluster.run(0.01)
+    replies = [cluster.ask(name, list(request), 0.02) for name in cluster.nodes]
+    cluster.run(25.0)
+    assert all(packed.same(cluster.record("n1", KEY), cluster.record(name, KEY)) for name in cluster.nodes)
+    return replies + [cluster.ask(name, list(request)) for name in cluster.nodes]
+
+
+@pytest.mark.parametrize("kind", [*OLD, "unread set"])
+@pytest.mark.parametrize("ttl_ms", [600_000, 0])
+@pytest.mark.parametrize(
+    "look", [[GET, KEY, Level.QUORUM], [TOUCH, KEY, 1_000], [SET, KEY, RAW, b"", 0, 0, 0, 0, WriteCondition.IF_PRESENT]]
+)
+def test_an_interrupted_touch_does_not_revive_a_key_that_was_seen_expired(kind, ttl_ms, look):
+    cluster, owners = interrupted(kind, [TOUCH, KEY, ttl_ms])
+    reply = cluster.ask(owners[1], list(look))
+    assert [reply[0], reply[2]] in ([MISS, MissReason.EXPIRED], [DONE, False])
+    assert {reply[0] for reply in after_healing(cluster, [GET, KEY, Level.QUORUM, 0, FLAG_METADATA])} == {MISS}
+
+
+@pytest.mark.parametrize("kind", ["set", "unread set"])
+@pytest.mark.parametrize("is_created_again", [False, True])
+def test_an_interrupted_addition_does_not_revive_members_that_were_seen_expired(kind, is_created_again):
+    cluster, owners = interrupted(kind, [CALL, KEY, ADD, [[b"\x01late"]], Level.QUORUM, 0, 600_000])
+    members = [CALL, KEY, MEMBERS, [], Level.QUORUM]
+    if is_created_again:
+        assert cluster.ask(owners[1], [CALL, KEY, ADD, [[b"\x01new"]], Level.QUORUM])[2] == 1
+    else:
+        assert cluster.ask(owners[1], list(members))[2] == []
+    for reply in after_healing(cluster, members):
+        assert set(reply[2]) - {b"\x01late"} == ({b"\x01new"} if is_created_again else set())
+
+
+def test_an_interrupted_touch_does_not_add_an_expired_count_to_the_next():
+    cluster, owners = interrupted("counter", [TOUCH, KEY, 600_000])
+    assert cluster.ask(owners[1], [INCREMENT, KEY, 1])[2] == 1
+    assert {reply[3] for reply in after_healing(cluster, [GET, KEY, Level.QUORUM])} == {b"\x01"}
+
+
+def test_an_expiry_is_confirmed_once_and_keeps_a_fill_token_valid():
+    cluster = FakeCluster(3)
+    cluster.ask("n1", list(OLD["value"]))
+    cluster.ask("n1", [TOUCH, KEY, 3_000], 4.0)
+    token, writes = cluster.ask("n1", [GET, KEY, Level.ONE, 0, FLAG_METADATA])[3]["f"], []
+    for name in ("n1", "n1", "n2", "n3"):
+        cluster.seen.clear()
+        assert cluster.ask(name, [GET, KEY, Level.QUORUM])[0] == MISS
+        writes.append(sum(message[0] == WRITE for *_, message in cluster.seen))
+    assert writes == [2, 0, 0, 0]
+    assert cluster.ask("n2", [SET, KEY, RAW, b"new", 0, 0, 0, 0, 0, None, None, [], token])[2] is True
+    assert cluster.ask("n3", [GET, KEY, Level.ALL])[3] == b"new"
 
 
 @pytest.mark.parametrize("writer", ["n2", "n3"])
