@@ -8,12 +8,14 @@ from dynacache.cluster.placement.partitions import fingerprint
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.datatypes.reading import read
 from dynacache.errors import ClockUnsafe, InvalidRequest
+from dynacache.namespaces.names import qualify
 from dynacache.types import Level, MissReason
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.context import make_context, parse_context
 from dynacache.versioning.layout import ENTRY_LIMIT, decode, encode_clock
 from dynacache.wire.messages import (
+    BATCH,
     CALL,
     DONE,
     ERROR,
@@ -261,3 +263,15 @@ def test_siblings_that_a_merge_creates_are_counted_once() -> None:
     assert node.counters.siblings_created == 1
     assert cluster.ask("n2", [SET, b"key", RAW, b"both seen", Level.ALL])[0] == DONE
     assert node.counters.siblings_resolved == 1
+
+
+def test_a_batch_with_one_record_below_the_watermark_is_refused_whole() -> None:
+    cluster = FakeCluster(3, repair=False)
+    held, absent = qualify("", b"{t}held"), qualify("", b"{t}absent")
+    first, _, last = cluster.owners(held)
+    cluster.ask(first, [SET, held, RAW, b"old", Level.ALL])
+    future = cluster.nodes[last].turn.clock.last + (1_000 << 16)
+    cluster.nodes[last].engine.absence.inherit_watermark(cluster.partition(held), future)
+    cluster.ask(first, [BATCH, [[SET, key, RAW, b"new"] for key in (held, absent)]], 0.01)
+    assert [name for name in cluster.nodes if name != last] == cluster.holders(absent)
+    assert cluster.record(last, held).endswith(b"old")
