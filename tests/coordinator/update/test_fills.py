@@ -151,3 +151,18 @@ def test_an_invalidated_value_is_a_miss_for_that_reason() -> None:
     for name in cluster.nodes:
         for level in (Level.ONE, Level.QUORUM, Level.ALL):
             assert cluster.ask(name, [GET, b"k", level])[2] == MissReason.INVALIDATED
+
+
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_invalidating_a_version_keeps_only_a_fill_that_is_known_to_be_later(is_forgotten: bool) -> None:
+    """A fill that has not seen the version may have been loaded before it, and a version has no timestamp to tell."""
+    cluster = FakeCluster(3)
+    cluster.ask("n1", [SET, b"k", RAW, b"old", Level.ALL, 0, 1_000])
+    version = cluster.ask("n1", [GET, b"k", Level.ALL, 0, FLAG_METADATA])[4]["c"]
+    if is_forgotten:
+        cluster.run(4.0)
+    else:
+        cluster.ask("n1", [DELETE, b"k", Level.ALL])
+    assert fill(cluster, "n1", b"k", miss(cluster, "n1", b"k"))[2] is True
+    cluster.ask("n1", [DELETE, b"k", Level.ALL, 0, 0, 0, version])
+    assert shown(cluster, "n1") == (None if is_forgotten else b"loaded")
