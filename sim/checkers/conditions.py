@@ -1,17 +1,21 @@
 """When which faults were active in a run, and how far its clocks may disagree."""
 
-from collections.abc import Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Mapping, Sequence
 
 import attrs
 
 from ..faults.schedule import Fault
 from ..recording.evidence import Evidence
+from ..recording.history import HINT
 
 EXITS = frozenset({"crashed", "stopped", "halted"})
 """The machine events that end a process."""
 
 _RECOVERY_S = 10.0
 """A fault counts as active for this long after it ends, while nodes reconnect and catch up."""
+_AFTER_STALL_S = 0.1
+"""A stream delivers what it held up, and the replies arrive, within this time."""
 _MAX_CLOCK_SKEW_S = 0.5
 _LATENESS_S = 0.2
 
@@ -24,8 +28,10 @@ class Conditions:
     """Each fault with its start and the end of its recovery."""
     changes_s: Sequence[float]
     """When a node's member table changed, or a node started or finished a state transfer."""
-    is_lossy: bool
-    """Whether streams stall or break at any time, even without a fault."""
+    disturbances: Mapping[str, Sequence[tuple[float, float]]]
+    """By node, the disjoint intervals in which packet loss held up one of its streams or made it look unreachable."""
+    owners: Mapping[bytes, Sequence[str]]
+    """By key, every node that has owned it."""
     skew_s: float
     """The most that clocks may disagree, unless one is wrong."""
 
@@ -39,8 +45,8 @@ class Conditions:
         ]
         changes_s = [each.at_s for each in evidence.tables]
         changes_s += [at_s for at_s, _, name, _ in evidence.notes if name in ("memory.warming", "memory.complete")]
-        is_lossy = bool(evidence.options.loss_rate or evidence.options.corrupt_rate)
-        return cls(faults, [each for each in changes_s if each > start_s], is_lossy, _skew_s(evidence))
+        changes_s = [each for each in changes_s if each > start_s]
+        return cls(faults, changes_s, _disturbances(evidence), _owners(evidence), _skew_s(evidence))
 
     def active(self, begin_s: float, end_s: float | None, *kinds: str) -> list[Fault]:
         """Return the faults of these kinds, or of any kind, that were active at some time in an interval."""
@@ -50,14 +56,55 @@ class Conditions:
             if begin_s <= until_s and (end_s is None or from_s <= end_s) and (not kinds or fault.kind in kinds)
         ]
 
-    def is_healthy(self, begin_s: float, end_s: float) -> bool:
-        """Return whether an interval had no fault, no packet loss, no ring change and no state transfer."""
+    def is_disturbed(self, key: bytes | None, begin_s: float, end_s: float) -> bool:
+        """Return whether packet loss affected an owner of a key in an interval, or any node if they are unknown."""
+        for node_id in self.owners.get(key or b"") or self.disturbances:
+            spans = self.disturbances.get(node_id, ())
+            position = bisect_right(spans, end_s, key=lambda span: span[0])
+            if position and begin_s <= spans[position - 1][1]:
+                return True
+        return False
+
+    def is_healthy(self, begin_s: float, end_s: float, key: bytes | None = None) -> bool:
+        """Return whether an interval had no fault, ring change or state transfer, and no packet loss for a key."""
         is_changing = any(begin_s - _RECOVERY_S <= each <= end_s for each in self.changes_s)
-        return not (self.is_lossy or is_changing or self.active(begin_s, end_s))
+        return not (is_changing or self.active(begin_s, end_s) or self.is_disturbed(key, begin_s, end_s))
 
     def wrong_clock(self, begin_s: float, end_s: float | None) -> bool:
         """Return whether a clock was beyond the allowed skew at some time in an interval."""
         return bool(self.active(begin_s, end_s, "clock_wrong"))
+
+
+def _disturbances(evidence: Evidence) -> dict[str, list[tuple[float, float]]]:
+    spans: dict[str, list[tuple[float, float]]] = {}
+    for stall in evidence.stalls:
+        for host in (stall.source, stall.target):
+            spans.setdefault(host, []).append((stall.begin_s, stall.end_s + _AFTER_STALL_S))
+    if evidence.options.loss_rate or evidence.options.corrupt_rate:
+        # Requests avoid a node that is suspected or has timed out, and it then has to catch up.
+        suspected = [(each.subject, each.at_s) for each in evidence.membership if each.state != "alive"]
+        hinted = [(each.place[len(HINT) :], each.at_s) for each in evidence.store_events if each.place]
+        for node_id, at_s in (*suspected, *hinted):
+            spans.setdefault(node_id, []).append((at_s, at_s + _RECOVERY_S))
+    return {host: _joined(each) for host, each in spans.items()}
+
+
+def _joined(spans: Iterable[tuple[float, float]]) -> list[tuple[float, float]]:
+    joined: list[tuple[float, float]] = []
+    for begin_s, end_s in sorted(spans):
+        if joined and begin_s <= joined[-1][1]:
+            joined[-1] = joined[-1][0], max(end_s, joined[-1][1])
+        else:
+            joined.append((begin_s, end_s))
+    return joined
+
+
+def _owners(evidence: Evidence) -> dict[bytes, Sequence[str]]:
+    tables = {each.digest: each.owners for each in evidence.tables}.values()
+    return {
+        key: sorted({node_id for table in tables for owners in table[number : number + 1] for node_id in owners})
+        for key, number in evidence.partitions.items()
+    }
 
 
 def _length_s(fault: Fault) -> float:

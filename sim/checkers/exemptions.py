@@ -41,6 +41,13 @@ class Exemption(enum.StrEnum):
     SECOND_LOADER = "second loader"
     SHARED_LEASE = "shared lease"
     HIDDEN_DELETE = "hidden delete"
+    UNREACHABLE_MEMBER = "unreachable member"
+    SLOW_DETECTOR = "slow detector"
+    LOWERED_LIMIT = "lowered limit"
+    NEW_SHARE = "new share"
+    TOUCH = "touch"
+    NEW_CLUSTER = "new cluster"
+    EVENTS_OFF = "events off"
 
 
 def exempt(invariant: str, reason: Exemption | None, applies: object = True) -> bool:

@@ -1,7 +1,7 @@
 """I8: no healthy member is declared dead or removed, every dead one is detected in time, and the views converge.
 
 ``DETECTION_S`` is an upper bound: a round of probes, the longest suspicion, and the spread of the news. A verdict is
-false only after ``QUIET_S`` without any fault, because a lossy network can get a healthy node declared dead.
+false only after ``QUIET_S`` without a fault, because any node that was cut off or stood still can spread one.
 """
 
 import attrs
@@ -12,6 +12,7 @@ from dynacache.config import MembershipConfig
 
 from ..recording.evidence import Evidence, MembershipEvent, Violation
 from .conditions import EXITS
+from .exemptions import Exemption, exempt
 
 QUIET_S = 45.0
 """After this long without any fault a verdict rests on nothing but the protocol."""
@@ -20,9 +21,6 @@ _HARMLESS_TO_OTHERS = frozenset(
     {"crash", "stop", "join", "memory", "leave", "remove", "wipe", "repair_now", "disk_damage"}
 )
 """Faults that leave the network, the clocks and the processes of all other members as they are."""
-
-_HEALTHY_LOSS = 0.02
-"""Loss, duplication and reordering below this never bury a healthy member."""
 
 
 def _detection_s() -> float:
@@ -72,15 +70,16 @@ def _spans_up(evidence: Evidence) -> dict[str, list[_Span]]:
 def _trouble(evidence: Evidence) -> list[_Span]:
     """Return when anything was wrong with the network, a clock or a process (a plain crash harms no third)."""
     spans = []
-    options = evidence.options
-    if max(options.loss_rate, options.corrupt_rate) > _HEALTHY_LOSS:
-        spans.append(_Span(evidence.start_s, max(evidence.faults_end_s, evidence.start_s)))
     safety_s = _safety_begin_s(evidence)
     for fault in evidence.faults:
         if fault.kind not in _HARMLESS_TO_OTHERS:
             begin_s = safety_s + fault.at_s
             spans.append(_Span(begin_s, begin_s + float(fault.arguments.get("duration_s", 0.0))))
     return spans
+
+
+def _excused(reason: Exemption, trouble: list[_Span], begin_s: float, end_s: float) -> bool:
+    return exempt("I8", reason, any(span.meets(begin_s, end_s) for span in trouble))
 
 
 def _safety_begin_s(evidence: Evidence) -> float:
@@ -97,10 +96,9 @@ def _removed(evidence: Evidence, up: dict[str, list[_Span]], trouble: list[_Span
     window_s = QUIET_S + evidence.options.auto_remove_after_s
     for event in evidence.tables:
         begin_s = event.at_s - window_s
-        if any(span.meets(begin_s, event.at_s) for span in trouble):
-            continue
         for node_id, state, _, _ in event.members:
-            if state == MemberState.REMOVED and _is_up(up, node_id, begin_s, event.at_s):
+            is_wrong = state == MemberState.REMOVED and _is_up(up, node_id, begin_s, event.at_s)
+            if is_wrong and not _excused(Exemption.UNREACHABLE_MEMBER, trouble, begin_s, event.at_s):
                 text = f"{event.node_id} took {node_id} for removed, which was up and well"
                 found.append(Violation("I8", None, text, (event.sequence,)))
     return found
@@ -112,10 +110,8 @@ def _false_verdicts(evidence: Evidence, up: dict[str, list[_Span]], trouble: lis
         if event.state != "dead":
             continue
         begin_s = event.at_s - QUIET_S
-        if begin_s < evidence.start_s or any(span.meets(begin_s, event.at_s) for span in trouble):
-            continue
         well = _is_up(up, event.subject, begin_s, event.at_s) and _is_up(up, event.observer, begin_s, event.at_s)
-        if well:
+        if well and not _excused(Exemption.UNREACHABLE_MEMBER, trouble, begin_s, event.at_s):
             text = f"{event.observer} held {event.subject} dead, which had been well for {QUIET_S:.0f} s"
             found.append(Violation("I8", None, text, (event.sequence,)))
     return found
@@ -131,12 +127,13 @@ def _unnoticed(evidence: Evidence, up: dict[str, list[_Span]], trouble: list[_Sp
             began_s = span.end_s
             back_s = spans[number + 1].begin_s if number + 1 < len(spans) else evidence.end_s
             until_s = began_s + DETECTION_S
-            if until_s > back_s or any(each.meets(began_s - 5, until_s) for each in trouble):
+            if until_s > back_s:
                 continue
             for observer in up:
                 if observer == subject or not _is_up(up, observer, began_s, until_s):
                     continue
-                if _held_alive(by_pair.get((observer, subject), []), until_s):
+                is_unnoticed = _held_alive(by_pair.get((observer, subject), []), until_s)
+                if is_unnoticed and not _excused(Exemption.SLOW_DETECTOR, trouble, began_s - 5, until_s):
                     text = f"{observer} had not noticed {DETECTION_S:.0f} s after it that {subject} was gone"
                     found.append(Violation("I8", None, text, ()))
     return found

@@ -7,7 +7,10 @@ process cannot do. While a fault lowers a store's limit, the configured limit co
 from collections.abc import Iterator
 
 from ..recording.evidence import Evidence, Gauge, Violation
+from .conditions import Conditions
+from .exemptions import Exemption, exempt
 
+_STORE = "memory of the store"
 _GAUGES_ABOVE = 3
 _ENTRY_BYTES = 1_000
 """What an entry takes beside its value, at most."""
@@ -16,15 +19,24 @@ _STANDSTILLS = frozenset({"pause", "slow", "standstill"})
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for the first time that each queue of each node passed its limit."""
-    squeezed = {fault.arguments["node"] for fault in evidence.faults if fault.kind == "memory"}
+    conditions = Conditions.of(evidence)
     found: dict[tuple[str, str], Violation] = {}
     for gauge in evidence.gauges:
-        least_limit = evidence.options.storage_limit_bytes if gauge.node_id in squeezed else 0
-        for name, size, limit in _measures(gauge, least_limit):
-            if limit and size > limit and (gauge.node_id, name) not in found:
+        for name, size, limit in _measures(gauge):
+            if not limit or size <= limit or (gauge.node_id, name) in found:
+                continue
+            if not exempt(
+                "I10", Exemption.LOWERED_LIMIT, name == _STORE and _is_shrinking(evidence, conditions, gauge)
+            ):
                 text = f"{name} of {gauge.node_id} was {size} at {gauge.at_s:.3f} s, the limit is {limit}"
                 found[gauge.node_id, name] = Violation("I10", None, text, ())
     return [*found.values(), *_shares(evidence)]
+
+
+def _is_shrinking(evidence: Evidence, conditions: Conditions, gauge: Gauge) -> bool:
+    faults = conditions.active(gauge.at_s, gauge.at_s, "memory")
+    is_within = gauge.used_bytes <= evidence.options.storage_limit_bytes + gauge.largest_entry_bytes
+    return is_within and any(fault.arguments["node"] == gauge.node_id for fault in faults)
 
 
 def _shares(evidence: Evidence) -> Iterator[Violation]:
@@ -34,11 +46,11 @@ def _shares(evidence: Evidence) -> Iterator[Violation]:
     for gauge in evidence.gauges:
         for name, limit in gauge.group_limit_bytes.items():
             size, place = gauge.group_bytes.get(name, 0), (gauge.node_id, name)
-            if size <= limit + slack or _stands_still(evidence, gauge):
+            if size <= limit + slack or exempt("I10", Exemption.NEW_SHARE, _stands_still(evidence, gauge)):
                 above[place] = 0
                 continue
             above[place] = above.get(place, 0) + 1
-            if above[place] == _GAUGES_ABOVE:
+            if above[place] <= _GAUGES_ABOVE and not exempt("I10", Exemption.NEW_SHARE, above[place] < _GAUGES_ABOVE):
                 text = (
                     f"memory of namespace {name} at {gauge.node_id} was {size} at {gauge.at_s:.3f} s, its share of it "
                     f"is {limit}"
@@ -57,10 +69,9 @@ def _stands_still(evidence: Evidence, gauge: Gauge) -> bool:
     )
 
 
-def _measures(gauge: Gauge, least_limit: int) -> Iterator[tuple[str, int, int]]:
+def _measures(gauge: Gauge) -> Iterator[tuple[str, int, int]]:
     """Yield (name, size, limit); a limit of 0 was not gauged."""
-    limit = max(gauge.limit_bytes, least_limit)
-    yield "memory of the store", gauge.used_bytes, limit + gauge.largest_entry_bytes if limit else 0
+    yield _STORE, gauge.used_bytes, gauge.limit_bytes and gauge.limit_bytes + gauge.largest_entry_bytes
     yield "memory of tombstones", gauge.tombstone_bytes, gauge.tombstone_limit_bytes
     yield "memory of hints", gauge.hint_bytes, gauge.hint_limit_bytes
     for target, size in gauge.hint_bytes_by_target.items():

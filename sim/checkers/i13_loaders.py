@@ -1,7 +1,7 @@
 """I13: one loader runs per key on each side of a partition, and a load that a delete overtook is not served.
 
 While a fault begins or ends, the node that grants a lease can change, and callers that cannot reach the cache load
-without one. So a fault or a lossy network is an exemption, except in two cases: one process of a node never grants a
+without one. So a fault or packet loss is an exemption, except in two cases: one process of a node never grants a
 second lease within the first one's time, and a split that has lasted for a while has one loader on each side.
 
 Loaders may also overlap under a shared lease, which follows a result that the cache refused to store.
@@ -37,7 +37,8 @@ def _check_run(case: Case, earlier: list[LoaderRun], run: LoaderRun) -> Iterator
     if run.lease is None:
         exempt("I13", Exemption.SHARED_LEASE)
     elif not run.lease:
-        is_unanswered = case.conditions.active(run.asked_s, run.begin_s) or case.conditions.is_lossy
+        asking = run.asked_s, run.begin_s
+        is_unanswered = case.conditions.active(*asking) or case.conditions.is_disturbed(run.key, *asking)
         if not exempt("I13", Exemption.SECOND_LOADER, is_unanswered):
             yield f"the loader of operation {run.number} ran without the lease, with no fault active"
     else:
@@ -56,7 +57,8 @@ def _may_overlap(case: Case, first: LoaderRun, second: LoaderRun) -> bool:
     if not all(_is_settled(evidence, fault, begin_s, end_s) for fault in faults):
         return True
     sides = [fault.arguments["side"] for fault in faults if fault.kind == "split"]
-    return any((first.node in side) != (second.node in side) for side in sides) or case.conditions.is_lossy
+    is_split = any((first.node in side) != (second.node in side) for side in sides)
+    return is_split or case.conditions.is_disturbed(first.key, begin_s, end_s)
 
 
 def _is_settled(evidence: Evidence, fault: Fault, begin_s: float, end_s: float) -> bool:

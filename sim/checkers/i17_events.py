@@ -23,7 +23,9 @@ from ..recording.evidence import Evidence, KeyHappening, Subscriber, Told, Viola
 from ..recording.history import OperationKind, StoreCause, StoreEvent
 from ..recording.ledger import Mint
 from .case import DELETERS, Case
+from .exemptions import Exemption, exempt
 from .memory_losses import founded_since
+from .ordering import may_be_late
 
 _Moment = tuple[str, bytes, float]
 """A node, a key, a virtual second."""
@@ -99,7 +101,7 @@ def _untold(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
         change = KeyChange.DELETE if mint.version.kind == TOMBSTONE else KeyChange.SET
         if told[(*_moment(event), change)] or (change is KeyChange.DELETE and not _found(case, mint)):
             continue
-        if mint.is_rewrite or _touched(case, mint):
+        if mint.is_rewrite or exempt("I17", Exemption.TOUCH, _touched(case, mint)):
             continue
         text = f"{event.node_id} minted {mint.dot} ({_name(change)}) and had no event for its subscribers"
         yield Violation("I17", event.key, text, (event.sequence,))
@@ -149,9 +151,9 @@ def _touched(case: Case, mint: Mint) -> bool:
     """Return whether a touch may have minted a version: one that shortens a TTL writes the value again."""
     return any(
         operation.kind is OperationKind.TOUCH
-        and operation.key == mint.event.key
         and operation.call_sequence < mint.event.sequence
-        for operation in case.evidence.history
+        and (may_be_late(operation) or mint.event.sequence < (operation.return_sequence or 0))
+        for operation in case.operations.get(mint.event.key, ())
     )
 
 
@@ -248,17 +250,21 @@ def _after(events: list[KeyHappening], sequence: int) -> int:
 def _in_the_end(evidence: Evidence, subscriber: Subscriber) -> Iterator[Violation]:
     """Yield each running node that never told a subscriber at the end that there is nothing more."""
     told = [each for each in evidence.told if each.name == subscriber.name]
-    if evidence.stopped_early or not evidence.calm_sequence or any(each.kind == "refused" for each in told):
-        return
-    if subscriber.ended_sequence:
-        return
-    if founded_since(evidence, subscriber.began_sequence):
+    if evidence.stopped_early or not evidence.calm_sequence or subscriber.ended_sequence:
         return
     for node_id in sorted(evidence.snapshots):
         quiet = [each.at_s for each in told if each.node_id == node_id and each.kind == "quiet"]
-        if not quiet or max(quiet) < evidence.faults_end_s:
+        if (not quiet or max(quiet) < evidence.faults_end_s) and not exempt(
+            "I17", _why_cut(evidence, subscriber, told)
+        ):
             text = f"{subscriber.name} has not been told by {node_id} in the end that there is nothing more"
             yield Violation("I17", None, text, ())
+
+
+def _why_cut(evidence: Evidence, subscriber: Subscriber, told: list[Told]) -> Exemption | None:
+    if founded_since(evidence, subscriber.began_sequence):
+        return Exemption.NEW_CLUSTER
+    return Exemption.EVENTS_OFF if any(each.kind == "refused" for each in told) else None
 
 
 def _kept(evidence: Evidence) -> Iterator[Violation]:

@@ -5,6 +5,7 @@ batch's message takes all. Repair, hints and state transfer work key by key, and
 their values, so deletes and increments are left to I1 and I21.
 """
 
+from bisect import bisect_right
 from collections.abc import Iterator
 
 from dynacache.versioning.actors import Dot
@@ -14,8 +15,13 @@ from ..recording.evidence import BatchTaken, Evidence, Violation
 from ..recording.history import HINT, OperationRecord, Outcome, StoreCause, StoreEvent
 from ..recording.ledger import Mint, Seen, covered
 from .case import SETTERS, Case
+from .exemptions import Exemption, exempt
 
-_REMOVALS = (StoreCause.EVICT, StoreCause.EXPIRE, StoreCause.INVALIDATE)
+_REMOVALS = {
+    StoreCause.EVICT: Exemption.EVICTION,
+    StoreCause.EXPIRE: Exemption.EXPIRY,
+    StoreCause.INVALIDATE: Exemption.INVALIDATION,
+}
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -48,13 +54,19 @@ def check(evidence: Evidence) -> list[Violation]:
 def _decided(case: Case, number: int, mints: list[tuple[OperationRecord, list[Mint]]]) -> Iterator[Violation]:
     """Check a batch at its coordinator."""
     stored = [mint for _, each in mints for mint in each]
-    missing = [record for record, each in mints if not each and not case.invalidations.may_cover(record, ())]
     outcome = mints[0][0].outcome
+    missing = [
+        record
+        for record, each in mints
+        if not each
+        and (stored or outcome is Outcome.OK)
+        and not exempt("I18", Exemption.INVALIDATION, case.invalidations.may_cover(record, ()))
+    ]
     sequences = tuple(mint.event.sequence for mint in stored)
     if stored and outcome is Outcome.FAILED:
         text = f"batch {number} was refused, and {stored[0].event.node_id} stored a part of it"
         yield Violation("I18", stored[0].event.key, text, sequences)
-    elif missing and (stored or outcome is Outcome.OK):
+    elif missing:
         yield Violation("I18", missing[0].key, f"batch {number} was stored without this key", sequences)
     elif len({(mint.event.node_id, mint.event.at_s) for mint in stored}) > 1:
         yield Violation("I18", stored[0].event.key, f"batch {number} was not minted in one moment", sequences)
@@ -78,19 +90,29 @@ def _taken(
             for event in told
             if event.after is not None
         )
-        if not _has_seen(told, mint.dot) and not case.expired(key, mint.dot) and not case.invalidated(key, mint.dot):
-            lacking.append(mint)
-    if came and lacking:
-        sequences = (taken.begin_sequence, lacking[0].event.sequence)
-        yield Violation("I18", lacking[0].event.key, f"{taken.node_id} took batch {number} without this key", sequences)
+        if not _has_seen(told, mint.dot):
+            lacking.append((mint, told))
+    for mint, told in lacking if came else ():
+        if not exempt("I18", _why_lacking(case, mint, told, taken)):
+            sequences = (taken.begin_sequence, mint.event.sequence)
+            yield Violation("I18", mint.event.key, f"{taken.node_id} took batch {number} without this key", sequences)
+            return
+
+
+def _why_lacking(case: Case, mint: Mint, told: list[StoreEvent], taken: BatchTaken) -> Exemption | None:
+    """Return why a place need not hold a version after it took its batch."""
+    if told and told[-1].after is None and told[-1].sequence > mint.event.sequence and told[-1].cause in _REMOVALS:
+        return _REMOVALS[told[-1].cause]
+    events = case.evidence.store_events
+    taken_s = events[bisect_right(events, taken.end_sequence, key=lambda each: each.sequence) - 1].at_s
+    if any(at_s <= taken_s + case.conditions.skew_s for at_s in case.expiries_s(mint.event.key, [mint.dot])):
+        return Exemption.EXPIRY
+    return Exemption.INVALIDATION if case.invalidated(mint.event.key, mint.dot) else None
 
 
 def _has_seen(told: list[StoreEvent], dot: Dot) -> bool:
-    """Return whether a place holds a version, or what superseded it, or has evicted, expired or invalidated its key."""
-    if not told:
+    """Return whether a place holds a version, or what superseded it."""
+    if not told or told[-1].after is None:
         return False
-    last = told[-1]
-    if last.after is None:
-        return last.cause in _REMOVALS
-    state = decode(last.after)
+    state = decode(told[-1].after)
     return covered(Seen(state.context, state.cloud), dot)

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 
 import attrs
 
+from dynacache.types import Level, MissReason
 from dynacache.versioning.kernel import SIBLING_LIMIT
 
 from ..recording.evidence import Evidence, Violation
@@ -114,6 +115,11 @@ class _KeyHistory:
             is_later = any(order.precedes(each, newer) for each in witnesses)
             if newer.kind is OperationKind.GET and newer.result is None and not is_later:
                 continue  # the miss may have come before the write
+            if is_later and self._saw_expire(newer, writer, read):
+                if not exempt(self.invariant, self._why_revived(read, writer)):
+                    text = f"returned the value of operation {writer.number}, which {named(newer)} had seen expire"
+                    yield _violation(self.invariant, read, text, writer, newer)
+                return
             causes = self._causes(newer, writer)
             is_replaced = bool(causes) and all(
                 _replaces(cause) and any(order.precedes(each, cause) for each in witnesses) for cause in causes
@@ -123,6 +129,21 @@ class _KeyHistory:
                     text = f"returned the older value of operation {writer.number}, after {named(newer)}"
                     yield _violation(self.invariant, read, text, writer, newer)
                 return
+
+    def _saw_expire(self, miss: OperationRecord, writer: OperationRecord, read: OperationRecord) -> bool:
+        """Return whether a quorum found a value expired, earlier than a read by every clock."""
+        if miss.result is not None or miss.level == Level.ONE or miss.metadata.get("miss_reason") != MissReason.EXPIRED:
+            return False
+        end_s = (miss.return_s or 0.0) + self.case.conditions.skew_s
+        expiries_s = self.case.expiries_s(read.key, [mint.dot for mint in self.case.mints_of(writer)])
+        return end_s < read.call_s and any(at_s <= end_s for at_s in expiries_s)
+
+    def _why_revived(self, read: OperationRecord, writer: OperationRecord) -> Exemption | None:
+        if self.case.conditions.wrong_clock(writer.call_s, read.return_s):
+            return Exemption.WRONG_CLOCK
+        if may_be_late(writer) and len(self.case.mints_of(writer)) > 1:
+            return Exemption.UNKNOWN_OUTCOME
+        return self.case.forgotten(writer, read)
 
     def _causes(self, operation: OperationRecord, writer: OperationRecord) -> list[OperationRecord]:
         """Return the writes of which one took effect, if an operation shows a state other than a writer's."""

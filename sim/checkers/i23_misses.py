@@ -54,7 +54,8 @@ def _is_avoidable(case: Case, read: OperationRecord) -> bool:
     last = max(mints, key=lambda mint: mint.version.time, default=None)
     if last is None or last is not mints[-1] or last.version.kind != REGISTER or case.invalidated(key, last.dot):
         return False
-    if case.conditions.is_lossy or case.conditions.active(read.call_s, end_s, "clock_wrong", *_NETWORK_FAULTS):
+    faults = case.conditions.active(read.call_s, end_s, "clock_wrong", *_NETWORK_FAULTS)
+    if faults or case.conditions.is_disturbed(key, read.call_s, end_s):
         return False
     if any(at_s <= end_s + case.conditions.skew_s for at_s in case.expiries_s(key, [last.dot])):
         return False

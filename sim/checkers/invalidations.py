@@ -8,19 +8,18 @@ from math import inf
 
 import attrs
 
+from dynacache.cluster.metadata.namespaces import SETTINGS_KIND
 from dynacache.wire.epoch_names import ALL_TAGS, EPOCH_PREFIX, FLUSH, PATTERN, TAG, parse_epoch_name
 
 from ..faults.schedule import Fault
 from ..options import write_quorum
-from ..recording.evidence import Evidence
+from ..recording.evidence import CatalogueEvent, Evidence, MachineEvent
 from ..recording.history import OperationKind, OperationRecord, Outcome
 from .conditions import EXITS
 
 INVALIDATORS = frozenset({OperationKind.INVALIDATE_TAG, OperationKind.INVALIDATE_PATTERN, OperationKind.FLUSH})
 """Operations that invalidate by an epoch."""
 
-_SPREAD_S = 15.0
-"""A change of the catalogue reaches every reachable node within this time."""
 _RECONNECT_S = 10.0
 """A member may stay unreachable for this long after a fault has ended."""
 _SKEW_S = 1.0
@@ -132,20 +131,42 @@ def _end_s(fault: Fault) -> float:
 
 def concerns(invalidation: OperationRecord, key: bytes, tags: tuple[bytes, ...]) -> bool:
     """Return whether an invalidation is about a qualified key whose value has these tags."""
+    return applies(_epoch_name(invalidation), key, tags)
+
+
+def _epoch_name(invalidation: OperationRecord) -> tuple[int, bytes, bytes]:
     argument = invalidation.arguments.get("tag") or invalidation.arguments.get("pattern") or b""
     kind = next(kind for kind, each in _KINDS.items() if each is invalidation.kind)
-    return applies((kind, invalidation.arguments.get("namespace", b""), argument), key, tags)
+    return kind, invalidation.arguments.get("namespace", b""), argument
 
 
 def lost_while_spreading(evidence: Evidence, operation: OperationRecord) -> bool:
-    """Return whether a quorum of nodes lost their memory before a change of the catalogue could spread."""
-    begin_s, end_s = operation.call_s, operation.return_s or operation.call_s
-    lost = {
-        (event.node_id, event.incarnation)
-        for event in evidence.machines
-        if event.kind in EXITS and not event.detail.get("is_durable") and begin_s <= event.at_s <= end_s + _SPREAD_S
-    }
-    return len(lost) >= write_quorum(evidence.options, operation.arguments.get("namespace", b"").decode())
+    """Return whether a quorum of the nodes that held a change of the catalogue lost it before all others had it."""
+    namespace = operation.arguments.get("namespace", b"")
+    named = [each for each in evidence.catalogue if _is_entry_of(operation, each.name)]
+    before = max((each.stamp for each in named if each.sequence < operation.call_sequence), default=0)
+    events: list[CatalogueEvent | MachineEvent] = [each for each in named if each.stamp > before]
+    events += evidence.machines
+    members: set[str] = set()
+    holders: set[str] = set()
+    lost = 0
+    for event in sorted(events, key=lambda each: each.sequence):
+        if isinstance(event, CatalogueEvent):
+            holders.add(event.node_id)
+        elif event.kind == "serving":
+            members.add(event.node_id)
+        elif event.kind in EXITS and not event.detail.get("is_durable"):
+            if holders >= members and holders:
+                break
+            lost += event.node_id in holders
+            holders.discard(event.node_id)
+    return lost >= write_quorum(evidence.options, namespace.decode())
+
+
+def _is_entry_of(operation: OperationRecord, name: bytes) -> bool:
+    if operation.kind is OperationKind.CONFIGURE:
+        return bool(name == SETTINGS_KIND + operation.arguments.get("namespace", b""))
+    return name[:1] == EPOCH_PREFIX and parse_epoch_name(name) == _epoch_name(operation)
 
 
 def all_down_since(evidence: Evidence, sequence: int) -> bool:

@@ -44,7 +44,7 @@ class Ordering:
             or (
                 each.outcome is Outcome.OK
                 and each.number not in retried
-                and conditions.is_healthy(each.call_s, each.return_s or each.call_s)
+                and conditions.is_healthy(each.call_s, each.return_s or each.call_s, each.key)
             )
         )
         return cls(conditions, fresh, retried, frozenset(each.number for each in evidence.final_reads))
@@ -60,7 +60,8 @@ class Ordering:
         if first.number not in self.fresh or second.number not in self.fresh:
             is_piped = _share("pipeline", first, second) and second.number not in self.retried
             return is_piped and not self.conditions.active(second.call_s, second.return_s)
-        return first.level >= Level.QUORUM or self.conditions.is_healthy(first.call_s, second.return_s or second.call_s)
+        end_s = second.return_s or second.call_s
+        return first.level >= Level.QUORUM or self.conditions.is_healthy(first.call_s, end_s, first.key)
 
     def finished_before(self, first: OperationRecord, second: OperationRecord) -> bool:
         """Return whether one operation precedes another, and no attempt of it can take effect later."""

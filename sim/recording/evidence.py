@@ -258,6 +258,16 @@ class MachineEvent:
 
 
 @attrs.frozen
+class Stall:
+    """A lost or corrupted packet held up a stream between two hosts."""
+
+    begin_s: float
+    end_s: float
+    source: str
+    target: str
+
+
+@attrs.frozen
 class Traffic:
     """What crossed the network between nodes in one phase: birth, safety, drain, read, settle, rest."""
 
@@ -310,6 +320,7 @@ class Evidence:
     machines: tuple[MachineEvent, ...] = ()
     faults: tuple[Fault, ...] = ()
     """As applied, in order of time."""
+    stalls: tuple[Stall, ...] = attrs.field(default=(), kw_only=True)
     traffic: tuple[Traffic, ...] = ()
     owners: dict[bytes, tuple[str, ...]] = attrs.field(factory=dict)
     """Key to its owners in order, by the table at the end."""

@@ -122,7 +122,7 @@ def run_scenario(scenario: Scenario, *, keep: bool = False, judge: Judge | None 
 def _run(scenario: Scenario, keep: bool, judge: Judge | None) -> Result:
     world = World(scenario.options)
     reason, end = _live(world, scenario)
-    evidence = world.evidence(final_reads=_final_reads(world.history), **end)
+    evidence = world.evidence(final_reads=_final_reads(world.history), stalls=tuple(world.network.stalls), **end)
     with counting(world.recorder.coverage):
         violations, doubt = _judge(world, evidence, judge)
     reason = reason or doubt

@@ -14,6 +14,7 @@ from typing import Any, Protocol
 
 import attrs
 
+from ..recording.evidence import Stall
 from ..scenario.draws import Draws, Stream
 from .heap import Heap
 
@@ -87,6 +88,7 @@ class Network:
     silent: set[str] = attrs.field(factory=set)
     """Hosts that are powered off and send nothing, not even a refusal."""
     lost: int = 0
+    stalls: list[Stall] = attrs.field(factory=list)
     calm: bool = True
     """No fault affects streams, so the fast path applies."""
     _ends: dict[str, dict[End, None]] = attrs.field(factory=dict)
@@ -146,8 +148,10 @@ class Network:
             arrival_s = heap.now_s + self._delay(end.delays, source, target)
             if end.delays.chance(self.rates.get("loss", 0.0)):
                 arrival_s += _RETRANSMIT_S * (1 + end.delays.integer(0, 2))
+                self.stalls.append(Stall(heap.now_s, arrival_s, source, target))
             if data and end.delays.chance(self.rates.get("corrupt", 0.0)):
                 data = _garble_header(data, end.delays)
+                self.stalls.append(Stall(heap.now_s, arrival_s + UNACKNOWLEDGED_LIMIT_S, source, target))
         if arrival_s < end.last_arrival_s:
             arrival_s = end.last_arrival_s
         end.last_arrival_s = arrival_s

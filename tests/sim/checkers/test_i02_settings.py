@@ -5,7 +5,7 @@ from typing import Any
 import attrs
 
 from sim.checkers.i02_settings import check
-from sim.recording.evidence import MachineEvent
+from sim.recording.evidence import CatalogueEvent, MachineEvent
 from sim.recording.history import OperationKind, OperationRecord, Outcome
 from tests.sim.story import Story
 
@@ -48,9 +48,14 @@ def test_a_lost_acknowledged_change_is_a_violation() -> None:
 
 
 def test_a_change_whose_quorum_lost_its_memory_is_excused() -> None:
-    crashes = tuple(MachineEvent(9, 0.5, name, "crashed", 1) for name in "ab")
-    assert judged(*[{b"Ns1": OLD}] * 3, machines=crashes) == []
-    assert len(judged(*[{b"Ns1": OLD}] * 3, machines=crashes[:1])) == 1
+    def findings(holders: str, crashed: str, at_s: float = 0.5) -> int:
+        machines = [MachineEvent(0, 0.0, name, "serving", 1) for name in "abc"]
+        machines += [MachineEvent(9, at_s, name, "crashed", 1) for name in crashed]
+        catalogue = tuple(CatalogueEvent(5, 0.1, name, 1, b"Ns1", *NEW) for name in holders)
+        return len(judged(*[{b"Ns1": OLD}] * 3, machines=tuple(machines), catalogue=catalogue))
+
+    assert findings("ab", "ab") == findings("ab", "ab", at_s=100.0) == 0
+    assert findings("ab", "a") == findings("ab", "bc") == findings("abc", "ab") == 1
 
 
 def lives(*steps: str) -> tuple[MachineEvent, ...]:

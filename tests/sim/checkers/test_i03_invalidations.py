@@ -85,9 +85,12 @@ def test_unacknowledged_invalidations_and_those_beyond_the_fault_model_are_excus
     tagged(story)
     invalidate(story)
     strict(story)
-    crashes = tuple(MachineEvent(0, story.now_s, name, "crashed", 1) for name in ("a", "b"))
-    assert check(story.evidence(machines=crashes[:1])) != []
-    assert check(story.evidence(machines=crashes)) == []
+    serving = tuple(MachineEvent(0, 0.0, name, "serving", 1) for name in "abc")
+    crashes = tuple(MachineEvent(99, story.now_s, name, "crashed", 1) for name in "ab")
+    held = tuple(CatalogueEvent(98, story.now_s, name, 1, epoch_name(TAG, b"", b"t"), 1, b"") for name in "abc")
+    assert check(story.evidence(machines=serving + crashes[:1], catalogue=held[:2])) != []
+    assert check(story.evidence(machines=serving + crashes, catalogue=held)) != []
+    assert check(story.evidence(machines=serving + crashes, catalogue=held[:2])) == []
     assert (
         check(story.evidence(faults=(Fault(0.0, "clock_wrong", {"node": "a", "offset_ms": 9000, "duration_s": 1.0}),)))
         == []

@@ -5,12 +5,12 @@ from collections import Counter
 import attrs
 import pytest
 
-from dynacache.types import Level
+from dynacache.types import Level, MissReason
 from sim.checkers.exemptions import counting
 from sim.checkers.i21_history import check
 from sim.faults.schedule import Fault
 from sim.options import Options
-from sim.recording.evidence import Evidence
+from sim.recording.evidence import Evidence, Stall, TableEvent
 from sim.recording.history import OperationKind, OperationRecord, Outcome, StoreCause
 from tests.sim.story import PARTITION, Story
 
@@ -118,6 +118,27 @@ def test_the_default_levels_are_checked_while_the_cluster_is_healthy():
     for at_s, holds in (29.0, True), (-30.0, False), (50.0, False):
         faults = (Fault(at_s, "reset", {"first": "a", "second": "b"}),)
         assert (not findings(op("get", None), *history, faults=faults)) is holds
+
+
+@pytest.mark.parametrize(("host", "at_s", "holds"), [("a", 29.9, True), ("a", 25.0, False), ("d", 29.9, False)])
+def test_packet_loss_excuses_a_read_only_while_it_stalls_an_owner_of_the_key(host, at_s, holds):
+    history = [attrs.evolve(each, level=Level.QUORUM) for each in (OLD, NEW)] + [op("get", b"old", level=Level.ONE)]
+    placed = {"partitions": {b"k": 0}, "tables": (TableEvent(0, 0.0, "a", 1, (), (("a", "b", "c"),)),)}
+    stalls = (Stall(at_s, at_s + 0.4, host, "e"),)
+    assert (not findings(*history, options=Options(loss_rate=0.05), stalls=stalls, **placed)) is holds
+
+
+@pytest.mark.parametrize(("level", "holds"), [(Level.ONE, True), (Level.STRICT_QUORUM, False)])
+def test_a_value_that_a_quorum_saw_expire_does_not_return(level, holds):
+    story = Story()
+    begun = story.step()
+    story.mint("a", b"1:", ttl_ms=1_000)
+    story.call(OperationKind.SET, begun=begun, level=Level.STRICT_QUORUM, value=b"1:", ttl_s=1.0)
+    story.now_s += 5
+    story.read(None, level).metadata["miss_reason"] = MissReason.EXPIRED
+    story.now_s += 5
+    story.read(b"1:", Level.STRICT_QUORUM)
+    assert (check(story.evidence()) == []) is holds
 
 
 def test_strict_reads_are_monotonic():
