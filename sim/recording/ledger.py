@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import attrs
 
-from dynacache.versioning.actors import WRITER_STEP, Actor, Dot
+from dynacache.versioning.actors import WRITER_LIMIT, WRITER_STEP, Actor, Dot
 from dynacache.versioning.kernel import COUNTER, EXPIRED, REGISTER, TOMBSTONE, Version, longest
 from dynacache.versioning.layout import decode
 
@@ -258,7 +258,10 @@ class Ledger:
     def _come(self, event: StoreEvent, dot: Dot, before: Mapping[Dot, Version], had_seen: Seen) -> None:
         name = (event.key, dot)
         self.arrivals.setdefault(name, []).append(Change(event, dot))
-        if name not in self.mints:
+        if name not in self.mints and self._repeats_an_expiry(event.key, dot):
+            self.mints[name] = Mint(event, dot, self._forms[name], (), (), (), True)
+            self._dots[event.key].append(dot)
+        elif name not in self.mints:
             if name not in self.arrivals or len(self.arrivals[name]) == 1:
                 self._breach(event, "I14", f"{event.node_id} holds {dot}, which nobody minted")
         elif covered(had_seen, dot) and event.cause is not StoreCause.EXPIRE:
@@ -267,6 +270,14 @@ class Ledger:
                 self._breach(event, "I14", f"{event.node_id} minted {dot}, which it had already seen")
             elif not all(is_spent(version) for version in before.values()):
                 self._breach(event, "I3", f"{event.node_id} took back {dot}, which it had seen superseded")
+
+    def _repeats_an_expiry(self, key: bytes, dot: Dot) -> bool:
+        """Return whether a merge has derived a dot for the tombstone of a collection version that did expire then."""
+        version = self._forms[key, dot]
+        return (is_spent(version) and dot == ((version.created_ms << 16, WRITER_LIMIT), 1)) and any(
+            self.mints[key, each].version.time == version.time and version.created_ms in self.expiries_ms[key, each]
+            for each in self.dots(key)
+        )
 
     def _decode(self, record: bytes | None) -> tuple[Mapping[Dot, Version], Seen]:
         if record is None:
