@@ -8,6 +8,7 @@ of a whole read.
 import struct
 from collections import deque
 from collections.abc import Callable
+from itertools import repeat
 from random import Random
 from typing import Final
 
@@ -24,6 +25,7 @@ from dynacache.storage.expiry.expirer import Expirer
 from dynacache.storage.expiry.tombstones import TombstoneCollector
 from dynacache.storage.invalidation import Invalidation
 from dynacache.storage.memory.admission import Admission
+from dynacache.storage.merkle.contributions import key_hash
 from dynacache.storage.purges import Purges
 from dynacache.storage.records import due_of, is_tombstone, leaves_nothing, read_expiry, read_times
 from dynacache.storage.replica import Replica
@@ -90,30 +92,22 @@ class Engine:
 
     # Reading.
 
-    def get(self, partition: int, key: bytes, now_ms: int, plain_bytes: int = -1) -> bytes | None:
-        """Return a key's live record or tombstone, or None. A hit counts as a use.
-
-        With ``plain_bytes``, anything but a single value of at most that size gives None and is not counted.
-        """
+    def get(self, partition: int, key: bytes, now_ms: int) -> bytes | None:
+        """Return a key's live record or tombstone, or None. A hit counts as a use."""
         if self._purging:
             self.purges.check(partition, key)
         record = self._live.get(partition, key)
-        if plain_bytes >= 0:
-            if record is None or record[1] != _VALUE or len(record) > plain_bytes:
-                return None
-        elif record is None:
+        if record is None:
             self.misses += 1
             return self._deleted.get(partition, key) if self._deleted.count else None
         (expire_ms,) = read_expiry(record)
         if expire_ms and expire_ms <= now_ms:
             self.misses += 1
             left = self._expire(partition, key, record, now_ms)
-            if plain_bytes >= 0:
-                return None
             return self.invalidation.check(partition, key, left) if left and self.invalidation.unswept else left
         if self.invalidation.unswept and (left := self.invalidation.check(partition, key, record)) is not record:
             self.misses += 1
-            return None if plain_bytes >= 0 else left
+            return left
         self.hits = hits = self.hits + 1
         policy = self.groups.default if key[0] or not self.groups.routed else self.groups.policy_of(key)
         cells, hashed = policy.cells, self._live.hashed
@@ -122,11 +116,45 @@ class Engine:
         cells[slot] = policy.steps[cell]
         if hits >= self._next_sample:
             policy.reads.append(partition << 32 | hashed)
-            self.sampled_keys.append((partition, key))
-            self._next_sample = hits + 1 + int(self.store.random.random() * READ_SAMPLE_SPAN)
+            self._sample(partition, key, hits)
         elif policy.news[cell]:
             policy.reads.append(partition << 32 | hashed)
         return record
+
+    def get_values(self, partitions: list[int], keys: list[bytes], now_ms: int, room_bytes: int) -> list[bytes | None]:
+        """As ``get`` for each key, but only single values that fit in ``room_bytes`` together are returned and counted.
+
+        The caller reads the other keys with ``get``.
+        """
+        hashes, groups, invalidation = list(map(key_hash, keys)), self.groups, self.invalidation
+        for partition, key in zip(partitions, keys, strict=True) if self._purging or invalidation.unswept else ():
+            if (held := self.peek(partition, key)) is not None:
+                invalidation.check(partition, key, held)
+        policies = map(groups.policy_of, keys) if groups.routed else repeat(groups.default)
+        records, hits, next_sample = self._live.get_many(partitions, keys, hashes), self.hits, self._next_sample
+        found: list[bytes | None] = []
+        for record, hashed, policy in zip(records, hashes, policies, strict=False):
+            if not record or record[1] != _VALUE or len(record) > room_bytes or 0 < read_expiry(record)[0] <= now_ms:
+                found.append(None)
+                continue
+            room_bytes -= len(record)
+            hits += 1
+            cell = policy.cells[slot := hashed & policy.mask]
+            policy.cells[slot] = policy.steps[cell]
+            if hits >= next_sample:
+                policy.reads.append(partitions[len(found)] << 32 | hashed)
+                next_sample = self._sample(partitions[len(found)], keys[len(found)], hits)
+            elif policy.news[cell]:
+                policy.reads.append(partitions[len(found)] << 32 | hashed)
+            found.append(record)
+        self.hits = hits
+        return found
+
+    def _sample(self, partition: int, key: bytes, hits: int) -> int:
+        """Keep a key as a sample; return the number of the hit that is sampled next."""
+        self.sampled_keys.append((partition, key))
+        self._next_sample = hits + 1 + int(self.store.random.random() * READ_SAMPLE_SPAN)
+        return self._next_sample
 
     def peek(self, partition: int, key: bytes) -> bytes | None:
         """Return the record or tombstone as it is held, expired or not, without counting a use."""

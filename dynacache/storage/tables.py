@@ -98,6 +98,23 @@ class Table:
         self._record = None
         return None
 
+    def get_many(self, shards: list[int], keys: list[bytes], hashes: list[int]) -> Iterator[bytes | None]:
+        """Yield what ``get`` returns for each key. The usual case is inline: the first slot that matches is its own."""
+        indexes, segments, span = self.shards, self._segments, self._span
+        for shard, key, hashed, tag in zip(shards, keys, hashes, map(_pack_tag, hashes), strict=True):
+            index = indexes[shard]
+            number = (hashed % span | span) >> index.shift
+            bucket = index.slots[number if number < index.end else number >> 1]
+            if not (at := bucket.find(tag)) % SLOT_BYTES:
+                number, offset = _read_place(bucket, at)
+                data = segments[number].data
+                key_size, size = _read_sizes(data, offset)
+                offset += HEADER_BYTES
+                if size and data[offset : (start := offset + key_size)] == key:
+                    yield data[start : start + size]
+                    continue
+            yield None if at < 0 and index.spilled is None else self.get(shard, key)
+
     def find(self, shard: int, key: bytes) -> "Entry | None":
         """Return a key's entry, or None."""
         if self.get(shard, key) is None:

@@ -7,6 +7,7 @@ from dynacache.cluster.placement.table import FACTORS_PARTITION_LIMIT
 from dynacache.namespaces.names import prefix, qualify, with_factor
 from dynacache.storage.engine import TAKEN, WITNESSED
 from dynacache.storage.eviction.groups import GroupSettings
+from dynacache.storage.merkle.contributions import key_hash
 from dynacache.storage.records import is_tombstone
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
@@ -309,3 +310,13 @@ def test_clean_up_applies_deferred_tree_updates_in_slices() -> None:
         waiting.append(len(engine.store.index.pending))
     assert waiting[0] > waiting[1] > 128 >= waiting[-1]
     assert all(map(engine.replica.check_trees, range(128)))
+
+
+def test_a_batch_returns_and_counts_only_the_values_that_fit():
+    engine, keys = engine_of(), list(map(key_of, range(6)))
+    records = [value(10), value(10, ttl_ms=1), tombstone(), value(900), value(10)]
+    for key, record in zip(keys, records, strict=False):
+        engine.put(0, key, record)
+    assert engine.get_values([0] * 6, keys, START_MS + 1, 500) == [records[0], None, None, None, records[4], None]
+    assert (engine.hits, engine.misses) == (2, 0)
+    assert list(engine.groups.default.reads) == [key_hash(keys[0]), key_hash(keys[4])]

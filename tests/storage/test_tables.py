@@ -86,6 +86,9 @@ class Tables(RuleBasedStateMachine):
         table, model = self.table, self.model
         assert {(shard, key): record for shard in range(2) for key, record in table.items(shard)} == model
         assert all(type(table.get(*place)) is type(record) for place, record in model.items())
+        places = [(number % 2, key_of(number // 2)) for number in range(90)]
+        shards, keys = map(list, zip(*places, strict=True))
+        assert list(table.get_many(shards, keys, list(map(tables.key_hash, keys)))) == list(map(model.get, places))
         assert sorted((shard, key) for shard in range(2) for key in table.walk(shard)) == sorted(model)
         assert timers_of(table) == {place: due_of(record) for place, record in model.items() if due_of(record)}
         size_bytes = sum(stored_bytes(key, record) for (_, key), record in model.items())

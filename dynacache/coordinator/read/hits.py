@@ -7,6 +7,7 @@ forwarding, quorums and errors all stay on the general path.
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import compress
 
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import key_hash, layout_in, partition_of_key
@@ -46,7 +47,9 @@ class Hits:
             self.reader.refuse()
         flags: list[int] = [0] * len(keys)
         payloads: list[bytes | None] = [None] * len(keys)
-        found, room_bytes = [], HIT_LIMIT_BYTES * len(keys)
+        places: list[int] = []
+        partitions: list[int] = []
+        wanted: list[bytes] = []
         busy, shift, now_ms = self.key_order.lanes.get(connection, ()), self.cluster.partition_shift, turn.now_ms
         serves_default = self._serves(self.namespaces.default or DEFAULTS, level)
         for place, key in enumerate(keys):
@@ -55,7 +58,12 @@ class Hits:
                 continue
             partition = key_hash(key) >> shift if key[0] else partition_of_key(placed, shift)
             route = routes.table[partition] or routes.route(partition)
-            record = store.get(partition, placed, now_ms, room_bytes) if route.coordinates and route.complete else None
+            if route.coordinates and route.complete:
+                places.append(place)
+                partitions.append(partition)
+                wanted.append(placed)
+        records = store.get_values(partitions, wanted, now_ms, HIT_LIMIT_BYTES * len(keys))
+        for place, placed, record in zip(places, wanted, records, strict=True):
             if record is None:
                 continue
             offset = HEADER_BYTES + 16 * record[3]
@@ -63,10 +71,9 @@ class Hits:
                 offset = value_start(record[2], record, offset)
                 if record[2] & SLIDING:
                     turn.sliding[placed] = record
-            room_bytes -= len(record)
             flags[place], payloads[place] = record[2] & PAYLOAD_FLAGS, record[offset:]
-            found.append(key)
-        turn.reply_bytes += HIT_LIMIT_BYTES * len(keys) - room_bytes
+        found = [keys[place] for place in compress(places, records)]
+        turn.reply_bytes += sum(map(len, filter(None, records)))
         turn.counters.reads += len(found)
         turn.counters.hits += len(found)
         self.reader.asker.earn(len(found))

@@ -13,7 +13,7 @@ from dynacache.storage.eviction.groups import GroupSettings
 from dynacache.storage.merkle.contributions import key_hash
 from tests.storage.builders import START_MS, engine_of, key_of, timers_of, tombstone, value
 
-CALLS_LIMIT = 22
+CALLS_LIMIT = 19
 """Function calls for an insertion in a full store, and the eviction that makes room for it."""
 
 
