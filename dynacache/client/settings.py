@@ -36,6 +36,8 @@ class Settings:
     near_cache: NearCache | None = attrs.field(default=None, kw_only=True)
     tls: Any = None
     """The ``tls`` argument, or None. A pool replaces it by an ``ssl.SSLContext``."""
+    aliases: Mapping[Address, Address] = attrs.field(factory=dict, kw_only=True)
+    """Where to connect in place of an address. The certificate must still be valid for the original."""
 
 
 def parse_settings(addresses: object, connections: int, connections_limit: int, **arguments: Any) -> Settings:

@@ -59,16 +59,19 @@ class Lookup:
     """The socket addresses of a host. A name is resolved in a daemon thread, since getaddrinfo has no timeout."""
 
     address: Address
+    alias: Address | None = None
+    """The address to look up instead."""
     found: list[tuple[int, Any]] | None = attrs.field(default=None, init=False)
     """(family, socket address) pairs; None until the lookup has finished."""
     error: str = attrs.field(default="the host has no address", init=False)
 
     def __attrs_post_init__(self) -> None:
         """Start the lookup, unless the host is an IP address."""
+        address = self.alias or self.address
         for family in (socket.AF_INET, socket.AF_INET6):
             with contextlib.suppress(OSError, ValueError):
-                socket.inet_pton(family, self.address[0])
-                self.found = [(family, self.address)]
+                socket.inet_pton(family, address[0])
+                self.found = [(family, address)]
                 return
         try:
             threading.Thread(target=self._resolve, name="dynacache-lookup", daemon=True).start()
@@ -76,8 +79,9 @@ class Lookup:
             self._resolve()
 
     def _resolve(self) -> None:
+        address = self.alias or self.address
         try:
-            self.found = [(each[0], each[4]) for each in socket.getaddrinfo(*self.address, type=socket.SOCK_STREAM)]
+            self.found = [(each[0], each[4]) for each in socket.getaddrinfo(*address, type=socket.SOCK_STREAM)]
         except (OSError, ValueError) as error:
             self.error, self.found = str(error), []
 
@@ -115,7 +119,8 @@ class Link:
         self.protocol = ClientProtocol(self._initiator())
         self._detour = detour = Detour.to(self.endpoint, self.router)
         through = detour.next_address(True) if detour and self.router.is_direct is False else None
-        self._lookup = Lookup(through or self.endpoint.address)
+        address = through or self.endpoint.address
+        self._lookup = Lookup(address, self.settings.aliases.get(address))
 
     @property
     def in_flight(self) -> int:
