@@ -3,7 +3,7 @@
 import contextlib
 import socket
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 import attrs
 import trio
@@ -18,6 +18,8 @@ from dynacache.security.tls.session import HANDSHAKE_BYTE
 from dynacache.server.access import Access
 from dynacache.server.server import Server
 from dynacache.server.tls_stream import TlsStream
+
+_LOOPBACK: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 def address_of(stream: trio.SocketStream | TlsStream) -> str:
@@ -62,9 +64,15 @@ async def accept_stream(
 
 
 def local_client(server: Server) -> AsyncClient:
-    """Return a lazy client with the node's own secret and certificate, which follows their rotation."""
-    access = server.access
+    """Return a lazy client with the node's own secret and certificate, which follows their rotation.
+
+    It reaches this node where it listens: behind NAT, or with stale DNS, the advertised address may not lead back.
+    """
+    access, listener = server.access, server.loop.listener
+    assert listener is not None
+    host, port = listener.address
     client = connect(format_address(*server.address), secret=access.secret, tls=access.outbound, lazy=True)
+    client.config = attrs.evolve(client.config, aliases={client.config.addresses[0]: (_LOOPBACK.get(host, host), port)})
 
     def follow() -> None:
         if (client.config.secret, client.config.tls) != (access.secret, access.outbound):
