@@ -217,6 +217,9 @@ class Admission:
         input_bytes = flow.partial_bytes + len(flow.backlog) * (flow.request_bytes + MESSAGE_BYTES)
         self._charge(flow, reserved_bytes + connection.output_bytes, input_bytes)
         is_uploading = flow.partial_bytes > SMALL_BYTES and not flow.backlog
+        if flow.queue is self._input and not is_uploading:  # a dialect can finish with what it has read
+            del self._input.waiting[flow]
+            flow.queue = None
         if is_uploading and self.is_input_full and flow.queue is None and self._uploader is not flow:
             if self._uploader is None and (granted is self._input or not self._input.waiting):
                 self._uploader = flow

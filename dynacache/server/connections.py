@@ -34,6 +34,18 @@ def _ignore(_: DynacacheError | None) -> None:
 
 
 @dataclass(eq=False, slots=True)
+class Traffic:
+    """The counts that some connections share. HTTP has its own."""
+
+    clients: int = 0
+    """Open now. The other fields count from the start."""
+    accepted: int = 0
+    refused: int = 0
+    received_bytes: int = 0
+    sent_bytes: int = 0
+
+
+@dataclass(eq=False, slots=True)
 class Connection:
     """One connection, from accept or connect to close."""
 
@@ -51,6 +63,7 @@ class Connection:
     """The remote address."""
     tls: TlsSession | None = None
     """If set, `feed` decrypts, and `output` holds ciphertext."""
+    traffic: Traffic = field(default_factory=Traffic)
 
     grant: Grant | None = field(default=None, init=False)
     """The credential of an accepted connection, if the cluster has a secret."""

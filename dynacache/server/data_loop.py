@@ -108,8 +108,8 @@ class DataLoop:
     admission: Admission = field(init=False)
     meter: RequestMeter | None = field(default=None, init=False)
     """None while metrics are off."""
-    dialects: DialectListener | None = field(default=None, init=False)
-    """The listener of clients that speak another protocol."""
+    dialects: list[DialectListener] = field(default_factory=list, init=False)
+    """The listeners of clients that speak other protocols."""
     throttled: bool = field(default=False, init=False)
     """Read little from clients, so that cleanup keeps up with writes.
 
@@ -127,7 +127,6 @@ class DataLoop:
     _shared_until_s: float = field(default=0.0, init=False)
     _pauses: PauseWatch = field(default_factory=PauseWatch, init=False)
     _turns: int = field(default=0, init=False)
-    _received_bytes: int = field(default=0, init=False)
     _lag_s_max: float = field(default=0.0, init=False)
 
     def __post_init__(self) -> None:
@@ -148,20 +147,20 @@ class DataLoop:
         transport = self.transport
         return LoopStatistics(
             turns=self._turns,
-            received_bytes=self._received_bytes,
-            sent_bytes=transport.sent_bytes,
+            received_bytes=transport.traffic.received_bytes,
+            sent_bytes=transport.traffic.sent_bytes,
             connections=len(transport.by_number),
             clients=transport.clients,
-            accepted=transport.accepted,
-            refused=transport.refused,
+            accepted=transport.traffic.accepted,
+            refused=transport.traffic.refused,
             lag_s_max=self._lag_s_max,
         )
 
     def figures(self) -> dict[str, float]:
         """Return the metrics for TCP traffic and pauses."""
         return {
-            "network_received_bytes": self._received_bytes,
-            "network_sent_bytes": self.transport.sent_bytes,
+            "network_received_bytes": self.transport.traffic.received_bytes,
+            "network_sent_bytes": self.transport.traffic.sent_bytes,
             "clients_disconnected_stalled": self.admission.disconnected,
             "pause_recent_ms": round(self._pauses.recent_s(monotonic_now()) * 1000, 3),
             "pauses_long": self._pauses.long,
@@ -251,9 +250,10 @@ class DataLoop:
         if now_s - self._due_s > LAG_NOTICE_S:
             self._note_lag(now_s - self._due_s)
         received = self._receive_all(events, now_s) if events else []
-        admission, dialects = self.admission, self.dialects
-        if dialects is not None and dialects.due_s <= now_s:
-            received += dialects.resume(now_s)
+        admission = self.admission
+        for dialect in self.dialects:
+            if dialect.due_s <= now_s:
+                received += dialect.resume(now_s)
         if admission.flows:
             received += admission.resume(now_s)
         pending = self.transport.inputs
@@ -268,8 +268,9 @@ class DataLoop:
         if admission.flows:
             ended_s = monotonic_now()
             due_s = min(due_s, max(ended_s, admission.next_deadline(ended_s)))
-        if dialects is not None and dialects.due_s < due_s:
-            due_s = max(dialects.due_s, monotonic_now())
+        for dialect in self.dialects:
+            if dialect.due_s < due_s:
+                due_s = max(dialect.due_s, monotonic_now())
         self._due_s = min(self._sweep_due_s, due_s)
 
     def deliver(self, effects: Effects) -> None:
@@ -287,7 +288,7 @@ class DataLoop:
         transport, admission, meter = self.transport, self.admission, self.meter
         by_descriptor, buffer = transport.by_descriptor, self._buffer
         portion = buffer[: THROTTLED_BYTES // len(events)] if self.throttled else buffer
-        limit_bytes = budget_bytes = self.network.turn_limit_bytes
+        budget_bytes = self.network.turn_limit_bytes
         for descriptor, mask in events:
             connection = by_descriptor.get(descriptor)
             if connection is None:
@@ -311,6 +312,7 @@ class DataLoop:
                 continue
             data = buffer[:count]
             budget_bytes -= count
+            connection.traffic.received_bytes += count
             connection.heard_s = now_s
             try:
                 messages = connection.feed(data) if connection.open else transport.greet(connection, bytes(data))
@@ -323,7 +325,6 @@ class DataLoop:
                 messages = admission.offer(connection, messages, count)
             if messages:
                 received.append((connection.number, messages))
-        self._received_bytes += limit_bytes - budget_bytes
         return received
 
     def _serve_writable(self, connection: Connection, received: list[Received]) -> None:
@@ -406,8 +407,10 @@ class DataLoop:
                 self.transport.accept(socket)
             if listener.paused:
                 self.transport.poller.unregister(descriptor)
-        elif self.dialects is not None and descriptor == self.dialects.descriptor:
-            self.dialects.accept()
+        else:
+            for dialect in self.dialects:
+                if descriptor == dialect.descriptor:
+                    dialect.accept()
 
     def _note_lag(self, lag_s: float) -> None:
         self._lag_s_max = max(self._lag_s_max, lag_s)

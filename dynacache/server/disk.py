@@ -157,7 +157,7 @@ class Disk:
             loop.deliver(effects)
         if self._is_serving:
             self._follow_pause()
-            if core.has_news or loop.admission.flows or loop.dialects is not None:
+            if core.has_news or loop.admission.flows or loop.dialects:
                 loop.wake()
 
     async def _write_rest(self) -> OSError | None:

@@ -95,9 +95,9 @@ class Monitor:
             + engine.admission.promised_bytes
             - engine.groups.evictable_bytes,
             "hints_pending": sum(node.hints.counts().values()),
-            "other_connections": len(transport.by_number) - transport.clients,
-            "connections_accepted": transport.accepted,
-            "connections_refused": transport.refused,
+            "other_connections": sum(not each.is_client for each in transport.by_number.values()),
+            "connections_accepted": transport.traffic.accepted,
+            "connections_refused": transport.traffic.refused,
             "gossip_received_bytes": gossip.bytes_received,
             "gossip_sent_bytes": gossip.bytes_sent,
             "probes": gossip.probes,

@@ -22,7 +22,7 @@ from dynacache.events import Address, Blocked, Connected, ConnectionId, Disconne
 from dynacache.parsing import format_address
 from dynacache.security.tls.session import HANDSHAKE_BYTE, TlsSession
 from dynacache.server.access import Access, secret_grant
-from dynacache.server.connections import Connection, advance_hello, overdue
+from dynacache.server.connections import Connection, Traffic, advance_hello, overdue
 from dynacache.server.poller import READABLE, WRITABLE, Poller
 from dynacache.server.tls_stream import HANDSHAKE_LIMIT_BYTES
 from dynacache.types import NodeId, Role
@@ -90,10 +90,7 @@ class Transport:
     by_number: dict[ConnectionId, Connection] = field(default_factory=dict, init=False)
     inputs: list[Input] = field(default_factory=list, init=False)
     """Inputs for the core's next turn."""
-    clients: int = field(default=0, init=False)
-    accepted: int = field(default=0, init=False)
-    refused: int = field(default=0, init=False)
-    sent_bytes: int = field(default=0, init=False)
+    traffic: Traffic = field(default_factory=Traffic, init=False)
     lost: Callable[[Connection], None] = field(default=lambda _: None, init=False)
     """Called when a connection's socket is closed."""
     link_limit_bytes: float = field(default=float("inf"), init=False)
@@ -103,18 +100,23 @@ class Transport:
     _strangers: Strangers = field(default_factory=Strangers, init=False)
     _last_number: int = field(default=0, init=False)
 
+    @property
+    def clients(self) -> int:
+        """The open connections that count toward ``network.client_limit``."""
+        return self.traffic.clients
+
     def adopt(
         self,
         socket: Socket,
-        hello: Acceptor | Initiator,
+        hello: Acceptor | Initiator | None,
         expected_node_id: NodeId | None = None,
         ended: Callable[[DynacacheError | None], None] | None = None,
         tls: TlsSession | None = None,
     ) -> Connection:
         """Take over a connected, non-blocking socket. An initiator sends its first message at once."""
-        self._last_number += 1
+        self._last_number = number = self._last_number + 1
         connection = Connection(
-            self._last_number, socket, socket.fileno(), hello, monotonic_now(), expected_node_id, tls=tls
+            number, socket, socket.fileno(), hello, monotonic_now(), expected_node_id, tls=tls, traffic=self.traffic
         )
         connection.address, connection.ended = _peer_address(socket), ended or connection.ended
         self.by_descriptor[connection.descriptor] = connection
@@ -126,9 +128,9 @@ class Transport:
 
     def accept(self, socket: Socket) -> Connection | None:
         """Take over an accepted socket, or close it if there are too many."""
-        self.accepted += 1
+        self.traffic.accepted += 1
         if len(self.by_number) >= self.network.client_limit + PEER_RESERVE:
-            self.refused += 1
+            self.traffic.refused += 1
             socket.close()
             return None
         if len(self._strangers) >= self.network.handshake_limit:
@@ -145,7 +147,7 @@ class Transport:
         """Open an accepted connection without a handshake. Its dialect authenticates the client."""
         connection.hello, connection.open, connection.is_client = None, True, True
         connection.high_water_bytes = self.network.client_high_water_bytes
-        self.clients += 1
+        connection.traffic.clients += 1
         self.inputs.append(Connected(connection.number, Role.CLIENT, None, outbound=False))
         self.set_stranger(connection, is_stranger)
 
@@ -203,7 +205,7 @@ class Transport:
         if hello.role is Role.CLIENT and not connection.outbound:
             if self.clients >= self.network.client_limit:
                 raise Overloaded(f"too many clients: network.client_limit is {self.network.client_limit}")
-            self.clients += 1
+            connection.traffic.clients += 1
             connection.reader.message_limit_bytes = self.request_limit_bytes
         connection.admit(self.network)
         grant = connection.grant
@@ -240,7 +242,7 @@ class Transport:
             except OSError:
                 self.lose(connection)
                 return
-            self.sent_bytes += sent
+            connection.traffic.sent_bytes += sent
             if sent == size:
                 return
             connection.progress_s = monotonic_now()
@@ -262,7 +264,7 @@ class Transport:
             except OSError:
                 self.lose(connection)
                 return
-            self.sent_bytes += sent
+            connection.traffic.sent_bytes += sent
             connection.output_bytes -= sent
             connection.progress_s = monotonic_now()
             if sent < len(piece):
@@ -319,7 +321,7 @@ class Transport:
 
     def refuse(self, connection: Connection, error: DynacacheError) -> None:
         """Send the error, then close."""
-        self.refused += 1
+        connection.traffic.refused += 1
         self.access.refused(error, format_address(*connection.address))
         if isinstance(connection.hello, Initiator):
             if connection.tls is not None:
@@ -352,7 +354,7 @@ class Transport:
         if connection.hello is None:
             self.inputs.append(Disconnected(connection.number, connection.node_id))
             if connection.is_client:
-                self.clients -= 1
+                connection.traffic.clients -= 1
         connection.ended(connection.error)
 
     def hang_up(self, connection: Connection) -> None:

@@ -45,7 +45,7 @@ class RespListener:
     def __post_init__(self) -> None:
         self.descriptor = self.listener.descriptor
         self.loop.transport.poller.register(self.descriptor)
-        self.loop.dialects = self
+        self.loop.dialects.append(self)
 
     def accept(self) -> None:
         """Take the connections that are waiting."""
