@@ -10,14 +10,14 @@ from dynacache.server.workers.lifeline import work
 
 def run_node(config: Config, *services: Callable[[Server], Service]) -> int:
     """Be a node until it is stopped, and return the exit code."""
-    if config.http.port is not None:
-        from dynacache.gateway.http.service import HttpService
-
-        services += (HttpService,)
     if config.resp.port is not None:
         from dynacache.gateway.resp.service import RespService
 
         services += (RespService,)
+    if config.http.port is not None:
+        from dynacache.gateway.http.service import HttpService
+
+        services += (HttpService,)
     return run(config, services=services)
 
 

@@ -43,7 +43,7 @@ INTEGER_MAX: Final = 2**64 - 1
 _TOO_LARGE: Final = f"a value can be at most {VALUE_LIMIT_BYTES} bytes"
 _TAG_OPENS: Final = ord("{")
 """A key that begins with this may have a hash tag, and is escaped."""
-_SET, _FROZENSET = 7, 8
+SET, FROZENSET = 7, 8
 """Extension types."""
 TUPLE: Final = 9
 """The extension type of a tuple in a loaded value (`dynacache.client.patterns.exact`)."""
@@ -164,7 +164,7 @@ def _extended(value: object) -> msgpack.ExtType:
     if isinstance(value, set | frozenset):
         header = msgpack.Packer(buf_size=8).pack_array_header(len(value))
         return msgpack.ExtType(
-            _SET if isinstance(value, set) else _FROZENSET, header + b"".join(sorted(map(_pack, value)))
+            SET if isinstance(value, set) else FROZENSET, header + b"".join(sorted(map(_pack, value)))
         )
     if isinstance(value, int):
         raise OverflowError  # msgpack passes on the integers that it cannot pack
@@ -172,7 +172,7 @@ def _extended(value: object) -> msgpack.ExtType:
 
 
 def _extension(code: int, data: bytes, depth: int = 0, serializer: Any = None) -> Any:
-    if code not in (_SET, _FROZENSET, TUPLE):
+    if code not in (SET, FROZENSET, TUPLE):
         return decode_extension(code, data, serializer)
     if depth >= DEPTH_LIMIT:
         raise ValueError("sets or tuples are nested too deeply")
@@ -180,7 +180,7 @@ def _extension(code: int, data: bytes, depth: int = 0, serializer: Any = None) -
     if code == TUPLE:
         return tuple(msgpack.unpackb(data, strict_map_key=False, ext_hook=inner))
     members = msgpack.unpackb(data, use_list=False, strict_map_key=False, ext_hook=inner)
-    return set(members) if code == _SET else frozenset(members)
+    return set(members) if code == SET else frozenset(members)
 
 
 def _in_order(value: Any) -> Any:

@@ -1,7 +1,6 @@
-"""What every gateway needs: TLS on its connections, a client of the cluster, and that client limited to a token."""
+"""What every gateway needs: a client of the cluster, and that client limited to a token."""
 
 import contextlib
-import socket
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -11,56 +10,13 @@ import trio
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.client import AsyncClient, AsyncOperations, connect
 from dynacache.client.io.asynchronous.session import AsyncSession
-from dynacache.errors import DynacacheError, TlsFailed, UnavailableError
+from dynacache.errors import DynacacheError, UnavailableError
 from dynacache.parsing import format_address
 from dynacache.security.grants import Grant
-from dynacache.security.tls.session import HANDSHAKE_BYTE
 from dynacache.server.access import Access
 from dynacache.server.server import Server
-from dynacache.server.tls_stream import TlsStream
 
 _LOOPBACK: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
-
-
-def address_of(stream: trio.SocketStream | TlsStream) -> str:
-    """Return the other end's address, for the log."""
-    try:
-        return format_address(*stream.socket.getpeername()[:2])
-    except OSError:
-        return "unknown"
-
-
-async def accept_stream(
-    server: Server, stream: trio.SocketStream, refusal: bytes = b""
-) -> trio.SocketStream | TlsStream:
-    """Return the stream to serve: with TLS if the client begins with it, and plain if that is allowed.
-
-    Raises TlsFailed, after logging it. A plain client that is refused is sent ``refusal`` first.
-    """
-    tls, timeout_s, address = server.access.tls, server.config.network.hello_timeout_s, address_of(stream)
-    if tls is None:
-        return stream
-    try:
-        with trio.move_on_after(timeout_s):
-            server.loop.share()
-            if not (first := await stream.socket.recv(1, socket.MSG_PEEK)):
-                raise trio.BrokenResourceError
-            if first[0] == HANDSHAKE_BYTE:
-                secured = TlsStream(stream, tls.accept())
-                server.loop.share()
-                await secured.shake_hands()
-                return secured
-            if not tls.is_required:
-                return stream
-            await stream.receive_some()  # closing on unread data would reset the connection
-            await stream.send_all(refusal)
-            raise TlsFailed("this node requires TLS")
-        raise TlsFailed(f"no handshake within {timeout_s:g} s")
-    except TlsFailed as error:
-        server.access.refused(error, address)
-        raise
-    except (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
-        raise TlsFailed("the connection was closed") from None  # a health check does this, so it is not logged
 
 
 def local_client(server: Server) -> AsyncClient:

@@ -12,6 +12,7 @@ from dynacache.observability.readings import Window
 
 RECENT_S: Final = 5.0
 """The period that rates, percentiles and the hit ratio cover."""
+HISTORY_S: Final = 900
 HOT_KEYS_SHOWN: Final = 10
 
 _CURRENT: Final = {

@@ -30,6 +30,7 @@ from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import Acceptor, Initiator
 from tests.fuzz.backups import backup_files, backup_seeds
 from tests.fuzz.data_directory import data_directory, data_directory_seeds
+from tests.fuzz.http_protocol import http_parser, http_seeds, http_values
 from tests.fuzz.redis_protocol import resp_commands, resp_parser, resp_seeds
 
 KINDS = sorted(value for name, value in vars(wire).items() if name.isupper() and type(value) is int and value < 80)
@@ -277,6 +278,8 @@ TARGETS: tuple[Callable[[bytes], None], ...] = (
     data_directory,
     resp_parser,
     resp_commands,
+    http_parser,
+    http_values,
 )
 
 
@@ -297,4 +300,5 @@ def seeds() -> list[bytes]:
     found += [bytes((TARGETS.index(backup_files),)) + seed for seed in backup_seeds()]
     found += [bytes((TARGETS.index(data_directory),)) + seed for seed in data_directory_seeds()]
     found += [bytes((TARGETS.index(each),)) + seed for each in (resp_parser, resp_commands) for seed in resp_seeds()]
+    found += [bytes((TARGETS.index(http_parser),)) + seed for seed in http_seeds()]
     return found

@@ -106,7 +106,7 @@ def test_other_addresses_need_a_secret() -> None:
 
 
 def test_nothing_is_imported_while_http_is_off() -> None:
-    code = "import sys, dynacache.cli.app, dynacache.server.server; exit('starlette' in sys.modules)"
+    code = "import sys, dynacache.cli.app, dynacache.server.server; exit('httptools' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True, cwd=ROOT)
 
 
@@ -166,7 +166,7 @@ def test_slow_and_broken_clients_are_disconnected(impatient) -> None:
         head("PUT /cache/slow", "content-length: 10") + b"half": b"HTTP/1.1 408",
         head("PUT /cache/slow", "content-length: 10000000000"): b"HTTP/1.1 413",
         head("GET /healthz", "connection: upgrade", "upgrade: h2c", "http2-settings: "): b"HTTP/1.1 200",
-        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n": b"HTTP/1.1 404",
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n": b"HTTP/1.1 400",
         b"GET /\xff HTTP/1.1\r\nhost: localhost\r\n\r\n": b"HTTP/1.1 400",
         head("GET /healthz", "connection: upgrade", "upgrade: websocket"): b"HTTP/1.1 200",
         b"\x16\x03\x01 not HTTP\r\n\r\n": b"HTTP/1.1 400",

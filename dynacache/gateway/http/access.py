@@ -8,34 +8,36 @@ pointing its own host name at 127.0.0.1 (DNS rebinding). The headers that browse
 
 import ipaddress
 import re
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import lru_cache
 from typing import Final
-
-import attrs
-from starlette.datastructures import Headers
-from starlette.requests import Request
 
 from dynacache.errors import AuthenticationFailed
 from dynacache.gateway.http.endpoints import Endpoint, Gateway
 from dynacache.gateway.http.problems import Problem
-from dynacache.gateway.security import restricted
 from dynacache.parsing import format_address
 from dynacache.server.access import secret_grant
+from dynacache.server.connections import Connection
 
-TLS_SESSION: Final = "tls_session"
-"""In a connection's state: its `TlsSession`, if it has one."""
 _CHALLENGE: Final = {"www-authenticate": 'Bearer realm="dynacache"'}
 
 
-def check_access(gateway: Gateway, endpoint: Endpoint, request: Request) -> Gateway:
-    """Return the gateway as the request's credential may use it. Raises a Problem, PermissionDenied or NotReady."""
-    access, session = gateway.server.access, request.scope.get("state", {}).get(TLS_SESSION)
+def check_access(
+    gateway: Gateway, endpoint: Endpoint, headers: Mapping[str, str], hosts: list[str], connection: Connection
+) -> Gateway:
+    """Return the gateway as the request's credential may use it. Raises a Problem, PermissionDenied or NotReady.
+
+    ``hosts`` has the ``Host`` header, and then the host of an absolute target.
+    """
+    access, session = gateway.server.access, connection.tls
     if distrust := access.withdrawal(None, session):
-        raise _withdrawn(distrust)
+        raise withdrawn(distrust)
     if not gateway.secrets:
-        _check_origin(request.headers)
+        _check_origin(headers, hosts)
         return gateway
-    address = format_address(*request.client) if request.client else "unknown"
-    scheme, _, credential = request.headers.get("authorization", "").partition(" ")
+    address = format_address(*connection.address)
+    scheme, _, credential = headers.get("authorization", "").partition(" ")
     given = credential.strip(" ").encode("latin-1") if scheme.lower() == "bearer" else b""
     try:
         grant = access.authenticate(given, address, _secrets(gateway))
@@ -51,8 +53,7 @@ def check_access(gateway: Gateway, endpoint: Endpoint, request: Request) -> Gate
             raise withdrawal
 
     access.check_rule(grant, endpoint.rule, f"{endpoint.method} {endpoint.path}", address)
-    client = restricted(gateway.client, access, grant, address)
-    return attrs.evolve(gateway, client=client, check_credential=check_credential)
+    return replace(gateway, token=None if grant.is_root else grant, address=address, check_credential=check_credential)
 
 
 def check_access_again(gateway: Gateway) -> None:
@@ -60,10 +61,11 @@ def check_access_again(gateway: Gateway) -> None:
     try:
         gateway.check_credential()
     except AuthenticationFailed as error:
-        raise _withdrawn(error) from None
+        raise withdrawn(error) from None
 
 
-def _withdrawn(error: AuthenticationFailed) -> Problem:
+def withdrawn(error: AuthenticationFailed) -> Problem:
+    """Return the problem for a credential that was good earlier."""
     return Problem(401, "AuthenticationFailed", str(error), headers={**_CHALLENGE, "connection": "close"})
 
 
@@ -72,17 +74,19 @@ def _secrets(gateway: Gateway) -> list[str]:
     return [secret.strip() for secret in gateway.secrets if secret.strip()]
 
 
-def _check_origin(headers: Headers) -> None:
-    host = headers.get("host", "localhost").lower()
-    if not _cannot_be_rebound(re.sub(r":\d*$", "", host)):
-        detail = f"Host: got {host!r:.80}, but a node without a secret answers only to localhost and IP addresses"
-        raise Problem(403, "Forbidden", detail)
+def _check_origin(headers: Mapping[str, str], hosts: list[str]) -> None:
+    for host in map(str.lower, hosts):
+        if not _cannot_be_rebound(host):
+            detail = f"Host: got {host!r:.80}, but a node without a secret answers only to localhost and IP addresses"
+            raise Problem(403, "Forbidden", detail)
     is_same_origin = headers.get("origin", f"http://{host}").lower() == f"http://{host}"
     if not is_same_origin or headers.get("sec-fetch-site", "none") not in ("none", "same-origin"):
         raise Problem(403, "Forbidden", "requests from web pages of another origin are not allowed")
 
 
-def _cannot_be_rebound(name: str) -> bool:
+@lru_cache(16)
+def _cannot_be_rebound(host: str) -> bool:
+    name = re.sub(r":\d*$", "", host)
     try:
         ipaddress.ip_address(name.strip("[]"))
     except ValueError:

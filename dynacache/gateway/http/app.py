@@ -1,44 +1,90 @@
-"""The ASGI application: routes a request, checks access, reads the body, and turns errors into problem documents."""
+"""Routes a request, checks it and its credential, and runs its handler."""
 
+import inspect
 import re
-import traceback
+from collections.abc import Callable
 from typing import Final
 
-import attrs
-from starlette.requests import ClientDisconnect
-from starlette.responses import Response
-from starlette.routing import Match, Route
-from starlette.types import Receive, Scope, Send
-
-from dynacache.errors import DynacacheError
-from dynacache.events import Note
+from dynacache.errors import InvalidRequest
 from dynacache.gateway.http.access import check_access, check_access_again
 from dynacache.gateway.http.api.operations import PREFIX
-from dynacache.gateway.http.bodies import BUFFERED_BODIES, BoundedRequest, Buffers
-from dynacache.gateway.http.endpoints import Endpoint, Gateway
-from dynacache.gateway.http.problems import Problem, problem_of
+from dynacache.gateway.http.endpoints import Endpoint, Gateway, Steps
+from dynacache.gateway.http.messages import Request, Response, bare_response
+from dynacache.gateway.http.problems import Problem
 from dynacache.gateway.http.routes import ENDPOINTS
+from dynacache.server.connections import Connection
 
-AUTHENTICATED: Final = "authenticated"
-"""In a connection's state: the function to call when a request has passed the access check."""
-
-_HEADERS: Final = {
-    b"cache-control": b"no-store",
-    b"content-security-policy": b"default-src 'self'; frame-ancestors 'none'",
-    b"cross-origin-resource-policy": b"same-origin",
-    b"x-content-type-options": b"nosniff",
-}
-"""Sent unless the handler sets its own."""
+_KEY: Final = "{key:path}"
+_ABSOLUTE: Final = re.compile(rb"https?://([^/?#@]+)(?=$|[/?])/?", re.IGNORECASE)
 
 
-def _routes() -> dict[str, list[tuple[Route, Endpoint]]]:
-    """Index the routes by path, those with parameters under "". `/cache` is short for `/api/v1/cache`."""
-    routes: dict[str, list[tuple[Route, Endpoint]]] = {}
+def _routes() -> dict[str, dict[str, Endpoint]]:
+    """Index the routes by path and method. `/cache` is short for `/api/v1/cache`."""
+    routes: dict[str, dict[str, Endpoint]] = {}
     for endpoint in ENDPOINTS:
-        for path in dict.fromkeys((endpoint.path, endpoint.path.replace(PREFIX, "/cache"))):
-            route = Route(path, endpoint.handler, methods=[endpoint.method])
-            routes.setdefault("" if "{" in path else path, []).append((route, endpoint))
+        for path in (endpoint.path, endpoint.path.replace(PREFIX, "/cache")):
+            for method in ("GET", "HEAD") if endpoint.method == "GET" else (endpoint.method,):
+                routes.setdefault(path, {})[method] = endpoint
     return routes
+
+
+_EXACT: Final = {path: methods for path, methods in _routes().items() if not path.endswith(_KEY)}
+_KEYED: Final = {path.removesuffix(_KEY): methods for path, methods in _routes().items() if path.endswith(_KEY)}
+
+
+def respond(gateway: Gateway, request: Request, connection: Connection, trust: Callable[[], None]) -> Steps[Response]:
+    """Answer one request, or raise a Problem or a DynacacheError. ``trust`` is called if it passes the access check."""
+    if status := _malformed(request):
+        return bare_response(status)
+    hosts = [request.headers.get("host", "localhost")]
+    if absolute := _ABSOLUTE.match(request.target):
+        hosts.append(absolute[1].decode("latin-1"))
+        request.target = b"/" + request.target[absolute.end() :]
+    endpoint = _route(request)
+    request.is_write = request.is_write and not endpoint.is_read
+    if not endpoint.public:
+        gateway = check_access(gateway, endpoint, request.headers, hosts, connection)
+        trust()
+    if request.body or not request.is_complete:
+        yield 0 if endpoint.public else gateway.server.config.http.body_limit_bytes
+        _check_body(request)
+        check_access_again(gateway)  # the body may have taken long
+    result = endpoint.handler(gateway, request)
+    if isinstance(result, Response):
+        return result
+    response: Response = (yield result) if inspect.iscoroutine(result) else (yield from result)  # type: ignore[misc]
+    return response
+
+
+def _malformed(request: Request) -> int:
+    """Return the status for what RFC 9112 forbids and llhttp lets pass, or 0."""
+    host, coding = request.headers.get("host"), request.headers.get("transfer-encoding")
+    if request.version not in ("1.0", "1.1") or not request.target.isascii():
+        return 400
+    if (host is None and request.version == "1.1") or (host is not None and ", " in host):
+        return 400
+    if coding is None:
+        return 0
+    return 501 if coding.lower() != "chunked" else 400 if request.version == "1.0" else 0
+
+
+def _route(request: Request) -> Endpoint:
+    method, path = request.method.decode(), request.target.partition(b"?")[0].decode()
+    methods = _EXACT.get(path, {})
+    if method in methods:
+        return methods[method]
+    for start, keyed in _KEYED.items():
+        if path.startswith(start):
+            if method in keyed:
+                request.path_key = path[len(start) :].encode()
+                return keyed[method]
+            methods = methods | keyed
+    if not methods:
+        raise Problem(404, "UnknownRoute", f"no route {path!r:.80}; /openapi.json lists the routes")
+    if method == "POST" and path not in _EXACT:
+        raise _unknown_operation(path.partition("/cache/")[2])
+    allowed = ", ".join(sorted(methods))
+    raise Problem(405, "MethodNotAllowed", f"got {method}, expected {allowed}", headers={"allow": allowed})
 
 
 def _unknown_operation(path: str) -> Problem:
@@ -53,77 +99,15 @@ def _unknown_operation(path: str) -> Problem:
     return Problem(404, "UnknownRoute", f"no operation {path!r:.80}; expected one of {expected}")
 
 
-@attrs.define(eq=False)
-class App:
-    """Serves `ENDPOINTS` for one node."""
-
-    gateway: Gateway
-    _routes: dict[str, list[tuple[Route, Endpoint]]] = attrs.field(factory=_routes, init=False)
-    _buffers: Buffers = attrs.field(init=False)
-
-    def __attrs_post_init__(self) -> None:
-        self._buffers = Buffers(BUFFERED_BODIES * self.gateway.server.config.http.body_limit_bytes)
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
-        # Decoding would lose the bytes of a key that is not UTF-8.
-        scope["path"] = scope["raw_path"].decode("latin-1")
-        request = BoundedRequest(scope, receive, self._buffers)
-        try:
-            response = await self._respond(request)
-            if not await request.skip_body():
-                response.headers["connection"] = "close"
-            present = {name for name, _ in response.raw_headers}
-            response.raw_headers += [header for header in _HEADERS.items() if header[0] not in present]
-            responses = self.gateway.counts.responses
-            responses[response.status_code] = responses.get(response.status_code, 0) + 1
-            await response(scope, receive, send)
-        except ClientDisconnect:
-            pass
-        finally:
-            request.hold(0)
-
-    async def _respond(self, request: BoundedRequest) -> Response:
-        config, is_write = self.gateway.server.config, request.method not in ("GET", "HEAD")
-        try:
-            endpoint = self._route(request.scope)
-            is_write = is_write and not endpoint.is_read
-            gateway = self.gateway
-            if not endpoint.public:
-                gateway = check_access(gateway, endpoint, request)
-                request.scope.get("state", {}).get(AUTHENTICATED, bool)()
-            await request.read_body(
-                0 if endpoint.public else config.http.body_limit_bytes, config.http.client_timeout_s
-            )
-            request.check_body()
-            check_access_again(gateway)  # the body may have taken long
-            response = await endpoint.handler(gateway, request)
-            request.hold(len(getattr(response, "body", b"")), may_refuse=not is_write)
-            return response
-        except Problem as problem:
-            return problem.response()
-        except DynacacheError as error:
-            return problem_of(error, is_write=is_write).response()
-        except ClientDisconnect:
-            raise
-        except Exception:
-            self.gateway.server.log.write(Note("http.failed", {"traceback": traceback.format_exc()}, "error"))
-            return Problem(500, "InternalError", "see the node's log", may_have_applied=is_write).response()
-
-    def _route(self, scope: Scope) -> Endpoint:
-        allowed: set[str] = set()
-        for route, endpoint in self._routes.get(scope["path"], []) + self._routes[""]:
-            match, found = route.matches(scope)
-            if match is Match.FULL:
-                scope["path_params"] = found["path_params"]
-                return endpoint
-            if match is Match.PARTIAL:
-                allowed |= route.methods or set()
-        if not allowed:
-            raise Problem(404, "UnknownRoute", f"no route {scope['path']!r:.80}; /openapi.json lists the routes")
-        if scope["method"] == "POST" and scope["path"] not in self._routes:
-            raise _unknown_operation(scope["path"].partition("/cache/")[2])
-        methods = ", ".join(sorted(allowed))
-        raise Problem(
-            405, "MethodNotAllowed", f"got {scope['method']:.20}, expected {methods}", headers={"allow": methods}
-        )
+def _check_body(request: Request) -> None:
+    """Refuse a body that would be ignored, or mistaken for the whole, plain content."""
+    if not request.body:
+        return
+    if request.method not in (b"POST", b"PUT"):
+        raise InvalidRequest(f"a {request.method.decode()} request takes no body; put its arguments in the query")
+    if "content-range" in request.headers:
+        raise InvalidRequest("Content-Range: not supported; send the whole body")
+    coding = request.headers.get("content-encoding", "")
+    if not {"", "identity"}.issuperset(coding.lower().split(", ")):
+        detail = f"Content-Encoding: got {coding!r:.80}, expected an uncompressed body"
+        raise Problem(415, "UnsupportedEncoding", detail, headers={"accept-encoding": "identity"})

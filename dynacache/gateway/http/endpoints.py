@@ -1,47 +1,83 @@
 """What a module needs to contribute routes: it lists `Endpoint` objects, whose handlers receive the `Gateway`."""
 
-import json
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
+from collections import defaultdict
+from collections.abc import Callable, Coroutine, Generator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeVar
 
 import attrs
 import trio
-from starlette.requests import Request
-from starlette.responses import Response
 
-from dynacache.client.io.asynchronous.client import AsyncOperations
-from dynacache.errors import NotReady
+from dynacache.client.io.asynchronous.client import AsyncClient, AsyncOperations
+from dynacache.errors import NotReady, Overloaded
+from dynacache.gateway.http.messages import Request, Response
+from dynacache.gateway.http.shortcuts import Shortcuts
+from dynacache.gateway.security import restricted
 from dynacache.node import Node
+from dynacache.security.grants import Grant
 from dynacache.security.rules import Rule
+from dynacache.server.connections import Traffic
 from dynacache.server.server import Server
 
+BUFFERED_BODIES: Final = 8
+"""All requests together may hold this many times the limit of one body."""
+FREE_BYTES: Final = 64 * 1024
+"""A body up to this size is never refused for lack of memory."""
 
-@attrs.define
-class HttpCounts:
-    """The HTTP traffic of one node."""
+T = TypeVar("T")
+Steps = Generator[Any, Any, T]
+"""Work that runs in the data loop. It yields what it waits for:
 
-    connections: int = 0
-    """Open now. The other fields count from the start."""
-    accepted: int = 0
-    refused: int = 0
-    received_bytes: int = 0
-    sent_bytes: int = 0
-    responses: dict[int, int] = attrs.field(factory=dict)
-    """By status code."""
+- None: the next turn.
+- A list of calls: the local node's reply to each.
+- An integer: the request's body, which may have that many bytes.
+- A coroutine: its result, from a task.
+"""
 
 
-@attrs.define(eq=False)
+@dataclass(eq=False, slots=True)
+class Buffers:
+    """The memory that request and response bodies hold."""
+
+    limit_bytes: int
+    held_bytes: int = 0
+    _by_request: dict[Request, int] = field(default_factory=dict)
+
+    def hold(self, request: Request, size_bytes: int, *, may_refuse: bool = True) -> None:
+        """Set how much memory a request holds. Raises Overloaded if the others hold too much."""
+        before_bytes = self._by_request.pop(request, 0)
+        self.held_bytes -= before_bytes
+        if size_bytes > FREE_BYTES:
+            if may_refuse and size_bytes > before_bytes and self.held_bytes >= self.limit_bytes:
+                raise Overloaded("too many large HTTP requests are in progress on this node")
+            self._by_request[request] = size_bytes
+            self.held_bytes += size_bytes
+
+
+@dataclass(eq=False, slots=True)
 class Gateway:
-    """The local node, and a client of its cluster."""
+    """The local node and a client of its cluster. A request with a credential gets a copy that knows it."""
 
     server: Server
-    client: AsyncOperations
-    """For a request with a token, it sends only what the token allows."""
-    counts: HttpCounts = attrs.field(factory=HttpCounts)
-    stopping: trio.Event = attrs.field(factory=trio.Event)
+    root: AsyncClient
+    """It has the node's own rights."""
+    buffers: Buffers
+    shortcuts: Shortcuts
+    traffic: Traffic = field(default_factory=Traffic)
+    responses: dict[int, int] = field(default_factory=lambda: defaultdict(int))
+    """Counts by status."""
+    stopping: trio.Event = field(default_factory=trio.Event)
     """Set when the node begins to stop. A streaming response should end then."""
-    check_credential: Callable[[], None] = lambda: None
+    token: Grant | None = None
+    """None for all rights."""
+    address: str = ""
+    check_credential: Callable[[], None] = field(default=lambda: None)
     """Raises AuthenticationFailed once the request's credential has been withdrawn. Call it after a long wait."""
+
+    @property
+    def client(self) -> AsyncOperations:
+        """A client that sends only what the request's credential allows."""
+        return self.root if self.token is None else restricted(self.root, self.server.access, self.token, self.address)
 
     @property
     def secrets(self) -> tuple[str, ...]:
@@ -57,12 +93,12 @@ class Gateway:
         return self.server.node
 
 
-Handler = Callable[[Gateway, Request], Awaitable[Response]]
+Handler = Callable[[Gateway, Request], Response | Steps[Response] | Coroutine[Any, Any, Response]]
 
 
 @attrs.frozen
 class Endpoint:
-    """One method on one path. Path parameters reach the handler still percent-encoded."""
+    """One method on one path, which may end in ``{key:path}``."""
 
     method: str
     path: str
@@ -75,10 +111,3 @@ class Endpoint:
     """It changes nothing, although its method is not GET."""
     rule: Rule | None = None
     """What a token needs, besides the rules of the messages that the handler sends. Without it, tokens are denied."""
-
-
-def json_response(document: object, status: int = 200, headers: Mapping[str, str] | None = None) -> Response:
-    """Return a JSON response, which ends with a newline for the sake of terminals."""
-    text = json.dumps(document, ensure_ascii=False, allow_nan=False) + "\n"
-    # A lone surrogate has no UTF-8 form, and this error handler writes its JSON escape.
-    return Response(text.encode(errors="backslashreplace"), status, headers, "application/json")

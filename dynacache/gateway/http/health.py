@@ -1,26 +1,25 @@
 """Liveness and readiness probes."""
 
 from typing import Any, Final
-
-from starlette.requests import Request
-from starlette.responses import Response
+from urllib.parse import parse_qsl
 
 from dynacache.errors import InvalidRequest, NotReady
-from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
+from dynacache.gateway.http.endpoints import Endpoint, Gateway
+from dynacache.gateway.http.messages import Request, Response, json_response
 from dynacache.parsing import parse_bool
 
 
-async def _healthz(gateway: Gateway, request: Request) -> Response:
+def _healthz(gateway: Gateway, request: Request) -> Response:
     return json_response({"status": "alive"})
 
 
-async def _readyz(gateway: Gateway, request: Request) -> Response:
+def _readyz(gateway: Gateway, request: Request) -> Response:
     report = gateway.node.reports.ready()
     if not report["ready"]:
         raise NotReady(report["reason"])
+    query = dict(parse_qsl(request.target.partition(b"?")[2].decode(), True))
     complete, recovered = (
-        parse_bool(request.query_params.get(name, "false") or "true", name, InvalidRequest)
-        for name in ("complete", "recovered")
+        parse_bool(query.get(name, "false") or "true", name, InvalidRequest) for name in ("complete", "recovered")
     )
     if complete or (recovered and "awaited_members" not in report):
         if report["warming_partitions"]:

@@ -1,28 +1,31 @@
 """Prometheus metrics of this node, and statistics and the dashboard's snapshot of the whole cluster."""
 
 import math
+from collections import defaultdict
 from collections.abc import Mapping
+from dataclasses import asdict
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 import attrs
 import trio
 from prometheus_client import CollectorRegistry, generate_latest
-from starlette.requests import Request
-from starlette.responses import Response
 
 from dynacache.entropy import monotonic_now, wall_ms_now
-from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
+from dynacache.gateway.http.endpoints import Endpoint, Gateway
 from dynacache.gateway.http.members import ask_members, present_members
+from dynacache.gateway.http.messages import Request, Response, json_response
 from dynacache.gateway.http.problems import Problem
 from dynacache.observability.alerts import iso_time, merge_alerts
 from dynacache.observability.exposition import NodeCollector
-from dynacache.observability.summary import combine, hit_ratio, hottest
+from dynacache.observability.summary import HISTORY_S, RECENT_S, combine, hit_ratio, hottest
 from dynacache.security.rules import REPORTS
 from dynacache.server.monitor import METRICS_OFF
 from dynacache.server.server import Server
 
 SNAPSHOT_LIFETIME_S: Final = 0.5
+_SETTLED_S: Final = 2
+"""Some nodes may not have taken a younger sample yet."""
 _TEXT_FORMAT: Final = "text/plain; version=0.0.4"
 
 _Report = Mapping[str, Any]
@@ -40,12 +43,13 @@ class _Snapshot:
 _snapshots: Final[WeakKeyDictionary[Server, _Snapshot]] = WeakKeyDictionary()
 
 
-async def _metrics(gateway: Gateway, request: Request) -> Response:
+def _metrics(gateway: Gateway, request: Request) -> Response:
     if not gateway.node.config.observability.metrics:
         raise Problem(404, "MetricsOff", METRICS_OFF)
     registry = CollectorRegistry()
-    registry.register(NodeCollector(gateway.server.monitor.scrape(), attrs.asdict(gateway.counts)))
-    return Response(generate_latest(registry), media_type=_TEXT_FORMAT)
+    counts = {**asdict(gateway.traffic), "connections": gateway.traffic.clients, "responses": gateway.responses}
+    registry.register(NodeCollector(gateway.server.monitor.scrape(), counts))
+    return Response([generate_latest(registry)], _TEXT_FORMAT)
 
 
 async def _stats(gateway: Gateway, request: Request) -> Response:
@@ -117,6 +121,21 @@ async def _survey(gateway: Gateway) -> _Report:
     }
 
 
+async def _history(gateway: Gateway, request: Request) -> Response:
+    reports, errors = await ask_members(gateway, present_members(gateway.node.reports.status()), "history")
+    by_time: defaultdict[int, list[_Report]] = defaultdict(list)
+    for report in reports.values():
+        for time_s, figures in report["samples"]:
+            by_time[time_s].append(figures)
+    samples, now_ms = [], wall_ms_now()
+    for time_s, summaries in sorted(by_time.items()):
+        if now_ms / 1000 - HISTORY_S < time_s <= now_ms / 1000 - _SETTLED_S:
+            samples.append({"timestamp": iso_time(time_s * 1000), "totals": combine(summaries)})
+            await trio.lowlevel.checkpoint()
+    now = iso_time(now_ms, "milliseconds")
+    return json_response({"timestamp": now, "interval_s": RECENT_S, "samples": samples, "unanswered": errors})
+
+
 def _own_figures(report: _Report | None) -> dict[str, Any]:
     if report is None:
         return {"ready": False, "warming_partitions": None, "uptime_s": None, "metrics": None}
@@ -163,6 +182,12 @@ _CLUSTER_SCHEMA: Final = _object(
     hot_keys={"type": "array", "items": _object(namespace=_TEXT, key=_TEXT, reads_per_s={"type": "number"})},
     alerts={"type": "array", "items": _object(name=_TEXT, severity=_TEXT, node=_TEXT, since=_TIME, summary=_TEXT)},
 )
+_HISTORY_SCHEMA: Final = _object(
+    timestamp=_TIME,
+    interval_s={"type": "number"},
+    samples={"type": "array", "items": _object(timestamp=_TIME, totals={"type": "object"})},
+    unanswered={"type": "object", "additionalProperties": _TEXT},
+)
 
 ENDPOINTS: Final = (
     Endpoint(
@@ -185,5 +210,12 @@ ENDPOINTS: Final = (
         _cluster,
         _operation("Get the members, load and alerts", _CLUSTER_SCHEMA),
         rule=REPORTS["summary"],
+    ),
+    Endpoint(
+        "GET",
+        "/api/v1/cluster/history",
+        _history,
+        _operation("Get the cluster's totals of the last 15 minutes", _HISTORY_SCHEMA),
+        rule=REPORTS["history"],
     ),
 )

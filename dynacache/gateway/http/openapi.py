@@ -5,11 +5,9 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
-from starlette.requests import Request
-from starlette.responses import Response
-
 from dynacache.gateway.http import problems
-from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
+from dynacache.gateway.http.endpoints import Endpoint, Gateway
+from dynacache.gateway.http.messages import JSON, Request, Response, json_bytes
 from dynacache.security.rules import NO_KEYS, READ, Rule
 
 _PROBLEM: Final = {
@@ -23,10 +21,10 @@ def describing(endpoints: Sequence[Endpoint]) -> Endpoint:
 
     @functools.cache
     def body(has_secret: bool) -> bytes:
-        return bytes(json_response(_document(endpoints, has_secret)).body)
+        return json_bytes(_document(endpoints, has_secret)) + b"\n"
 
-    async def handle(gateway: Gateway, request: Request) -> Response:
-        return Response(body(bool(gateway.secrets)), media_type="application/json")
+    def handle(gateway: Gateway, request: Request) -> Response:
+        return Response([body(bool(gateway.secrets))], JSON)
 
     return Endpoint("GET", "/openapi.json", handle, rule=Rule(READ, NO_KEYS))
 

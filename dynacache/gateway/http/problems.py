@@ -4,10 +4,8 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
 
-from starlette.responses import Response
-
 from dynacache import errors
-from dynacache.gateway.http.endpoints import json_response
+from dynacache.gateway.http.messages import Response, json_response
 
 MEDIA_TYPE: Final = "application/problem+json"
 SCHEMA: Final = {

@@ -1,235 +1,153 @@
-"""Accepts HTTP connections in the node's event loop and hands each to Hypercorn.
+"""The HTTP port of one node: accepts connections into the data loop, and runs the tasks of the slow routes."""
 
-Hypercorn's own accept loop has no connection limit, and it shields its writes from cancellation, so one client that
-stops reading would keep the node from stopping. Owning the sockets solves both.
-"""
+import math
+from collections.abc import Coroutine
+from email.utils import formatdate
+from socket import socket as Socket
+from typing import Any, Final
 
-import contextlib
-import sys
-import traceback
-from collections.abc import Callable
-from typing import Any, Final, cast
-
-import attrs
-import h11
 import trio
-from hypercorn.app_wrappers import ASGIWrapper
-from hypercorn.config import Config as HypercornConfig
-from hypercorn.trio.tcp_server import TCPServer
-from hypercorn.trio.worker_context import WorkerContext
-from hypercorn.typing import ConnectionState
 
-from dynacache.config import HttpConfig
-from dynacache.errors import TlsFailed
-from dynacache.events import Note
-from dynacache.gateway.http.access import TLS_SESSION
+from dynacache.entropy import monotonic_now
+from dynacache.events import Note, Received
 from dynacache.gateway.http.api.values import CODEC
-from dynacache.gateway.http.app import AUTHENTICATED, App
-from dynacache.gateway.http.endpoints import Gateway
+from dynacache.gateway.http.connection import HttpConnection
+from dynacache.gateway.http.endpoints import BUFFERED_BODIES, Buffers, Gateway
 from dynacache.gateway.http.problems import Problem
-from dynacache.gateway.security import accept_stream, local_client
+from dynacache.gateway.http.shortcuts import Shortcuts
+from dynacache.gateway.resp.routing import Pins
+from dynacache.gateway.security import local_client
 from dynacache.parsing import format_address
-from dynacache.server.listener import bind_stream
+from dynacache.server.listener import Listener, bind_stream
 from dynacache.server.server import Server
-from dynacache.server.tls_stream import TlsStream
+from dynacache.server.transport import PEER_RESERVE
 
 DRAIN_S: Final = 1.0
 """Time for requests in flight to finish when the node stops."""
-HEADERS_LIMIT_BYTES: Final = 64 * 1024
-_REFUSAL_S: Final = 0.25
-
-
-def _last_response(problem: Problem) -> bytes:
-    response = problem.response()
-    headers = b"".join(b"%b: %b\r\n" % header for header in response.raw_headers)
-    return b"HTTP/1.1 %d \r\n%bconnection: close\r\n\r\n%b" % (problem.status, headers, bytes(response.body))
-
-
-_NEEDS_TLS: Final = _last_response(Problem(400, "TlsFailed", "this node requires TLS; use https://"))
-
-
-def _hypercorn_config(settings: HttpConfig) -> HypercornConfig:
-    config = HypercornConfig()
-    config.include_server_header = False
-    config.keep_alive_timeout = settings.client_timeout_s
-    config.keep_alive_max_requests = sys.maxsize
-    config.h11_max_incomplete_size = HEADERS_LIMIT_BYTES
-    # A full queue deadlocks a connection whose body was refused. The application always reads or closes at once.
-    config.max_app_queue_size = sys.maxsize
-    return config
+_TURN_S: Final = 0.002
+"""After this time, the connections that still have work wait for the next turn."""
+_ACCEPT_PAUSE_S: Final = 1.0
 
 
 class HttpService:
-    """The HTTP server of one node."""
+    """A `Service`, the `DialectListener` of HTTP clients, and the `Owner` of their connections."""
 
     def __init__(self, server: Server) -> None:
         """Listen. Raises AddressInUse."""
         config = server.config
-        self._settings = config.http
-        self._socket = bind_stream(config.http.host or config.network.host, config.http.port or 0)
-        self.address: tuple[str, int] = self._socket.getsockname()[:2]
-        self._client = client = local_client(server)
+        self._server, self._transport = server, server.loop.transport
+        self._listener = Listener(bind_stream(config.http.host or config.network.host, config.http.port or 0))
+        self.address, self.descriptor, self.due_s = self._listener.address, self._listener.descriptor, math.inf
+        client = local_client(server)
         client.requests.codec = CODEC
-        self.gateway = Gateway(server, client)
-        self._app = ASGIWrapper(cast(Any, App(self.gateway)))
-        self._config = _hypercorn_config(config.http)
-        self._context = WorkerContext(None)
-        self._streams: set[trio.SocketStream] = set()
-        self._strangers: dict[trio.SocketStream, trio.CancelScope] = {}
-        self._accepting = trio.CancelScope()
-        self._drained = trio.Event()
+        buffers = Buffers(BUFFERED_BODIES * config.http.body_limit_bytes)
+        self.gateway = Gateway(server, client, buffers, Shortcuts(server))
+        self.pins = Pins()
+        self.strangers: dict[HttpConnection, None] = {}
+        self._connections: dict[int, HttpConnection] = {}
+        self._ready: dict[HttpConnection, None] = {}
+        self._date, self._date_until_s = b"", 0.0
+        self._nursery: trio.Nursery | None = None
+        is_pinned = server.is_pinned or (lambda *_: False)
+        server.is_pinned = lambda number, key: (
+            self.pins.has(key) if number in self._connections else is_pinned(number, key)
+        )
         scheme = "http" if server.access.tls is None else "https"
         server.log.write(Note("http.listening", {"url": f"{scheme}://{format_address(*self.address)}/"}))
 
     async def run(self) -> None:
-        """Serve until drained or cancelled."""
-        listener = trio.SocketListener(trio.socket.from_stdlib_socket(self._socket))
-        async with listener, self._client, trio.open_nursery() as connections:
-            try:
-                with self._accepting:
-                    await trio.serve_listeners(self._serve, [listener], handler_nursery=connections)
-            except BaseException:
-                self._abort()
-                raise
-            await self._context.terminated.set()
-            try:
-                with trio.move_on_after(DRAIN_S):
-                    while self._streams:  # noqa: ASYNC110
-                        await trio.sleep(0.01)
-            finally:
-                self._abort()
-                connections.cancel_scope.cancel()
-        self._drained.set()
+        """Serve until cancelled."""
+        with self._listener.socket:
+            async with self.gateway.root, trio.open_nursery() as self._nursery:
+                self._server.loop.dialects.append(self)
+                if not self.gateway.stopping.is_set():
+                    self._transport.poller.register(self.descriptor)
+                await trio.sleep_forever()
 
     async def drain(self) -> None:
         """Stop accepting, and wait until the requests in flight have finished or run out of time."""
         self.gateway.stopping.set()
-        self._accepting.cancel()
-        await self._drained.wait()
+        if self._nursery is not None and not self._listener.paused:
+            self._transport.poller.unregister(self.descriptor)
+        self._listener.close()
+        self.descriptor = -1
+        for each in self._connections.values():
+            each.stop()
+        self._server.loop.wake()
+        with trio.move_on_after(DRAIN_S):
+            while self._connections:  # noqa: ASYNC110
+                await trio.sleep(0.01)
+        for each in list(self._connections.values()):
+            self._transport.lose(each.connection)
 
-    def _abort(self) -> None:
-        for stream in self._streams:
-            stream.socket.close()
+    def accept(self) -> None:
+        """Take the connections that are waiting."""
+        for socket in self._listener.accept():
+            self._adopt(socket)
+        if self._listener.paused:
+            self._transport.poller.unregister(self.descriptor)
+            self.spawn(self._listen_again())
 
-    async def _serve(self, stream: trio.SocketStream) -> None:
-        counts = self.gateway.counts
-        if len(self._streams) >= self._settings.connection_limit and not self._close_stranger():
-            counts.refused += 1
-            await self._refuse(stream)
+    def resume(self, now_s: float) -> list[Received]:
+        """Let the connections that have work go on, in the order in which they asked."""
+        received: list[Received] = []
+        ready, until_s = self._ready, monotonic_now() + _TURN_S
+        for each in list(ready):
+            del ready[each]
+            if requests := each.resume(now_s):
+                received.append((each.connection.number, requests))
+            if monotonic_now() > until_s:
+                break
+        self.due_s = 0.0 if ready else math.inf
+        return received
+
+    def date(self, now_s: float) -> bytes:
+        """Return the line of the ``Date`` header."""
+        if now_s >= self._date_until_s:
+            self._date, self._date_until_s = b"date: %b\r\n" % formatdate(usegmt=True).encode(), now_s + 0.25
+        return self._date
+
+    def call_soon(self, connection: HttpConnection) -> None:
+        """Resume a connection in a later turn."""
+        self._ready[connection] = None
+        self.due_s = 0.0
+
+    def spawn(self, task: Coroutine[Any, Any, None]) -> None:
+        """Start a task."""
+        assert self._nursery is not None
+        self._nursery.start_soon(lambda: task)
+        self._server.loop.share()
+
+    def forget(self, connection: HttpConnection) -> None:
+        """Free the slot of a connection that has ended."""
+        self._connections.pop(connection.connection.number, None)
+        self.strangers.pop(connection, None)
+
+    async def _listen_again(self) -> None:
+        await trio.sleep(_ACCEPT_PAUSE_S)
+        if self.descriptor >= 0:
+            self._listener.paused = False
+            self._transport.poller.register(self.descriptor)
+
+    def _adopt(self, socket: Socket) -> None:
+        transport, traffic, limit = self._transport, self.gateway.traffic, self._server.config.http.connection_limit
+        rejection = None
+        if len(transport.by_number) - len(self._connections) >= transport.network.client_limit + PEER_RESERVE // 2:
+            traffic.refused += 1  # so many are being refused or closed that peers would find no room
+            socket.close()
             return
-        self._streams.add(stream)
-        counts.accepted += 1
-        counts.connections += 1
-        try:
-            with trio.CancelScope() as scope:
-                if self.gateway.secrets:
-                    self._strangers[stream] = scope
-                state = ConnectionState({AUTHENTICATED: lambda: self._strangers.pop(stream, None)})
-                secured = await accept_stream(self.gateway.server, stream, _NEEDS_TLS)
-                state[TLS_SESSION] = secured.session if isinstance(secured, TlsStream) else None
-                watched = cast(Any, _Stream(secured, self.gateway, scope, lambda: stream in self._strangers))
-                await _Http1Server(self._app, self._config, self._context, state, watched).run()
-        except* TlsFailed:
-            pass
-        except* Exception:
-            self.gateway.server.log.write(Note("http.failed", {"traceback": traceback.format_exc()}, "error"))
-        finally:
-            self._streams.remove(stream)
-            self._strangers.pop(stream, None)
-            counts.connections -= 1
-
-    def _close_stranger(self) -> bool:
-        """Close the oldest connection that has not authenticated, so that such connections cannot lock others out."""
-        stream = next(iter(self._strangers), None)
-        if stream is not None:
-            stream.socket.close()
-            self._strangers.pop(stream).cancel()
-            self.gateway.counts.refused += 1
-        return stream is not None
-
-    async def _refuse(self, stream: trio.SocketStream) -> None:
-        detail = f"this node has reached its limit of {self._settings.connection_limit} HTTP connections"
-        with trio.move_on_after(_REFUSAL_S), contextlib.suppress(trio.BrokenResourceError, TlsFailed):
-            secured = await accept_stream(self.gateway.server, stream, _NEEDS_TLS)
-            await secured.send_all(_last_response(Problem(503, "Overloaded", detail)))
-            await secured.send_eof()
-            async for _ in stream:  # closing on unread data would reset the connection
-                pass
-
-
-class _Http1Server(TCPServer):
-    """Hypercorn's connection, with two changes that it has no options for.
-
-    Upgrades to HTTP/2 and WebSocket are ignored, because they would escape the limits. The keep-alive timer ends with
-    the input, or a closed connection would count toward the connection limit until the timer ran out.
-    """
-
-    _input_ended = False
-
-    async def _idle_timeout(self) -> None:
-        if not self._input_ended:
-            await super()._idle_timeout()
-
-    async def _read_data(self) -> None:
-        protocol = cast(Any, self.protocol.protocol)
-        create_stream = protocol._create_stream
-
-        async def keep_protocol(_: h11.Request) -> None:
-            pass
-
-        async def create_http_stream(request: h11.Request) -> None:
-            headers = [header for header in request.headers if header[0] != b"upgrade"]
-            if len(headers) < len(request.headers):
-                method, target, version = request.method, request.target, request.http_version
-                request = h11.Request(method=method, target=target, http_version=version, headers=headers)
-            await create_stream(request)
-
-        protocol._check_protocol, protocol._create_stream = keep_protocol, create_http_stream
-        await super()._read_data()
-        self._input_ended = True
-        await self.idle_task.stop()
-
-
-@attrs.define(eq=False)
-class _Stream:
-    """A connection as Hypercorn uses it, with byte counts and a deadline for writes."""
-
-    _stream: trio.SocketStream | TlsStream
-    _gateway: Gateway
-    _scope: trio.CancelScope
-    _is_stranger: Callable[[], bool]
-    _received_bytes: int = 0
-
-    @property
-    def socket(self) -> trio.socket.SocketType:
-        return self._stream.socket
-
-    async def receive_some(self, limit_bytes: int) -> bytes:
-        data = await self._stream.receive_some(limit_bytes)
-        self._gateway.server.loop.share()
-        self._gateway.counts.received_bytes += len(data)
-        self._received_bytes += len(data)
-        if (
-            self._received_bytes > self._gateway.server.config.http.body_limit_bytes + 2 * HEADERS_LIMIT_BYTES
-            and self._is_stranger()
-        ):
-            return b""
-        return data
-
-    async def send_all(self, data: bytes) -> None:
-        if not data:
-            return
-        self._gateway.server.loop.share()
-        with trio.move_on_after(self._gateway.server.config.http.client_timeout_s):
-            await self._stream.send_all(data)
-            self._gateway.counts.sent_bytes += len(data)
-            return
-        self._stream.socket.close()
-        self._scope.cancel()
-        raise trio.BrokenResourceError
-
-    async def send_eof(self) -> None:
-        await self._stream.send_eof()
-
-    async def aclose(self) -> None:
-        await self._stream.aclose()
+        if len(self._connections) >= limit:
+            traffic.refused += 1
+            if self.strangers:  # they must not lock out the clients that have a credential
+                transport.lose(next(iter(self.strangers)).connection)
+            else:
+                rejection = Problem(503, "Overloaded", f"this node has reached its limit of {limit} HTTP connections")
+        connection = transport.adopt(socket, None)
+        connection.traffic = traffic
+        dialect = HttpConnection(self, connection, rejection)
+        transport.open_dialect(connection, is_stranger=False)
+        if rejection is None:
+            traffic.accepted += 1
+            self._connections[connection.number] = dialect
+            if self.gateway.secrets:
+                self.strangers[dialect] = None

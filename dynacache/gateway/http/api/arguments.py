@@ -7,12 +7,12 @@ from typing import Any, Final
 from urllib.parse import parse_qsl, unquote_to_bytes
 
 import attrs
-from starlette.requests import Request
 
 from dynacache.client.options import level_of, ttl_ms_of
 from dynacache.client.tags import pattern_bytes, tag_bytes
 from dynacache.errors import InvalidRequest
-from dynacache.gateway.http.api.values import EXTENDED, from_extended, hashable, parse_json, shown
+from dynacache.gateway.http.api.values import ENVELOPE_DEPTH, EXTENDED, from_extended, hashable, parse_json, shown
+from dynacache.gateway.http.messages import Request
 from dynacache.namespaces.names import check_name
 from dynacache.parsing import parse_bool, parse_duration
 from dynacache.types import Level
@@ -20,8 +20,9 @@ from dynacache.versioning.attachments import TAGS_LIMIT
 
 KEYS_LIMIT: Final = 1000
 TIMEOUT_LIMIT_S: Final = 60.0
+_NUMBER_LIMIT: Final = 10_000
+"""The characters of a number that is sent as a string."""
 _ALIASES: Final = {"level": "consistency_level"}
-_ENVELOPE_DEPTH: Final = 2
 
 
 @attrs.frozen
@@ -83,7 +84,8 @@ def _encoding(given: Any, name: str) -> str:
 
 def _number(given: Any, name: str) -> Any:
     try:
-        number = parse_json(given.encode(errors="replace")) if isinstance(given, str) else given
+        is_text = isinstance(given, str) and len(given) <= _NUMBER_LIMIT
+        number = parse_json(given.encode(errors="replace")) if is_text else given
     except InvalidRequest:
         number = None
     if type(number) is float or (type(number) is int and abs(number) < 2**63):
@@ -176,13 +178,11 @@ COMMON: Final = {
 """The arguments of every route."""
 
 
-def read_arguments(
-    request: Request, body: bytes | None, fields: Mapping[str, Field], required: Collection[str]
-) -> dict[str, Any]:
-    """Parse the path, the query and a JSON body. Null stands for a missing argument, except where it is a value."""
-    given: dict[str, Any] = {name: unquote_to_bytes(text) for name, text in request.path_params.items()}
+def read_arguments(request: Request, fields: Mapping[str, Field], required: Collection[str]) -> dict[str, Any]:
+    """Parse the path, the query and a POST's body. Null stands for a missing argument, except where it is a value."""
+    given: dict[str, Any] = {} if request.path_key is None else {"key": unquote_to_bytes(request.path_key)}
     spelling: dict[str, str] = {}
-    for written, value in (*_of_query(request).items(), *_of_body(body).items()):
+    for written, value in (*_of_query(request).items(), *_of_body(request).items()):
         name = _ALIASES.get(written, written)
         if name not in fields:
             close = difflib.get_close_matches(name[:80], fields, n=1)
@@ -195,7 +195,7 @@ def read_arguments(
     for name in required:
         if name not in given:
             raise InvalidRequest(f"{name}: required")
-    is_extended = "encoding" in given and _encoding(given.pop("encoding"), "encoding")
+    is_extended = "encoding" in given and _encoding(given["encoding"], "encoding")
     return {
         name: fields[name].parse(
             from_extended(value) if is_extended and fields[name].holds_values else value, spelling.get(name, name)
@@ -206,8 +206,10 @@ def read_arguments(
 
 def _of_query(request: Request) -> dict[str, Any]:
     """A repeated parameter becomes a list, and one that is not UTF-8 stays bytes."""
+    if b"?" not in request.target:
+        return {}
     found: dict[str, list[str | bytes]] = {}
-    for name, text in parse_qsl(request.scope["query_string"].decode("latin-1"), True, encoding="latin-1"):
+    for name, text in parse_qsl(request.target.partition(b"?")[2].decode(), True, encoding="latin-1"):
         data = text.encode("latin-1")
         try:
             found.setdefault(name, []).append(data.decode())
@@ -216,9 +218,9 @@ def _of_query(request: Request) -> dict[str, Any]:
     return {name: values if len(values) > 1 else values[0] for name, values in found.items()}
 
 
-def _of_body(body: bytes | None) -> dict[str, Any]:
+def _of_body(request: Request) -> dict[str, Any]:
     """The content type is ignored, because ``curl -d`` calls everything a form."""
-    document = parse_json(body, _ENVELOPE_DEPTH) if body else {}
+    document = parse_json(request.body, ENVELOPE_DEPTH) if request.body and request.method == b"POST" else {}
     if not isinstance(document, dict):
         raise _invalid("body", document, "a JSON object")
     return document

@@ -5,17 +5,14 @@ reader loses messages at the nodes and is told so, and one that stops reading is
 holds a batch of events from each node. Those are shared by all streams, and their total size is bounded.
 """
 
-import contextlib
-import hashlib
 import json
+import re
 import weakref
-from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final
 
 import attrs
 import trio
-from starlette.responses import Response
-from starlette.types import Receive, Scope, Send
 
 from dynacache.client.channels import Listening, Message, listening
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
@@ -23,7 +20,10 @@ from dynacache.client.watching import EventsLost, Interest
 from dynacache.errors import DynacacheError
 from dynacache.gateway.http.api.arguments import KEY, KEYS, KEYS_LIMIT, PATTERN, VALUE, list_of
 from dynacache.gateway.http.api.operations import Invocation, endpoint, success, success_schema
-from dynacache.gateway.http.api.values import key_to_json, to_json
+from dynacache.gateway.http.api.rendering import with_value
+from dynacache.gateway.http.api.values import Stored, key_to_json
+from dynacache.gateway.http.endpoints import Gateway, Steps
+from dynacache.gateway.http.messages import Part, Response, Write, pieces_of
 from dynacache.server.server import Server
 
 KEEP_ALIVE_S: Final = 15.0
@@ -34,24 +34,49 @@ _HELD_VALUES: Final = 4
 """All streams together hold events of at most this many times the size of the largest value."""
 _EVENT_BYTES: Final = 400
 _CHUNK_BYTES: Final = 32 * 1024
+_NOT_ASCII: Final = re.compile("[^\0-\x7f]+")
 _PREFIX: Final = "/api/v1"
 _MEDIA_TYPE: Final = "text/event-stream"
 
 
 def _event(name: str, document: object) -> bytes:
-    """JSON in ASCII has no line breaks, so no message can end its event."""
-    return b"event: %b\ndata: %b\n\n" % (name.encode(), json.dumps(document, allow_nan=False).encode())
+    return b"event: %b\ndata: %b\n\n" % (name.encode(), json.dumps(document).encode())
+
+
+def _in_ascii(text: bytes) -> bytes:
+    """JSON in ASCII has nothing that a reader could take for a line break."""
+    return text if text.isascii() else _NOT_ASCII.sub(lambda found: json.dumps(found[0])[1:-1], text.decode()).encode()
 
 
 @attrs.define(eq=False)
 class _Event:
-    """An encoded message, counted for as long as any stream holds it."""
+    """A message, counted for as long as any stream holds it."""
 
-    text: bytes
+    channel: bytes
+    data: Stored
     owner: "_Events"
 
     def __del__(self) -> None:
-        self.owner.held_bytes -= len(self.text) + _EVENT_BYTES
+        self.owner.held_bytes -= len(self.data.payload) + _EVENT_BYTES
+
+    async def send(self, write: Write) -> None:
+        parts = await _finished(with_value({"channel": key_to_json(self.channel)}, "data", self.data, {}, _CHUNK_BYTES))
+        text = b"event: message\ndata: "
+        for piece in pieces_of(parts):
+            text += _in_ascii(piece)
+            if len(text) >= _CHUNK_BYTES:
+                await write(text)
+                text = b""
+        await write(text + b"\n\n")
+
+
+async def _finished(steps: Steps[list[Part]]) -> list[Part]:
+    try:
+        while True:
+            next(steps)
+            await trio.lowlevel.checkpoint()
+    except StopIteration as stop:
+        return list(stop.value)
 
 
 @attrs.define(eq=False)
@@ -64,13 +89,12 @@ class _Events:
 
     def encode(self, message: Message) -> _Event | None:
         """Return a message's event, or None if there is no room for it."""
-        content = message.channel, message.flags, hashlib.blake2b(message.payload, digest_size=16).digest()
+        content = message.channel, message.flags, message.payload
         event = self._by_content.get(content)
         if event is None and self.held_bytes < self.limit_bytes:
             assert isinstance(message.channel, bytes)
-            text = _event("message", {"channel": key_to_json(message.channel), **to_json("data", message.data)})
-            event = self._by_content[content] = _Event(text, self)
-            self.held_bytes += len(text) + _EVENT_BYTES
+            event = self._by_content[content] = _Event(message.channel, Stored(message.flags, message.payload), self)
+            self.held_bytes += len(message.payload) + _EVENT_BYTES
         return event
 
 
@@ -79,7 +103,7 @@ _events: "weakref.WeakKeyDictionary[Server, _Events]" = weakref.WeakKeyDictionar
 
 @attrs.frozen
 class _Streaming(Interest[_Event]):
-    """Encodes messages as they arrive, so that no stream keeps a copy of its own."""
+    """Shares messages as they arrive, so that no stream keeps a copy of its own."""
 
     listening: Listening
     events: _Events
@@ -94,73 +118,59 @@ class _Streaming(Interest[_Event]):
         ]
 
 
-class _EventStream(Response):
-    """Sends the items of an open subscription until the client disconnects or the node stops, and then closes it."""
+async def _stream(gateway: Gateway, messages: AsyncSubscription[_Event], is_wanted: bool, write: Write) -> None:
+    """Subscribe, and send the items until the client disconnects or the node stops."""
 
-    media_type = _MEDIA_TYPE
+    async def end_at_stop() -> None:
+        await gateway.stopping.wait()
+        nursery.cancel_scope.cancel()
 
-    def __init__(self, call: Invocation, messages: AsyncSubscription[_Event]) -> None:
-        self.status_code, self._call, self._messages = 200, call, messages
-        self.init_headers({"x-accel-buffering": "no"})
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        async def write(body: bytes) -> None:
-            await send({"type": "http.response.body", "body": body, "more_body": bool(body)})
-
-        async def disconnected() -> None:
-            while (await receive())["type"] != "http.disconnect":
-                pass
-
-        async def finish_after(work: Callable[..., Awaitable[Any]], *arguments: Any) -> None:
-            await work(*arguments)
+    async with messages:
+        await write(b": listening\n\n")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(end_at_stop)
+            try:
+                while is_wanted:
+                    item = await _next(gateway, messages)
+                    if isinstance(item, _Event):
+                        await item.send(write)
+                    else:
+                        lost = item and _event("lost", {"node": item.node, "count": item.count})
+                        await write(lost or b":\n\n")
+                    del item
+            except DynacacheError as error:
+                await write(failure_event(error))
             nursery.cancel_scope.cancel()
 
-        async with contextlib.AsyncExitStack() as stack:
-            stack.push_async_exit(self._messages)
-            await send({"type": "http.response.start", "status": 200, "headers": self.raw_headers})
-            if scope["method"] != "HEAD":
-                async with trio.open_nursery() as nursery:
-                    nursery.start_soon(finish_after, disconnected)
-                    nursery.start_soon(finish_after, self._call.gateway.stopping.wait)
-                    nursery.start_soon(finish_after, self._relay, write)
-        await write(b"")
 
-    async def _relay(self, write: Callable[[bytes], Awaitable[None]]) -> None:
-        await write(b": listening\n\n")
-        try:
-            while True:
-                item = await self._next()
-                if isinstance(item, _Event):
-                    for start in range(0, len(item.text), _CHUNK_BYTES):
-                        await write(item.text[start : start + _CHUNK_BYTES])
-                else:
-                    await write(b":\n\n" if item is None else _event("lost", {"node": item.node, "count": item.count}))
-                del item
-                await trio.lowlevel.checkpoint()
-        except DynacacheError as error:
-            await write(_event("failed", {"error": type(error).__name__, "detail": str(error)}))
-
-    async def _next(self) -> _Event | EventsLost | None:
-        """Return the next item, or None when a keep-alive is due. Raises once the credential has been withdrawn."""
-        item, until_s = None, trio.current_time() + KEEP_ALIVE_S
-        while item is None and (left_s := until_s - trio.current_time()) > 0:
-            item = await self._messages.get(min(left_s, _CREDENTIAL_CHECK_S))
-            self._call.gateway.check_credential()
-        return item
+def failure_event(error: DynacacheError) -> bytes:
+    """Return the last event of a stream that an error ends."""
+    return _event("failed", {"error": type(error).__name__, "detail": str(error)})
 
 
-async def _publish(call: Invocation) -> Response:
-    channel, data = call.arguments["channel"], call.arguments["data"]
-    return success(receivers=await call.cache.publish(channel, data, timeout=call.options["timeout"]))
+async def _next(gateway: Gateway, messages: AsyncSubscription[_Event]) -> _Event | EventsLost | None:
+    """Return the next item, or None when a keep-alive is due. Raises once the credential has been withdrawn."""
+    item, until_s = None, trio.current_time() + KEEP_ALIVE_S
+    while item is None and (left_s := until_s - trio.current_time()) > 0:
+        item = await messages.get(min(left_s, _CREDENTIAL_CHECK_S))
+        gateway.check_credential()
+    return item
 
 
-async def _listen(call: Invocation) -> Response:
+def _publish(call: Invocation) -> Steps[Response]:
+    sent = call.requests.publish(call.arguments["channel"], call.arguments.pop("data"), timeout=call.options["timeout"])
+    return success(receivers=(yield from call.carry(sent)))
+
+
+def _listen(call: Invocation) -> Response:
     channels, patterns = call.arguments.get("channel", ()), call.arguments.get("pattern", ())
-    cache, server = call.cache, call.gateway.server
+    client, server = call.gateway.client, call.gateway.server
     events = _events.setdefault(server, _Events(_HELD_VALUES * server.config.memory.value_limit_bytes))
-    interest = _Streaming(listening(cache.requests.head, cache.requests.codec, channels, patterns), events)
-    messages = AsyncSubscription(cache.carrier, interest, call.options["timeout"] or cache.carrier.timeout_s, cache.run)
-    return _EventStream(call, await messages.__aenter__())
+    interest = _Streaming(listening(call.requests.head, call.requests.codec, channels, patterns), events)
+    timeout_s = call.options["timeout"] or client.carrier.timeout_s
+    messages = AsyncSubscription(client.carrier, interest, timeout_s, client.run)
+    stream = partial(_stream, call.gateway, messages, call.request.method != b"HEAD")
+    return Response([], _MEDIA_TYPE, headers={"x-accel-buffering": "no"}, stream=stream)
 
 
 _PUBLISH: Final = endpoint(

@@ -3,12 +3,12 @@
 ``cache.hash("cart").set("tea", 2)`` becomes a POST of ``{"key": "cart", "field": "tea", "value": 2}`` to ``hash/set``.
 """
 
+import heapq
 import inspect
 import json
 from collections.abc import Mapping
-from typing import Any, Final, get_args, get_origin
-
-from starlette.responses import Response
+from itertools import islice
+from typing import Any, Final, cast, get_args, get_origin
 
 from dynacache.client.handles.base import Handle, Writing
 from dynacache.client.handles.hashes import Hash
@@ -30,9 +30,9 @@ from dynacache.gateway.http.api.arguments import (
     list_of,
     map_of,
 )
-from dynacache.gateway.http.api.operations import Invocation, endpoint, success, success_schema
-from dynacache.gateway.http.api.values import to_json
-from dynacache.gateway.http.endpoints import Endpoint
+from dynacache.gateway.http.api.operations import Invocation, endpoint, success_schema, success_with
+from dynacache.gateway.http.endpoints import Endpoint, Steps
+from dynacache.gateway.http.messages import Response
 
 _METHODS: Final[dict[type[Handle[Any]], tuple[str, str]]] = {
     SetOf: ("members contains size", "add remove pop"),
@@ -52,6 +52,24 @@ _FIELDS: Final = {
 }
 """By the name of the parameter."""
 _NOTHING: Final = object()
+_SORTED_AT_ONCE: Final = 1024
+_AS_TEXT: Final = json.JSONEncoder(default=repr).encode
+
+
+def _in_order(members: list[Any]) -> Steps[list[Any]]:
+    """Sort the members of a set by their JSON text, a part in each turn."""
+    if len(members) <= _SORTED_AT_ONCE:
+        return sorted(members, key=_AS_TEXT)
+    parts: list[list[Any]] = []
+    ordered: list[Any] = []
+    for at in range(0, len(members), _SORTED_AT_ONCE):
+        parts.append(sorted(members[at : at + _SORTED_AT_ONCE], key=_AS_TEXT))
+        yield None
+    merged = heapq.merge(*parts, key=_AS_TEXT)
+    for _ in parts:
+        ordered += islice(merged, _SORTED_AT_ONCE)
+        yield None
+    return ordered
 
 
 def _field(parameter: inspect.Parameter) -> Field:
@@ -70,13 +88,16 @@ def _route(handle: type[Handle[Any]], name: str, is_read: bool) -> Endpoint:
     if Writing in get_args(options.annotation):
         optional |= {"ttl": TTL, "tags": TAGS}
 
-    async def perform(call: Invocation) -> Response:
-        target, items = handle(call.cache, call.arguments.pop("key")), call.arguments.pop(variadic, ())
-        result = await method(target, *items, **call.arguments, **default, **call.options)
+    def perform(call: Invocation) -> Steps[Response]:
+        target, items = handle(cast(Any, call), call.arguments.pop("key")), call.arguments.pop(variadic, ())
+        steps = method(target, *items, **call.arguments, **default, **call.options)
+        del items
+        call.arguments.clear()  # parsed values take far more memory than the call's
+        result = yield from steps
         if isinstance(result, set):
-            result = sorted(result, key=lambda member: json.dumps(member, default=repr))
+            result = yield from _in_order(list(result))
         found = {"found": result is not _NOTHING} if default else {}
-        return success(**to_json("result", None if result is _NOTHING else result), **found)
+        return (yield from success_with("result", None if result is _NOTHING else result, **found))
 
     path = f"/{handle.type_name}/{name}".replace("_", "-")
     summary = " ".join(method.__doc__.split()).replace("``", "`").partition(". ")[0].rstrip(".")

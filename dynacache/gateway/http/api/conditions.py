@@ -1,18 +1,18 @@
 """Versions as entity tags, and the conditional request headers."""
 
+from collections.abc import Mapping
 from typing import Any, Final
-
-from starlette.datastructures import Headers
 
 from dynacache.errors import ConditionFailed, InvalidRequest
 
 CONDITIONS: Final = ("If-Match", "If-None-Match")
+Headers = Mapping[str, str]
 
 
 def check_conditions(headers: Headers, *, is_conditional: bool) -> None:
     """Raise InvalidRequest for a condition that the route would ignore."""
     for name in ("If-Unmodified-Since", *(() if is_conditional else CONDITIONS)):
-        if name in headers:
+        if name.lower() in headers:
             raise InvalidRequest(
                 f"{name}: not supported here; only the get, set and delete of one key take If-Match or If-None-Match"
             )
@@ -25,7 +25,7 @@ def etag(version: bytes | None) -> dict[str, str]:
 
 def _tags(headers: Headers, name: str) -> list[str]:
     """Quotes are optional. Proxies that compress add ``W/``, which does not make the version any less exact."""
-    return [tag.strip().removeprefix("W/").strip('"') for line in headers.getlist(name) for tag in line.split(",")]
+    return [tag.strip().removeprefix("W/").strip('"') for tag in headers[name].split(",")] if name in headers else []
 
 
 def is_modified(headers: Headers, version: bytes) -> bool:

@@ -1,19 +1,27 @@
 """Routes for plain values, counters and invalidation."""
 
+import contextlib
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
 import attrs
-from starlette.responses import Response
 
 from dynacache.client.calls import Call
 from dynacache.client.many import raise_failed
 from dynacache.client.options import level_of
-from dynacache.client.results import Fetched, read_expiry
+from dynacache.client.results import Fetched, Written, read_expiry
 from dynacache.entropy import wall_ms_now
-from dynacache.errors import ConditionFailed, DynacacheError, InvalidContext, InvalidRequest, LevelNotAvailable
+from dynacache.errors import (
+    AuthenticationFailed,
+    ConditionFailed,
+    DynacacheError,
+    InvalidContext,
+    InvalidRequest,
+    LevelNotAvailable,
+)
+from dynacache.events import Message
 from dynacache.gateway.http.api.arguments import BOOLEAN, ENCODING, INTEGER, KEY, KEYS, PATTERN, TAGS, TTL, VALUE
 from dynacache.gateway.http.api.conditions import etag, is_modified, write_condition
 from dynacache.gateway.http.api.operations import (
@@ -24,25 +32,25 @@ from dynacache.gateway.http.api.operations import (
     success,
     success_schema,
 )
-from dynacache.gateway.http.api.values import key_to_json, parse_json, to_json
-from dynacache.gateway.http.endpoints import Endpoint, json_response
+from dynacache.gateway.http.api.rendering import KEPT_BYTES, WINDOW_BYTES, bytes_of, with_value
+from dynacache.gateway.http.api.values import Stored, check_elements, key_to_json, media_type_of, to_json, value_of_body
+from dynacache.gateway.http.endpoints import Endpoint, Steps
+from dynacache.gateway.http.messages import BINARY, JSON, Part, Request, Response, json_bytes
 from dynacache.gateway.http.problems import Problem, problem_of
 from dynacache.types import Level, MissReason
+from dynacache.wire.messages import FLAG_METADATA
 
 BATCH_LIMIT_BYTES: Final = 16 * 1024 * 1024
 """The stored size of the entries that one batch get returns."""
 _BATCH_STEP: Final = 32
-_BINARY: Final = "application/octet-stream"
 
 
 def _timestamp(seconds: float | None) -> str | None:
     return None if seconds is None else datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def _entry(key: bytes, fetched: Fetched) -> dict[str, Any]:
-    return {
-        "key": key_to_json(key),
-        **to_json("value", fetched.value),
+def _entry(key: bytes, fetched: Fetched, value: Stored | None, kept_bytes: int = KEPT_BYTES) -> Steps[list[Part]]:
+    metadata = {
         "ttl": None if fetched.ttl is None else math.ceil(fetched.ttl),
         "last_updated": _timestamp(fetched.last_updated),
         "created_at": _timestamp(fetched.created_at),
@@ -50,6 +58,7 @@ def _entry(key: bytes, fetched: Fetched) -> dict[str, Any]:
         **({"tags": [key_to_json(tag) for tag in fetched.tags if tag]} if fetched.tags else {}),
         **({"type": fetched.type} if fetched.type else {}),
     }
+    return with_value({"key": key_to_json(key)}, "value", value, metadata, kept_bytes)
 
 
 def _miss(key: bytes, fetched: Fetched) -> dict[str, Any]:
@@ -57,46 +66,86 @@ def _miss(key: bytes, fetched: Fetched) -> dict[str, Any]:
     return {"key": key_to_json(key), "reason": reason.name.lower()}
 
 
-async def _get(call: Invocation) -> Response:
+def _wants_bytes(request: Request) -> bool:
+    accept = request.headers.get("accept", "").lower()
+    return BINARY in accept and JSON not in accept
+
+
+def _teach(call: Invocation, sent: Call[Any], finish: Callable[..., Steps[Response]]) -> None:
+    """Let later requests that differ from this one only in key and value skip the routing and the checks."""
+    request, gateway, requests = call.request, call.gateway, call.requests
+    has_condition = "if-match" in request.headers or "if-none-match" in request.headers
+    if request.shape is None or has_condition or call.is_extended or requests.compressions or requests.strong:
+        return
+    if sent.attempts or not sent.repeatable:
+        return
+    model = attrs.evolve(sent, message=sent.message.copy(), reply=None)
+
+    def fall_back(request: Request, key: bytes, message: list[Any], reply: Message, sent_s: float) -> Steps[Response]:
+        deadline_s = sent_s + (model.timeout_s or requests.options.timeout_s)
+        again = attrs.evolve(model, message=message, key=message[2], reply=reply, deadline_s=deadline_s)
+        invocation = Invocation(gateway, request, requests, {}, {}, False)
+        yield from invocation.retry((again,))
+        return (yield from finish(invocation, key, again))
+
+    with contextlib.suppress(AuthenticationFailed):
+        gateway.check_credential()
+        gateway.shortcuts.learn(request, requests, model.message, gateway.token, _wants_bytes(request), fall_back)
+
+
+def _get(call: Invocation) -> Steps[Response]:
     key = call.arguments["key"]
-    fetched = await call.cache.fetch(key, **call.options)
+    yield from call.run((read := call.requests.fetch(key, **call.options),))
+    _teach(call, read, _answer_get)
+    return (yield from _answer_get(call, key, read))
+
+
+def _answer_get(call: Invocation, key: bytes, read: Call[Fetched]) -> Steps[Response]:
+    fetched = read.result(wall_ms_now())
     if not fetched.found:
         raise Problem(404, "KeyNotFound", "the key has no value", **_miss(key, fetched))
     headers = etag(fetched.version)
     if not is_modified(call.request.headers, fetched.version or b""):
-        return Response(None, 304, headers)
-    accept = call.request.headers.get("accept", "").lower()
-    if _BINARY not in accept or "application/json" in accept:
-        return json_response(_entry(key, fetched), headers=headers)
-    if not isinstance(fetched.value, str | bytes):
-        raise Problem(406, "WrongType", f"only bytes and strings can be read as {_BINARY}")
-    data = fetched.value if isinstance(fetched.value, bytes) else fetched.value.encode(errors="surrogatepass")
-    return Response(data, 200, headers, _BINARY)
+        return Response([], None, 304, headers)
+    if value := fetched.value and fetched.value.inflated():
+        call.gateway.buffers.hold(call.request, len(value.payload))
+    if not _wants_bytes(call.request):
+        return Response([*(yield from _entry(key, fetched, value)), b"\n"], JSON, 200, headers)
+    data = value and bytes_of(value)
+    if data is None:
+        raise Problem(406, "WrongType", f"only bytes and strings can be read as {BINARY}")
+    return Response([data], BINARY, 200, headers)
 
 
-async def _get_many(call: Invocation) -> Response:
+def _get_many(call: Invocation) -> Steps[Response]:
     keys = list(dict.fromkeys(call.arguments["keys"]))
-    reads = [call.cache.requests.fetch(key, **call.options) for key in keys]
-    found, missing, size_bytes = [], [], 0
+    reads = [call.requests.fetch(key, **call.options) for key in keys]
+    found: list[Part] = []
+    missing, size_bytes, paused_at = [], 0, 0
     for start in range(0, len(keys), _BATCH_STEP):
         step = slice(start, start + _BATCH_STEP)
-        await call.cache.run(reads[step])
+        yield from call.run(reads[step])
         for key, read in zip(keys[step], reads[step], strict=True):
-            fetched = read.result(wall_ms_now())
-            size_bytes += len(fetched.value) if isinstance(fetched.value, str | bytes) else fetched.size_bytes or 0
+            fetched, read.reply = read.result(wall_ms_now()), None
+            value = fetched.value and fetched.value.inflated()
+            size_bytes += len(value.payload) if value else fetched.size_bytes or 0
             if size_bytes > BATCH_LIMIT_BYTES:
                 raise InvalidRequest(f"keys: their values exceed {BATCH_LIMIT_BYTES} bytes; ask for fewer at a time")
+            call.gateway.buffers.hold(call.request, size_bytes)
             if fetched.found:
-                found.append(_entry(key, fetched))
+                found += [b", ", *(yield from _entry(key, fetched, value, max(KEPT_BYTES - size_bytes, 0)))]
             else:
                 missing.append(_miss(key, fetched))
-    return json_response({"found": found, "missing": missing})
+            if size_bytes - paused_at > WINDOW_BYTES:
+                paused_at = size_bytes
+                yield None
+    return Response([b'{"found": [', *found[1:], b'], "missing": %b}\n' % json_bytes(missing)], JSON)
 
 
-async def _write(call: Invocation, write: Call[Any], condition: Mapping[str, Any]) -> Any:
-    """Run a write. Raises ConditionFailed if its condition does not hold."""
+def _written(write: Call[Written], condition: Mapping[str, Any]) -> Written:
+    """Return the result of a write. Raises ConditionFailed if its condition did not hold."""
     try:
-        written = await call.cache.carry(write)
+        written = write.result(wall_ms_now())
     except InvalidContext as error:
         raise ConditionFailed(f"If-Match: {error}") from error
     if "only_if_absent" in condition and not written:
@@ -106,56 +155,58 @@ async def _write(call: Invocation, write: Call[Any], condition: Mapping[str, Any
     return written
 
 
-async def _set(call: Invocation) -> Response:
-    condition = write_condition(call.request.headers)
-    write = call.cache.requests.set(**call.arguments, **condition, **call.options, receipt=True)
-    written = await _write(call, write, condition)
+def _set(call: Invocation) -> Steps[Response]:
+    key, condition = call.arguments["key"], write_condition(call.request.headers)
+    write = call.requests.set(**call.arguments, **condition, **call.options)
+    write.put("flags", FLAG_METADATA)
+    call.arguments.clear()  # a parsed value takes far more memory than the call's
+    yield from call.run((write,))
+    _teach(call, write, _answer_set)
+    return (yield from _answer_set(call, key, write))
+
+
+def _answer_set(call: Invocation, _: bytes, write: Call[Written]) -> Steps[Response]:
+    yield from ()
+    written = _written(write, write_condition(call.request.headers))
     assert write.reply is not None
     return success(etag(written.version), expires_at=_timestamp(read_expiry(write.reply)))
 
 
-async def _put(call: Invocation) -> Response:
-    body = await call.request.body()
-    media_type = call.request.headers.get("content-type", "").partition(";")[0].strip().lower()
-    if media_type == "application/json":
-        call.arguments["value"] = parse_json(body)
-    elif media_type == "text/plain":
-        try:
-            call.arguments["value"] = body.decode()
-        except UnicodeDecodeError:
-            raise InvalidRequest(f"the body is not UTF-8; send other data as {_BINARY}") from None
-    else:
-        call.arguments["value"] = body
-    return await _set(call)
+def _put(call: Invocation) -> Steps[Response]:
+    body, content_type = call.request.body, call.request.headers.get("content-type", "")
+    if media_type_of(content_type)[0] == JSON:
+        yield from check_elements(body)
+    call.arguments["value"] = value_of_body(body, content_type)
+    return (yield from _set(call))
 
 
-async def _delete(call: Invocation) -> Response:
+def _delete(call: Invocation) -> Steps[Response]:
     key, condition = call.arguments["key"], write_condition(call.request.headers)
     if "only_if_absent" in condition:
         raise InvalidRequest("If-None-Match: does not apply to a delete")
     if condition.pop("only_if_present", False):
         options = {**call.options, "level": call.options["level"] or "quorum"}
         try:
-            exists = await call.cache.exists(key, **options)
+            exists = yield from call.carry(call.requests.exists(key, **options))
         except DynacacheError as error:
             raise problem_of(error, is_write=False) from error
         if not exists:
             raise ConditionFailed("If-Match: the key does not exist")
-    deleted = await _write(call, call.cache.requests.delete(key, **condition, **call.options), condition)
-    return success(deleted=bool(deleted))
+    yield from call.run((write := call.requests.delete(key, **condition, **call.options),))
+    return success(deleted=bool(_written(write, condition)))
 
 
-async def _invalidate(call: Invocation) -> Response:
+def _invalidate(call: Invocation) -> Steps[Response]:
     if not call.arguments:
         raise InvalidRequest("expected at least one of keys, tags and pattern")
-    requests, given = call.cache.requests, call.arguments
+    requests, given = call.requests, call.arguments
     if given.keys() != {"keys"} and level_of(call.options["level"]) == Level.STRONG:
         raise LevelNotAvailable("level strong can invalidate only keys; use strict_quorum for tags and patterns")
     writes: list[Call[Any]] = [requests.delete(key, **call.options) for key in given.get("keys", ())]
     writes += [requests.invalidate_tag(tag, **call.options) for tag in given.get("tags", ())]
     if "pattern" in given:
         writes.append(requests.invalidate_pattern(given["pattern"], **call.options))
-    await call.cache.run(writes)
+    yield from call.run(writes)
     try:
         raise_failed(writes)
     except DynacacheError as error:
@@ -164,12 +215,13 @@ async def _invalidate(call: Invocation) -> Response:
     return success()
 
 
-async def _increment(call: Invocation) -> Response:
-    return success(**to_json("value", await call.cache.increment(**call.arguments, **call.options)))
+def _increment(call: Invocation) -> Steps[Response]:
+    total = yield from call.carry(call.requests.increment(**call.arguments, **call.options))
+    return success(**to_json("value", total))
 
 
-async def _touch(call: Invocation) -> Response:
-    return success(found=await call.cache.touch(**call.arguments, **call.options))
+def _touch(call: Invocation) -> Steps[Response]:
+    return success(found=(yield from call.carry(call.requests.touch(**call.arguments, **call.options))))
 
 
 _TIME: Final = {"type": ["string", "null"], "format": "date-time"}
@@ -202,7 +254,7 @@ def _described(route: Endpoint, **changes: Any) -> Endpoint:
 
 
 def _key_routes(path: str) -> list[Endpoint]:
-    binary = {_BINARY: {"schema": {"type": "string", "format": "binary"}}}
+    binary = {BINARY: {"schema": {"type": "string", "format": "binary"}}}
     version = {"ETag": {"schema": {"type": "string"}}}
     found = {"description": "The entry, or its bytes.", "headers": version, "content": json_content(_ENTRY) | binary}
     any_value = json_content(VALUE.schema) | {"text/plain": {"schema": {"type": "string"}}} | binary

@@ -1,37 +1,93 @@
 """Makes an `Endpoint` from a function, the fields of its arguments and the schema of its response."""
 
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any, Final, TypeVar
 
 import attrs
-from starlette.requests import Request
-from starlette.responses import Response
+import trio
 
-from dynacache.client.io.asynchronous.client import AsyncNamespace
+from dynacache.client.calls import Call, chunks
+from dynacache.client.requests import Requests
+from dynacache.client.retries import attempt_deadline_s, settle_all
+from dynacache.entropy import draw_random, monotonic_now, wall_ms_now
 from dynacache.gateway.http.api.arguments import COMMON, ENCODING, Field, read_arguments
 from dynacache.gateway.http.api.conditions import CONDITIONS, check_conditions
-from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
+from dynacache.gateway.http.api.rendering import with_value
+from dynacache.gateway.http.api.values import check_elements
+from dynacache.gateway.http.endpoints import Endpoint, Gateway, Steps
+from dynacache.gateway.http.messages import JSON, Request, Response, json_response
 from dynacache.security.rules import NO_KEYS, READ, Rule
+from dynacache.wire.messages import ERROR
 
 PREFIX: Final = "/api/v1/cache"
+_RANDOM: Final = draw_random()
+T = TypeVar("T")
 
 
-@attrs.frozen
+@dataclass(eq=False, slots=True)
 class Invocation:
-    """A parsed request."""
+    """A parsed request. It carries calls, as a client does."""
 
+    gateway: Gateway
     request: Request
-    cache: AsyncNamespace
+    requests: Requests
+    """Builds the calls of the request's namespace."""
     arguments: dict[str, Any]
     """Those of the route itself that were given."""
     options: dict[str, Any]
     """The ``level`` and ``timeout``, as the client takes them."""
-    gateway: Gateway
+    is_extended: bool
+
+    def run(self, calls: Sequence[Call[Any]]) -> Steps[None]:
+        """Run calls until each has a reply or an error. Raises if the credential does not allow them all."""
+        gateway, policy, now_s = self.gateway, self.gateway.root.config.policy, monotonic_now()
+        for call in calls:
+            if gateway.token is not None:
+                gateway.server.access.check(gateway.token, call.message, gateway.address)
+            call.deadline_s = now_s + (call.timeout_s or self.requests.options.timeout_s)
+        for batch in (calls,) if len(calls) == 1 else chunks(calls):
+            for call in batch:
+                if call.timeout_position:
+                    attempt_s = attempt_deadline_s(call, policy, now_s) - now_s
+                    call.message[call.timeout_position] = max(1, round(attempt_s * 1000))
+            yield list(batch)
+            yield from self.retry(batch)
+
+    def retry(self, calls: Sequence[Call[Any]]) -> Steps[None]:
+        """Leave what the local node has failed to the client, which can wait and ask other nodes."""
+        if any(call.reply is None or call.reply[0] == ERROR for call in calls):
+            again, delay_s = settle_all(calls, self.gateway.root.config.policy, monotonic_now(), _RANDOM)
+            if again:
+                yield self._run_elsewhere(again, delay_s)
+
+    async def _run_elsewhere(self, calls: Sequence[Call[Any]], delay_s: float) -> None:
+        await trio.sleep(delay_s)
+        for call in calls:
+            call.timeout_s = max(call.deadline_s - monotonic_now(), 0.001)
+        await self.gateway.root.run(calls)
+
+    def carry(self, call: Call[T]) -> Steps[T]:
+        """Run one call and return its result."""
+        yield from self.run((call,))
+        return call.result(wall_ms_now())
+
+
+@lru_cache(256)
+def _requests(base: Requests, name: str, compression: str | None, is_strong: bool) -> Requests:
+    compressions = {name: compression} if compression else {}
+    return attrs.evolve(base, namespace=name, compressions=compressions, strong=(name,) if is_strong else ())
 
 
 def success(headers: Mapping[str, str] | None = None, /, **members: object) -> Response:
     """Return the response to a write."""
     return json_response({"status": "success", **members}, headers=headers)
+
+
+def success_with(name: str, value: Any, **members: object) -> Steps[Response]:
+    """Return a response that carries a value."""
+    return Response([*(yield from with_value({"status": "success"}, name, value, members)), b"\n"], JSON)
 
 
 def object_schema(required: Mapping[str, Any], **optional: Any) -> dict[str, Any]:
@@ -54,7 +110,7 @@ def endpoint(
     method: str,
     path: str,
     summary: str,
-    perform: Callable[[Invocation], Awaitable[Response]],
+    perform: Callable[[Invocation], Response | Steps[Response]],
     required: Mapping[str, Field],
     optional: Mapping[str, Field],
     response: Mapping[str, Any],
@@ -71,13 +127,17 @@ def endpoint(
     if any(field.holds_values for field in fields.values()):
         fields["encoding"] = ENCODING
 
-    async def handle(gateway: Gateway, request: Request) -> Response:
+    def handle(gateway: Gateway, request: Request) -> Steps[Response]:
         check_conditions(request.headers, is_conditional=is_conditional)
-        arguments = read_arguments(request, await request.body() if method == "POST" else None, fields, required)
-        _ = gateway.node  # raises at once if the node has not joined, where the client would wait
-        cache = gateway.client.namespace(arguments.pop("namespace", ""))
+        if method == "POST":
+            yield from check_elements(request.body)
+        arguments = read_arguments(request, fields, required)
+        settings = gateway.node.namespaces.named(name := arguments.pop("namespace", ""))
+        requests = _requests(gateway.root.requests, name, settings.compression, settings.is_strong)
         options = {"level": arguments.pop("consistency_level", None), "timeout": arguments.pop("timeout", None)}
-        return await perform(Invocation(request, cache, arguments, options, gateway))
+        is_extended = bool(arguments.pop("encoding", None))
+        result = perform(Invocation(gateway, request, requests, arguments, options, is_extended))
+        return result if isinstance(result, Response) else (yield from result)
 
     operation: dict[str, Any] = {
         "summary": summary,

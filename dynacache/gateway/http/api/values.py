@@ -6,30 +6,41 @@ then says so beside the value, so plain JSON is never reinterpreted.
 """
 
 import base64
+import codecs
+import contextlib
 import json
 import math
-import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from email.message import Message
+from functools import lru_cache
 from typing import Any, Final, NoReturn
 from uuid import UUID
 
-import attrs
 import msgpack
 
+from dynacache.client.compression import decompress
 from dynacache.client.extensions import JSON
 from dynacache.client.serializers import Codec
 from dynacache.client.values import DEPTH_LIMIT, checked_size, decode_value, encode_element, encode_value
 from dynacache.errors import InvalidRequest, ProtocolError
-from dynacache.wire.messages import PAYLOAD_MSGPACK
+from dynacache.gateway.http.messages import BINARY
+from dynacache.gateway.http.problems import Problem
+from dynacache.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK
 
 ELEMENTS_LIMIT: Final = 100_000
 """Array items and object members in one body. Each costs the event loop far more time and memory than its text."""
+ENVELOPE_DEPTH: Final = 2
+"""How deep a value can lie in the body of a POST."""
 EXTENDED: Final = "extended"
 _PLAIN: Final = frozenset({str, int, bool, type(None)})
 _CONTAINERS: Final = frozenset({list, dict})
-_STRING: Final = re.compile(rb'"(?:[^"\\]++|\\.)*+"?')
+_SLICE_BYTES: Final = 64 * 1024
+_NO_CHARSETS: Final = frozenset({"charmap", "idna", "punycode", "raw-unicode-escape", "undefined", "unicode-escape"})
+"""Python's text codecs that are not character sets."""
+_TOO_DEEP: Final = f"a value can be nested at most {DEPTH_LIMIT} deep"
 _MICROSECOND: Final = timedelta(microseconds=1)
 _SCALARS: Final[dict[str, tuple[type, Callable[[Any], str], Callable[[str], Any]]]] = {
     "$bytes": (bytes, lambda value: base64.b64encode(value).decode(), lambda text: base64.b64decode(text, None, True)),
@@ -46,11 +57,11 @@ _SCALARS: Final[dict[str, tuple[type, Callable[[Any], str], Callable[[str], Any]
     ),
 }
 """Type, writer and reader by tag. A datetime is also a date, so it comes first."""
-_TAGS: Final = frozenset({*_SCALARS, "$set", "$map", "$opaque"})
+TAGS: Final = frozenset({*_SCALARS, "$set", "$map", "$opaque"})
 
 
-@attrs.frozen
-class _Opaque:
+@dataclass(slots=True)
+class Opaque:
     """A stored value that the node cannot decode, or must not, such as a pickle."""
 
     reason: str
@@ -58,7 +69,7 @@ class _Opaque:
 
 def _as_json(value: Any, error: InvalidRequest) -> bytes:
     """MessagePack cannot hold integers beyond 64 bits or lone surrogates. Every client also reads JSON payloads."""
-    if not isinstance(error.__cause__, OverflowError | UnicodeError) or not _is_plain(value):
+    if not isinstance(error.__cause__, OverflowError | UnicodeError) or not is_plain(value):
         raise error
     return checked_size(msgpack.packb(msgpack.ExtType(JSON, json.dumps(value, separators=(",", ":")).encode())))
 
@@ -77,14 +88,33 @@ def _encode_element(value: Any) -> bytes:
         return _as_json(value, error)
 
 
-def _decode(flags: int, payload: bytes) -> Any:
-    try:
-        return decode_value(flags, payload)
-    except ProtocolError as error:
-        return _Opaque(str(error))
+@dataclass(eq=False, slots=True)
+class Stored:
+    """A value that has not been decoded yet, because it may be large; see `rendering`."""
+
+    flags: int
+    payload: bytes
+
+    def is_within(self, size_bytes: int) -> bool:
+        """Return whether it is known to be at most this large."""
+        return len(self.payload) <= size_bytes and not self.flags & PAYLOAD_COMPRESSED
+
+    def inflated(self) -> "Stored":
+        """Return it uncompressed, if that is possible."""
+        if self.flags & PAYLOAD_COMPRESSED:
+            with contextlib.suppress(ProtocolError):
+                return Stored(self.flags & ~PAYLOAD_COMPRESSED, decompress(self.payload))
+        return self
+
+    def decoded(self) -> Any:
+        """Return the whole value."""
+        try:
+            return decode_value(self.flags, self.payload)
+        except ProtocolError as error:
+            return Opaque(str(error))
 
 
-CODEC: Final = Codec(_encode, _encode_element, _decode)
+CODEC: Final = Codec(_encode, _encode_element, Stored)
 
 
 def shown(value: object) -> str:
@@ -92,13 +122,53 @@ def shown(value: object) -> str:
     return json.dumps(value, ensure_ascii=False, default=repr)[:80]
 
 
-def parse_json(body: bytes, envelope_depth: int = 0) -> Any:
-    """Parse a request body. Raises InvalidRequest."""
-    if _elements(body) > ELEMENTS_LIMIT and _elements(_STRING.sub(b"", body)) > ELEMENTS_LIMIT:
-        raise InvalidRequest(f"the body has more than {ELEMENTS_LIMIT} JSON elements; store it as bytes with PUT")
-    too_deep = InvalidRequest(f"a value can be nested at most {DEPTH_LIMIT} deep")
+def check_elements(body: bytearray) -> Iterator[None]:
+    """Raise InvalidRequest if a body has too many elements to parse in one turn. Yields to let others run."""
+    if len(body) <= _SLICE_BYTES:
+        return
+    yield None
+    if not (encoding := json.detect_encoding(body)).startswith("utf-8"):
+        body = bytearray(body.decode(encoding, "replace"), "utf-8")
+    count, in_string, at = 0, 0, 0
+    while at < len(body):
+        text = bytes(body[at : at + _SLICE_BYTES]).replace(b"\\\\", b"").replace(b'\\"', b"")
+        at += _SLICE_BYTES + text.endswith(b"\\")  # an escaped character does not count
+        parts = text.split(b'"')
+        count += sum(map(b"".join(parts[in_string::2]).count, b",[{"))
+        in_string = (in_string + len(parts) - 1) % 2
+        if count > ELEMENTS_LIMIT:
+            raise InvalidRequest(f"the body has more than {ELEMENTS_LIMIT} JSON elements; store it as bytes with PUT")
+        yield None
+
+
+@lru_cache(64)
+def media_type_of(content_type: str) -> tuple[str, str]:
+    """Return the type and the charset of a ``Content-Type``."""
+    header = Message()
+    header["content-type"] = content_type
+    return content_type.partition(";")[0].strip().lower(), header.get_content_charset() or "utf-8"
+
+
+def value_of_body(body: bytearray, content_type: str) -> Any:
+    """Return the value that a PUT stores. Raises InvalidRequest or a Problem."""
+    media_type, charset = media_type_of(content_type)
+    if media_type != "text/plain":
+        return parse_json(body) if media_type == "application/json" else bytes(body)
     try:
-        document = json.loads(body, parse_constant=_refuse_constant, parse_float=_finite)
+        if codecs.lookup(charset).name not in _NO_CHARSETS:
+            return body.decode(charset)
+    except UnicodeError:
+        raise InvalidRequest(f"the body is not {charset.upper()}; send other data as {BINARY}") from None
+    except (LookupError, ValueError):
+        pass
+    raise Problem(415, "UnsupportedEncoding", f"charset: got {charset!r:.80}, expected one such as utf-8")
+
+
+def parse_json(body: bytes | bytearray, envelope_depth: int = 0) -> Any:
+    """Parse a body that has passed `check_elements`. Raises InvalidRequest."""
+    try:
+        text = body.decode("utf-8" if body.startswith(b'{"') else json.detect_encoding(body), "surrogatepass")
+        document = _DECODE(text)
     except json.JSONDecodeError as error:
         raise InvalidRequest(f"the body is not valid JSON: {error}") from error
     except UnicodeError as error:
@@ -106,7 +176,9 @@ def parse_json(body: bytes, envelope_depth: int = 0) -> Any:
     except ValueError as error:
         raise InvalidRequest("an integer can have at most 4,300 digits") from error
     except RecursionError:
-        raise too_deep from None
+        raise InvalidRequest(_TOO_DEEP) from None
+    if text.count("[") + text.count("{") <= DEPTH_LIMIT:
+        return document
     level = [document]
     for _ in range(DEPTH_LIMIT + envelope_depth + 1):
         if _CONTAINERS.isdisjoint(map(type, level)):
@@ -117,11 +189,7 @@ def parse_json(body: bytes, envelope_depth: int = 0) -> Any:
             if type(outer) in _CONTAINERS
             for inner in (outer.values() if type(outer) is dict else outer)
         ]
-    raise too_deep
-
-
-def _elements(text: bytes) -> int:
-    return sum(map(text.count, b",[{"))
+    raise InvalidRequest(_TOO_DEEP)
 
 
 def _refuse_constant(text: str) -> NoReturn:
@@ -134,12 +202,15 @@ def _finite(text: str) -> float:
     return number
 
 
+_DECODE: Final = json.JSONDecoder(parse_constant=_refuse_constant, parse_float=_finite).decode
+
+
 def to_json(name: str, value: Any) -> dict[str, Any]:
     """Return the members of a response that carry a value: the value under ``name``, and its encoding if needed."""
     try:
-        return {name: value} if _is_plain(value) else {name: _to_extended(value), "encoding": EXTENDED}
+        return {name: value} if is_plain(value) else {name: to_extended(value), "encoding": EXTENDED}
     except RecursionError:
-        return to_json(name, _Opaque("the value is nested too deeply"))
+        return to_json(name, Opaque("the value is nested too deeply"))
 
 
 def key_to_json(key: bytes) -> Any:
@@ -147,36 +218,38 @@ def key_to_json(key: bytes) -> Any:
     try:
         return key.decode()
     except UnicodeDecodeError:
-        return _to_extended(key)
+        return to_extended(key)
 
 
-def _is_plain(value: Any) -> bool:
+def is_plain(value: Any) -> bool:
+    """Return whether JSON can express a value."""
     if isinstance(value, dict):
-        return {str}.issuperset(map(type, value)) and _is_plain(list(value.values()))
+        return {str}.issuperset(map(type, value)) and is_plain(list(value.values()))
     if isinstance(value, list | tuple):
-        return _PLAIN.issuperset(map(type, value)) or all(map(_is_plain, value))
+        return _PLAIN.issuperset(map(type, value)) or all(map(is_plain, value))
     return type(value) in _PLAIN or (type(value) is float and math.isfinite(value))
 
 
-def _to_extended(value: Any) -> Any:
+def to_extended(value: Any) -> Any:
+    """Return a value's document in the extended encoding."""
     if isinstance(value, dict):
         if {str}.issuperset(map(type, value)) and _tag_of(value) is None:
-            return {key: _to_extended(each) for key, each in value.items()}
-        return {"$map": [_to_extended(pair) for pair in value.items()]}
+            return {key: to_extended(each) for key, each in value.items()}
+        return {"$map": [to_extended(pair) for pair in value.items()]}
     if isinstance(value, list | tuple):
-        return [_to_extended(each) for each in value]
+        return [to_extended(each) for each in value]
     if isinstance(value, set | frozenset):
-        return {"$set": sorted(map(_to_extended, value), key=json.dumps)}
-    if _is_plain(value):
+        return {"$set": sorted(map(to_extended, value), key=json.dumps)}
+    if is_plain(value):
         return value
     for tag, (kind, write, _) in _SCALARS.items():
         if isinstance(value, kind):
             return {tag: write(value)}
-    return {"$opaque": value.reason if isinstance(value, _Opaque) else "an unknown type"}
+    return {"$opaque": value.reason if isinstance(value, Opaque) else "an unknown type"}
 
 
 def _tag_of(value: dict[str, Any]) -> str | None:
-    return next(iter(value)) if len(value) == 1 and _TAGS.issuperset(value) else None
+    return next(iter(value)) if len(value) == 1 and TAGS.issuperset(value) else None
 
 
 def from_extended(document: Any) -> Any:

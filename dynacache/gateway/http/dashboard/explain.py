@@ -2,14 +2,12 @@
 
 from typing import Final
 
-from starlette.requests import Request
-from starlette.responses import Response
-
 from dynacache.gateway.http.api.arguments import COMMON, KEY, read_arguments
 from dynacache.gateway.http.api.operations import json_content, object_schema
 from dynacache.gateway.http.api.values import key_to_json
-from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
+from dynacache.gateway.http.endpoints import Endpoint, Gateway
 from dynacache.gateway.http.members import ask_members, present_members
+from dynacache.gateway.http.messages import Request, Response, json_response
 from dynacache.namespaces.names import qualify
 from dynacache.observability.explanation import COLUMNS, explain_key
 from dynacache.security.rules import NO_KEYS, READ, Rule
@@ -18,7 +16,7 @@ _FIELDS: Final = {"key": KEY, "namespace": COMMON["namespace"]}
 
 
 async def _explain(gateway: Gateway, request: Request) -> Response:
-    arguments = read_arguments(request, None, _FIELDS, ["key"])
+    arguments = read_arguments(request, _FIELDS, ["key"])
     key, namespace = arguments["key"], arguments.get("namespace", "")
     members = present_members(gateway.node.reports.status())
     placement = await gateway.client.namespace(namespace).owners(key)

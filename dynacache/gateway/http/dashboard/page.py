@@ -3,10 +3,8 @@
 from importlib.resources import files
 from typing import Final
 
-from starlette.requests import Request
-from starlette.responses import Response
-
 from dynacache.gateway.http.endpoints import Endpoint, Gateway
+from dynacache.gateway.http.messages import Request, Response
 
 _MEDIA_TYPES: Final = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
 _POLICY: Final = (
@@ -17,8 +15,8 @@ _POLICY: Final = (
 
 
 def _serving(name: str, content: bytes, media_type: str) -> Endpoint:
-    async def handle(gateway: Gateway, request: Request) -> Response:
-        return Response(content, headers={"content-security-policy": _POLICY}, media_type=media_type)
+    def handle(gateway: Gateway, request: Request) -> Response:
+        return Response([content], media_type, headers={"content-security-policy": _POLICY})
 
     return Endpoint("GET", "/" if name == "index.html" else f"/dashboard/{name}", handle, public=True)
 

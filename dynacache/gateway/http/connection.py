@@ -1,0 +1,555 @@
+"""One HTTP connection in the data loop. It serves one request at a time; pipelined ones wait unparsed."""
+
+import traceback
+from collections import deque
+from collections.abc import Coroutine, Iterator
+from typing import Any, Final, Protocol
+
+import trio
+
+from dynacache import fast_paths
+from dynacache.client.calls import Call
+from dynacache.coordinator.dispatch.key_order import size_of
+from dynacache.entropy import monotonic_now
+from dynacache.errors import AuthenticationFailed, DynacacheError, TlsFailed
+from dynacache.events import Message, Note
+from dynacache.gateway.http.access import withdrawn
+from dynacache.gateway.http.api.channels import failure_event
+from dynacache.gateway.http.app import respond
+from dynacache.gateway.http.endpoints import Gateway, Steps
+from dynacache.gateway.http.messages import Request, Response, bare_response, pieces_of
+from dynacache.gateway.http.parser import HEAD_LIMIT_BYTES, SLICE_BYTES, Parser
+from dynacache.gateway.http.problems import Problem, problem_of
+from dynacache.gateway.http.shortcuts import Started, usual_response
+from dynacache.gateway.resp.routing import LARGE_BYTES, Pins
+from dynacache.security.tls.session import HANDSHAKE_BYTE
+from dynacache.server.connections import Connection
+from dynacache.server.tls_stream import HANDSHAKE_LIMIT_BYTES
+from dynacache.wire.messages import MISS, SET
+from dynacache.wire.requests import field_of
+
+_IDLE: Final = 0
+_BODY: Final = 1
+_SKIP: Final = 2
+"""The response is an error, and waits for the end of the body: the connection can then be used again."""
+_TURN: Final = 3
+_REPLIES: Final = 4
+_TASK: Final = 5
+_SENDING: Final = 6
+_STREAMING: Final = 7
+
+_TURN_BYTES: Final = 64 * 1024
+"""The most that a connection parses or renders in one turn."""
+_SKIP_S: Final = 1.0
+
+
+class Owner(Protocol):
+    """What connections share."""
+
+    gateway: Gateway
+    pins: Pins
+    strangers: dict["HttpConnection", None]
+    """Those that have not sent a credential yet, oldest first."""
+
+    def date(self, now_s: float) -> bytes:
+        """Return the line of the ``Date`` header."""
+
+    def call_soon(self, connection: "HttpConnection") -> None:
+        """Resume a connection in a later turn."""
+
+    def spawn(self, task: Coroutine[Any, Any, None]) -> None:
+        """Start a task."""
+
+    def forget(self, connection: "HttpConnection") -> None:
+        """Free the slot of a connection that has ended."""
+
+
+class HttpConnection:
+    """The `Dialect` of one HTTP client. With a ``rejection``, that is its only response."""
+
+    def __init__(self, owner: Owner, connection: Connection, rejection: Problem | None) -> None:
+        self.connection = connection
+        self._owner, self._gateway, self._rejection = owner, owner.gateway, rejection
+        self._server = server = owner.gateway.server
+        self._loop, self._transport, self._admission = server.loop, server.loop.transport, server.loop.admission
+        self._parser = Parser()
+        self._unread: deque[bytes] = deque()
+        self._received_bytes = 0
+        """Counted only for `_screen`."""
+        self._is_screened = server.access.tls is not None or bool(self._gateway.secrets) or rejection is not None
+        self._takes_shortcuts = fast_paths.enabled and rejection is None
+        self._has_hung_up = False
+        self._is_last = False
+        """No further request is served."""
+        self._state = _IDLE
+        self._progress = 0
+        """Grows with every request and every piece of output, which each get their own time limit."""
+        self._seen: tuple[int, int] = 0, _IDLE
+        self._seen_s = connection.opened_s
+        self._last_id = 0
+
+        self._request: Request | None = None
+        self._started: Started | None = None
+        self._started_s = 0.0
+        self._steps: Steps[Response] | None = None
+        self._body_limit_bytes = 0
+        self._calls: dict[int, Call[Any]] = {}
+        self._outgoing: list[Message] = []
+        self._withheld: list[Message] = []
+        """Replies that keep their buffer reservation while they are converted."""
+        self._response: Response | None = None
+        """One whose head has not been sent."""
+        self._pieces: Iterator[bytes] = iter(())
+        self._scope: trio.CancelScope | None = None
+        self._drained: trio.Event | None = None
+        connection.dialect, connection.feed, connection.ended = self, self._feed, self._ended
+
+    # Called by the data loop
+
+    def _feed(self, data: bytes | memoryview) -> list[Message]:
+        if self._is_screened:
+            data = self._screen(data)
+        parser, connection = self._parser, self.connection
+        requests = parser.requests
+        if self._request or self._unread or requests or self._is_last or parser.failure or len(data) > SLICE_BYTES:
+            self._unread += [bytes(data[at : at + SLICE_BYTES]) for at in range(0, len(data), SLICE_BYTES)]
+        else:
+            parser.feed(data)
+            if len(requests) == 1 and not (parser.failure or connection.output_bytes):
+                self._begin(requests.popleft(), connection.heard_s)
+                if self._started is not None:
+                    outgoing, self._outgoing = self._outgoing, []
+                    return outgoing
+                if self._state == _TURN:
+                    return self._settle()
+        return self._advance(connection.heard_s)
+
+    def reply(self, replies: list[Message]) -> None:
+        """Take native replies."""
+        connection, started = self.connection, self._started
+        if not connection.open:
+            return
+        if started is None:
+            for reply in replies:
+                if (call := self._calls.pop(reply[1], None)) is not None:
+                    call.reply = reply
+                    self._withheld.append(reply)
+            if self._state == _REPLIES and not self._calls:
+                self._step()
+            elif self._state == _REPLIES:  # the others may be waiting for these reservations
+                self._release()
+        else:
+            reply = replies[-1]
+            if reply[1] != self._last_id:  # a topology
+                if len(replies) > 1:
+                    self.reply(replies[:-1])
+                return
+            self._started = None
+            if (data := usual_response(started, reply, self._owner.date(self._started_s))) is None:
+                self._fall_back(started, reply)
+            else:
+                self._transport.send(connection, data)
+                self._gateway.responses[404 if reply[0] == MISS else 200] += 1
+                self._state, self._request = _IDLE, None
+                if connection.output_bytes or connection.number in self._admission.flows:
+                    self._admission.sent(connection, [reply], len(data))
+        if self._unread or self._outgoing or self._parser.requests or self._has_hung_up or self._parser.failure:
+            self._owner.call_soon(self)
+
+    def resume(self, now_s: float) -> list[Message]:
+        """Go on with the work, and return the native requests that may be served now."""
+        connection, meter = self.connection, self._loop.meter
+        requests = self._advance(now_s)
+        if meter is not None and requests:
+            meter.arrived(connection.number, requests, now_s)
+        return self._admission.offer(connection, requests, 0) if connection.open else []
+
+    def may_read(self) -> bool:
+        """Return whether to read from the socket, and go on if the output has drained."""
+        connection = self.connection
+        if connection.closing_s is not None:
+            return True
+        if not connection.output_bytes:
+            if self._drained is not None:
+                self._drained.set()
+                self._loop.share()
+            if self._state == _SENDING or (self._state == _IDLE and self._has_work()):
+                self._owner.call_soon(self)
+        return not (self._has_hung_up or connection.paused or self._unread)
+
+    def hang_up(self) -> None:
+        """Finish the requests that have arrived. A second call means that the socket has failed."""
+        is_done = self._state == _IDLE and not (self._has_work() or self.connection.output_bytes)
+        if is_done or self._has_hung_up or self._state == _STREAMING or not self.connection.open:
+            self._transport.lose(self.connection)
+        else:
+            self._has_hung_up = True
+            self._owner.call_soon(self)
+
+    def overdue(self, now_s: float) -> None:
+        """Act if the client has kept the connection waiting for too long."""
+        connection, config, state = self.connection, self._server.config, self._state
+        if self._seen != (self._progress, state) or connection.paused:
+            self._seen, self._seen_s = (self._progress, state), now_s
+        limit_s = config.http.client_timeout_s
+        if state == _SKIP or self._rejection is not None:
+            limit_s = min(limit_s, _SKIP_S)
+        elif self._server.access.tls is not None and not self._progress and self._is_shaking_hands():
+            limit_s = config.network.hello_timeout_s
+        if now_s - self._seen_s <= limit_s:
+            return
+        if connection.output_bytes:
+            self._transport.lose(connection)
+        elif state == _IDLE:
+            self.close()
+        elif state == _SKIP:
+            self._send_response()
+        elif state == _BODY:
+            self._step(error=Problem(408, "RequestTimeout", f"the request body did not arrive within {limit_s:g} s"))
+
+    def refusal(self, error: DynacacheError) -> bytes:
+        """Return the bytes that explain why the connection is being closed."""
+        request = self._request
+        if self._state == _SENDING:
+            return b""
+        if self._state == _STREAMING and self._response is None:
+            return self._chunk(failure_event(error)) + self._chunk(b"")
+        if isinstance(error, TlsFailed) and self.connection.tls is None:
+            problem = Problem(400, "TlsFailed", f"{error}; use https://")
+        elif isinstance(error, AuthenticationFailed):
+            problem = withdrawn(error)
+        else:
+            problem = Problem(503, type(error).__name__, str(error))
+        problem.document["may_have_applied"] = request is not None and request.method not in (b"GET", b"HEAD")
+        response = problem.response()
+        response.headers["connection"] = "close"
+        return b"".join([response.head(), b"\r\n", *pieces_of(response.parts)])
+
+    def _ended(self, _: DynacacheError | None) -> None:
+        if self._scope is not None:
+            self._scope.cancel()
+        self._finish()
+        self._unread.clear()
+        self._parser.requests.clear()
+        self._owner.forget(self)
+
+    # Called by the listener
+
+    def stop(self) -> None:
+        """Close the connection after its current request."""
+        self._is_last = True
+        self._owner.call_soon(self)
+
+    def close(self) -> None:
+        """Close the connection. Input is still discarded for a while, because a reset could destroy the output."""
+        connection = self.connection
+        if (tls := connection.tls) is not None and tls.is_established and connection.open:
+            connection.tls = None
+            self._transport.send(connection, tls.goodbye())
+        self._transport.close(connection)
+        if connection.number in self._transport.by_number:
+            self._transport.watch(connection)
+
+    # Input
+
+    def _screen(self, data: bytes | memoryview) -> bytes | memoryview:
+        """Decrypt, and apply the limits of a client that has not authenticated."""
+        connection, tls = self.connection, self._server.access.tls
+        if not self._received_bytes and tls is not None:
+            if data[0] == HANDSHAKE_BYTE:
+                connection.tls = tls.accept()
+            elif tls.is_required:
+                raise TlsFailed("this node requires TLS")
+        self._received_bytes += len(data)
+        if (session := connection.tls) is not None:
+            data = session.decrypt(data)
+            if session.has_output:
+                self._transport.send(connection, b"")
+            if not session.is_established and self._received_bytes > HANDSHAKE_LIMIT_BYTES:
+                raise TlsFailed(f"TLS: no handshake within {HANDSHAKE_LIMIT_BYTES} bytes")
+            self._takes_shortcuts = self._takes_shortcuts and not self._server.access.withdrawal(None, session)
+        if self in self._owner.strangers:
+            if self._received_bytes > self._server.config.http.body_limit_bytes + 2 * HEAD_LIMIT_BYTES:
+                self._transport.lose(connection)
+        elif session is None and self._rejection is None:
+            self._is_screened = False
+        return data
+
+    def _is_shaking_hands(self) -> bool:
+        tls = self.connection.tls
+        return not self._received_bytes or (tls is not None and not tls.is_established)
+
+    def _has_work(self) -> bool:
+        return bool(self._unread or self._parser.requests or self._parser.failure or self._is_last or self._has_hung_up)
+
+    def _advance(self, now_s: float) -> list[Message]:
+        """Do one turn's share of the work, and return the native requests."""
+        parser, connection = self._parser, self.connection
+        if not connection.open:
+            return []
+        if self._state == _TURN:
+            self._step()
+        elif self._state == _SENDING:
+            self._send_pieces(b"")
+        elif self._state == _IDLE and not connection.output_bytes:
+            if self._unread and not (parser.requests or parser.failure or self._is_last):
+                parser.feed(self._unread.popleft())
+            if self._is_last:
+                self.close()
+            elif parser.requests:
+                self._begin(parser.requests.popleft(), now_s)
+            elif parser.failure:
+                self._respond(bare_response(parser.failure))
+            elif self._has_hung_up and not self._unread:
+                self.close()
+        if self._state in (_BODY, _SKIP):
+            self._read_body()
+        return self._settle()
+
+    def _settle(self) -> list[Message]:
+        """Tell the loop and admission control what the connection holds and waits for."""
+        connection, request, state = self.connection, self._request, self._state
+        if not connection.open:
+            return []
+        outgoing, self._outgoing = self._outgoing, []
+        connection.reader.pending_bytes = len(request.body) if request is not None and state == _BODY else 0
+        if self._unread and state in (_BODY, _SKIP):
+            self._owner.call_soon(self)
+        self._transport.watch(connection)
+        return outgoing
+
+    def _read_body(self) -> None:
+        parser, request = self._parser, self._request
+        assert request is not None
+        for _ in range(_TURN_BYTES // SLICE_BYTES):
+            if self._unread and not (request.is_complete or parser.failure):
+                parser.feed(self._unread.popleft())
+        size_bytes = max(request.length, len(request.body))
+        is_broken = not request.is_complete and (parser.failure or (self._has_hung_up and not self._unread))
+        if self._state == _SKIP:
+            request.body.clear()
+            if request.is_complete or is_broken:
+                self._send_response()
+        elif size_bytes > self._body_limit_bytes:
+            detail = f"the request body is larger than the limit of {self._body_limit_bytes} bytes"
+            self._step(error=Problem(413, "BodyTooLarge", detail))
+        elif is_broken:
+            self._respond(bare_response(parser.failure or 400))
+        else:
+            try:
+                self._gateway.buffers.hold(request, size_bytes)
+            except DynacacheError as error:
+                self._step(error=error)
+                return
+            if request.is_complete:
+                self._step()
+            elif request.version == "1.1" and request.headers.pop("expect", "").lower() == "100-continue":
+                self._transport.send(self.connection, b"HTTP/1.1 100 Continue\r\n\r\n")
+
+    # Running a request
+
+    def _begin(self, request: Request, now_s: float) -> None:
+        self._request = request
+        self._progress += 1
+        if request.is_complete and request.keeps_alive and self._takes_shortcuts:
+            started = self._gateway.shortcuts.start(request)
+            if started is not None:
+                message, pins = started[2], self._owner.pins
+                message[1] = self._last_id = self._last_id + 1
+                if pins.last_until_s > now_s or (request.body and len(message[4]) > LARGE_BYTES):
+                    self._pin(message, now_s)
+                self._started, self._started_s, self._state = started, now_s, _REPLIES
+                self._outgoing.append(message)
+                if self._is_screened:
+                    self._trust()
+                return
+        request.read_head()
+        if self._rejection is not None:
+            request.keeps_alive = False
+            self._respond(self._rejection.response())
+        else:
+            self._steps = respond(self._gateway, request, self.connection, self._trust)
+            self._step()
+
+    def _trust(self) -> None:
+        self._owner.strangers.pop(self, None)
+
+    def _pin(self, message: list[Any], now_s: float) -> None:
+        """Let a client read its own writes. This node applies an unconditional set itself, unless the key is pinned."""
+        pins = self._owner.pins
+        pins.now_s = now_s
+        is_local = message[0] == SET and not field_of(message, "condition") and len(message[4]) <= LARGE_BYTES
+        if not is_local or pins.has(message[2]):
+            pins.route(message)
+
+    def _fall_back(self, started: Started, reply: Message) -> None:
+        request = self._request
+        assert request is not None
+        request.read_head()
+        self._withheld.append(reply)
+        self._steps = started[0].fall_back(request, started[1], started[2], reply, self._started_s)
+        self._step()
+
+    def _step(self, result: Any = None, error: Exception | None = None) -> None:
+        """Run the request's steps until they wait or end."""
+        steps, request = self._steps, self._request
+        assert steps is not None
+        assert request is not None
+        try:
+            step = steps.send(result) if error is None else steps.throw(error)
+        except StopIteration as stop:
+            self._respond(stop.value)
+            return
+        except Exception as failure:
+            self._respond(self._problem_of(failure, request).response())
+            return
+        if step is None:
+            self._state = _TURN
+            self._owner.call_soon(self)
+            return
+        self._release()
+        if isinstance(step, int):
+            self._state, self._body_limit_bytes = _BODY, step
+        elif isinstance(step, list):
+            self._submit(step)
+        else:
+            self._state = _TASK
+            self._spawn(step)
+
+    def _problem_of(self, error: Exception, request: Request) -> Problem:
+        if isinstance(error, Problem):
+            return error
+        if isinstance(error, DynacacheError):
+            return problem_of(error, is_write=request.is_write)
+        self._server.log.write(Note("http.failed", {"traceback": "".join(traceback.format_exception(error))}, "error"))
+        return Problem(500, "InternalError", "see the node's log", may_have_applied=request.is_write)
+
+    def _submit(self, calls: list[Call[Any]]) -> None:
+        self._state, now_s = _REPLIES, monotonic_now()
+        for call in calls:
+            call.message[1] = self._last_id = self._last_id + 1
+            self._calls[self._last_id] = call
+            self._pin(call.message, now_s)
+            self._outgoing.append(call.message)
+
+    def _release(self) -> None:
+        """Give back what admission control has reserved for the replies so far."""
+        connection, replies = self.connection, self._withheld
+        if replies:
+            self._withheld = []
+        if connection.output_bytes or (replies and connection.number in self._admission.flows):
+            self._admission.sent(connection, replies, sum(map(size_of, replies)))
+
+    def _spawn(self, work: Coroutine[Any, Any, Any]) -> None:
+        self._scope = scope = trio.CancelScope()
+        self._owner.spawn(self._run_task(work, scope))
+
+    async def _run_task(self, work: Coroutine[Any, Any, Any], scope: trio.CancelScope) -> None:
+        result, error = None, None
+        with scope:
+            try:
+                result = await work
+            except Exception as failure:
+                error = failure
+        if self.connection.open:
+            self._scope = None
+            if self._state == _TASK:
+                self._step(result, error)
+            else:
+                self._end_stream(error)
+            self._owner.call_soon(self)
+            self._loop.wake()
+
+    # Output
+
+    def _respond(self, response: Response) -> None:
+        request, self._steps, self._response = self._request, None, response
+        if request is None or (not request.is_complete and (self._parser.failure or self._has_hung_up)):
+            self._send_response()
+        elif not request.is_complete and "expect" not in request.headers and response.status not in (408, 413):
+            self._state = _SKIP
+            self._gateway.buffers.hold(request, 0)
+        elif response.stream is not None:
+            self._state = _STREAMING
+            self._spawn(response.stream(self._write))
+        else:
+            try:
+                self._gateway.buffers.hold(request, response.size_bytes, may_refuse=not request.is_write)
+            except DynacacheError as error:
+                self._response = problem_of(error, is_write=False).response()
+            self._send_response()
+
+    def _head(self) -> bytes:
+        """Return the head of the response, and decide whether it is the connection's last."""
+        request, response, self._response = self._request, self._response, None
+        assert response is not None
+        if request is None or not (request.keeps_alive and request.is_complete) or "connection" in response.headers:
+            self._is_last = True
+        if self._is_last:
+            response.headers["connection"] = "close"
+        if response.stream is not None and request is not None and request.version == "1.1":
+            response.headers["transfer-encoding"] = "chunked"
+        self._gateway.responses[response.status] += 1
+        return b"%b%b\r\n" % (response.head(), self._owner.date(monotonic_now()))
+
+    def _send_response(self) -> None:
+        request, response = self._request, self._response
+        assert response is not None
+        self._pieces = pieces_of(() if request is not None and request.method == b"HEAD" else response.parts)
+        self._state = _SENDING
+        self._send_pieces(self._head())
+
+    def _send_pieces(self, head: bytes) -> None:
+        connection = self.connection
+        if connection.output_bytes and not head:
+            return
+        pieces, size_bytes = [head], 0
+        for piece in self._pieces:
+            pieces.append(piece)
+            size_bytes += len(piece)
+            if size_bytes >= _TURN_BYTES:
+                break
+        self._progress += 1
+        self._transport.send(connection, b"".join(pieces))
+        self._release()
+        if size_bytes < _TURN_BYTES:
+            self._finish()
+        if connection.open and (self._state == _SENDING or self._has_work() or connection.reader.pending_bytes):
+            self._owner.call_soon(self)
+
+    def _finish(self) -> None:
+        """Let go of the current request."""
+        if self._request is not None:
+            self._gateway.buffers.hold(self._request, 0)
+            self._request.body = bytearray()
+        self._state, self._request, self._steps, self._started, self._pieces = _IDLE, None, None, None, iter(())
+
+    def _chunk(self, data: bytes) -> bytes:
+        request = self._request
+        if request is None or request.method == b"HEAD":
+            return b""
+        return b"%x\r\n%b\r\n" % (len(data), data) if request.version == "1.1" else data
+
+    async def _write(self, data: bytes) -> None:
+        """Send a part of a stream, and wait until the socket has taken it."""
+        connection = self.connection
+        self._progress += 1
+        self._transport.send(connection, (b"" if self._response is None else self._head()) + self._chunk(data))
+        self._loop.share()
+        await trio.lowlevel.checkpoint()
+        while connection.output_bytes:
+            self._drained = drained = trio.Event()
+            await drained.wait()
+        self._drained = None
+
+    def _end_stream(self, error: Exception | None) -> None:
+        request = self._request
+        assert request is not None
+        if error is not None:
+            problem = self._problem_of(error, request)
+            if self._response is not None:
+                self._respond(problem.response())
+                return
+            self._is_last = True
+        self._transport.send(self.connection, self._chunk(b""))
+        self._finish()

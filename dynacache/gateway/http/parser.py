@@ -1,0 +1,119 @@
+"""Turns a connection's bytes into requests, with llhttp."""
+
+from collections import deque
+from typing import Final
+
+from httptools import HttpParserError, HttpParserUpgrade, HttpRequestParser
+
+from dynacache.gateway.http.messages import Request
+
+HEAD_LIMIT_BYTES: Final = 64 * 1024
+"""Also the limit of trailers and of a chunk's extensions."""
+SLICE_BYTES: Final = 16 * 1024
+"""The most to feed at once. llhttp cannot be stopped between requests, and limits are checked between feeds."""
+
+_KEPT: Final = frozenset(
+    b"accept authorization content-encoding content-range content-type expect host if-match if-none-match"
+    b" if-unmodified-since origin sec-fetch-site transfer-encoding".split()
+)
+"""The headers that the routes read."""
+
+
+class Parser:
+    """Appends each request to `requests` as soon as its head is complete. The ``on_`` methods are for llhttp."""
+
+    def __init__(self) -> None:
+        self.requests: deque[Request] = deque()
+        self.failure = 0
+        """The status for input that is not HTTP. The requests before it are good."""
+        self._target = b""
+        self._fields = b""
+        self._length = 0
+        self._is_first_head = True
+        self._follows_cr = False
+        self._unproductive_bytes = 0
+        self._request = Request(b"", b"", "", b"", 0, False)
+        self._is_resuming = False
+        self._llhttp = HttpRequestParser(self)
+
+    def feed(self, data: bytes | memoryview) -> None:
+        """Parse at most `SLICE_BYTES`. Do not call it after a failure."""
+        self._unproductive_bytes += len(data)
+        if self._is_first_head:
+            data = self._feed_first_head(bytes(data))
+        while data:
+            try:
+                self._llhttp.feed_data(data)
+                break
+            except HttpParserUpgrade as upgrade:
+                data = data[upgrade.args[0] :]
+                self._ignore_upgrade()
+            except HttpParserError:
+                self.failure = 400
+                return
+        if self._unproductive_bytes > HEAD_LIMIT_BYTES:
+            self.failure = 431
+
+    def _feed_first_head(self, data: bytes) -> bytes:
+        """Let its lines end in a bare LF, as from a script or a terminal, and return what follows it.
+
+        llhttp's own leniency would also cover chunks and a bare CR, where a proxy could see other requests.
+        """
+        lines, at = data.split(b"\n"), 0
+        try:
+            for line in lines[:-1]:
+                has_cr = line.endswith(b"\r") if line or at else self._follows_cr
+                at += len(line) + 1
+                self._llhttp.feed_data(line + (b"\n" if has_cr else b"\r\n"))
+                if not self._is_first_head:
+                    break
+        except HttpParserUpgrade:
+            self._ignore_upgrade()
+        except HttpParserError:
+            self.failure = 400
+            return b""
+        self._follows_cr = data.endswith(b"\r") if data else self._follows_cr
+        return data[at:]
+
+    def _ignore_upgrade(self) -> None:
+        """llhttp has ended the request at its head. Give a new parser a head that announces the same body."""
+        request = self._request
+        request.is_complete, self._is_resuming, self._llhttp = False, True, HttpRequestParser(self)
+        is_chunked = b"\ntransfer-encoding:" in b"\n" + request.fields
+        framing = b"transfer-encoding: chunked" if is_chunked else b"content-length: %d" % request.length
+        self._llhttp.feed_data(b"PUT / HTTP/1.1\r\n%b\r\n\r\n" % framing)
+
+    def on_url(self, part: bytes) -> None:
+        """Take a part of the target."""
+        self._target += part
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        """Take a header. A trailer comes here too, and is dropped at the end of its request."""
+        name = name.lower()
+        if name in _KEPT:
+            self._fields += b"%b:%b\n" % (name, value)
+        elif name == b"content-length":
+            self._length = int(value)
+
+    def on_headers_complete(self) -> None:
+        """Begin a request."""
+        self._unproductive_bytes, self._is_first_head = 0, False
+        if self._is_resuming:
+            self._is_resuming = False
+            return
+        llhttp = self._llhttp
+        version = llhttp.get_http_version()
+        keeps_alive = version == "1.1" and llhttp.should_keep_alive()
+        self._request = Request(llhttp.get_method(), self._target, version, self._fields, self._length, keeps_alive)
+        self.requests.append(self._request)
+
+    def on_body(self, part: bytes) -> None:
+        """Take a part of the body."""
+        self._request.body += part
+        self._unproductive_bytes = 0
+
+    def on_message_complete(self) -> None:
+        """End a request."""
+        self._request.is_complete = True
+        self._target = self._fields = b""
+        self._length = self._unproductive_bytes = 0

@@ -1,0 +1,197 @@
+"""Serves the usual get and set without routing, checks or generators.
+
+Requests have the same *shape* if they differ only in key and value. The first of a shape takes the general path, which
+then teaches its native request to this table. Later ones copy that request, and usual replies are written from
+templates. Whatever is unusual goes back to the general path, so nothing here reports an error.
+"""
+
+import re
+import time
+from collections.abc import Callable, Generator
+from functools import lru_cache
+from json.encoder import encode_basestring
+from typing import Any, Final
+from urllib.parse import unquote_to_bytes
+
+from msgpack import unpackb
+
+from dynacache.client.requests import Requests
+from dynacache.client.values import encode_key
+from dynacache.entropy import wall_ms_now
+from dynacache.errors import DynacacheError
+from dynacache.events import Message
+from dynacache.gateway.http.api.values import CODEC, ENVELOPE_DEPTH, parse_json, value_of_body
+from dynacache.gateway.http.messages import BINARY, JSON, Request, Response, json_bytes
+from dynacache.gateway.http.parser import SLICE_BYTES
+from dynacache.gateway.http.problems import MEDIA_TYPE, Problem
+from dynacache.security.grants import Grant
+from dynacache.security.rules import authorize
+from dynacache.server.server import Server
+from dynacache.types import MissReason
+from dynacache.wire.messages import DONE, MISS, PAYLOAD_MSGPACK, PAYLOAD_RAW, PAYLOAD_SLIDING, SET, VALUE
+from dynacache.wire.requests import OPERATION_ID_AT
+
+SHAPES_LIMIT: Final = 512
+_SHAPE_LIMIT_BYTES: Final = 2048
+_KEY_TARGET: Final = re.compile(rb"(?:/api/v1)?/cache/(?!stats(?:\?|$))([!->@-~]+)(\?[!-~]*)?").fullmatch
+_SET_TARGET: Final = re.compile(rb"(?:/api/v1)?/cache/?(\?[!-~]*)?").fullmatch
+_OPERATION_ID: Final = OPERATION_ID_AT[SET]
+_ENCODE: Final = CODEC.encode
+_REASONS: Final = {int(reason): reason.name.lower().encode() for reason in MissReason}
+
+FallBack = Callable[[Request, bytes, list[Any], Message, float], Generator[Any, Any, Response]]
+"""Goes on in the general path, given the request, its key, its native request, the reply and when it was sent."""
+
+
+def _template(status: int, media_type: str, **headers: str) -> bytes:
+    """Return a response with gaps for the length, the headers' values, the date line and the body."""
+    return Response([], media_type, status, {"content-length": "%d", **headers}).head() + b"%b\r\n%b"
+
+
+_JSON: Final = _template(200, JSON, etag='"%b"')
+_BYTES: Final = _template(200, BINARY, etag='"%b"')
+_NOT_FOUND: Final = _template(404, MEDIA_TYPE)
+_ENTRY: Final = b'{"key": %b, "value": %b, "ttl": %b, "last_updated": %b, "created_at": %b, "version": "%b"}\n'
+_MISS: Final = json_bytes(Problem(404, "KeyNotFound", "the key has no value").document)[:-1]
+
+
+@lru_cache(4096)
+def _timestamp(seconds: int) -> bytes:
+    return time.strftime('"%Y-%m-%dT%H:%M:%SZ"', time.gmtime(seconds)).encode()
+
+
+class Shortcut:
+    """How to serve one shape."""
+
+    __slots__ = ("content_type", "fall_back", "message", "requests", "settings", "token", "wants_bytes")
+
+    def __init__(
+        self,
+        requests: Requests,
+        settings: object,
+        message: list[Any],
+        token: Grant | None,
+        content_type: str,
+        wants_bytes: bool,
+        fall_back: FallBack,
+    ) -> None:
+        self.requests, self.settings, self.message, self.token = requests, settings, message, token
+        self.content_type, self.wants_bytes, self.fall_back = content_type, wants_bytes, fall_back
+
+
+Started = tuple[Shortcut, bytes, list[Any]]
+"""A shortcut, the key and the native request."""
+
+
+class Shortcuts:
+    """The shapes that one node has seen."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._by_shape: dict[object, Shortcut] = {}
+        server.access.changed.append(self._by_shape.clear)
+
+    def learn(
+        self,
+        request: Request,
+        requests: Requests,
+        message: list[Any],
+        token: Grant | None,
+        wants_bytes: bool,
+        fall_back: FallBack,
+    ) -> None:
+        """Remember how a request with a shape was served. Its credential must still be good."""
+        if len(repr(request.shape)) <= _SHAPE_LIMIT_BYTES:
+            if len(self._by_shape) >= SHAPES_LIMIT:
+                self._by_shape.clear()
+            while message[-1] is None:  # the long form of a pinned key
+                message.pop()
+            if message[0] == SET:
+                message[3:5] = message[3] & PAYLOAD_SLIDING, b""
+            settings, content_type = self._settings(requests), request.headers.get("content-type", "")
+            self._by_shape[request.shape] = Shortcut(
+                requests, settings, message, token, content_type, wants_bytes, fall_back
+            )
+
+    def start(self, request: Request) -> Started | None:
+        """Translate a complete request of a known shape. Give an unknown one its ``shape``."""
+        method, body = request.method, request.body
+        options = ""
+        value: Any = None
+        try:
+            if method == b"POST":
+                if not (found := _SET_TARGET(request.target)):
+                    return None
+                document = parse_json(body, ENVELOPE_DEPTH)
+                key, value = document.pop("key").encode(), document.pop("value")
+                options, query = repr(document), found[1]
+            elif (method == b"PUT" if body else method == b"GET") and (found := _KEY_TARGET(request.target)):
+                key, query = found.groups()
+                if 37 in key:  # a percent sign
+                    key = unquote_to_bytes(key)
+            else:
+                return None
+            shortcut = self._by_shape.get(shape := (method, query, request.fields, options))
+            if shortcut is None:
+                request.shape = shape
+                return None
+            message = shortcut.message.copy()
+            message[2] = encode_key(key, shortcut.requests.head)
+            if body:
+                if shortcut.settings is not self._settings(shortcut.requests):
+                    request.shape = shape
+                    return None
+                flags, message[4] = _ENCODE(value if options else value_of_body(body, shortcut.content_type))
+                message[3] |= flags
+                message[_OPERATION_ID] = shortcut.requests.next_id()
+            if shortcut.token is not None:
+                if not self._server.access.is_valid(shortcut.token):
+                    return None
+                authorize(shortcut.token, message, _uses_no_subscription)
+        except (AttributeError, DynacacheError, LookupError, Problem, TypeError, UnicodeError):
+            return None
+        return shortcut, key, message
+
+    def _settings(self, requests: Requests) -> object:
+        node = self._server.node
+        return None if node is None else node.namespaces.by_name.get(requests.namespace)
+
+
+def _uses_no_subscription(grant: Grant, number: int) -> bool:
+    return False
+
+
+def usual_response(started: Started, reply: Message, date: bytes) -> bytes | None:
+    """Return the whole response to a usual reply, or None. It has status 404 for a miss, and otherwise 200."""
+    kind = reply[0]
+    try:
+        if kind == VALUE:
+            _, _, flags, payload, metadata = reply
+            if len(metadata) > 5 or len(payload) > SLICE_BYTES:  # tags, a collection, or too long for one turn
+                return None
+            version = metadata["c"].hex().encode()
+            if started[0].wants_bytes:
+                return _BYTES % (len(payload), version, date, payload) if flags == PAYLOAD_RAW else None
+            if flags != PAYLOAD_MSGPACK:
+                return None
+            value, expiry_ms = unpackb(payload), metadata["e"]  # this and json_bytes refuse what is not plain JSON
+            body = _ENTRY % (
+                encode_basestring(started[1].decode()).encode(),
+                encode_basestring(value).encode() if type(value) is str else json_bytes(value),
+                b"%d" % max(1, (expiry_ms - wall_ms_now() + 999) // 1000) if expiry_ms else b"null",
+                _timestamp(metadata["t"] // 1000),
+                _timestamp(metadata["b"] // 1000),
+                version,
+            )
+            return _JSON % (len(body), version, date, body)
+        if kind == DONE:
+            metadata = reply[3]
+            expiry = _timestamp(metadata["e"] // 1000) if metadata["e"] else b"null"
+            body = b'{"status": "success", "expires_at": %b}\n' % expiry
+            return _JSON % (len(body), metadata["c"].hex().encode(), date, body)
+        if kind == MISS:
+            body = b'%b, "key": %b, "reason": "%b"}\n' % (_MISS, json_bytes(started[1].decode()), _REASONS[reply[2]])
+            return _NOT_FOUND % (len(body), date, body)
+    except (LookupError, RecursionError, TypeError, ValueError):
+        pass
+    return None

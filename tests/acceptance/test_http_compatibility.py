@@ -1,0 +1,44 @@
+"""The same HTTP requests get the same responses from release 0.2.0 and from this code.
+
+The intended corrections are in `tests/gateway/test_protocol.py`.
+"""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from tests.gateway.exchanges import BARE_LF, CLOSING, KEEPING, exchange, request, steady
+from tests.gateway.web import Web
+from tests.processes.nodes import Process, nodes_in, until
+
+pytestmark = [pytest.mark.slow, pytest.mark.processes]
+OPTIONS = ("--founders", "1", "--http-port", "0")
+
+
+@pytest.mark.parametrize("released", ["0.2.0"], indirect=True)
+def test_responses_agree(released, tmp_path):
+    with nodes_in(tmp_path) as nodes, (log_path := tmp_path / "released.log").open("wb") as log:
+        command = [sys.executable, "-m", "dynacache", "serve", "--port", "0", *OPTIONS]
+        nodes.started.append(Process(0, subprocess.Popen(command, stderr=log, stdout=log, cwd=released), log_path))
+        nodes.start(0, *OPTIONS)
+        webs = [Web.of(process) for process in nodes.started]
+        until(lambda: all(web("GET", "/readyz").status == 200 for web in webs), 60, "both nodes are ready")
+        differences = []
+        for sent in [*KEEPING, *KEEPING, *CLOSING, BARE_LF]:  # the second time, shortcuts are taken
+            old, new = (steady(exchange(web.port, sent)) for web in webs)
+            if old != new:
+                differences.append(f"{sent!r:.200}\n{old!r:.900}\n{new!r:.900}")
+        assert not differences, "\n\n".join(differences)
+        old, new = (json.loads(exchange(web.port, request("GET /openapi.json"))[2]) for web in webs)
+        assert within(old, new)
+
+
+def within(old, new):
+    """Whether a description has only grown."""
+    if isinstance(old, dict):
+        return all(name in new and within(each, new[name]) for name, each in old.items())
+    if isinstance(old, list):
+        return all(any(within(each, other) for other in new) for each in old)
+    return old == new
