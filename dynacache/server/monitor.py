@@ -1,9 +1,9 @@
-"""Reads a node's figures once a second, evaluates its alerts, and serves the reports ``alerts`` and ``summary``.
+"""Reads a node's figures once a second, evaluates its alerts, and serves the reports about both.
 
 It belongs to the server because latency needs a real clock. The node core, and so the simulator, know nothing of it.
 """
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from contextlib import closing
 from typing import Any, Final
@@ -20,7 +20,7 @@ from dynacache.observability.alerts import Alerts
 from dynacache.observability.latency import merged
 from dynacache.observability.readings import History, Reading, Scrape
 from dynacache.observability.requests import KEY_OPERATIONS, OTHER_LABEL, READ_OPERATIONS, RequestMeter
-from dynacache.observability.summary import HOT_KEYS_SHOWN, RECENT_S, summarize
+from dynacache.observability.summary import HISTORY_S, HOT_KEYS_SHOWN, RECENT_S, summarize
 from dynacache.persistence.core import DiskFigures
 from dynacache.server.data_loop import DataLoop
 from dynacache.server.memory import ResidentMemory
@@ -43,6 +43,9 @@ class Monitor:
     meter: RequestMeter = attrs.field(init=False)
     alerts: Alerts = attrs.field(init=False)
     _history: History = attrs.field(init=False)
+    _past: deque[tuple[int, dict[str, Any]]] = attrs.field(
+        factory=lambda: deque(maxlen=int(HISTORY_S / RECENT_S)), init=False
+    )
     _node: Node = attrs.field(init=False)
     _started_s: float = attrs.field(factory=monotonic_now, init=False)
 
@@ -57,9 +60,9 @@ class Monitor:
         if self.config.observability.metrics:
             self.loop.meter = self.meter
             self._history.add(self.read())
-            node.reports.server_topics = {"alerts": self._alerts_report, "summary": self.summary}
+            node.reports.server_topics = {"alerts": self._alerts_report, "summary": self.summary, "history": self.past}
         else:
-            node.reports.server_topics = {"alerts": _refuse, "summary": _refuse}
+            node.reports.server_topics = dict.fromkeys(("alerts", "summary", "history"), _refuse)
 
     async def run(self) -> None:
         """Take readings and log changes of the alerts, until cancelled."""
@@ -67,6 +70,7 @@ class Monitor:
             await trio.sleep(INTERVAL_S)
             self.meter.tick(self.loop.transport.by_number)
             self._history.add(self.read())
+            self._remember(int(wall_ms_now() // 1000 // RECENT_S * RECENT_S))
             for note in self.alerts.evaluate(self._history.window(self.config.alerts.window_s), wall_ms_now()):
                 self.note(note)
 
@@ -124,6 +128,15 @@ class Monitor:
             "figures": summarize(window),
             "hot_keys": [(each.key, each.reads_per_s) for each in hot],
         }
+
+    def past(self) -> dict[str, Any]:
+        """Return this node's figures of the last `HISTORY_S` seconds, each with its Unix time."""
+        return {"samples": list(self._past)}
+
+    def _remember(self, time_s: int) -> None:
+        """All nodes round the time alike, so that their figures can be added."""
+        if not self._past or self._past[-1][0] != time_s:
+            self._past.append((time_s, summarize(self._history.window(RECENT_S))))
 
     def _alerts_report(self) -> dict[str, Any]:
         return {"node": self.node_id, "alerts": self.alerts.raised()}

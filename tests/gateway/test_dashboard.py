@@ -102,6 +102,21 @@ def test_charts_follow_the_load_and_keep_earlier_values(page, nodes):
     assert page.texts("#hit-ratio .legend b") == ["–"]
 
 
+def test_charts_open_with_what_happened_before(page, nodes):
+    first, second = nodes.found(free_ports(2), "--http-port", "0")
+    web = Web.of(first)
+
+    def ratios() -> list[float | None]:
+        return [each["totals"]["hit_ratio"] for each in web("GET", "/api/v1/cluster/history").json["samples"]]
+
+    until(lambda: Web.of(second)("GET", "/cache/absent") and 0 in ratios(), 60, "the other node's misses are recorded")
+    until(lambda: ratios()[-1] is None, 60, "they are over")
+    page.driver.get(web.url)
+    page.wait_for("#hit-ratio text", "15 min ago")
+    assert page.texts("#hit-ratio .line")
+    assert page.texts("#hit-ratio .legend b") == ["–"]
+
+
 def test_a_node_without_metrics_is_up_and_has_no_figures(page, nodes):
     (node,) = nodes.found(free_ports(1), "--http-port", "0", "--set", "observability.metrics=false")
     page.driver.get(Web.of(node).url)

@@ -5,7 +5,6 @@ import { clock } from "./format.js";
 
 const MARGIN = { top: 8, right: 4, bottom: 22 };
 const LABEL_CHARACTER_PX = 6.6;
-const GAP_MS = 4000;
 
 /** Ticks from zero to at least `highest`, at round steps. */
 export function decimalTicks(highest, smallestStep = 0) {
@@ -19,14 +18,13 @@ export const binaryTicks = (highest) => ticks(highest, 2 ** Math.ceil(Math.log2(
 const ticks = (highest, step) =>
   Array.from({ length: Math.max(2, Math.ceil(highest / step)) + 1 }, (_, index) => index * step);
 
-/** Split samples into unbroken runs. A missing value, an outage or a hidden tab leaves a gap in the line. */
+/** Split samples into unbroken runs. Two samples are joined if they are within the `gapMs` of either. */
 function runs(samples, value) {
   const found = [];
-  let previous = -Infinity;
   for (const sample of samples.filter((each) => value(each.totals) != null)) {
-    if (sample.time - previous > GAP_MS) found.push([]);
+    const previous = found.at(-1)?.at(-1);
+    if (!previous || sample.time - previous.time > Math.max(sample.gapMs, previous.gapMs)) found.push([]);
     found.at(-1).push(sample);
-    previous = sample.time;
   }
   return found;
 }

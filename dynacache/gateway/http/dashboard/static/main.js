@@ -6,7 +6,7 @@ import { badge, byId, html, render } from "./dom.js";
 import { clock, sentence } from "./format.js";
 import { showHotKeys } from "./hot.js";
 import { showNodes } from "./nodes.js";
-import { drawTrends, showTotals } from "./trends.js";
+import { drawTrends, fillGap, hasGap, showTotals } from "./trends.js";
 
 const INTERVAL_MS = 1000;
 const NO_TOTALS = { latency_ms: {} };
@@ -60,7 +60,9 @@ async function poll() {
   if (isPolling || document.hidden || !signIn.hidden) return;
   isPolling = true;
   try {
-    showCluster(await get("cluster"));
+    const snapshot = await get("cluster");
+    if (hasGap()) await get("cluster/history").then(fillGap, () => {});
+    showCluster(snapshot);
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     if (error.status === 401) askForSecret("The node did not accept the secret.");

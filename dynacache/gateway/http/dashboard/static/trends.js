@@ -1,10 +1,11 @@
-// The cards that chart the cluster's totals over time. The history lives in this page.
+// The cards that chart the cluster's totals over time. The nodes' history fills in what this page has not seen.
 
 import { Chart, binaryTicks, decimalTicks } from "./chart.js";
 import { byId, facts, html, render } from "./dom.js";
 import { bytes, compact, count, duration, milliseconds, perSecond, percent, rate } from "./format.js";
 
 const HISTORY_MS = 15 * 60 * 1000;
+const GAP_MS = 4000;
 
 const CARDS = {
   throughput: {
@@ -71,8 +72,20 @@ export function drawTrends() {
   for (const { chart } of cards) chart.show(history, Date.now(), spanMs);
 }
 
+/** Whether the page has not been watching: it has just opened, was hidden, or could not reach its node. */
+export const hasGap = () => !history.length || Date.now() - history.at(-1).time > GAP_MS;
+
+export function fillGap(past) {
+  const [since, aheadMs] = [history.at(-1)?.time ?? 0, Date.now() - Date.parse(past.timestamp)];
+  const gapMs = GAP_MS + 1000 * past.interval_s;
+  for (const { timestamp, totals } of past.samples) {
+    const time = Date.parse(timestamp) + aheadMs;
+    if (time > since) history.push({ time, totals, gapMs });
+  }
+}
+
 export function showTotals(totals) {
-  history.push({ time: Date.now(), totals });
+  history.push({ time: Date.now(), totals, gapMs: GAP_MS });
   while (history[0].time < Date.now() - HISTORY_MS) history.shift();
   for (const { card, headline, details } of cards) {
     const [figure, caption] = card.headline(totals);
