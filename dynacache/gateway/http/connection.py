@@ -111,7 +111,7 @@ class HttpConnection:
             data = self._screen(data)
         parser, connection = self._parser, self.connection
         requests = parser.requests
-        if self._request or self._unread or requests or self._is_last or parser.failure or len(data) > SLICE_BYTES:
+        if self._state or self._has_work() or len(data) > SLICE_BYTES:
             self._unread += [bytes(data[at : at + SLICE_BYTES]) for at in range(0, len(data), SLICE_BYTES)]
         else:
             parser.feed(data)
@@ -120,8 +120,7 @@ class HttpConnection:
                 if self._started is not None:
                     outgoing, self._outgoing = self._outgoing, []
                     return outgoing
-                if self._state == _TURN:
-                    return self._settle()
+                return self._settle()
         return self._advance(connection.heard_s)
 
     def reply(self, replies: list[Message]) -> None:
@@ -287,7 +286,9 @@ class HttpConnection:
         parser, connection = self._parser, self.connection
         if not connection.open:
             return []
-        if self._state == _TURN:
+        if self._state in (_BODY, _SKIP):
+            self._read_body()
+        elif self._state == _TURN:
             self._step()
         elif self._state == _SENDING:
             self._send_pieces(b"")
@@ -302,8 +303,6 @@ class HttpConnection:
                 self._respond(bare_response(parser.failure))
             elif self._has_hung_up and not self._unread:
                 self.close()
-        if self._state in (_BODY, _SKIP):
-            self._read_body()
         return self._settle()
 
     def _settle(self) -> list[Message]:
@@ -410,6 +409,7 @@ class HttpConnection:
         self._release()
         if isinstance(step, int):
             self._state, self._body_limit_bytes = _BODY, step
+            self._read_body()
         elif isinstance(step, list):
             self._submit(step)
         else:
