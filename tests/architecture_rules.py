@@ -36,6 +36,7 @@ RANKS: dict[str, float] = {
     **dict.fromkeys(("cluster.swim", "cluster.bootstrap", "coordinator", "repair"), 5),
     **dict.fromkeys(("observability", "client"), 5),
     **dict.fromkeys(("repair.hints", "cluster.rebalance", "strong"), 5.5),
+    "gateway.resp": 5.8,
     **dict.fromkeys(("node", "cluster"), 6),
     "persistence": 6.5,
     "entropy": 7,
@@ -49,6 +50,8 @@ RANKS: dict[str, float] = {
     "bench": 9,
 }
 """A module has the rank of the longest prefix of its name."""
+RESP_SHELL = ("connections", "manual", "service", "subscriptions")
+"""The modules of ``gateway.resp`` that do I/O. They have the rank of ``gateway``; every node runs the others."""
 SHELLS = ("server", "client.io", "gateway")
 WORLDLY = ("entropy", "security.tls", *SHELLS, "harness", "contrib", "backup", "cli", "bench")
 SIMULATOR_RANK = 7
@@ -122,6 +125,8 @@ class Module:
 def package_of(name: str) -> str:
     """The part of a dotted name that has a rank."""
     parts = name.split(".")[1:3]
+    if parts == ["gateway", "resp"] and set(name.split(".")[3:4]) & set(RESP_SHELL):
+        return "gateway"
     return ".".join(parts if ".".join(parts) in RANKS else parts[:1])
 
 

@@ -5,6 +5,7 @@ would not shrink are left alone, so numbers can still be incremented. The ``zsta
 values are written uncompressed and reading a compressed one raises an error that says what to install.
 """
 
+import contextlib
 from typing import Any, Final
 
 from dynacache.errors import ProtocolError
@@ -29,6 +30,14 @@ def compress(flags: int, payload: bytes) -> tuple[int, bytes]:
     if len(frame) >= len(payload):
         return flags, payload
     return flags | PAYLOAD_COMPRESSED, frame
+
+
+def original_size(payload: bytes) -> int:
+    """Return the size that a compressed payload announces, or 0 if that cannot be read."""
+    if zstandard is not None:
+        with contextlib.suppress(zstandard.ZstdError):
+            return int(zstandard.frame_content_size(payload))
+    return 0
 
 
 def decompress(payload: bytes) -> bytes:

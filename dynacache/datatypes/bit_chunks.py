@@ -70,6 +70,11 @@ def unpack_bits(payload: bytes) -> BitMap:
     return _container(size // 2, payload) if payload else BitMap()
 
 
+def plain_bits(payload: bytes) -> bytes:
+    """Return all bits of a chunk, little-endian."""
+    return payload if len(payload) == _CHUNK_BYTES else (unpack_bits(payload) | _BEYOND).serialize()[_CONTENT]
+
+
 def inverted(bits: BitMap) -> BitMap:
     """Return the bits of a chunk that are clear."""
     return _FULL - bits

@@ -69,6 +69,8 @@ from dynacache.events import (
     TablesSynced,
     Writable,
 )
+from dynacache.gateway.resp.commands import interpreter_of
+from dynacache.gateway.resp.programs import LANGUAGE
 from dynacache.node.admin.backups import Backups
 from dynacache.node.admin.commands import Commands
 from dynacache.node.admin.explanation import Explainer
@@ -169,6 +171,8 @@ class Node:
         self.push = Push(turn, cluster, self.engine, self.catalogue, self.observed.key_events)
         self.programs = Programs(Tokens(self.catalogue), self.push.channels)
         self.interpreters = self.programs.interpreters
+        self.redis_commands = interpreter_of(self.config, self.random)
+        self.interpreters[LANGUAGE] = self.redis_commands.run
         self._build_coordinator(founded_ms=now.wall_ms if complete else 0)
         self.strong = Strong(
             config, incarnation, self.durable, self.members, self.forwarder, self.questions, self.engine, random,

@@ -22,7 +22,9 @@ from dynacache.wire.messages import (
     FLAG_PREVIOUS,
     GET,
     HIT_LIMIT_BYTES,
+    PING,
     SET,
+    VALUE_LIMIT_BYTES,
 )
 from dynacache.wire.requests import FLAGS_AT, REQUESTS, ReplySize, position
 
@@ -113,6 +115,11 @@ class ReplySizes:
         return 0 if route.complete and (route.is_alone or self.store.absence.missing(partition, key) is None) else None
 
 
+def _announced_bytes(sizes: ReplySizes, message: Message, guess_bytes: int) -> int | None:
+    """A gateway that has built a large reply by itself waits for room with a PING that gives the size."""
+    return min(max(message[2], 0), VALUE_LIMIT_BYTES) if len(message) > 2 and type(message[2]) is int else 0
+
+
 _Sizer = Callable[[ReplySizes, Message, int], int | None]
 """Returns the size of the reply to a message, or None if it must be guessed."""
 _BY_REPLY: Final[dict[ReplySize, _Sizer]] = {
@@ -126,3 +133,4 @@ _BY_REPLY: Final[dict[ReplySize, _Sizer]] = {
 _SIZERS: Final = {
     kind: _BY_REPLY[row.reply] for kind, row in REQUESTS.items() if row.carries_data or row.reply is not ReplySize.SMALL
 }
+_SIZERS[PING] = _announced_bytes

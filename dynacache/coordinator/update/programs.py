@@ -121,6 +121,10 @@ class Scope:
         self.messages.clear()
         self.forget_writes()
 
+    def postpone(self) -> None:
+        """End the attempt and make another in a later turn, if that is possible, so that other requests are served."""
+        self._step(lambda _: self.wait_a_turn(), None)
+
     def interpret(self) -> Any:
         """Run the program and return its result. Raises `Interrupted`, ``NotYet`` or ``DynacacheError``."""
         result = None
@@ -149,6 +153,9 @@ class Scope:
 
     def read_declared(self) -> None:
         """Raise `Interrupted` if declared keys must be read first."""
+
+    def wait_a_turn(self) -> None:
+        """Raise ``NotYet`` if the program can be run again later."""
 
     def forget_writes(self) -> None:
         """Go back to the keys as they were loaded."""

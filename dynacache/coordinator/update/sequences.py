@@ -12,6 +12,7 @@ from dynacache.coordinator.update.acknowledgements import ITSELF
 from dynacache.coordinator.update.programs import Program, Scope
 from dynacache.coordinator.update.reads import is_read, reply_to
 from dynacache.coordinator.update.transaction import Interrupted, Site, Transaction
+from dynacache.datatypes.members import NotYet
 from dynacache.errors import CrossPartition, DynacacheError, InvalidRequest, RequestError, TransactionTooLarge
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import without_factor
@@ -176,6 +177,9 @@ class _Copies(Scope):
             transaction.load(Request(GET, 0, key, transaction.level, transaction.timeout_ms), only_reads=True)
         if transaction.wanted:
             raise Interrupted
+
+    def wait_a_turn(self) -> None:
+        raise NotYet
 
     def forget_writes(self) -> None:
         self.transaction.begin()

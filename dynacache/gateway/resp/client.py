@@ -1,4 +1,4 @@
-"""What command handlers see: the state of one connection, and what all connections of a node share."""
+"""What command handlers see: the state of their caller, and what all connections of a node share."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -11,7 +11,10 @@ from dynacache.gateway.resp.replies import CommandError
 from dynacache.gateway.resp.routing import Pins
 from dynacache.gateway.resp.table import Command
 from dynacache.namespaces.names import DEFAULT, prefix, qualify
-from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
+from dynacache.wire.messages import USER_KEY_LIMIT_BYTES, VALUE_LIMIT_BYTES
+
+Queued = tuple[Command, Sequence[bytes]]
+"""A command with its words."""
 
 
 class Host(Protocol):
@@ -31,6 +34,12 @@ class Host(Protocol):
 
     def is_strong(self, namespace: str) -> bool:
         """Return whether a namespace is known to be strong."""
+
+    def read_level(self, namespace: str) -> int:
+        """Return the consistency level of a namespace's reads."""
+
+    def has_transactions(self) -> bool:
+        """Return whether every member of the cluster can run transactions."""
 
     def is_open(self) -> bool:
         """Return whether clients need no password."""
@@ -71,10 +80,13 @@ class Shared:
     random: Random
     request_limit_bytes: int
     reply_limit_bytes: int
+    value_limit_bytes: int = VALUE_LIMIT_BYTES
     pins: Pins = field(default_factory=Pins, init=False)
     clients: dict[int, "Client"] = field(default_factory=dict, init=False)
-    blocked: dict[bytes, dict["Client", None]] = field(default_factory=dict, init=False)
-    """The clients in a blocking pop by key, in order of arrival."""
+    blocked: dict[bytes, dict["Client", bool]] = field(default_factory=dict, init=False)
+    """The line of blocked clients at each key, in order of arrival. False for one that has begun to pop."""
+    large: dict["Client", int] = field(default_factory=dict, init=False)
+    """The clients whose commands hold much memory, with the time of their last step. Only the first one runs."""
 
     def is_pinned(self, connection: int, key: bytes) -> bool:
         """Return whether a request must go to its key's first owner; see `routing`."""
@@ -82,21 +94,56 @@ class Shared:
 
     def wake(self, key: bytes) -> None:
         """Have the client that has waited longest for a key look at it."""
-        if key in self.blocked:
-            next(iter(self.blocked[key])).wake()
+        for client, is_waiting in self.blocked.get(key, {}).items():
+            if is_waiting:
+                client.wake()
+                return
 
 
 @dataclass(eq=False, slots=True)
 class Transaction:
     """The commands since ``MULTI``."""
 
-    commands: list[tuple[Command, Sequence[bytes]]] = field(default_factory=list)
+    commands: list[Queued] = field(default_factory=list)
     size_bytes: int = 0
     has_failed: bool = False
 
 
 @dataclass(eq=False, slots=True)
-class Client:
+class Caller:
+    """What a command on keys runs for: a `Client`, or a `Program` at the coordinator."""
+
+    random: Random = field(init=False)
+    value_limit_bytes: int = field(init=False)
+    reply_limit_bytes: int = field(init=False)
+    protocol: int = field(default=2, init=False)
+    namespace: str = field(default=DEFAULT, init=False)
+    head: bytes = field(default=b"", init=False)
+    """The prefix of the namespace's keys."""
+
+    def select(self, namespace: str) -> None:
+        """Use another namespace. Raises InvalidRequest."""
+        self.head, self.namespace = prefix(namespace), namespace
+
+    def key(self, key: bytes, namespace: str | None = None) -> bytes:
+        """Qualify a key with the selected namespace, or with another one."""
+        if not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
+            raise CommandError(f"ERR a key must be 1 to {USER_KEY_LIMIT_BYTES} bytes long, got {len(key)}")
+        if namespace is None and self.head:
+            return self.head + key
+        return qualify(namespace or DEFAULT, key)
+
+    def keys(self, command: Command, words: Sequence[bytes]) -> list[bytes]:
+        """Return the distinct valid keys that a command names, qualified."""
+        return [self.key(key) for key in dict.fromkeys(command.keys_in(words)) if 0 < len(key) <= USER_KEY_LIMIT_BYTES]
+
+    def now_ms(self) -> int:
+        """Return the time by which keys expire."""
+        raise NotImplementedError
+
+
+@dataclass(eq=False, slots=True)
+class Client(Caller):
     """One connection."""
 
     shared: Shared
@@ -110,33 +157,23 @@ class Client:
     user: str = "default"
     token_id: str = ""
     """Empty without a token. The name cannot tell, because a token may be called ``default``."""
-    protocol: int = 2
-    namespace: str = DEFAULT
-    head: bytes = b""
-    """The prefix of the namespace's keys."""
     labels: dict[str, str] = field(default_factory=dict)
     """Its ``name``, ``lib-name`` and ``lib-ver``."""
     transaction: Transaction | None = None
     is_executing: bool = False
     """``EXEC`` is running, so no command blocks."""
-    watched: dict[bytes, Entry] = field(default_factory=dict)
+    watched: dict[bytes, bytes | Entry] = field(default_factory=dict)
+    """Each watched key's version at its coordinator, or what a read found if the cluster had no transactions."""
     channels: dict[bytes, None] = field(default_factory=dict)
     patterns: dict[bytes, None] = field(default_factory=dict)
     channel_namespace: str = DEFAULT
     """The namespace of its subscriptions."""
     is_closing: bool = False
 
-    def select(self, namespace: str) -> None:
-        """Use another namespace. Raises InvalidRequest."""
-        self.head, self.namespace = prefix(namespace), namespace
-
-    def key(self, key: bytes, namespace: str | None = None) -> bytes:
-        """Qualify a key with the selected namespace, or with another one."""
-        if not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
-            raise CommandError(f"ERR a key must be 1 to {USER_KEY_LIMIT_BYTES} bytes long, got {len(key)}")
-        if namespace is None and self.head:
-            return self.head + key
-        return qualify(namespace or DEFAULT, key)
+    def __post_init__(self) -> None:
+        shared = self.shared
+        self.random, self.value_limit_bytes = shared.random, shared.value_limit_bytes
+        self.reply_limit_bytes = shared.reply_limit_bytes
 
     def now_ms(self) -> int:
         """Return the time by which keys expire."""

@@ -8,12 +8,12 @@ must be able to return whatever a native client has pushed.
 import datetime
 import decimal
 import json
-import uuid
 from typing import Any, Final
+from uuid import UUID
 
 import msgpack
 
-from dynacache.client.compression import decompress
+from dynacache.client.compression import decompress, original_size
 from dynacache.client.extensions import CUSTOM, JSON, PICKLE
 from dynacache.client.members import decode_member
 from dynacache.client.values import decode_value
@@ -83,6 +83,11 @@ def value_bytes(flags: int, payload: bytes) -> bytes:
         return payload
 
 
+def added_bytes(flags: int, payload: bytes) -> int:
+    """Return by how much a stored value grows when it is decompressed."""
+    return max(original_size(payload) - len(payload), 0) if flags & PAYLOAD_COMPRESSED else 0
+
+
 def number_text(number: float) -> bytes:
     """Format a number without an exponent or trailing zeros, as ``INCRBYFLOAT`` does."""
     text = format(decimal.Decimal(repr(number + 0)), "f")
@@ -95,7 +100,7 @@ def _rendered(value: Any) -> bytes:
         return value
     if type(value) in (int, float):
         return number_text(value)
-    if isinstance(value, datetime.date | datetime.time | decimal.Decimal | uuid.UUID):
+    if isinstance(value, datetime.date | datetime.time | decimal.Decimal | UUID):
         value = _plain(value)
     if not isinstance(value, str):
         value = json.dumps(value, separators=(",", ":"), ensure_ascii=False, default=_plain)
@@ -105,7 +110,7 @@ def _rendered(value: Any) -> bytes:
 def _plain(value: object) -> object:
     if isinstance(value, datetime.date | datetime.time):
         return value.isoformat()
-    if isinstance(value, decimal.Decimal | uuid.UUID):
+    if isinstance(value, decimal.Decimal | UUID):
         return str(value)
     if isinstance(value, set | frozenset):
         return sorted(value, key=repr)

@@ -1,6 +1,5 @@
 """The native requests that commands are made of. Keys are qualified with their namespace."""
 
-from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -8,7 +7,7 @@ from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.events import Message
 from dynacache.gateway.resp.mapping import value_bytes
-from dynacache.gateway.resp.plans import Ask, Request, Script
+from dynacache.gateway.resp.plans import Ask, Cost, Request, Script
 from dynacache.gateway.resp.replies import WRONG_TYPE, CommandError
 from dynacache.namespaces.settings import NEVER_MS
 from dynacache.types import WriteCondition
@@ -40,6 +39,7 @@ class Entry:
     expire_ms: int = 0
     tags: list[bytes] | None = None
     size_bytes: int = 0
+    members: int = 0
 
     def string(self) -> bytes | None:
         """Return the value, None for a missing key. Raises for a collection."""
@@ -79,8 +79,8 @@ def _entry(reply: Message) -> Entry:
     if reply[0] != VALUE:
         return Entry(False, version=reply[3].get("c") if len(reply) > 3 and reply[3] else None)
     known = reply[4]
-    type_code = known["m"][0] if "m" in known else 0
-    return Entry(True, reply[2], reply[3], type_code, known["c"], known["e"], known.get("g"), known["n"])
+    type_code, members = known.get("m") or (0, 0)
+    return Entry(True, reply[2], reply[3], type_code, known["c"], known["e"], known.get("g"), known["n"], members)
 
 
 def put(
@@ -108,31 +108,19 @@ def touch(key: bytes, ttl_ms: int) -> Request:
     return [TOUCH, 0, key, ttl_ms, 0, 0] if ttl_ms else delete(key)
 
 
+def call_of(key: bytes, name: str, arguments: list[Any], ttl_ms: int = 0, tags: list[bytes] | None = None) -> Request:
+    """Return a CALL of an operation of `dynacache.datatypes.operations`."""
+    return [CALL, 0, key, _NUMBERS[name], arguments, 0, 0, ttl_ms, tags]
+
+
 def call(key: bytes, name: str, *arguments: Any) -> Ask:
     """Run an operation of `dynacache.datatypes.operations`."""
     return Ask([[CALL, 0, key, _NUMBERS[name], list(arguments), 0, 0]], result)
 
 
-def call_in_parts(
-    key: bytes,
-    name: str,
-    items: Sequence[Any],
-    combine: Callable[[list[Any]], Any],
-    *others: Any,
-    width: int = 1,
-    ttl_ms: int = 0,
-    tags: list[bytes] | None = None,
-) -> Ask:
-    """Run an operation on any number of items of ``width`` elements, and combine the results of the calls.
-
-    Raises InvalidRequest before anything is sent if one of several calls would be refused for its arguments.
-    """
-    step, number = ITEMS_LIMIT * width, _NUMBERS[name]
-    parts = [[list(items[at : at + step]), *others] for at in range(0, len(items) or 1, step)]
-    for arguments in parts if len(parts) > 1 else ():
-        OPERATIONS[number].check(arguments)
-    requests = [[CALL, 0, key, number, arguments, 0, 0, ttl_ms, tags] for arguments in parts]
-    return Ask(requests, lambda *replies: combine([reply[2] for reply in replies]))
+def check(name: str, arguments: list[Any]) -> None:
+    """Raise InvalidRequest if an operation would be refused for its arguments."""
+    OPERATIONS[_NUMBERS[name]].check(arguments)
 
 
 def joined(results: list[list[Any]]) -> list[Any]:
@@ -147,6 +135,7 @@ def pop(key: bytes, name: str, count: int) -> Ask | Script[list[Any]]:
 
 def _pop_many(key: bytes, name: str, count: int) -> Script[list[Any]]:
     taken: list[Any] = []
+    yield Cost((yield fetch(key)).size_bytes)
     for left in range(count, 0, -ITEMS_LIMIT):
         try:
             part = yield call(key, name, min(left, ITEMS_LIMIT))

@@ -2,24 +2,24 @@
 
 An `Ask` is one round of native requests. The commands of a pipeline that are Asks run together, and the node keeps
 their order on each key. A *script* is a generator that yields Asks and is sent their results. It starts when every
-earlier command has been answered, and later commands wait for it. Other connections do not.
+earlier command has been answered, and later commands wait for it. `execution` decides where it runs.
 """
 
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
-from types import GeneratorType
 from typing import Any, TypeVar
 
 from dynacache.errors import DynacacheError, LevelNotAvailable, WrongType, error_from_code
 from dynacache.events import Message
-from dynacache.gateway.resp.replies import CommandError, translated
-from dynacache.wire.messages import ERROR
+from dynacache.gateway.resp.replies import CommandError, translated, uncertain
+from dynacache.wire.messages import DONE, ERROR
+from dynacache.wire.requests import only_reads
 
 T = TypeVar("T")
 
 Request = list[Any]
 """A native request whose id is not set yet."""
-Script = Generator["Ask | Sleep", Any, T]
+Script = Generator["Ask | Sleep | Cost", Any, T]
 Plan = Any
 """A reply, an `Ask` or a `Script`."""
 
@@ -35,6 +35,8 @@ class Ask:
     """Runs instead if the stored type or the namespace lacks the native operation, such as ``APPEND`` on a counter."""
     takes_errors: bool = False
     """``finish`` is also called if a request failed."""
+    is_read: bool = False
+    """Its request is a transaction that only reads, so it may be repeated."""
 
     def outcome(self, replies: Sequence[Message]) -> Any:
         """Return the reply, which may be a `CommandError`."""
@@ -42,7 +44,8 @@ class Ask:
             if not self.takes_errors:
                 errors = [error_from_code(reply[2], reply[3]) for reply in replies if reply[0] == ERROR]
                 if errors:
-                    return translated(next((error for error in errors if not error.definite), errors[0]))
+                    failure = translated(next((error for error in errors if not error.definite), errors[0]))
+                    return uncertain(failure) if any(map(has_written, self.requests, replies)) else failure
             return self.finish(*replies)
         except CommandError as error:
             return error
@@ -73,6 +76,33 @@ class Sleep:
     seconds: float
     is_blocking: bool = False
     """The script waits for other clients, and is abandoned if its own disconnects."""
+
+
+@dataclass(eq=False, slots=True)
+class Cost:
+    """Announces what a script is about to do. It may be made to wait, or be refused."""
+
+    size_bytes: int = 0
+    """The size of the data that it will hold."""
+    items: int = 0
+    """The members that it will process, at about a microsecond each."""
+    writes: int = 0
+    """The members that it will write."""
+
+
+def is_script(plan: Plan) -> bool:
+    """Return whether a plan is a generator. Compiled ones have no common type."""
+    return hasattr(plan, "throw")
+
+
+def has_written(request: Message, reply: Message) -> bool:
+    """Return whether a request may have changed its key, given a reply that is not an uncertain error."""
+    return not (reply[0] == ERROR or (reply[0] == DONE and not reply[2]) or only_reads(request))
+
+
+def resume(script: Script[Any], outcome: Any) -> Any:
+    """Give a script the outcome of its step, and return the next one. Raises StopIteration at its end."""
+    return script.throw(outcome) if type(outcome) is CommandError else script.send(outcome)
 
 
 def each(asks: Sequence[Ask]) -> Ask:
@@ -111,7 +141,7 @@ def run(plan: Plan) -> Script[Any]:
             if plan.fallback is None or not plan.needs_fallback(error):
                 raise
         plan = plan.fallback()
-    if type(plan) is GeneratorType:
+    if is_script(plan):
         return (yield from plan)
     return plan
 

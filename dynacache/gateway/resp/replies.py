@@ -53,6 +53,8 @@ class CommandError(Exception):
         super().__init__(text)
         self.text = text
         self.cause = cause
+        self.is_undone = False
+        """The command has taken back what it wrote before this error."""
 
 
 @mypyc_attr(native_class=False)
@@ -82,6 +84,13 @@ class Text:
     text: str
 
 
+@dataclass(frozen=True, slots=True)
+class Encoded:
+    """A reply that is encoded already."""
+
+    data: bytes
+
+
 def translated(error: DynacacheError) -> CommandError:
     """Return the error reply for a native error. Only ``UNCERTAIN`` means that a write may have been applied."""
     text = str(error)
@@ -94,6 +103,18 @@ def translated(error: DynacacheError) -> CommandError:
         return CommandError(WRONG_TYPE, error)
     prefix = next((prefix for kind, prefix in _PREFIXES if isinstance(error, kind)), "ERR")
     return CommandError(f"{prefix} {text}", error)
+
+
+def uncertain(error: CommandError) -> CommandError:
+    """Return the error of a command that failed after it had written something."""
+    if error.is_undone or error.text.startswith("UNCERTAIN"):
+        return error
+    return CommandError(f"UNCERTAIN the command was applied in part: {error.text}", error.cause)
+
+
+def reply_too_large(limit_bytes: int) -> CommandError:
+    """Return the error of a command that reads too much."""
+    return CommandError(f"ERR the reply would be larger than {limit_bytes} bytes; ask for less at once")
 
 
 def shown(argument: bytes) -> str:
@@ -122,6 +143,9 @@ def encode(value: Any, protocol: int) -> bytes:
         return b",%b\r\n" % score_text(value) if is_new else encode(score_text(value), 2)
     if kind is CommandError:
         return b"-%b\r\n" % _CONTROL.sub(" ", value.text).encode(errors="replace")
+    if kind is Encoded:
+        data: bytes = value.data
+        return data
     if kind is Text:
         text = value.text.encode()
         return b"=%d\r\ntxt:%b\r\n" % (len(text) + 4, text) if is_new else encode(text, 2)
@@ -132,7 +156,8 @@ def encode(value: Any, protocol: int) -> bytes:
         head = b""
     else:
         head = b"%b%d\r\n" % (_MARKS.get(kind, b"*") if is_new else b"*", len(value))
-    return b"".join([head, *[encode(each, protocol) for each in value]])
+    parts = [b"$%d\r\n%b\r\n" % (len(each), each) if type(each) is bytes else encode(each, protocol) for each in value]
+    return b"".join([head, *parts])
 
 
 _MARKS: Final[dict[type, bytes]] = {Unordered: b"~", Push: b">"}

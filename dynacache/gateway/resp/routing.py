@@ -11,6 +11,7 @@ from array import array
 from dataclasses import dataclass, field
 from typing import Final
 
+from dynacache.cluster.placement.partitions import key_hash
 from dynacache.coordinator.write.group import BULK_BYTES
 from dynacache.gateway.resp.plans import Request
 from dynacache.wire.messages import GET, SET
@@ -38,11 +39,11 @@ class Pins:
 
     def has(self, key: bytes) -> bool:
         """Return whether requests on a key go to its first owner."""
-        return self.until_s[hash(key) & MASK] > self.now_s
+        return self.until_s[key_hash(key) & MASK] > self.now_s
 
     def add(self, key: bytes) -> None:
         """Pin a key."""
-        self.until_s[hash(key) & MASK] = self.last_until_s = self.now_s + PIN_S
+        self.until_s[key_hash(key) & MASK] = self.last_until_s = self.now_s + PIN_S
 
     def route(self, request: Request) -> None:
         """Pin the keys that a request will write at their first owner, and make a request on a pinned key go there."""

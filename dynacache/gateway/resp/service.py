@@ -38,7 +38,8 @@ class RespService:
         socket = Listener(bind_stream(config.resp.host or config.network.host, config.resp.port or 0))
         self.address = socket.address
         limit_bytes = loop.transport.request_limit_bytes
-        self._shared = Shared(self, draw_random(), limit_bytes, max(limit_bytes, loop.buffer_bytes))
+        reply_limit_bytes = max(limit_bytes, loop.buffer_bytes)
+        self._shared = Shared(self, draw_random(), limit_bytes, reply_limit_bytes, config.memory.value_limit_bytes)
         self._listener = RespListener(loop, socket, self._shared)
         self._subscriptions: Subscriptions | None = None
         server.is_pinned = self._shared.is_pinned
@@ -86,6 +87,15 @@ class RespService:
         """Return whether a namespace is known to be strong."""
         node = self._server.node
         return node is not None and node.namespaces.named(namespace).is_strong
+
+    def read_level(self, namespace: str) -> int:
+        """Return the consistency level of a namespace's reads."""
+        return self.node.namespaces.named(namespace).read_level or self._server.config.coordination.default_read_level
+
+    def has_transactions(self) -> bool:
+        """Return whether every member of the cluster can run transactions."""
+        node = self._server.node
+        return node is not None and node.cluster.version >= 3
 
     def is_open(self) -> bool:
         """Return whether clients need no password."""

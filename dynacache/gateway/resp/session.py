@@ -11,16 +11,18 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
-from types import GeneratorType
 from typing import Any, Final
 
+from dynacache.cluster.placement.partitions import key_hash
 from dynacache.coordinator.dispatch.key_order import size_of
 from dynacache.errors import ConnectionLost, DynacacheError, InvalidRequest
 from dynacache.events import Message
 from dynacache.gateway.resp.client import Client
 from dynacache.gateway.resp.commands import dispatch, strings
+from dynacache.gateway.resp.execution import with_fallback
+from dynacache.gateway.resp.mapping import added_bytes
 from dynacache.gateway.resp.parser import ARGUMENT_BYTES, Parser
-from dynacache.gateway.resp.plans import Ask, Plan, Request, Script, Sleep
+from dynacache.gateway.resp.plans import Ask, Plan, Request, Script, Sleep, is_script, resume
 from dynacache.gateway.resp.replies import OK, CommandError, encode, translated
 from dynacache.gateway.resp.routing import LARGE_BYTES, MASK, Pins
 from dynacache.wire.messages import (
@@ -275,7 +277,7 @@ class Session:
                 key = head + key
             elif key[0] in _ESCAPED:
                 break
-            if has_pins and pins.until_s[hash(key) & MASK] > pins.now_s:
+            if has_pins and pins.until_s[key_hash(key) & MASK] > pins.now_s:
                 break
             if count == 2 and words[0] in _GET:
                 requests.append((GET, slot, key))
@@ -305,7 +307,7 @@ class Session:
         return True
 
     def _start(self, slot: int, name: bytes, plan: Plan) -> None:
-        if type(plan) is GeneratorType:
+        if is_script(plan):
             self._scripts[slot] = plan
         elif type(plan) is Ask:
             job = self._ask(slot, plan)
@@ -347,7 +349,7 @@ class Session:
             at = OPERATION_ID_AT.get(request[0])
             if at is not None and not (request[at - 3] or request[at - 2]):  # no flags and no condition
                 request[at] = self._identity % request[1]
-            if not only_reads(request) and job.slot > self._last_write:
+            if not (only_reads(request) or job.ask.is_read) and job.slot > self._last_write:
                 self._last_write = job.slot
             route(request)
             self.requests.append(request)
@@ -357,7 +359,7 @@ class Session:
         if number in self._jobs:
             self._answer_job(*self._jobs.pop(number), reply)
         elif number in self._read_keys:
-            ask = strings.read(self._read_keys.pop(number))
+            ask = with_fallback(self.client, strings.read(self.client, self._read_keys.pop(number)))
             self._answer_job(_Job(number, ask, [None], 1), 0, reply)
         elif reply[0] == ERROR and self._due_slot <= number < self._next_slot:
             self._write(number, encode(Ask([], lambda _: OK).outcome([reply]), 2))
@@ -371,7 +373,7 @@ class Session:
             return
         if only_reads(request):
             if len(ask.requests) > 1 or self.client.is_executing:
-                job.size_bytes += size_of(reply)
+                job.size_bytes += size_of(reply) + (added_bytes(reply[2], reply[3]) if reply[0] == VALUE else 0)
                 if job.size_bytes > shared.reply_limit_bytes:
                     text = f"the reply would be larger than {shared.reply_limit_bytes} bytes; ask for less at once"
                     reply = (ERROR, 0, InvalidRequest.code, text)
@@ -385,7 +387,7 @@ class Session:
     def _may_retry(self, job: _Job, request: Request) -> bool:
         """Return whether repeating a request is harmless, and cannot put it behind a later command's write."""
         is_alone = len(job.ask.requests) == 1 and job.slot + 1 == self._next_slot
-        if not only_reads(request):
+        if not (only_reads(request) or job.ask.is_read):
             return request[0] == TOUCH and is_alone and job.retries < _RETRY_LIMIT
         is_in_order = self._last_write < job.slot or is_alone
         return is_in_order and job.retries < _RETRY_LIMIT * len(job.replies)
@@ -420,7 +422,7 @@ class Session:
         slot = self._running
         script = self._scripts[slot]
         try:
-            step = script.throw(outcome) if type(outcome) is CommandError else script.send(outcome)
+            step = resume(script, outcome)
             while isinstance(step, Ask) and not step.requests:
                 step = script.send(step.finish())
         except StopIteration as stop:

@@ -12,6 +12,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 READ: Final = "readonly"
 WRITE: Final = "write"
+POPS: Final = "write pops"
 NO_KEYS: Final = (0, 0, 0)
 TWO_KEYS: Final = (1, 2, 1)
 ALL_KEYS: Final = (1, -1, 1)
@@ -25,18 +26,39 @@ class Command:
     arity: int
     """The number of words, including the name; negative for a minimum."""
     flags: frozenset[str]
+    """Those of Redis, and these. ``immediate``: not queued by ``MULTI``. ``subscribed``: allowed while subscribed.
+    ``in_program``: allowed in a script although it has no keys. ``program``: it runs only at the coordinator.
+    ``pops``: it queues behind blocked clients by itself. ``adds``: it need not wait for them."""
     keys: tuple[int, int, int]
     """The positions of the first and last key, and the step."""
     group: str
     handler: Callable[..., Any]
-    """Called with the `Client` and the arguments; returns a `Plan`."""
+    """Called with the `Client` and the arguments; returns a `Plan`. In a transaction, the caller is a `Program`."""
     note: str
     """How it differs from Redis."""
     words: int
     """The words of its name."""
+    counted: int = 0
+    """The position of an argument that gives the number of keys after it."""
+    has_keys: bool = attrs.field(init=False)
+    """It reads or writes the keys that it names, which ``WATCH`` does not."""
+
+    @has_keys.default
+    def _has_keys(self) -> bool:
+        return bool(self.keys[0] or self.counted) and "immediate" not in self.flags
+
+    def keys_in(self, words: Sequence[bytes]) -> list[bytes]:
+        """Return the keys among the words of a call. ``SORT``, ``MOVE`` and scripts can use others."""
+        first, last, step = self.keys
+        keys = list(words[first : last + 1 or None : step]) if first else []
+        if self.counted and (count := words[self.counted]).isdigit() and len(count) < 10:
+            keys += words[self.counted + 1 :][: int(count)]
+        return keys
 
 
 COMMANDS: Final[dict[bytes, Command]] = {}
+RESOLVERS: Final[dict[str, Callable[..., Any]]] = {}
+"""By command name: a script of the `Client` and the words, which returns the words to send to the coordinator."""
 _CONTAINERS: Final[set[bytes]] = set()
 
 UNSUPPORTED: Final = {
@@ -71,6 +93,7 @@ class Group:
         flags: str = "",
         *bound: Any,
         keys: tuple[int, int, int] | None = None,
+        counted: int = 0,
         note: str = "",
     ) -> Callable[[F], F]:
         """``names`` and ``flags`` are separated by spaces. ``bound`` are passed before the command's arguments."""
@@ -92,6 +115,7 @@ class Group:
                     handler if bound else function,
                     note,
                     2 if is_sub else 1,
+                    counted,
                 )
             return function
 

@@ -22,7 +22,9 @@ PARTITIONS = 64
 class Local:
     """A node that is alone in its cluster, and the `Host` of its sessions."""
 
-    def __init__(self):
+    def __init__(self, *, is_upgraded=True, value_limit_bytes=None):
+        """``is_upgraded``: the cluster has transactions. Without ``value_limit_bytes``, commands are kept small."""
+        self.is_upgraded = is_upgraded
         self.now_s, self.sessions, self.connections = 1000.0, {}, 0
         bootstrap = Bootstrap(node_id="node", incarnation=self.wall_ms() << 16, host="127.0.0.1", port=7400, founders=1)
         bootstrap.tick(self.now_s)
@@ -30,6 +32,10 @@ class Local:
         table = BootstrapRecord.of_candidates(founders, PARTITIONS, 3).first_table(founders)
         self.node = Node(Config(), "node", self.wall_ms() << 16, bootstrap, table, True, Random(1), self._now())
         self.shared = Shared(self, Random(1), LIMIT_BYTES, 4 * LIMIT_BYTES)
+        if value_limit_bytes is not None:
+            self.shared = Shared(self, Random(1), 16 * value_limit_bytes, 2 * value_limit_bytes, value_limit_bytes)
+            self.node.turn.value_limit_bytes = self.node.redis_commands.value_limit_bytes = value_limit_bytes
+        self.node.redis_commands.reply_limit_bytes = self.shared.reply_limit_bytes
 
     def open(self):
         self.connections += 1
@@ -73,6 +79,11 @@ class Local:
         self.send(session, *commands)
         return self.settle(session)
 
+    def native(self, request):
+        """Return the reply to a native request."""
+        number = self.open().client.number
+        return self.node.handle(self._now(), [(number, [request])]).sends[number][-1]
+
     def _now(self):
         return Instant(self.now_s, self.wall_ms())
 
@@ -96,6 +107,12 @@ class Local:
 
     def is_strong(self, namespace):
         return self.node.namespaces.named(namespace).is_strong
+
+    def read_level(self, namespace):
+        return 1
+
+    def has_transactions(self):
+        return self.is_upgraded
 
     def is_open(self):
         return True

@@ -134,7 +134,10 @@ def test_a_strong_namespace_serves_strings_and_refuses_collections(connect, cach
     bits = ["SET b a", "GETBIT b 1", "BITCOUNT b", "BITPOS b 1", "SETBIT b 6 1", "GET b", "GETBIT none 1"]
     assert links[0].pipeline(bits) == [OK, 1, 3, 1, 0, b"c", 0]
     *_, refused, left = links[0].pipeline(["WATCH w", "SET w 1", "DEL w", "MULTI", "SET w 2", "EXEC", "EXISTS w"])
-    assert ("cannot WATCH a missing key" in error_of(refused), left) == (True, 0)
+    assert (refused, left) == (("*", "-1"), 0)
+    counted = ["WATCH c", "MULTI", "INCR c", "EXPIRE c 100 NX", "SETRANGE c 1 0", "GET c", "EXEC", "TTL c"]
+    assert links[1].pipeline(counted)[-2:] == [[1, 1, 2, b"10"], 100]
+    assert links[2].pipeline(["MSET {t}a 1 {t}b 2", "RENAME {t}a {t}c", "MGET {t}a {t}c"]) == [OK, OK, [NIL, b"1"]]
 
 
 def test_a_change_of_the_topology_is_not_sent_to_redis_clients(link, cache):

@@ -9,7 +9,7 @@ from dynacache.gateway.resp import native
 from dynacache.gateway.resp.manual import command_tables
 from dynacache.gateway.resp.routing import PIN_S, Pins
 from dynacache.gateway.resp.session import OUTPUT_LIMIT_BYTES, STRONG_WINDOW, WINDOW
-from dynacache.wire.messages import BATCH, CALL, DONE, ERROR, GET, MISS, PAYLOAD_RAW, SET, VALUE
+from dynacache.wire.messages import CALL, DELETE, DONE, ERROR, GET, MISS, PAYLOAD_RAW, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.gateway.resp.local import LIMIT_BYTES, Local
 
@@ -70,51 +70,12 @@ def test_replies_and_transactions_have_a_size_limit(local, session):
     assert local.ask(session, "EXEC").startswith(b"-EXECABORT")
 
 
-def test_only_a_transaction_of_single_writes_with_one_hash_tag_is_a_batch(local, session):
-    def first_requests(*commands):
-        local.send(session, "MULTI", *commands, "EXEC")
-        kinds = [request[0] for request in session.requests]
-        assert b"-" not in local.settle(session)
-        return kinds
-
-    assert first_requests("SET {t}a 1", "SADD {t}b 1", "MSET {t}c 1 {t}d 1") == [BATCH]
-    assert first_requests("SET {t}a 1", "SADD b 1") == [SET]
-    assert first_requests("SET {t}a 1", "GET {t}c") == [SET]
-    assert first_requests("SET a 1", "SET c 1", "SADD b 1") == [SET, SET]
-
-
-def test_a_write_just_before_a_watched_transaction_commits_aborts_it(local, session):
-    other = local.open()
-    local.ask(session, "SET a 1", "WATCH a", "MULTI", "SET a 2")
-    local.send(session, "EXEC")
-    local.turn()
-    (batch,), session.requests = session.requests, []
-    local.ask(other, "SET a 3")
-    session.requests = [batch]
-    assert local.settle(session) + local.ask(session, "GET a") == b"*-1\r\n$1\r\n3\r\n"
-
-
-@pytest.mark.parametrize("command", ["INCR a", "SET b 1", "SET a 2 NX", "HSET a f 1"])
-def test_a_watch_that_cannot_be_honored_runs_nothing(local, session, command):
-    assert b"-EXECABORT" in local.ask(session, "WATCH a", "MULTI", command, "EXEC")
-    assert local.ask(session, "DBSIZE") == b":0\r\n"
-
-
-def test_compare_and_set_commands_lose_no_concurrent_update(local):
-    sessions = [local.open() for _ in range(8)]
-    for at, session in enumerate(sessions):
-        local.send(session, f"SETRANGE a {at} x", "BITFIELD n INCRBY u8 0 1")
-    for session in sessions:
-        assert b"-" not in local.settle(session, 2000)
-    assert local.ask(sessions[0], "MGET a n") == b"*2\r\n$8\r\nxxxxxxxx\r\n$1\r\n\x08\r\n"
-
-
 @pytest.mark.parametrize("write", ["RPUSH a 3", "LPOP a"])
 def test_rename_moves_a_write_that_arrives_while_it_copies(local, session, write):
     other = local.open()
     local.ask(session, "RPUSH a 1 2", "EXPIRE a 100")
     local.send(session, "RENAME a b")
-    for _ in range(3):
+    while [request[:3:2] for request in session.requests] != [[DELETE, b"a"]]:
         local.turn()
     (deletion,), session.requests = session.requests, []
     local.ask(other, write)
@@ -126,22 +87,12 @@ def test_rename_moves_a_write_that_arrives_while_it_copies(local, session, write
 def test_a_move_whose_push_fails_puts_the_element_back(local, session):
     local.ask(session, "RPUSH a 1 2")
     local.send(session, "LMOVE a b LEFT RIGHT")
-    for _ in range(3):
+    for _ in range(2):
         local.turn()
     push = session.requests.pop()
     assert (push[0], push[2]) == (CALL, b"b")
     session.answer([(ERROR, push[1], OutOfMemory.code, "full")])
     assert local.settle(session) + local.ask(session, "LRANGE a 0 -1") == b"-OOM full\r\n*2\r\n$1\r\n1\r\n$1\r\n2\r\n"
-
-
-def test_blocked_clients_are_served_in_order_and_a_closed_one_takes_nothing(local, session):
-    gone, first, second = waiting = [local.open() for _ in range(3)]
-    for each in waiting:
-        assert local.ask(each, "BLPOP jobs 0") == b""
-    local.close(gone)
-    local.ask(session, "RPUSH jobs 1 2")
-    assert [local.settle(each, 10)[-3:] for each in (first, second)] == [b"1\r\n", b"2\r\n"]
-    assert not local.shared.blocked
 
 
 @pytest.mark.parametrize(("later_s", "is_forwarded"), [(0, True), (PIN_S, False)])

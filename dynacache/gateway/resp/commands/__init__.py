@@ -1,8 +1,10 @@
 """The handlers of the Redis commands, one module per group. Importing this package fills the command table."""
 
 from collections.abc import Sequence
+from random import Random
+from typing import Final
 
-from dynacache.errors import DynacacheError
+from dynacache.config import Config
 from dynacache.gateway.resp.client import Client
 from dynacache.gateway.resp.commands import (
     bitmaps,
@@ -16,30 +18,42 @@ from dynacache.gateway.resp.commands import (
     scans,
     server,
     sets,
+    sorted_algebra,
     sorted_sets,
     sorting,
     strings,
     transactions,
 )
+from dynacache.gateway.resp.execution import plan_of
 from dynacache.gateway.resp.plans import Plan
-from dynacache.gateway.resp.replies import CommandError, Several, translated
+from dynacache.gateway.resp.programs import Interpreter
+from dynacache.gateway.resp.replies import CommandError, Several
 from dynacache.gateway.resp.table import Command, lookup
+from dynacache.wire.messages import VALUE_LIMIT_BYTES
 
-__all__ = ["GROUPS", "dispatch"]
+__all__ = ["GROUPS", "dispatch", "interpreter_of"]
 
 GROUPS = tuple(
     dict.fromkeys(
         module.command.name
         for module in (
-            *(strings, keys, expiry, scans, sorting, hashes, lists, sets, sorted_sets, bitmaps, hyperloglogs),
-            *(pubsub, transactions, connection, server),
+            *(strings, keys, expiry, scans, sorting, hashes, lists, sets, sorted_sets, sorted_algebra),
+            *(bitmaps, hyperloglogs, pubsub, transactions, connection, server),
         )
     )
 )
 """The names of the groups, in the manual's order."""
 
+_FRAMING_BYTES: Final = 64 * 1024
 _HTTP = (b"POST", b"HOST:")
 """A web page can make a browser send a request whose body is commands, so these close the connection."""
+
+
+def interpreter_of(config: Config, random: Random) -> Interpreter:
+    """Return what runs these commands in a node's transactions."""
+    value_bytes = config.memory.value_limit_bytes
+    reply_bytes = min(config.coordination.turn_reply_limit_bytes, VALUE_LIMIT_BYTES)
+    return Interpreter(random, value_bytes, max(reply_bytes, value_bytes) + _FRAMING_BYTES)
 
 
 def dispatch(client: Client, words: Sequence[bytes]) -> Plan:
@@ -57,12 +71,7 @@ def dispatch(client: Client, words: Sequence[bytes]) -> Plan:
         if transaction is not None:
             transaction.has_failed = True
         return error
-    try:
-        return command.handler(client, *words[command.words :])
-    except CommandError as error:
-        return error
-    except DynacacheError as error:
-        return translated(error)
+    return plan_of(client, command, words)
 
 
 def _check_state(client: Client, command: Command) -> None:

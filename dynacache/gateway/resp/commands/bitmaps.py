@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import INTEGER_MAX, at_least, each_option, integer, one_of, syntax_error
-from dynacache.gateway.resp.client import Client
-from dynacache.gateway.resp.commands.common import NOT_ATOMIC, OPTIMISTIC, check_length, rewrite
+from dynacache.gateway.resp.client import Caller
+from dynacache.gateway.resp.commands.bulk import mapped
+from dynacache.gateway.resp.commands.common import SEVERAL_KEYS, overwrite, string_cost
 from dynacache.gateway.resp.commands.strings import read, string_of
-from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.plans import Ask, Script, run
 from dynacache.gateway.resp.replies import CommandError
 from dynacache.gateway.resp.table import READ, WRITE, Group
@@ -35,45 +35,42 @@ def _offset(text: bytes, scale: int = 1) -> int:
     return offset
 
 
-def _bits(value: bytes, offset: int, width: int) -> int:
+def _bits(value: bytes | bytearray, offset: int, width: int) -> int:
     """Return ``width`` bits from an offset on, as an unsigned number. Bits beyond the end are clear."""
     first, stop = offset // 8, (offset + width + 7) // 8
     return int.from_bytes(value[first:stop].ljust(stop - first, b"\0")) >> (-(offset + width) % 8) & ((1 << width) - 1)
 
 
-def _with_bits(value: bytes, offset: int, width: int, number: int) -> bytes:
+def _put_bits(value: bytearray, offset: int, width: int, number: int) -> None:
     first, stop = offset // 8, (offset + width + 7) // 8
-    check_length(stop)
-    value = value.ljust(stop, b"\0")
     flipped = (_bits(value, offset, width) ^ number & ((1 << width) - 1)) << (-(offset + width) % 8)
-    return value[:first] + (int.from_bytes(value[first:stop]) ^ flipped).to_bytes(stop - first) + value[stop:]
+    value[first:stop] = (int.from_bytes(value[first:stop]) ^ flipped).to_bytes(stop - first)
 
 
-def _on_string(ask: Ask, key: bytes, compute: Callable[[bytes], int]) -> Ask:
+def _on_string(client: Caller, ask: Ask, key: bytes, compute: Callable[[bytes], int]) -> Ask:
     """Give a native read of a bitmap its fallback for strings."""
-    ask.fallback = lambda: run(read(key).then(lambda value: compute(value or b"")))
+    ask.fallback = lambda: run(read(client, key).then(lambda value: compute(value or b"")))
     return ask
 
 
-@command("SETBIT", 4, WRITE, note="On a string, a compare-and-set of the whole value.")
-def _setbit(client: Client, key: bytes, offset: bytes, bit: bytes) -> Ask:
+@command("SETBIT", 4, WRITE, note="On a string, it rewrites the whole value.")
+def _setbit(client: Caller, key: bytes, offset: bytes, bit: bytes) -> Ask:
     at, key = _offset(offset), client.key(key)
     if bit not in (b"0", b"1"):
         raise CommandError("ERR bit is not an integer or out of range")
 
-    def change(entry: Entry) -> Script[tuple[bytes, int]]:
-        value = (yield from string_of(key, entry)) or b""
-        return _with_bits(value, at, 1, int(bit)), _bits(value, at, 1)
+    def rewrite() -> Script[Any]:
+        return (yield from _apply(client, key, [_Field(b"SET", False, 1, at, int(bit), b"WRAP")]))[0]
 
     ask = native.call(key, "bitmap.set", at, bit == b"1")
-    ask.fallback = lambda: rewrite(client, key, change)
+    ask.fallback = rewrite
     return ask
 
 
 @command("GETBIT", 3, READ)
-def _getbit(client: Client, key: bytes, offset: bytes) -> Ask:
+def _getbit(client: Caller, key: bytes, offset: bytes) -> Ask:
     at, key = _offset(offset), client.key(key)
-    return _on_string(native.call(key, "bitmap.get", at), key, lambda value: _bits(value, at, 1))
+    return _on_string(client, native.call(key, "bitmap.get", at), key, lambda value: _bits(value, at, 1))
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +100,7 @@ class _Range:
 
 
 @command("BITCOUNT", -2, READ)
-def _bitcount(client: Client, key: bytes, *rest: bytes) -> Ask:
+def _bitcount(client: Caller, key: bytes, *rest: bytes) -> Ask:
     if len(rest) == 1:
         raise syntax_error()
     wanted, key = _Range.of(rest), client.key(key)
@@ -117,12 +114,12 @@ def _bitcount(client: Client, key: bytes, *rest: bytes) -> Ask:
         )
 
     if wanted.needs_length:
-        return read(key).then(count)
-    return _on_string(native.call(key, "bitmap.count", *wanted.bits(INTEGER_MAX)), key, count)
+        return read(client, key).then(count)
+    return _on_string(client, native.call(key, "bitmap.count", *wanted.bits(INTEGER_MAX)), key, count)
 
 
 @command("BITPOS", -3, READ)
-def _bitpos(client: Client, key: bytes, bit: bytes, *rest: bytes) -> Ask:
+def _bitpos(client: Caller, key: bytes, bit: bytes, *rest: bytes) -> Ask:
     if (wants_set := integer(bit)) not in (0, 1):
         raise CommandError("ERR The bit argument must be 1 or 0.")
     wanted, key = _Range.of(rest), client.key(key)
@@ -137,20 +134,21 @@ def _bitpos(client: Client, key: bytes, bit: bytes, *rest: bytes) -> Ask:
         return stop - bits.bit_length() if bits or (not wants_set and len(rest) < 2) else -1
 
     if wanted.needs_length or (rest and not wants_set):
-        return read(key).then(find)
+        return read(client, key).then(find)
     start, stop = wanted.bits(INTEGER_MAX)
     ask = native.call(key, "bitmap.find", bool(wants_set), start)
-    return _on_string(ask.then(lambda found: -1 if found is None or found >= stop else found), key, find)
+    return _on_string(client, ask.then(lambda found: -1 if found is None or found >= stop else found), key, find)
 
 
-@command("BITOP", -4, WRITE, keys=(2, -1, 1), note=f"{NOT_ATOMIC} The result is a string.")
-def _bitop(client: Client, name: bytes, target: bytes, *keys: bytes) -> Script[int]:
+@command("BITOP", -4, WRITE, keys=(2, -1, 1), note=f"{SEVERAL_KEYS} The result is a string.")
+def _bitop(client: Caller, name: bytes, target: bytes, *keys: bytes) -> Script[int]:
     name, target = one_of(name, *_OPERATORS), client.key(target)
     if name == b"NOT" and len(keys) > 1:
         raise CommandError("ERR BITOP NOT must be called with a single source key.")
     length, bits = 0, None
     for key in keys:
-        value = (yield from run(read(client.key(key)))) or b""
+        value = (yield from run(read(client, client.key(key)))) or b""
+        yield string_cost(client, len(value))
         length, more = max(length, len(value)), int.from_bytes(value, "little")
         bits = more if bits is None else _OPERATORS[name](bits, more)
     assert bits is not None
@@ -171,19 +169,20 @@ class _Field:
     amount: int
     overflow: bytes
 
-    def apply(self, value: bytes) -> tuple[bytes, int | None]:
-        """Return the new string and the result."""
+    def apply(self, value: bytearray) -> int | None:
+        """Change a string that is long enough, and return the result."""
         size = 1 << self.width
         low = -size // 2 if self.is_signed else 0
         old = (_bits(value, self.offset, self.width) - low) % size + low
         if self.name == b"GET":
-            return value, old
+            return old
         new = old + self.amount if self.name == b"INCRBY" else self.amount if self.is_signed else self.amount % 2**64
         if not low <= new < low + size:
             if self.overflow == b"FAIL":
-                return _with_bits(value, self.offset, self.width, old), None
+                return None
             new = (new - low) % size + low if self.overflow == b"WRAP" else min(max(new, low), low + size - 1)
-        return _with_bits(value, self.offset, self.width, new), new if self.name == b"INCRBY" else old
+        _put_bits(value, self.offset, self.width, new)
+        return new if self.name == b"INCRBY" else old
 
 
 def _fields(arguments: Sequence[bytes]) -> list[_Field]:
@@ -204,19 +203,21 @@ def _fields(arguments: Sequence[bytes]) -> list[_Field]:
     return fields
 
 
-@command("BITFIELD", -2, WRITE, True, note=f"{OPTIMISTIC} The result is a string.")
+@command("BITFIELD", -2, WRITE, True, note="Rewrites the whole value, as a string.")
 @command("BITFIELD_RO", -2, READ, False)
-def _bitfield(client: Client, may_write: bool, key: bytes, *arguments: bytes) -> Script[list[Any]]:
+def _bitfield(client: Caller, may_write: bool, key: bytes, *arguments: bytes) -> Script[list[Any]]:
     fields, key = _fields(arguments), client.key(key)
-    writes = any(field.name != b"GET" for field in fields)
-    if writes and not may_write:
+    if not may_write and any(field.name != b"GET" for field in fields):
         raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")
+    return _apply(client, key, fields)
 
-    def change(entry: Entry) -> Script[tuple[bytes | None, list[Any]]]:
-        value, results = (yield from string_of(key, entry)) or b"", []
-        for field in fields:
-            value, result = field.apply(value)
-            results.append(result)
-        return value if writes else None, results
 
-    return rewrite(client, key, change)
+def _apply(client: Caller, key: bytes, fields: Sequence[_Field]) -> Script[list[Any]]:
+    length = max([(field.offset + field.width + 7) // 8 for field in fields if field.name != b"GET"], default=0)
+    entry, found = yield from string_of(client, key)
+    yield string_cost(client, length)
+    value = bytearray(found or b"").ljust(length, b"\0")
+    results = yield from mapped(lambda field: field.apply(value), fields)
+    if length:
+        yield overwrite(client, key, entry, bytes(value))
+    return results

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from dynacache.errors import PermissionDenied
 from dynacache.gateway.resp.arguments import integer, one_of, syntax_error, wrong_count
-from dynacache.gateway.resp.client import Client
+from dynacache.gateway.resp.client import Caller, Client
 from dynacache.gateway.resp.mapping import DATABASES, namespace_of_database
 from dynacache.gateway.resp.plans import Ask, Plan, Script
 from dynacache.gateway.resp.replies import OK, CommandError, Text, shown
@@ -21,35 +21,39 @@ _LABEL: Final = re.compile(rb"[!-~]{0,256}")
 _ANY_TIME: Final = "no_auth immediate subscribed"
 
 
-def namespace_of(database: bytes) -> str:
-    """Return the namespace that a database number or a name selects."""
-    if database[:1].isalpha():
-        return check_name(database.decode(errors="replace"))
+def database_of(database: bytes) -> str:
+    """Return the namespace of a database number."""
     number = integer(database)
     if not 0 <= number < DATABASES:
         raise CommandError("ERR DB index is out of range")
     return namespace_of_database(number)
 
 
-@command("SELECT", 2, note="Takes 0 to 15, or the name of a namespace that starts with a letter.")
-def _select(client: Client, database: bytes) -> str:
+def namespace_of(database: bytes) -> str:
+    """Return the namespace that a database number or a name selects."""
+    return check_name(database.decode(errors="replace")) if database[:1].isalpha() else database_of(database)
+
+
+@command("SELECT", 2, "in_program", note="Takes 0 to 15, or the name of a namespace that starts with a letter.")
+def _select(client: Caller, database: bytes) -> str:
     client.select(namespace_of(database))
     return OK
 
 
-@command("PING", -1, "subscribed", note="An error while the node is starting, drained or stopping.")
-def _ping(client: Client, *message: bytes) -> Any:
+@command("PING", -1, "subscribed in_program", note="An error while the node is starting, drained or stopping.")
+def _ping(client: Caller, *message: bytes) -> Any:
     if len(message) > 1:
         raise wrong_count("ping")
-    if (client.channels or client.patterns) and client.protocol == 2:
-        return [b"pong", b"".join(message)]
-    if (reason := client.shared.host.unavailable()) is not None:
-        raise CommandError(reason)
+    if isinstance(client, Client):
+        if (client.channels or client.patterns) and client.protocol == 2:
+            return [b"pong", b"".join(message)]
+        if (reason := client.shared.host.unavailable()) is not None:
+            raise CommandError(reason)
     return message[0] if message else "PONG"
 
 
-@command("ECHO", 2)
-def _echo(_: Client, message: bytes) -> bytes:
+@command("ECHO", 2, "in_program")
+def _echo(_: Caller, message: bytes) -> bytes:
     return message
 
 

@@ -1,11 +1,9 @@
 """TTLs."""
 
-from typing import Final
-
 from dynacache.coordinator.dispatch.requests import TTL_LIMIT_MS
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import INTEGER_MAX, integer
-from dynacache.gateway.resp.client import Client
+from dynacache.gateway.resp.client import Caller
 from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.plans import Ask, Plan, Script
 from dynacache.gateway.resp.replies import CommandError, shown
@@ -14,10 +12,8 @@ from dynacache.namespaces.settings import NEVER_MS
 
 command = Group("Keys")
 
-_CHECKED_FIRST: Final = "`NX`, `XX`, `GT` and `LT` read the TTL, then set it."
 
-
-def ttl_ms_of(client: Client, name: str, unit: bytes, amount: bytes, *, must_be_positive: bool = False) -> int:
+def ttl_ms_of(client: Caller, name: str, unit: bytes, amount: bytes, *, must_be_positive: bool = False) -> int:
     """Return the TTL that ``EX``, ``PX``, ``EXAT`` or ``PXAT`` gives: 0 if it has passed, and at most 100 years."""
     given_ms, now_ms = integer(amount) * (1000 if unit.startswith(b"E") else 1), client.now_ms()
     expire_ms = given_ms if unit.endswith(b"AT") else now_ms + given_ms
@@ -26,11 +22,11 @@ def ttl_ms_of(client: Client, name: str, unit: bytes, amount: bytes, *, must_be_
     return min(max(expire_ms - now_ms, 0), TTL_LIMIT_MS)
 
 
-@command("EXPIRE", -3, WRITE, "expire", b"EX", note=_CHECKED_FIRST)
-@command("PEXPIRE", -3, WRITE, "pexpire", b"PX", note=_CHECKED_FIRST)
-@command("EXPIREAT", -3, WRITE, "expireat", b"EXAT", note=_CHECKED_FIRST)
-@command("PEXPIREAT", -3, WRITE, "pexpireat", b"PXAT", note=_CHECKED_FIRST)
-def _expire(client: Client, name: str, unit: bytes, key: bytes, amount: bytes, *options: bytes) -> Plan:
+@command("EXPIRE", -3, WRITE, "expire", b"EX")
+@command("PEXPIRE", -3, WRITE, "pexpire", b"PX")
+@command("EXPIREAT", -3, WRITE, "expireat", b"EXAT")
+@command("PEXPIREAT", -3, WRITE, "pexpireat", b"PXAT")
+def _expire(client: Caller, name: str, unit: bytes, key: bytes, amount: bytes, *options: bytes) -> Plan:
     flags = {option.upper() for option in options}
     for option in options:
         if option.upper() not in (b"NX", b"XX", b"GT", b"LT"):
@@ -52,7 +48,7 @@ def _expire_if(key: bytes, expire_ms: int, flags: set[bytes], ask: Ask) -> Scrip
 
 
 @command("PERSIST", 2, WRITE)
-def _persist(client: Client, key: bytes) -> Script[int]:
+def _persist(client: Caller, key: bytes) -> Script[int]:
     key = client.key(key)
     return _expire_if(key, 0, {b"XX"}, Ask([native.touch(key, NEVER_MS)], native.result))
 
@@ -61,7 +57,7 @@ def _persist(client: Client, key: bytes) -> Script[int]:
 @command("PTTL", 2, READ, 1, False)
 @command("EXPIRETIME", 2, READ, 1000, True)
 @command("PEXPIRETIME", 2, READ, 1, True, note="May be a few milliseconds after the time that was set.")
-def _ttl(client: Client, unit_ms: int, is_absolute: bool, key: bytes) -> Ask:
+def _ttl(client: Caller, unit_ms: int, is_absolute: bool, key: bytes) -> Ask:
     def convert(entry: Entry) -> int:
         if not entry.expire_ms:
             return -1 if entry.found else -2

@@ -5,12 +5,13 @@ from typing import Any
 from dynacache.errors import WrongType
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import integer, options, pairs
-from dynacache.gateway.resp.client import Client
-from dynacache.gateway.resp.commands.common import drawn, random_count
+from dynacache.gateway.resp.client import Caller
+from dynacache.gateway.resp.commands.bulk import call_in_parts
+from dynacache.gateway.resp.commands.common import drawn, random_count, reply_cost
 from dynacache.gateway.resp.commands.scans import ONE_PAGE, scan_collection
 from dynacache.gateway.resp.commands.strings import FLOATS, float_of, whole
 from dynacache.gateway.resp.mapping import member_bytes, number_text, stored_member, value_bytes
-from dynacache.gateway.resp.plans import Ask, each
+from dynacache.gateway.resp.plans import Ask, Plan, Script, converted, each, run
 from dynacache.gateway.resp.replies import OK, WRONG_TYPE, CommandError, Pairs
 from dynacache.gateway.resp.table import READ, WRITE, Group
 from dynacache.wire.messages import PAYLOAD_RAW
@@ -23,7 +24,7 @@ def _values(found: list[Any]) -> list[bytes | None]:
     return [None if flags is None else value_bytes(flags, payload) for flags, payload in entries]
 
 
-def _everything(client: Client, key: bytes) -> Ask:
+def _everything(client: Caller, key: bytes) -> Ask:
     def convert(found: list[Any]) -> dict[bytes, bytes]:
         entries = zip(found[::3], found[1::3], found[2::3], strict=True)
         return {member_bytes(field): value_bytes(flags, payload) for field, flags, payload in entries}
@@ -33,70 +34,79 @@ def _everything(client: Client, key: bytes) -> Ask:
 
 @command("HSET", -4, WRITE, "hset")
 @command("HMSET", -4, WRITE, "hmset")
-def _hset(client: Client, name: str, key: bytes, *arguments: bytes) -> Ask:
+def _hset(client: Caller, name: str, key: bytes, *arguments: bytes) -> Plan:
     entries = [part for field, value in pairs(name, arguments) for part in (stored_member(field), PAYLOAD_RAW, value)]
-    return native.call_in_parts(client.key(key), "hash.set", entries, sum if name == "hset" else lambda _: OK, width=3)
+    combine = sum if name == "hset" else lambda _: OK
+    return call_in_parts(client, client.key(key), "hash.set", entries, combine, width=3, may_add=True)
 
 
 @command("HSETNX", 4, WRITE)
-def _hsetnx(client: Client, key: bytes, field: bytes, value: bytes) -> Ask:
+def _hsetnx(client: Caller, key: bytes, field: bytes, value: bytes) -> Ask:
     return native.call(client.key(key), "hash.set_if_absent", stored_member(field), PAYLOAD_RAW, value)
 
 
 @command("HMGET", -3, READ)
-def get_fields(client: Client, key: bytes, *fields: bytes) -> Ask:
-    """Read fields; None for those that are missing."""
-    names = list(map(stored_member, fields))
-    return native.call_in_parts(client.key(key), "hash.get", names, native.joined).then(_values)
+def _hmget(client: Caller, key: bytes, *fields: bytes) -> Plan:
+    distinct = list(dict.fromkeys(fields))
+    plan = call_in_parts(client, client.key(key), "hash.get", list(map(stored_member, distinct)), native.joined)
+
+    def repeating() -> Script[list[bytes | None]]:
+        found = dict(zip(distinct, _values((yield from run(plan))), strict=True))
+        values = [found[field] for field in fields]
+        yield reply_cost(client, sum(len(value or b"") for value in values))
+        return values
+
+    return converted(plan, _values) if len(distinct) == len(fields) else repeating()
 
 
 @command("HGET", 3, READ)
-def _hget(client: Client, key: bytes, field: bytes) -> Ask:
+def get_field(client: Caller, key: bytes, field: bytes) -> Ask:
+    """Read a field; None if it is missing."""
     return native.call(client.key(key), "hash.get", [stored_member(field)]).then(lambda found: _values(found)[0])
 
 
 @command("HSTRLEN", 3, READ)
-def _hstrlen(client: Client, key: bytes, field: bytes) -> Ask:
-    return _hget(client, key, field).then(lambda value: len(value or b""))
+def _hstrlen(client: Caller, key: bytes, field: bytes) -> Ask:
+    return get_field(client, key, field).then(lambda value: len(value or b""))
 
 
 @command("HEXISTS", 3, READ)
-def _hexists(client: Client, key: bytes, field: bytes) -> Ask:
+def _hexists(client: Caller, key: bytes, field: bytes) -> Ask:
     return native.call(client.key(key), "hash.contains", [stored_member(field)]).then(lambda found: found[0])
 
 
 @command("HGETALL", 2, READ)
-def _hgetall(client: Client, key: bytes) -> Ask:
+def _hgetall(client: Caller, key: bytes) -> Ask:
     return _everything(client, key)
 
 
 @command("HKEYS", 2, READ)
-def _hkeys(client: Client, key: bytes) -> Ask:
+def _hkeys(client: Caller, key: bytes) -> Ask:
     return native.call(client.key(key), "hash.fields").then(lambda fields: list(map(member_bytes, fields)))
 
 
 @command("HVALS", 2, READ)
-def _hvals(client: Client, key: bytes) -> Ask:
+def _hvals(client: Caller, key: bytes) -> Ask:
     return native.call(client.key(key), "hash.values").then(_values)
 
 
 @command("HLEN", 2, READ)
-def _hlen(client: Client, key: bytes) -> Ask:
+def _hlen(client: Caller, key: bytes) -> Ask:
     return native.call(client.key(key), "hash.size")
 
 
 @command("HDEL", -3, WRITE)
-def _hdel(client: Client, key: bytes, *fields: bytes) -> Ask:
-    return native.call_in_parts(client.key(key), "hash.remove", list(map(stored_member, fields)), sum)
+def _hdel(client: Caller, key: bytes, *fields: bytes) -> Plan:
+    return call_in_parts(client, client.key(key), "hash.remove", list(map(stored_member, fields)), sum)
 
 
 @command("HINCRBY", 4, WRITE)
-def _hincrby(client: Client, key: bytes, field: bytes, amount: bytes) -> Ask:
+def _hincrby(client: Caller, key: bytes, field: bytes, amount: bytes) -> Ask:
     return native.call(client.key(key), "hash.increment", stored_member(field), integer(amount)).then(whole)
 
 
 @command("HINCRBYFLOAT", 4, WRITE, note=FLOATS)
-def _hincrbyfloat(client: Client, key: bytes, field: bytes, amount: bytes) -> Ask:
+def _hincrbyfloat(client: Caller, key: bytes, field: bytes, amount: bytes) -> Ask:
     def convert(outcomes: list[Any]) -> bytes:
         (outcome,) = outcomes
         if type(outcome) is not CommandError:
@@ -108,19 +118,19 @@ def _hincrbyfloat(client: Client, key: bytes, field: bytes, amount: bytes) -> As
 
 
 @command("HRANDFIELD", -2, READ, note="Reads the whole hash.")
-def _hrandfield(client: Client, key: bytes, count: bytes | None = None, *rest: bytes) -> Ask:
+def _hrandfield(client: Caller, key: bytes, count: bytes | None = None, *rest: bytes) -> Plan:
     wanted = 1 if count is None else random_count(count)
     with_values = options(rest, {b"WITHVALUES": 0})
 
-    def convert(entries: dict[bytes, bytes]) -> Any:
-        chosen = drawn(client, list(entries.items()), wanted, lambda entry: len(entry[0]) + len(entry[1]))
+    def shown(chosen: list[tuple[bytes, bytes]]) -> Any:
         if count is None:
             return chosen[0][0] if chosen else None
         return Pairs(chosen) if with_values else [field for field, _ in chosen]
 
-    return _everything(client, key).then(convert)
+    entries = _everything(client, key).then(lambda found: list(found.items()))
+    return drawn(client, entries, wanted, lambda entry: len(entry[0]) + (len(entry[1]) if with_values else 0), shown)
 
 
 @command("HSCAN", -3, READ, note=ONE_PAGE)
-def _hscan(client: Client, key: bytes, cursor: bytes, *rest: bytes) -> Ask:
-    return scan_collection(cursor, rest, _everything(client, key), dict.items)
+def _hscan(client: Caller, key: bytes, cursor: bytes, *rest: bytes) -> Plan:
+    return scan_collection(client.key(key), cursor, rest, _everything(client, key), dict.items)

@@ -5,12 +5,14 @@ from typing import Any, Final
 from dynacache.datatypes.operations import BITMAP, HASH, HYPERLOGLOG, LIST, SET, SORTED_SET
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import integer, options
-from dynacache.gateway.resp.client import Client
-from dynacache.gateway.resp.commands.common import replace, retries
-from dynacache.gateway.resp.commands.connection import namespace_of
+from dynacache.gateway.resp.client import Caller
+from dynacache.gateway.resp.commands.bulk import replace
+from dynacache.gateway.resp.commands.common import SEVERAL_KEYS
+from dynacache.gateway.resp.commands.connection import database_of
 from dynacache.gateway.resp.native import Entry
-from dynacache.gateway.resp.plans import Ask, Script, gather
+from dynacache.gateway.resp.plans import Ask, Cost, Script, each, gather, or_none
 from dynacache.gateway.resp.replies import OK, CommandError
+from dynacache.gateway.resp.stepwise import retries
 from dynacache.gateway.resp.table import ALL_KEYS, READ, TWO_KEYS, WRITE, Group
 from dynacache.types import WriteCondition
 
@@ -26,7 +28,6 @@ _COPIES: Final = {
     HYPERLOGLOG: ("hyperloglog.blocks", "hyperloglog.merge_in", 2),
 }
 """How a collection is read and written whole, and the elements per item."""
-_MOVED: Final = "Copies the key, then deletes it if it has not changed. Not atomic."
 _SAME: Final = "ERR source and destination objects are the same"
 
 
@@ -35,47 +36,49 @@ def type_name(entry: Entry) -> str:
     return _TYPE_NAMES.get(entry.type_code, "string") if entry.found else "none"
 
 
-@command("DEL UNLINK", -2, WRITE, keys=ALL_KEYS)
-def _delete(client: Client, *keys: bytes) -> Ask:
+@command("DEL UNLINK", -2, WRITE, keys=ALL_KEYS, note=SEVERAL_KEYS)
+def _delete(client: Caller, *keys: bytes) -> Ask:
     requests = [native.delete(client.key(key)) for key in dict.fromkeys(keys)]
     return Ask(requests, lambda *replies: sum(reply[2] for reply in replies))
 
 
-@command("EXISTS TOUCH", -2, READ, keys=ALL_KEYS)
-def _exists(client: Client, *keys: bytes) -> Ask:
+@command("EXISTS TOUCH", -2, READ, keys=ALL_KEYS, note=SEVERAL_KEYS)
+def _exists(client: Caller, *keys: bytes) -> Ask:
     asks = [native.fetch(client.key(key)) for key in keys]
     return gather(asks).then(lambda entries: sum(entry.found for entry in entries))
 
 
 @command("TYPE", 2, READ)
-def _type(client: Client, key: bytes) -> Ask:
+def _type(client: Caller, key: bytes) -> Ask:
     return native.fetch(client.key(key)).then(type_name)
 
 
 @command("MEMORY|USAGE", -3, READ, keys=(2, 2, 1), note="The size of the key and its record on one replica.")
-def _memory_usage(client: Client, key: bytes, *rest: bytes) -> Ask:
+def _memory_usage(client: Caller, key: bytes, *rest: bytes) -> Ask:
     integer(options(rest, {b"SAMPLES": 1}).get(b"SAMPLES", [b"0"])[0])
     return native.fetch(client.key(key)).then(lambda entry: entry.size_bytes if entry.found else None)
 
 
-def _copy(client: Client, source: bytes, entry: Entry, target: bytes, overwrites: bool) -> Script[bool]:
+def _copy(client: Caller, source: bytes, entry: Entry, target: bytes, overwrites: bool) -> Script[bool]:
     """Write what a read of ``source`` found to ``target``, with its TTL. Return False if the target is in the way."""
+    yield Cost(entry.size_bytes)
     ttl_ms = entry.ttl_ms(client.now_ms())
     if not entry.type_code:
         condition = WriteCondition.NONE if overwrites else WriteCondition.IF_ABSENT
         request = native.put(target, entry.payload, ttl_ms, condition, payload_flags=entry.flags, tags=entry.tags)
         return bool((yield Ask([request], native.result)))
     reading, writing, width = _COPIES[entry.type_code]
-    items, there = yield gather([native.call(source, reading), native.fetch(target)])
-    if there.found and not overwrites:
+    if not overwrites and (yield native.fetch(target)).found:
         return False
+    or_none((yield each([native.call(target, "set.size")]))[0])  # a strong namespace refuses it before the delete
+    items = yield native.call(source, reading)
     if entry.type_code == SORTED_SET:  # read as member and score, written as score and member
         items = items[::-1]
-    yield replace(target, writing, items, width=width, ttl_ms=ttl_ms, tags=entry.tags)
+    yield from replace(client, target, writing, items, width, ttl_ms, entry.tags)
     return True
 
 
-def _move(client: Client, source: bytes, target: bytes, overwrites: bool) -> Script[bool | None]:
+def _move(client: Caller, source: bytes, target: bytes, overwrites: bool) -> Script[bool | None]:
     """Return None if the source is missing. A write to the source that arrives meanwhile is moved too."""
     pauses, is_copied = retries(client), False
     while True:
@@ -92,28 +95,28 @@ def _move(client: Client, source: bytes, target: bytes, overwrites: bool) -> Scr
         yield next(pauses)
 
 
-@command("RENAME", 3, WRITE, True, keys=TWO_KEYS, note=_MOVED)
-@command("RENAMENX", 3, WRITE, False, keys=TWO_KEYS, note=_MOVED)
-def _rename(client: Client, overwrites: bool, source: bytes, target: bytes) -> Script[Any]:
+@command("RENAME", 3, WRITE, True, keys=TWO_KEYS, note=SEVERAL_KEYS)
+@command("RENAMENX", 3, WRITE, False, keys=TWO_KEYS, note=SEVERAL_KEYS)
+def _rename(client: Caller, overwrites: bool, source: bytes, target: bytes) -> Script[Any]:
     moved = yield from _move(client, client.key(source), client.key(target), overwrites)
     if moved is None:
         raise CommandError("ERR no such key")
     return OK if overwrites else moved
 
 
-@command("MOVE", 3, WRITE, note=_MOVED)
-def _move_to_database(client: Client, key: bytes, database: bytes) -> Script[bool]:
-    source, target = client.key(key), client.key(key, namespace_of(database))
+@command("MOVE", 3, WRITE, note="Copies the key, then deletes it if it has not changed. Not atomic.")
+def _move_to_database(client: Caller, key: bytes, database: bytes) -> Script[bool]:
+    source, target = client.key(key), client.key(key, database_of(database))
     if source == target:
         raise CommandError(_SAME)
     return bool((yield from _move(client, source, target, False)))
 
 
-@command("COPY", -3, WRITE, keys=TWO_KEYS, note="A collection is not replaced atomically.")
-def _copy_key(client: Client, source: bytes, target: bytes, *rest: bytes) -> Script[bool]:
+@command("COPY", -3, WRITE, keys=TWO_KEYS, note=SEVERAL_KEYS)
+def _copy_key(client: Caller, source: bytes, target: bytes, *rest: bytes) -> Script[bool]:
     given = options(rest, {b"DB": 1, b"REPLACE": 0})
     source = client.key(source)
-    target = client.key(target, namespace_of(given[b"DB"][0]) if b"DB" in given else None)
+    target = client.key(target, database_of(given[b"DB"][0]) if b"DB" in given else None)
     if source == target:
         raise CommandError(_SAME)
     entry: Entry = yield native.fetch(source, with_value=True)

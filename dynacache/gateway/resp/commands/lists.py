@@ -14,73 +14,79 @@ from dynacache.gateway.resp.arguments import (
     slice_of,
     wrong_count,
 )
-from dynacache.gateway.resp.client import Client
-from dynacache.gateway.resp.commands.common import POLLED, blocking, hand_over, multiple_pop, timeout_ms_of
+from dynacache.gateway.resp.client import Caller, Client
+from dynacache.gateway.resp.commands.bulk import call_in_parts
+from dynacache.gateway.resp.commands.common import POLLED, SEVERAL_KEYS, hand_over, multiple_pop, timeout_ms_of
+from dynacache.gateway.resp.execution import in_one_step
+from dynacache.gateway.resp.lines import blocking, may_block, pop_in_turn
 from dynacache.gateway.resp.mapping import element_bytes, stored_element
 from dynacache.gateway.resp.plans import Ask, Plan, Script, converted, each, gather, run
-from dynacache.gateway.resp.replies import NULL_ARRAY, OK, CommandError
-from dynacache.gateway.resp.table import NO_KEYS, READ, TWO_KEYS, WRITE, Group
+from dynacache.gateway.resp.replies import NULL_ARRAY, OK, CommandError, Encoded, encode
+from dynacache.gateway.resp.table import NO_KEYS, POPS, READ, TWO_KEYS, WRITE, Group
 
 command = Group("Lists")
 
 _SIDES: Final = (b"LEFT", b"RIGHT")
-_MOVED: Final = "Pops, then pushes. The element is lost if this node dies in between."
-_IF_PRESENT: Final = "Checks that the list exists, then pushes."
+_MOVED: Final = f"{SEVERAL_KEYS} Otherwise the element is lost if this node dies between the pop and the push."
 
 
 def _shown(elements: Sequence[bytes]) -> list[bytes]:
     return list(map(element_bytes, elements))
 
 
+def _length(key: bytes) -> Ask:
+    return native.call(key, "list.length")
+
+
 def _side(word: bytes) -> str:
     return one_of(word, *_SIDES).decode().lower()
 
 
-@command("LPUSH", -3, WRITE, "left")
-@command("RPUSH", -3, WRITE, "right")
-def _push(client: Client, side: str, key: bytes, *values: bytes) -> Ask:
-    elements = list(map(stored_element, values))
-    return native.call_in_parts(client.key(key), f"list.push_{side}", elements, lambda lengths: lengths[-1])
+@command("LPUSH", -3, f"{WRITE} adds", "left")
+@command("RPUSH", -3, f"{WRITE} adds", "right")
+def _push(client: Caller, side: str, key: bytes, *values: bytes) -> Plan:
+    elements, operation = list(map(stored_element, values)), f"list.push_{side}"
+    return call_in_parts(client, client.key(key), operation, elements, lambda lengths: lengths[-1], may_add=True)
 
 
-@command("LPUSHX", -3, WRITE, "left", note=_IF_PRESENT)
-@command("RPUSHX", -3, WRITE, "right", note=_IF_PRESENT)
-def _pushx(client: Client, side: str, key: bytes, *values: bytes) -> Script[int]:
-    return (yield _push(client, side, key, *values)) if (yield _llen(client, key)) else 0
+@command("LPUSHX", -3, WRITE, "left")
+@command("RPUSHX", -3, WRITE, "right")
+def _pushx(client: Caller, side: str, key: bytes, *values: bytes) -> Script[int]:
+    return (yield from run(_push(client, side, key, *values))) if (yield _llen(client, key)) else 0
 
 
-@command("LPOP", -2, WRITE, "left")
-@command("RPOP", -2, WRITE, "right")
-def _pop(client: Client, side: str, key: bytes, *count: bytes) -> Plan:
+@command("LPOP", -2, POPS, "left")
+@command("RPOP", -2, POPS, "right")
+def _pop(client: Caller, side: str, key: bytes, *count: bytes) -> Plan:
     if len(count) > 1:
         raise wrong_count(f"{side[0]}pop")
     wanted = count_of(count[0]) if count else 1
     if not wanted:
         return _llen(client, key).then(lambda length: [] if length else NULL_ARRAY)
-    popped = native.pop(client.key(key), f"list.pop_{side}", wanted)
+    popped = pop_in_turn(client, client.key(key), f"list.pop_{side}", wanted, _length)
     if count:
         return converted(popped, lambda elements: _shown(elements) or NULL_ARRAY)
     return converted(popped, lambda elements: element_bytes(elements[0]) if elements else None)
 
 
 @command("LLEN", 2, READ)
-def _llen(client: Client, key: bytes) -> Ask:
-    return native.call(client.key(key), "list.length")
+def _llen(client: Caller, key: bytes) -> Ask:
+    return _length(client.key(key))
 
 
 @command("LRANGE", 4, READ)
-def _lrange(client: Client, key: bytes, start: bytes, stop: bytes) -> Ask:
+def _lrange(client: Caller, key: bytes, start: bytes, stop: bytes) -> Ask:
     return native.call(client.key(key), "list.range", *slice_of(start, stop)).then(_shown)
 
 
 @command("LINDEX", 3, READ)
-def _lindex(client: Client, key: bytes, index: bytes) -> Ask:
+def _lindex(client: Caller, key: bytes, index: bytes) -> Ask:
     ask = native.call(client.key(key), "list.get", integer(index))
     return ask.then(lambda element: None if element is None else element_bytes(element))
 
 
 @command("LSET", 4, WRITE)
-def _lset(client: Client, key: bytes, index: bytes, value: bytes) -> Ask:
+def _lset(client: Caller, key: bytes, index: bytes, value: bytes) -> Ask:
     def convert(outcomes: list[Any]) -> str:
         if outcomes[0] is None:
             return OK
@@ -92,24 +98,24 @@ def _lset(client: Client, key: bytes, index: bytes, value: bytes) -> Ask:
 
 
 @command("LINSERT", 5, WRITE, note="Fails after about 30 nested inserts between the same neighbors.")
-def _linsert(client: Client, key: bytes, where: bytes, pivot: bytes, value: bytes) -> Ask:
+def _linsert(client: Caller, key: bytes, where: bytes, pivot: bytes, value: bytes) -> Ask:
     before = one_of(where, b"BEFORE", b"AFTER") == b"BEFORE"
     insert = native.call(client.key(key), "list.insert", stored_element(pivot), stored_element(value), before)
     return gather([_llen(client, key), insert]).then(lambda found: found[1] or (-1 if found[0] else 0))
 
 
 @command("LREM", 4, WRITE)
-def _lrem(client: Client, key: bytes, count: bytes, value: bytes) -> Ask:
+def _lrem(client: Caller, key: bytes, count: bytes, value: bytes) -> Ask:
     return native.call(client.key(key), "list.remove", stored_element(value), integer(count))
 
 
 @command("LTRIM", 4, WRITE)
-def _ltrim(client: Client, key: bytes, start: bytes, stop: bytes) -> Ask:
+def _ltrim(client: Caller, key: bytes, start: bytes, stop: bytes) -> Ask:
     return native.call(client.key(key), "list.trim", *slice_of(start, stop)).then(lambda _: OK)
 
 
 @command("LPOS", -3, READ)
-def _lpos(client: Client, key: bytes, value: bytes, *rest: bytes) -> Ask:
+def _lpos(client: Caller, key: bytes, value: bytes, *rest: bytes) -> Ask:
     given = {name: values[0] for name, values in options(rest, {b"RANK": 1, b"COUNT": 1, b"MAXLEN": 1}).items()}
     if not given:
         return native.call(client.key(key), "list.position", stored_element(value))
@@ -130,7 +136,7 @@ def _lpos(client: Client, key: bytes, value: bytes, *rest: bytes) -> Ask:
     return native.call(client.key(key), "list.range").then(convert)
 
 
-def _take_first(client: Client, keys: Sequence[bytes], side: str, count: int, timeout_ms: float) -> Script[Any]:
+def _take_first(client: Caller, keys: Sequence[bytes], side: str, count: int, timeout_ms: float) -> Script[Any]:
     """Pop from the first list that is not empty. Return its name and the elements, or None."""
     qualified = list(map(client.key, keys))
 
@@ -138,30 +144,41 @@ def _take_first(client: Client, keys: Sequence[bytes], side: str, count: int, ti
         elements = yield from run(native.pop(qualified[position], f"list.pop_{side}", count))
         return [keys[position], _shown(elements)] if elements else None
 
-    return blocking(client, qualified, timeout_ms, "list.length", take)
+    return blocking(client, qualified, timeout_ms, _length, take)
 
 
 @command("BLPOP", -3, f"{WRITE} blocking", "left", keys=(1, -2, 1), note=POLLED)
 @command("BRPOP", -3, f"{WRITE} blocking", "right", keys=(1, -2, 1), note=POLLED)
-def _blocking_pop(client: Client, side: str, *arguments: bytes) -> Script[Any]:
+def _blocking_pop(client: Caller, side: str, *arguments: bytes) -> Script[Any]:
     taken = yield from _take_first(client, arguments[:-1], side, 1, timeout_ms_of(arguments[-1]))
     return [taken[0], taken[1][0]] if taken else NULL_ARRAY
 
 
-@command("LMPOP", -4, WRITE, False, keys=NO_KEYS)
-@command("BLMPOP", -5, f"{WRITE} blocking", True, keys=NO_KEYS, note=POLLED)
-def _lmpop(client: Client, blocks: bool, *arguments: bytes) -> Script[Any]:
+@command("LMPOP", -4, POPS, False, keys=NO_KEYS, counted=1, note=SEVERAL_KEYS)
+@command("BLMPOP", -5, f"{WRITE} blocking", True, keys=NO_KEYS, counted=2, note=POLLED)
+def _lmpop(client: Caller, blocks: bool, *arguments: bytes) -> Script[Any]:
     keys, side, count, timeout_ms = multiple_pop(arguments, _SIDES, blocks)
     return (yield from _take_first(client, keys, side, count, timeout_ms)) or NULL_ARRAY
 
 
+def _source_length(lengths: list[Any]) -> Any:
+    """A target of another type is an error only if there is something to move."""
+    for outcome in lengths if lengths[0] else ():
+        if type(outcome) is CommandError:
+            raise outcome
+    return lengths[0]
+
+
 @command("BLMOVE", 6, f"{WRITE} blocking", keys=TWO_KEYS, note=f"{_MOVED} {POLLED}")
-@command("LMOVE", 5, WRITE, keys=TWO_KEYS, note=_MOVED)
-def _lmove(client: Client, source: bytes, target: bytes, origin: bytes, end: bytes, *timeout: bytes) -> Script[Any]:
+@command("LMOVE", 5, POPS, keys=TWO_KEYS, note=_MOVED)
+def _lmove(client: Caller, source: bytes, target: bytes, origin: bytes, end: bytes, *timeout: bytes) -> Script[Any]:
+    words = [b"LMOVE", source, target, origin, end]
     source, target, taken_at, put_at = client.key(source), client.key(target), _side(origin), _side(end)
 
-    def take(_: int) -> Script[bytes | None]:
-        yield native.call(target, "list.length")  # refuses another type before anything is popped
+    def length(_: bytes) -> Ask:
+        return each([_length(source), _length(target)]).then(_source_length)
+
+    def move() -> Script[bytes | None]:
         elements = yield native.call(source, f"list.pop_{taken_at}", 1)
         if not elements:
             return None
@@ -169,11 +186,17 @@ def _lmove(client: Client, source: bytes, target: bytes, origin: bytes, end: byt
         yield from hand_over(push, native.call(source, f"list.push_{taken_at}", elements))
         return element_bytes(elements[0])
 
-    moved = yield from blocking(client, [source], timeout_ms_of(*timeout) if timeout else 0, "list.length", take)
-    return NULL_ARRAY if moved is None and timeout and not client.is_executing else moved
+    def take(_: int) -> Script[Any]:
+        if not isinstance(client, Client):
+            return (yield from move())
+        reply = yield from in_one_step(client, list(dict.fromkeys([source, target])), words, move)
+        return None if reply == Encoded(encode(None, client.protocol)) else reply
+
+    moved = yield from blocking(client, [source], timeout_ms_of(*timeout) if timeout else 0, length, take)
+    return NULL_ARRAY if moved is None and timeout and may_block(client) else moved
 
 
 @command("BRPOPLPUSH", 4, f"{WRITE} blocking", keys=TWO_KEYS, note=f"{_MOVED} {POLLED}")
-@command("RPOPLPUSH", 3, WRITE, keys=TWO_KEYS, note=_MOVED)
-def _rpoplpush(client: Client, source: bytes, target: bytes, *timeout: bytes) -> Script[Any]:
+@command("RPOPLPUSH", 3, POPS, keys=TWO_KEYS, note=_MOVED)
+def _rpoplpush(client: Caller, source: bytes, target: bytes, *timeout: bytes) -> Script[Any]:
     return _lmove(client, source, target, b"RIGHT", b"LEFT", *timeout)

@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from dynacache.gateway.resp import native
-from dynacache.gateway.resp.client import Client
+from dynacache.gateway.resp.client import Caller, Client
 from dynacache.gateway.resp.plans import Ask, Script, Sleep
 from dynacache.gateway.resp.replies import CommandError, Push, Several
 from dynacache.gateway.resp.table import NO_KEYS, Group
@@ -17,7 +17,7 @@ _FLAGS: Final = "pubsub subscribed no_multi"
 _SCOPED: Final = "Databases 0 to 15 share the channels of the default namespace."
 
 
-def _namespace(client: Client) -> str:
+def _namespace(client: Caller) -> str:
     return DEFAULT if client.namespace.isdigit() else client.namespace
 
 
@@ -31,9 +31,12 @@ def deliver(client: Client, channel: bytes, message: bytes) -> None:
 
 
 @command(
-    "PUBLISH", 3, "pubsub", note="Returns the number of subscribers reached in the whole cluster, each counted once."
+    "PUBLISH",
+    3,
+    "pubsub in_program",
+    note="Returns the number of subscribers reached in the whole cluster, each counted once.",
 )
-def _publish(client: Client, channel: bytes, message: bytes) -> Script[int]:
+def _publish(client: Caller, channel: bytes, message: bytes) -> Script[int]:
     receivers: int = yield Ask(
         [[PUBLISH, 0, client.key(channel, _namespace(client)), PAYLOAD_RAW, message]], native.result
     )

@@ -11,14 +11,15 @@ from typing import Any, Final
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import integer, options, syntax_error
 from dynacache.gateway.resp.client import Client
+from dynacache.gateway.resp.commands.bulk import PART_ITEMS, make_room
 from dynacache.gateway.resp.commands.keys import type_name
-from dynacache.gateway.resp.plans import Ask, Script, gather
+from dynacache.gateway.resp.plans import Ask, Cost, Plan, Script, gather
 from dynacache.gateway.resp.replies import CommandError
 from dynacache.gateway.resp.table import NO_KEYS, READ, Group
 from dynacache.namespaces.names import qualify, split
 from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
 from dynacache.wire.messages import SCAN, USER_KEY_LIMIT_BYTES
-from dynacache.wire.patterns import compile_pattern, literal_prefix
+from dynacache.wire.patterns import compile_pattern, literal_prefix, match_cost
 
 command = Group("Keys", NO_KEYS)
 
@@ -46,12 +47,30 @@ def _options(cursor: bytes, rest: Sequence[bytes], *more: bytes) -> _Options:
 
 
 def scan_collection(
-    cursor: bytes, rest: Sequence[bytes], everything: Ask, rows: Callable[[Any], Iterable[Sequence[bytes]]]
-) -> Ask:
+    key: bytes, cursor: bytes, rest: Sequence[bytes], everything: Ask, rows: Callable[[Any], Iterable[Sequence[bytes]]]
+) -> Plan:
     """Answer ``HSCAN``, ``SSCAN`` or ``ZSCAN`` from a read of the whole collection."""
     pattern = _options(cursor, rest).pattern
-    matches = compile_pattern(pattern) if pattern else lambda name: pattern is None or not name
-    return everything.then(lambda found: [b"0", [part for row in rows(found) if matches(row[0]) for part in row]])
+    if pattern is None or pattern == b"*":
+        return everything.then(lambda found: [b"0", [part for row in rows(found) for part in row]])
+    return _matching(key, pattern, everything, rows)
+
+
+def _matching(
+    key: bytes, pattern: bytes, everything: Ask, rows: Callable[[Any], Iterable[Sequence[bytes]]]
+) -> Script[list[Any]]:
+    matches: Callable[[bytes], object] = compile_pattern(pattern) if pattern else lambda name: not name
+    yield from make_room([key])
+    kept: list[bytes] = []
+    work, cost = 0.0, match_cost(pattern or b"*")
+    for row in rows((yield everything)):
+        work += 1 + cost * len(row[0])
+        if work > PART_ITEMS:
+            yield Cost(items=int(work))
+            work = 0.0
+        if matches(row[0]):
+            kept += row
+    return [b"0", kept]
 
 
 def _page(client: Client, cursor: bytes, pattern: bytes | None, count: int) -> Ask:
@@ -119,12 +138,12 @@ def _dbsize(client: Client) -> Script[int]:
 
 @command("RANDOMKEY", 1, READ, note="Not uniform.")
 def _randomkey(client: Client) -> Script[bytes | None]:
-    random = client.shared.random
-    for cursor in (pack_cursor(random.choice(client.shared.host.partitions(client.namespace))), b""):
+    choice = client.random.choice
+    for cursor in (pack_cursor(choice(client.shared.host.partitions(client.namespace))), b""):
         while True:
             cursor, keys = yield _page(client, cursor, None, 100)
             if keys:
-                return split(random.choice(keys))[1]
+                return split(choice(keys))[1]
             if not cursor:
                 break
     return None

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from dynacache.gateway.resp.arguments import one_of, syntax_error
-from dynacache.gateway.resp.client import Client
+from dynacache.gateway.resp.client import Caller, Client
 from dynacache.gateway.resp.mapping import DATABASES, namespace_of_database
 from dynacache.gateway.resp.plans import Ask, Script
 from dynacache.gateway.resp.replies import OK, Text, Unordered
@@ -48,8 +48,8 @@ def _config_get(client: Client, *patterns: bytes) -> dict[bytes, bytes]:
     return {name: value for name, value in settings.items() if any(matches(name) for matches in matchers)}
 
 
-@command("TIME", 1)
-def _time(client: Client) -> list[bytes]:
+@command("TIME", 1, "in_program")
+def _time(client: Caller) -> list[bytes]:
     seconds, milliseconds = divmod(client.now_ms(), 1000)
     return [b"%d" % seconds, b"%d" % (milliseconds * 1000)]
 

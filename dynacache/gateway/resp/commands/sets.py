@@ -1,23 +1,21 @@
 """Sets."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Any
 
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import at_least, count_of, counted_keys, options, syntax_error
-from dynacache.gateway.resp.client import Client
-from dynacache.gateway.resp.commands.common import NOT_ATOMIC, drawn, hand_over, random_count, replace
+from dynacache.gateway.resp.client import Caller
+from dynacache.gateway.resp.commands.bulk import call_in_parts, make_room, mapped, replace, slices
+from dynacache.gateway.resp.commands.common import SEVERAL_KEYS, drawn, hand_over, random_count
 from dynacache.gateway.resp.commands.scans import ONE_PAGE, scan_collection
 from dynacache.gateway.resp.mapping import member_bytes, stored_member
-from dynacache.gateway.resp.plans import Ask, Plan, Script, converted, gather
+from dynacache.gateway.resp.plans import Ask, Cost, Plan, Script, converted, gather
 from dynacache.gateway.resp.replies import Unordered
 from dynacache.gateway.resp.table import ALL_KEYS, NO_KEYS, READ, TWO_KEYS, WRITE, Group
 
 command = Group("Sets")
-
-_Combine = Callable[..., set[bytes]]
-_SEPARATELY: Final = "Reads each set separately."
 
 
 def _shown(members: Sequence[bytes]) -> Unordered:
@@ -30,32 +28,33 @@ def _first(members: Sequence[bytes]) -> bytes | None:
 
 @command("SADD", -3, WRITE, "set.add")
 @command("SREM", -3, WRITE, "set.remove")
-def _change(client: Client, operation: str, key: bytes, *members: bytes) -> Ask:
-    return native.call_in_parts(client.key(key), operation, list(map(stored_member, members)), sum)
+def _change(client: Caller, operation: str, key: bytes, *members: bytes) -> Plan:
+    names = list(map(stored_member, members))
+    return call_in_parts(client, client.key(key), operation, names, sum, may_add=operation == "set.add")
 
 
 @command("SMISMEMBER", -3, READ)
-def _smismember(client: Client, key: bytes, *members: bytes) -> Ask:
-    return native.call_in_parts(client.key(key), "set.contains", list(map(stored_member, members)), native.joined)
+def _smismember(client: Caller, key: bytes, *members: bytes) -> Plan:
+    return call_in_parts(client, client.key(key), "set.contains", list(map(stored_member, members)), native.joined)
 
 
 @command("SISMEMBER", 3, READ)
-def _sismember(client: Client, key: bytes, member: bytes) -> Ask:
-    return _smismember(client, key, member).then(lambda found: found[0])
+def _sismember(client: Caller, key: bytes, member: bytes) -> Ask:
+    return native.call(client.key(key), "set.contains", [stored_member(member)]).then(lambda found: found[0])
 
 
 @command("SMEMBERS", 2, READ)
-def _smembers(client: Client, key: bytes) -> Ask:
+def _smembers(client: Caller, key: bytes) -> Ask:
     return native.call(client.key(key), "set.members").then(_shown)
 
 
 @command("SCARD", 2, READ)
-def _scard(client: Client, key: bytes) -> Ask:
+def _scard(client: Caller, key: bytes) -> Ask:
     return native.call(client.key(key), "set.size")
 
 
 @command("SPOP", -2, WRITE)
-def _spop(client: Client, key: bytes, *count: bytes) -> Plan:
+def _spop(client: Caller, key: bytes, *count: bytes) -> Plan:
     if len(count) > 1:
         raise syntax_error()
     wanted = count_of(count[0]) if count else 1
@@ -63,19 +62,21 @@ def _spop(client: Client, key: bytes, *count: bytes) -> Plan:
 
 
 @command("SRANDMEMBER", -2, READ)
-def _srandmember(client: Client, key: bytes, *count: bytes) -> Ask:
+def _srandmember(client: Caller, key: bytes, *count: bytes) -> Plan:
     if len(count) > 1:
         raise syntax_error()
     wanted = random_count(count[0]) if count else 1
+
+    def shown(members: list[bytes]) -> Any:
+        return list(map(member_bytes, members)) if count else _first(members)
+
     if 0 <= wanted <= ITEMS_LIMIT:
-        ask = native.call(client.key(key), "set.random", wanted)
-    else:
-        ask = native.call(client.key(key), "set.members").then(lambda members: drawn(client, members, wanted, len))
-    return ask.then(lambda members: list(_shown(members)) if count else _first(members))
+        return native.call(client.key(key), "set.random", wanted).then(shown)
+    return drawn(client, native.call(client.key(key), "set.members"), wanted, len, shown)
 
 
-@command("SMOVE", 4, WRITE, keys=TWO_KEYS, note="Removes, then adds. Not atomic.")
-def _smove(client: Client, source: bytes, target: bytes, member: bytes) -> Script[int]:
+@command("SMOVE", 4, WRITE, keys=TWO_KEYS, note=SEVERAL_KEYS)
+def _smove(client: Caller, source: bytes, target: bytes, member: bytes) -> Script[int]:
     source, target, members = client.key(source), client.key(target), [stored_member(member)]
     if not (yield native.call(source, "set.size")):
         return 0
@@ -88,24 +89,49 @@ def _smove(client: Client, source: bytes, target: bytes, member: bytes) -> Scrip
     return 1
 
 
-def _combined(client: Client, combine: _Combine, keys: Sequence[bytes]) -> Ask:
-    asks = [native.call(client.key(key), "set.members") for key in keys]
-    return gather(asks).then(lambda sets: sorted(combine(set(sets[0]), *sets[1:])))
+def combined(operation: str, sources: Sequence[Sequence[bytes]]) -> Script[Sequence[bytes]]:
+    """Return the ``union``, ``inter`` or ``diff`` of lists of distinct members."""
+    kept = sources[0]
+    seen: dict[bytes, None] = {}
+    for source in sources[operation != "union" :]:
+        for part in slices(source):
+            yield Cost(items=len(part) // 4)
+            seen.update(dict.fromkeys(part))
+        if operation == "inter":
+            kept, seen = (yield from _those(kept, seen, True)), {}
+    if operation == "diff":
+        return (yield from _those(kept, seen, False))
+    return list(seen) if operation == "union" else kept
 
 
-@command("SUNION", -2, READ, set.union, keys=ALL_KEYS, note=_SEPARATELY)
-@command("SINTER", -2, READ, set.intersection, keys=ALL_KEYS, note=_SEPARATELY)
-@command("SDIFF", -2, READ, set.difference, keys=ALL_KEYS, note=_SEPARATELY)
-def _algebra(client: Client, combine: _Combine, *keys: bytes) -> Ask:
-    return _combined(client, combine, keys).then(_shown)
+def _those(members: Sequence[bytes], others: dict[bytes, None], are_in: bool) -> Script[list[bytes]]:
+    kept = []
+    for part in slices(members):
+        yield Cost(items=len(part) // 4)
+        kept += [member for member in part if (member in others) == are_in]
+    return kept
 
 
-@command("SUNIONSTORE", -3, WRITE, set.union, keys=ALL_KEYS, note=NOT_ATOMIC)
-@command("SINTERSTORE", -3, WRITE, set.intersection, keys=ALL_KEYS, note=NOT_ATOMIC)
-@command("SDIFFSTORE", -3, WRITE, set.difference, keys=ALL_KEYS, note=NOT_ATOMIC)
-def _store(client: Client, combine: _Combine, target: bytes, *keys: bytes) -> Script[int]:
-    members = yield _combined(client, combine, keys)
-    yield replace(client.key(target), "set.add", members)
+def _read_combined(client: Caller, operation: str, keys: Sequence[bytes]) -> Script[Sequence[bytes]]:
+    qualified = list(map(client.key, keys))
+    yield from make_room(qualified)
+    return (yield from combined(operation, (yield gather([native.call(key, "set.members") for key in qualified]))))
+
+
+@command("SUNION", -2, READ, "union", keys=ALL_KEYS, note=SEVERAL_KEYS)
+@command("SINTER", -2, READ, "inter", keys=ALL_KEYS, note=SEVERAL_KEYS)
+@command("SDIFF", -2, READ, "diff", keys=ALL_KEYS, note=SEVERAL_KEYS)
+def _algebra(client: Caller, operation: str, *keys: bytes) -> Script[Unordered]:
+    return Unordered((yield from mapped(member_bytes, (yield from _read_combined(client, operation, keys)))))
+
+
+@command("SUNIONSTORE", -3, WRITE, "union", keys=ALL_KEYS, note=SEVERAL_KEYS)
+@command("SINTERSTORE", -3, WRITE, "inter", keys=ALL_KEYS, note=SEVERAL_KEYS)
+@command("SDIFFSTORE", -3, WRITE, "diff", keys=ALL_KEYS, note=SEVERAL_KEYS)
+def _store(client: Caller, operation: str, target: bytes, *keys: bytes) -> Script[int]:
+    target = client.key(target)
+    members = yield from _read_combined(client, operation, keys)
+    yield from replace(client, target, "set.add", members)
     return len(members)
 
 
@@ -116,12 +142,12 @@ def intersection_limit(rest: Sequence[bytes]) -> Callable[[Any], int]:
     return lambda members: min(len(members), limit or len(members))
 
 
-@command("SINTERCARD", -3, READ, keys=NO_KEYS, note=_SEPARATELY)
-def _sintercard(client: Client, *arguments: bytes) -> Ask:
+@command("SINTERCARD", -3, READ, keys=NO_KEYS, counted=1, note=SEVERAL_KEYS)
+def _sintercard(client: Caller, *arguments: bytes) -> Plan:
     keys, rest = counted_keys(arguments, "ERR Number of keys can't be greater than number of args")
-    return _combined(client, set.intersection, keys).then(intersection_limit(rest))
+    return converted(_read_combined(client, "inter", keys), intersection_limit(rest))
 
 
 @command("SSCAN", -3, READ, note=ONE_PAGE)
-def _sscan(client: Client, key: bytes, cursor: bytes, *rest: bytes) -> Ask:
-    return scan_collection(cursor, rest, _smembers(client, key), zip)
+def _sscan(client: Caller, key: bytes, cursor: bytes, *rest: bytes) -> Plan:
+    return scan_collection(client.key(key), cursor, rest, _smembers(client, key), zip)

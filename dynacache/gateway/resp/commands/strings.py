@@ -6,17 +6,18 @@ from typing import Any, Final
 
 import msgpack
 
-from dynacache.datatypes.bit_chunks import CHUNK_BITS, unpack_bits
+from dynacache.datatypes.bit_chunks import CHUNK_BITS, plain_bits, unpack_bits
 from dynacache.datatypes.operations import BITMAP
 from dynacache.events import Message
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import INTEGER_MAX, double, integer, pairs, syntax_error
-from dynacache.gateway.resp.client import Client
-from dynacache.gateway.resp.commands.common import OPTIMISTIC, check_length, rewrite
+from dynacache.gateway.resp.client import Caller
+from dynacache.gateway.resp.commands.bulk import slices
+from dynacache.gateway.resp.commands.common import SEVERAL_KEYS, overwrite, string_cost
 from dynacache.gateway.resp.commands.expiry import ttl_ms_of
 from dynacache.gateway.resp.mapping import number_text, value_bytes
 from dynacache.gateway.resp.native import Entry
-from dynacache.gateway.resp.plans import Ask, Plan, Script, Sleep, each, gather, or_none, run
+from dynacache.gateway.resp.plans import Ask, Cost, Plan, Script, each, gather, or_none, run
 from dynacache.gateway.resp.replies import OK, CommandError
 from dynacache.gateway.resp.table import ALL_KEYS, READ, WRITE, Group
 from dynacache.namespaces.settings import NEVER_MS
@@ -28,54 +29,69 @@ command = Group("Strings")
 FLOATS: Final = "Adds 64-bit floats, so `0.1` and `0.2` make `0.30000000000000004`."
 _EXPIRIES: Final = (b"EX", b"PX", b"EXAT", b"PXAT")
 _CONDITIONS: Final = {b"NX": WriteCondition.IF_ABSENT, b"XX": WriteCondition.IF_PRESENT}
+_MIRRORED: Final = bytes(int(f"{byte:08b}"[::-1], 2) for byte in range(256))
+"""Redis counts the bits of a byte from the highest."""
 _NOT_FINITE: Final = "ERR increment would produce NaN or Infinity"
 
 
-def string_of(key: bytes, entry: Entry) -> Script[bytes | None]:
-    """Return an entry's value, or the bytes of a bitmap up to its last set bit."""
+def string_of(client: Caller, key: bytes) -> Script[tuple[Entry, bytes | None]]:
+    """Read a key and its value. That of a bitmap is its bytes up to the last set bit."""
+    entry: Entry = yield native.fetch(key, with_value=True)
     if entry.type_code != BITMAP:
-        return entry.string()
+        value = entry.string()
+        yield Cost(min(len(value or b""), client.reply_limit_bytes))
+        return entry, value
     chunks = yield native.call(key, "bitmap.chunks")
     if not chunks:
-        return None
-    length = (chunks[-2] * CHUNK_BITS + unpack_bits(chunks[-1]).max()) // 8 + 1
-    check_length(length)
-    value = bytearray(length)
-    for number, payload in zip(chunks[::2], chunks[1::2], strict=True):
-        first = number * CHUNK_BITS // 8
-        for position in unpack_bits(payload):
-            value[first + (position >> 3)] |= 0x80 >> (position & 7)
-    return bytes(value)
+        return entry, None
+    length = _bitmap_length(chunks)
+    yield string_cost(client, length)
+    parts: list[bytes] = []
+    end = 0
+    for part in slices(chunks, 2):
+        yield Cost(items=4 * len(part))
+        for number, payload in zip(part[::2], part[1::2], strict=True):
+            start = number * CHUNK_BITS // 8
+            parts += (bytes(start - end), plain_bits(payload).translate(_MIRRORED)[: length - start])
+            end = start + CHUNK_BITS // 8
+    return entry, b"".join(parts)
 
 
-def _read_any(key: bytes) -> Script[bytes | None]:
-    return (yield from string_of(key, (yield native.fetch(key, with_value=True))))
+def _bitmap_length(chunks: Sequence[Any]) -> int:
+    return int(chunks[-2] * CHUNK_BITS + unpack_bits(chunks[-1]).max()) // 8 + 1 if chunks else 0
 
 
-def read(key: bytes) -> Ask:
+def read(client: Caller, key: bytes) -> Ask:
     """Read a string or a bitmap."""
+
+    def read_any() -> Script[bytes | None]:
+        return (yield from string_of(client, key))[1]
+
     ask = native.get(key)
-    ask.fallback = lambda: _read_any(key)
+    ask.fallback = read_any
     return ask
 
 
 @command("GET", 2, READ)
-def _get(client: Client, key: bytes) -> Ask:
-    return read(client.key(key))
+def _get(client: Caller, key: bytes) -> Ask:
+    return read(client, client.key(key))
 
 
-@command("MGET", -2, READ, keys=ALL_KEYS, note="Not a snapshot.")
-def _mget(client: Client, *keys: bytes) -> Ask:
+@command("MGET", -2, READ, keys=ALL_KEYS, note=SEVERAL_KEYS)
+def _mget(client: Caller, *keys: bytes) -> Ask:
     return each([native.get(client.key(key)) for key in keys]).then(lambda outcomes: list(map(or_none, outcomes)))
 
 
 @command("STRLEN", 2, READ)
-def _strlen(client: Client, key: bytes) -> Ask:
-    return read(client.key(key)).then(lambda value: len(value or b""))
+def _strlen(client: Caller, key: bytes) -> Ask:
+    key = client.key(key)
+    ask = native.get(key).then(lambda value: len(value or b""))
+    ask.fallback = lambda: run(native.call(key, "bitmap.chunks").then(_bitmap_length))
+    return ask
 
 
 @command("GETRANGE SUBSTR", 4, READ)
-def _getrange(client: Client, key: bytes, start: bytes, end: bytes) -> Ask:
+def _getrange(client: Caller, key: bytes, start: bytes, end: bytes) -> Ask:
     first, last = integer(start), integer(end)
 
     def cut(value: bytes | None) -> bytes:
@@ -83,7 +99,7 @@ def _getrange(client: Client, key: bytes, start: bytes, end: bytes) -> Ask:
             return b""
         return value[first : (last if last >= 0 else max(last + len(value), 0)) + 1]
 
-    return read(client.key(key)).then(cut)
+    return read(client, client.key(key)).then(cut)
 
 
 def _previous(reply: Message) -> bytes | None:
@@ -92,7 +108,7 @@ def _previous(reply: Message) -> bytes | None:
 
 
 def _expiry_options(
-    client: Client, name: str, options: Sequence[bytes], other: bytes, flags: Sequence[bytes] = ()
+    client: Caller, name: str, options: Sequence[bytes], other: bytes, flags: Sequence[bytes] = ()
 ) -> tuple[int | None, set[bytes]]:
     """Return the TTL (0 if it has passed, None if there is none) and the flags. ``other`` excludes an expiry."""
     unit, amount, found, words = None, b"", set(), iter(options)
@@ -111,72 +127,69 @@ def _expiry_options(
     return None if unit is None else ttl_ms_of(client, name, unit, amount, must_be_positive=True), found
 
 
-@command("SET", -3, WRITE, note="`KEEPTTL` is a compare-and-set.")
-def _set(client: Client, key: bytes, value: bytes, *options: bytes) -> Plan:
+@command("SET", -3, WRITE)
+def _set(client: Caller, key: bytes, value: bytes, *options: bytes) -> Plan:
     ttl_ms, flags = _expiry_options(client, "set", options, b"KEEPTTL", (b"NX", b"XX", b"GET"))
     key = client.key(key)
     condition = next((condition for word, condition in _CONDITIONS.items() if word in flags), WriteCondition.NONE)
-    if b"KEEPTTL" in flags:
-        return rewrite(client, key, lambda entry: _kept(entry, value, condition, b"GET" in flags))
-    ttl = 1 if ttl_ms == 0 else ttl_ms or 0
+    if b"KEEPTTL" in flags or ttl_ms == 0:
+        return _set_after_read(client, key, None if ttl_ms == 0 else value, condition, b"GET" in flags)
     if b"GET" in flags:
-        ask = Ask([native.put(key, value, ttl, condition, flags=FLAG_PREVIOUS)], _previous)
-    else:
-        ask = Ask([native.put(key, value, ttl, condition)], lambda reply: OK if reply[2] else None)
-    return _expired(ask) if ttl_ms == 0 else ask
+        return Ask([native.put(key, value, ttl_ms or 0, condition, flags=FLAG_PREVIOUS)], _previous)
+    return Ask([native.put(key, value, ttl_ms or 0, condition)], lambda reply: OK if reply[2] else None)
 
 
-def _kept(entry: Entry, value: bytes, condition: WriteCondition, wants_previous: bool) -> tuple[bytes | None, Any]:
+def _set_after_read(
+    client: Caller, key: bytes, value: bytes | None, condition: WriteCondition, wants_previous: bool
+) -> Script[Any]:
+    """Keep the key's TTL. A value of None has expired already."""
+    entry: Entry = yield native.fetch(key, with_value=wants_previous)
     holds = not condition or entry.found == (condition == WriteCondition.IF_PRESENT)
-    return value if holds else None, entry.string() if wants_previous else OK if holds else None
-
-
-def _expired(ask: Ask) -> Script[Any]:
-    """Write with the shortest TTL, and answer when it has passed."""
-    reply = yield ask
-    yield Sleep(0.003)
+    reply = entry.string() if wants_previous else OK if holds else None
+    if holds:
+        yield Ask([native.delete(key)], native.result) if value is None else overwrite(client, key, entry, value)
     return reply
 
 
 @command("SETEX", 4, WRITE, "setex", b"EX")
 @command("PSETEX", 4, WRITE, "psetex", b"PX")
-def _setex(client: Client, name: str, unit: bytes, key: bytes, amount: bytes, value: bytes) -> Ask:
+def _setex(client: Caller, name: str, unit: bytes, key: bytes, amount: bytes, value: bytes) -> Ask:
     ttl_ms = ttl_ms_of(client, name, unit, amount, must_be_positive=True)
     return Ask([native.put(client.key(key), value, ttl_ms)], lambda _: OK)
 
 
 @command("SETNX", 3, WRITE)
-def _setnx(client: Client, key: bytes, value: bytes) -> Ask:
+def _setnx(client: Caller, key: bytes, value: bytes) -> Ask:
     return Ask([native.put(client.key(key), value, 0, WriteCondition.IF_ABSENT)], native.result)
 
 
 @command("GETSET", 3, WRITE)
-def _getset(client: Client, key: bytes, value: bytes) -> Ask:
+def _getset(client: Caller, key: bytes, value: bytes) -> Ask:
     return Ask([native.put(client.key(key), value, flags=FLAG_PREVIOUS)], _previous)
 
 
 @command("GETDEL", 2, WRITE)
-def _getdel(client: Client, key: bytes) -> Ask:
+def _getdel(client: Caller, key: bytes) -> Ask:
     return Ask([native.delete(client.key(key), flags=FLAG_PREVIOUS)], _previous)
 
 
-@command("GETEX", -2, WRITE, note="Reads, then sets the TTL.")
-def _getex(client: Client, key: bytes, *options: bytes) -> Script[bytes | None]:
+@command("GETEX", -2, WRITE)
+def _getex(client: Caller, key: bytes, *options: bytes) -> Script[bytes | None]:
     ttl_ms, flags = _expiry_options(client, "getex", options, b"PERSIST")
-    value: bytes | None = yield from run(read(key := client.key(key)))
+    value: bytes | None = yield from run(read(client, key := client.key(key)))
     if value is not None and (flags or ttl_ms is not None):
         yield Ask([native.touch(key, NEVER_MS if ttl_ms is None else ttl_ms)], native.result)
     return value
 
 
-@command("MSET", -3, WRITE, keys=(1, -1, 2), note="Sets each key separately.")
-def _mset(client: Client, *arguments: bytes) -> Ask:
+@command("MSET", -3, WRITE, keys=(1, -1, 2), note=SEVERAL_KEYS)
+def _mset(client: Caller, *arguments: bytes) -> Ask:
     values = dict(pairs("mset", arguments))
     return Ask([native.put(client.key(key), value) for key, value in values.items()], lambda *_: OK)
 
 
-@command("MSETNX", -3, WRITE, keys=(1, -1, 2), note="Adds each key separately, and deletes them again if one fails.")
-def _msetnx(client: Client, *arguments: bytes) -> Script[int]:
+@command("MSETNX", -3, WRITE, keys=(1, -1, 2), note=SEVERAL_KEYS)
+def _msetnx(client: Caller, *arguments: bytes) -> Script[int]:
     values = {client.key(key): value for key, value in pairs("msetnx", arguments)}
     entries = yield gather([native.fetch(key) for key in values])
     if any(entry.found for entry in entries):
@@ -190,36 +203,35 @@ def _msetnx(client: Client, *arguments: bytes) -> Script[int]:
     yield Ask([native.delete(key, WriteCondition.IF_VERSION, version) for key, version in added.items()], lambda *_: 0)
     for outcome in outcomes:
         if type(outcome) is CommandError:
+            outcome.is_undone = True
             raise outcome
     return 0
 
 
 @command("APPEND", 3, WRITE)
-def _append(client: Client, key: bytes, more: bytes) -> Ask:
-    def change(entry: Entry) -> Script[tuple[bytes, int]]:
-        value = ((yield from string_of(qualified, entry)) or b"") + more
-        return value, len(value)
+def _append(client: Caller, key: bytes, more: bytes) -> Ask:
+    def rewrite() -> Script[int]:
+        entry, value = yield from string_of(client, key)
+        value = (value or b"") + more
+        yield overwrite(client, key, entry, value)
+        return len(value)
 
-    qualified = client.key(key)
-    request = native.put(qualified, more, flags=FLAG_APPEND)
-    return Ask([request], native.result, lambda: rewrite(client, qualified, change))
+    key = client.key(key)
+    return Ask([native.put(key, more, flags=FLAG_APPEND)], native.result, rewrite)
 
 
-@command("SETRANGE", 4, WRITE, note=OPTIMISTIC)
-def _setrange(client: Client, key: bytes, offset: bytes, part: bytes) -> Script[int]:
-    at, qualified = integer(offset), client.key(key)
+@command("SETRANGE", 4, WRITE)
+def _setrange(client: Caller, key: bytes, offset: bytes, part: bytes) -> Script[int]:
+    at, key = integer(offset), client.key(key)
     if at < 0:
         raise CommandError("ERR offset is out of range")
-
-    def change(entry: Entry) -> Script[tuple[bytes | None, int]]:
-        value = (yield from string_of(qualified, entry)) or b""
-        if not part:
-            return None, len(value)
-        check_length(at + len(part))
-        value = value[:at].ljust(at, b"\0") + part + value[at + len(part) :]
-        return value, len(value)
-
-    return rewrite(client, qualified, change)
+    entry, found = yield from string_of(client, key)
+    value = found or b""
+    if part:
+        yield string_cost(client, at + len(part))
+        value = b"".join((value[:at].ljust(at, b"\0"), part, value[at + len(part) :]))
+        yield overwrite(client, key, entry, value)
+    return len(value)
 
 
 def whole(number: float) -> int | bytes:
@@ -231,7 +243,7 @@ def whole(number: float) -> int | bytes:
 @command("DECRBY", 3, WRITE, -1)
 @command("INCR", 2, WRITE, 1)
 @command("DECR", 2, WRITE, -1)
-def _increment(client: Client, sign: int, key: bytes, amount: bytes = b"1") -> Ask:
+def _increment(client: Caller, sign: int, key: bytes, amount: bytes = b"1") -> Ask:
     delta = sign * integer(amount)
     if delta > INTEGER_MAX:
         raise CommandError("ERR decrement would overflow")
@@ -247,17 +259,16 @@ def float_of(amount: bytes) -> float:
 
 
 @command("INCRBYFLOAT", 3, WRITE, note=FLOATS)
-def _incrbyfloat(client: Client, key: bytes, amount: bytes) -> Ask:
-    delta, qualified = float_of(amount), client.key(key)
+def _incrbyfloat(client: Caller, key: bytes, amount: bytes) -> Ask:
+    delta, key = float_of(amount), client.key(key)
 
-    def change(entry: Entry) -> tuple[bytes, bytes]:
+    def rewrite() -> Script[bytes]:
+        entry: Entry = yield native.fetch(key, with_value=True)
         value = entry.string()
         total = delta + (0 if value is None else double(value))
         if not math.isfinite(total):
             raise CommandError(_NOT_FINITE)
-        return msgpack.packb(total), number_text(total)
+        yield overwrite(client, key, entry, msgpack.packb(total), PAYLOAD_MSGPACK)
+        return number_text(total)
 
-    request = [INCREMENT, 0, qualified, delta, 0, 0]
-    return Ask(
-        [request], lambda reply: number_text(reply[2]), lambda: rewrite(client, qualified, change, PAYLOAD_MSGPACK)
-    )
+    return Ask([[INCREMENT, 0, key, delta, 0, 0]], lambda reply: number_text(reply[2]), rewrite)

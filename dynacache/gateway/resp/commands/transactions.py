@@ -1,32 +1,43 @@
 """``MULTI``, ``EXEC`` and ``WATCH``.
 
-A transaction whose commands are single writes to different keys of one partition is sent as a native atomic batch. Any
-other runs in order, without isolation. ``WATCH`` is honored by making the batch's writes conditional on the versions
-that it saw, or for reads by checking those versions afterwards. Otherwise ``EXEC`` fails and runs nothing.
+If the keys of the commands and the watched keys share a partition, ``EXEC`` is one transaction at their coordinator.
+Otherwise the commands run in order, without isolation. ``WATCH`` is then honored only for reads, by comparing the
+versions afterwards; with a write, ``EXEC`` fails and runs nothing.
 """
 
-from collections.abc import Sequence
-from itertools import groupby
-from types import GeneratorType
+from collections.abc import Iterator, Sequence
+from itertools import groupby, islice
 from typing import Any, Final
 
-from dynacache.errors import DynacacheError, RequestError
-from dynacache.events import Message
+from dynacache.errors import CrossPartition, DynacacheError
 from dynacache.gateway.resp import native
-from dynacache.gateway.resp.client import Client, Transaction
+from dynacache.gateway.resp.client import Client, Queued, Transaction
+from dynacache.gateway.resp.commands import batches
+from dynacache.gateway.resp.execution import NO_KEY, REMEDY, fits_transaction, is_unfit, plan_of, resolved, transact
+from dynacache.gateway.resp.lines import behind_blocked
 from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.parser import ARGUMENT_BYTES
-from dynacache.gateway.resp.plans import Ask, Plan, Request, Script, each, gather
-from dynacache.gateway.resp.replies import NULL_ARRAY, OK, CommandError, translated
+from dynacache.gateway.resp.plans import Ask, Plan, Script, Sleep, each, gather, is_script
+from dynacache.gateway.resp.programs import is_allowed
+from dynacache.gateway.resp.replies import (
+    NULL_ARRAY,
+    OK,
+    CommandError,
+    Encoded,
+    encode,
+    reply_too_large,
+    translated,
+    uncertain,
+)
 from dynacache.gateway.resp.table import ALL_KEYS, NO_KEYS, READ, WRITE, Command, Group
 from dynacache.namespaces.names import namespace_of
-from dynacache.wire.messages import BATCH, BATCH_LIMIT_COUNT, SET
-from dynacache.wire.requests import IN_BATCH, only_reads, positions
+from dynacache.wire.messages import BATCH_LIMIT_COUNT
 
 command = Group("Transactions", NO_KEYS)
 
-_Queued = tuple[Command, Sequence[bytes]]
-_CONDITION_AT: Final = positions("condition")
+_ROUND_COUNT: Final = 1_024
+_PAUSE_BYTES: Final = 256 * 1024
+_SHORT_BYTES: Final = 128
 _WATCH_LIMIT_COUNT: Final = BATCH_LIMIT_COUNT
 _SEE: Final = "See [Transactions](../guides/redis.md#transactions)."
 
@@ -74,10 +85,25 @@ def _watch(client: Client, *keys: bytes) -> Script[str]:
     new = [key for key in dict.fromkeys(map(client.key, keys)) if key not in client.watched]
     if len(new) + len(client.watched) > _WATCH_LIMIT_COUNT:
         raise CommandError(f"ERR at most {_WATCH_LIMIT_COUNT} keys can be watched")
-    for key in new:  # every later read must see at least this version
-        client.shared.pins.add(key)
-    client.watched |= zip(new, (yield gather([native.fetch(key) for key in new])), strict=True)
+    if new:
+        client.watched |= yield from _versions(client, new, client.shared.host.has_transactions())
     return OK
+
+
+def _versions(client: Client, keys: Sequence[bytes], has_transactions: bool) -> Script[dict[bytes, Any]]:
+    """Ask each key's coordinator for its version."""
+    host = client.shared.host
+    for key in keys:  # every later read must see at least this version
+        client.shared.pins.add(key)
+    if not has_transactions:
+        return dict(zip(keys, (yield gather([native.fetch(key) for key in keys])), strict=True))
+    groups: dict[bytes | int, list[bytes]] = {}
+    for key in keys:
+        groups.setdefault(key if host.is_strong(namespace_of(key)) else host.partition_of(key), []).append(key)
+    asks = [transact(client, group, [], dict.fromkeys(group), list, True) for group in groups.values()]
+    found = yield gather(asks) if len(asks) > 1 else asks[0]
+    versions = native.joined(found) if len(asks) > 1 else found
+    return dict(zip(native.joined(list(groups.values())), versions, strict=True))
 
 
 @command("EXEC", 1, "immediate", note=_SEE)
@@ -88,126 +114,124 @@ def _exec(client: Client) -> Script[Any]:
     client.transaction, client.watched = None, {}
     if transaction.has_failed:
         raise CommandError("EXECABORT Transaction discarded because of previous errors.")
+    commands, has_transactions = transaction.commands, client.shared.host.has_transactions()
+    if any((type(version) is Entry) == has_transactions for version in watched.values()):
+        return NULL_ARRAY  # the cluster was upgraded since WATCH, so the versions cannot be compared
+    keys = _keys(client, commands)
+    if client.shared.blocked:
+        yield from behind_blocked(client, [key for key in keys or () if key in client.shared.blocked])
     client.is_executing = True
     try:
+        obstacle = f"its keys and the watched keys must share a partition; {REMEDY}"
+        declared = [] if keys is None else list(dict.fromkeys([*watched, *keys]))
+        if keys is None:
+            obstacle = "it cannot have a command on the whole database"
+        elif (watched or len(commands) > 1) and fits_transaction(client, declared):
+            try:
+                return (yield from _run_isolated(client, commands, declared, watched))
+            except CommandError as error:
+                if not is_unfit(error):
+                    raise
+                obstacle = obstacle if isinstance(error.cause, CrossPartition) else str(error.cause)
         if watched:
-            return (yield from _run_watched(client, transaction.commands, watched))
-        asks = _as_batch(client, transaction.commands)
-        if asks and sum(len(ask.requests) for ask in asks) > 1:
-            replies = yield from _try_batch(asks)
-            if replies is not None:
-                return replies
-        return (yield from _run_in_order(client, transaction.commands))
+            return (yield from _run_watched(client, commands, watched, has_transactions, obstacle))
+        replies = None if has_transactions else (yield from batches.run_as_batch(client, commands))
+        return (yield from _run_in_order(client, commands)) if replies is None else replies
     finally:
         client.is_executing = False
 
 
-def _plan(client: Client, queued: _Queued) -> Plan:
+def _keys(client: Client, commands: Sequence[Queued]) -> list[bytes] | None:
+    """Return the keys that commands name, or None if one of them reads or writes a whole database."""
+    keys: list[bytes] = []
+    namespace, has_script = client.namespace, False
     try:
-        return queued[0].handler(client, *queued[1][queued[0].words :])
-    except CommandError as error:
-        return error
-    except DynacacheError as error:
-        return translated(error)
-
-
-def _run_in_order(client: Client, commands: Sequence[_Queued]) -> Script[list[Any]]:
-    """Run one command after the other. Consecutive ones of the same name share a round, as in a pipeline."""
-    replies: list[Any] = []
-    for _, same in groupby(commands, key=lambda queued: queued[0].name):
-        for is_ask, group in groupby([_plan(client, queued) for queued in same], key=lambda plan: type(plan) is Ask):
-            plans = list(group)
-            outcomes = (yield each(plans)) if is_ask else plans
-            for plan, outcome in zip(plans, outcomes, strict=True):
-                try:
-                    rest = plan.fallback() if is_ask and plan.needs_fallback(outcome) else outcome
-                    replies.append((yield from rest) if type(rest) is GeneratorType else rest)
-                except CommandError as error:
-                    replies.append(error)
-                except DynacacheError as error:
-                    replies.append(translated(error))
-    return replies
-
-
-def _as_batch(client: Client, commands: Sequence[_Queued]) -> list[Ask] | None:
-    """Return the commands' Asks if their requests can be one atomic batch."""
-    if not 0 < len(commands) <= BATCH_LIMIT_COUNT or not all(WRITE in queued.flags for queued, _ in commands):
-        return None
-    asks, keys, partitions = [], set(), set()
-    for queued in commands:
-        asks.append(ask := _plan(client, queued))
-        if type(ask) is not Ask:
-            return None
-        for request in ask.requests:
-            if request[0] not in IN_BATCH or only_reads(request) or request[2] in keys:
+        for queued, words in commands:
+            if queued.has_keys:
+                keys += client.keys(queued, words)
+                has_script = has_script or "program" in queued.flags
+            elif READ in queued.flags or WRITE in queued.flags:
                 return None
-            keys.add(request[2])
-            partitions.add(client.shared.host.partition_of(request[2]))
-            if len(partitions) > 1 or len(keys) > BATCH_LIMIT_COUNT:
-                return None
-    return asks
+            elif queued.name == "SELECT":
+                plan_of(client, queued, words)
+        return [client.key(NO_KEY)] if has_script and not keys else keys
+    finally:
+        client.select(namespace)
 
 
-def _batch(asks: Sequence[Ask]) -> Ask:
-    """Send Asks as a batch. The reply is their outcomes, or None if a condition failed."""
-    combined = each(asks)
-
-    def finish(reply: Message) -> Any:
-        return None if reply[2] else combined.finish(*[(answer[0], 0, *answer[1:]) for answer in reply[3]])
-
-    return Ask([[BATCH, 0, [[request[0], *request[2:]] for request in combined.requests]]], finish)
-
-
-def _try_batch(asks: Sequence[Ask]) -> Script[list[Any] | None]:
-    """Return None if nothing was applied because of one command. Redis would run the others."""
-    try:
-        replies: list[Any] | None = yield _batch(asks)
-    except CommandError as error:
-        if not isinstance(error.cause, RequestError):
-            raise
-        return None
-    return replies
-
-
-def _has_changed(watched: dict[bytes, Entry]) -> Script[bool]:
-    entries: list[Entry] = yield gather([native.fetch(key) for key in watched])
-    return entries != list(watched.values())
-
-
-def _guard(requests: Sequence[Request], watched: dict[bytes, Entry]) -> bool:
-    """Make the writes of the watched keys conditional. Return False if that does not cover every watched key."""
-    guarded = 0
-    for request in requests:
-        at = _CONDITION_AT.get(request[0])
-        if at is not None and request[at]:
-            return False
-        if at is not None and request[2] in watched:
-            request[at : at + 2] = watched[request[2]].condition()
-            guarded += 1
-    return guarded == len(watched)
-
-
-def _run_watched(client: Client, commands: Sequence[_Queued], watched: dict[bytes, Entry]) -> Script[Any]:
-    for key, seen in watched.items():
-        if not seen.found and client.shared.host.is_strong(namespace_of(key)):  # there, a miss has no version
-            raise CommandError(
-                "EXECABORT Transaction discarded: a strong namespace cannot WATCH a missing key; create it first with"
-                " SET NX"
-            )
-        client.shared.pins.add(key)
-    if all(READ in queued.flags for queued, _ in commands):
-        replies = yield from _run_in_order(client, commands)
-        return NULL_ARRAY if (yield from _has_changed(watched)) else replies
-    if (yield from _has_changed(watched)):
+def _run_isolated(
+    client: Client, commands: Sequence[Queued], keys: list[bytes], watched: dict[bytes, Any]
+) -> Script[Any]:
+    """Run the commands as one transaction. Those about the connection or the node run afterwards."""
+    replies: dict[int, Any] = {}
+    sent: dict[int, Sequence[bytes]] = {}
+    for at, (queued, words) in enumerate(commands):
+        if is_allowed(queued):
+            try:
+                sent[at] = yield from resolved(client, queued, words)
+            except CommandError as error:
+                replies[at] = error
+    is_read = all(READ in queued.flags for queued, _ in commands)
+    outcome = yield transact(client, keys, list(sent.values()), watched, lambda outcome: outcome, is_read)
+    if outcome is None:
         return NULL_ARRAY
-    asks = _as_batch(client, commands)
-    if asks is None or not _guard([request for ask in asks for request in ask.requests], watched):
-        raise CommandError(
-            "EXECABORT Transaction discarded: with WATCH, it must SET or DEL every watched key, and be atomic (single"
-            " writes to different keys with one hash tag)"
-        )
-    (request, *others), (entry, *_) = [request for ask in asks for request in ask.requests], watched.values()
-    if not others and (entry.found or request[0] == SET):  # a strong namespace has no batches
-        return (yield Ask([request], lambda reply: [asks[0].outcome([reply])] if reply[2] else NULL_ARRAY))
-    replies = yield _batch(asks)
-    return NULL_ARRAY if replies is None else replies
+    if type(outcome) is str:
+        raise CommandError(f"EXECABORT Transaction discarded because of: {outcome}")
+    replies |= zip(sent, map(Encoded, outcome), strict=True)
+    local = [at for at, (queued, _) in enumerate(commands) if at not in replies or queued.name == "SELECT"]
+    replies |= zip(local, (yield from _run_in_order(client, [commands[at] for at in local])), strict=True)
+    return [replies[at] for at in range(len(commands))]
+
+
+def _run_watched(
+    client: Client, commands: Sequence[Queued], watched: dict[bytes, Any], has_transactions: bool, obstacle: str
+) -> Script[Any]:
+    only_reads = all(READ in queued.flags for queued, _ in commands)
+    replies = (yield from _run_in_order(client, commands)) if only_reads else None
+    if (yield from _versions(client, list(watched), has_transactions)) != watched:
+        return NULL_ARRAY
+    if replies is not None:
+        return replies
+    if not has_transactions:
+        return (yield from batches.run_guarded(client, commands, watched))
+    raise CommandError(f"EXECABORT Transaction discarded: with WATCH, {obstacle}")
+
+
+def _run_in_order(client: Client, commands: Sequence[Queued]) -> Script[list[Encoded]]:
+    """Run one command after the other. Consecutive ones of the same name share a round, as in a pipeline."""
+    replies: list[Encoded] = []
+    size_bytes = paused_bytes = 0
+    for queued, plans in _rounds(client, commands):
+        outcomes = (yield each(plans)) if type(plans[0]) is Ask else plans
+        for plan, outcome in zip(plans, outcomes, strict=True):
+            try:
+                fallback = plan.fallback if type(plan) is Ask and plan.needs_fallback(outcome) else None
+                rest = outcome if fallback is None else fallback()
+                reply = (yield from rest) if is_script(rest) else rest
+            except CommandError as error:
+                reply = error
+            except DynacacheError as error:
+                reply = translated(error)
+            data = encode(reply, client.protocol)
+            size_bytes += len(data)
+            if size_bytes > client.reply_limit_bytes and len(data) > _SHORT_BYTES and "POP" not in queued.name:
+                refusal = reply_too_large(client.reply_limit_bytes)
+                data = encode(refusal if _only_reads(queued) else uncertain(refusal), 2)
+            replies.append(Encoded(data))
+        if size_bytes > paused_bytes + _PAUSE_BYTES:
+            paused_bytes = size_bytes
+            yield Sleep(0)
+    return replies
+
+
+def _only_reads(queued: Command) -> bool:
+    return WRITE not in queued.flags and "program" not in queued.flags
+
+
+def _rounds(client: Client, commands: Sequence[Queued]) -> Iterator[tuple[Command, list[Plan]]]:
+    """Yield several Asks or one other plan at a time."""
+    for queued, same in groupby(commands, key=lambda each: each[0]):
+        plans = map(lambda one: plan_of(client, one[0], one[1]), same)  # noqa: C417 - compiled, only this is lazy
+        for is_ask, group in groupby(plans, key=lambda plan: type(plan) is Ask):
+            while part := list(islice(group, _ROUND_COUNT if is_ask else 1)):
+                yield queued, part

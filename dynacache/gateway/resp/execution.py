@@ -1,0 +1,178 @@
+"""Decides where a command runs.
+
+A command of one native request is sent as it is. One of several steps runs as a transaction at the coordinator
+(`programs`) if its keys share a partition, and otherwise from its connection (`stepwise`).
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+from dynacache.errors import CrossPartition, DynacacheError, TransactionTooLarge
+from dynacache.events import Message
+from dynacache.gateway.resp.client import Client
+from dynacache.gateway.resp.lines import behind_blocked
+from dynacache.gateway.resp.plans import Ask, Plan, Script, is_script, run
+from dynacache.gateway.resp.programs import LANGUAGE, WORK_LIMIT, WRITE_WORK
+from dynacache.gateway.resp.replies import CommandError, Encoded, translated
+from dynacache.gateway.resp.stepwise import stepwise
+from dynacache.gateway.resp.table import READ, RESOLVERS, Command
+from dynacache.strong.operations import VALUE_LIMIT_BYTES as STRONG_LIMIT_BYTES
+from dynacache.wire.messages import BATCH_LIMIT_COUNT, SET, TRANSACT
+from dynacache.wire.requests import position
+
+REMEDY: Final = (
+    "begin them with the same hash tag, such as {user:7}:cart and {user:7}:total, or select a database that was set up"
+    " with `dynacache namespaces set 1 --colocated`"
+)
+NO_KEY: Final = b"script"
+"""Chooses the coordinator of a script that declares no keys."""
+_PAYLOAD_AT: Final = position(SET, "payload")
+
+
+def plan_of(client: Client, command: Command, words: Sequence[bytes]) -> Plan:
+    """Return the plan of a command that may run now. Errors are returned as replies."""
+    try:
+        if not command.has_keys or "blocking" in command.flags:
+            return command.handler(client, *words[command.words :])
+        blocked = client.shared.blocked
+        if blocked and "adds" not in command.flags and not client.is_executing:
+            keys = [key for key in client.keys(command, words) if key in blocked]
+            if keys and "pops" in command.flags:
+                return command.handler(client, *words[command.words :])
+            if keys:
+                return _after_blocked(client, keys, command, words)
+        return _placed(client, command, words)
+    except CommandError as error:
+        return error
+    except DynacacheError as error:
+        return translated(error)
+
+
+def _after_blocked(client: Client, keys: list[bytes], command: Command, words: Sequence[bytes]) -> Script[Any]:
+    yield from behind_blocked(client, keys)
+    return (yield from run(_placed(client, command, words)))
+
+
+def _placed(client: Client, command: Command, words: Sequence[bytes]) -> Plan:
+    if "program" in command.flags:
+        return _at_coordinator(client, command, words)
+    plan = command.handler(client, *words[command.words :])
+    is_read = READ in command.flags
+    if type(plan) is not Ask:
+        if not is_script(plan):
+            return plan
+        unstarted = [plan]
+
+        def start() -> Script[Any]:
+            return run(unstarted.pop() if unstarted else command.handler(client, *words[command.words :]))
+
+        return in_one_step(client, client.keys(command, words), words, start, is_read)
+    if len(plan.requests) > 1:
+        keys = client.keys(command, words)
+        _check_values(client, plan)
+        if (len(keys) > 1 or not is_read) and fits_transaction(client, keys):
+            return transact(client, keys, [words], {}, _only, is_read)
+    fallback = plan.fallback
+    if fallback is None or is_read:
+        return with_fallback(client, plan)
+    plan.fallback = lambda: in_one_step(client, client.keys(command, words), words, fallback)
+    return plan
+
+
+def with_fallback(client: Client, ask: Ask) -> Ask:
+    """Make the fallback of a read run `stepwise`."""
+    fallback = ask.fallback
+    if fallback is not None:
+        ask.fallback = lambda: stepwise(client, fallback)
+    return ask
+
+
+def _check_values(client: Client, ask: Ask) -> None:
+    """Refuse all of several writes if one would be refused for its size."""
+    size = max(len(request[_PAYLOAD_AT]) if request[0] == SET else 0 for request in ask.requests)
+    if size > STRONG_LIMIT_BYTES:
+        limit = STRONG_LIMIT_BYTES if client.shared.host.is_strong(client.namespace) else client.value_limit_bytes
+        if size > limit:
+            raise CommandError(f"ERR a value would take {size} bytes, expected at most {limit}")
+
+
+def in_one_step(
+    client: Client, keys: list[bytes], words: Sequence[bytes], start: Callable[[], Script[Any]], is_read: bool = False
+) -> Script[Any]:
+    """Run a command as a transaction if that is possible, and otherwise the script that ``start`` makes."""
+    if len(words) * WRITE_WORK < WORK_LIMIT and fits_transaction(client, keys):
+        try:
+            return (yield transact(client, keys, [words], {}, _only, is_read))
+        except CommandError as error:
+            if not is_unfit(error):
+                raise
+    return (yield from stepwise(client, start))
+
+
+def is_unfit(error: CommandError) -> bool:
+    """Return whether the coordinator has refused commands only as one transaction."""
+    return isinstance(error.cause, CrossPartition | TransactionTooLarge)
+
+
+def fits_transaction(client: Client, keys: Sequence[bytes]) -> bool:
+    """Return whether one transaction can have these distinct keys."""
+    host = client.shared.host
+    if not 0 < len(keys) <= BATCH_LIMIT_COUNT or not host.has_transactions():
+        return False
+    if host.is_strong(client.namespace):
+        return len(keys) == 1
+    partition = host.partition_of(keys[0])
+    return all(host.partition_of(key) == partition for key in keys[1:])
+
+
+def transact(
+    client: Client,
+    keys: list[bytes],
+    commands: Sequence[Sequence[bytes]],
+    watched: Mapping[bytes, Any],
+    convert: Callable[[Any], Any],
+    is_read: bool = False,
+) -> Ask:
+    """Send commands to the coordinator of their keys. ``convert`` is given the program's outcome."""
+    shared = client.shared
+
+    def finish(reply: Message) -> Any:
+        outcome, written = reply[2]
+        for key in written:
+            shared.pins.add(key)
+            shared.wake(key)
+        return convert(outcome)
+
+    program = [client.namespace, client.protocol, list(map(list, commands)), list(map(list, watched.items()))]
+    level = shared.host.read_level(client.namespace) if is_read and not watched else 0
+    return Ask([[TRANSACT, 0, keys, LANGUAGE, program, client.token_id, level]], finish, is_read=is_read)
+
+
+def _only(outcome: Any) -> Encoded:
+    if type(outcome) is str:
+        raise CommandError(outcome)
+    return Encoded(outcome[0])
+
+
+def resolved(client: Client, command: Command, words: Sequence[bytes]) -> Script[Sequence[bytes]]:
+    """Return the words that the coordinator is sent for a command."""
+    if command.name in RESOLVERS:
+        words = yield from RESOLVERS[command.name](client, words)
+    return words
+
+
+def _at_coordinator(client: Client, command: Command, words: Sequence[bytes]) -> Script[Any]:
+    """Run a command that cannot run anywhere else."""
+    if not client.shared.host.has_transactions():
+        raise CommandError(client.shared.host.unavailable() or "ERR scripts need every node of the cluster upgraded")
+    keys = client.keys(command, words) or [client.key(NO_KEY)]
+    sent = yield from resolved(client, command, words)
+    try:
+        # A transaction can declare only so many keys. The others are found when they are used.
+        return (yield transact(client, keys[:BATCH_LIMIT_COUNT], [sent], {}, _only, READ in command.flags))
+    except CommandError as error:
+        if not isinstance(error.cause, CrossPartition):
+            raise
+    if client.shared.host.is_strong(client.namespace):
+        raise CommandError("CROSSSLOT a script can use only one key of a strong namespace")
+    raise CommandError(f"CROSSSLOT the script's keys are in different partitions; {REMEDY}")

@@ -1,0 +1,167 @@
+"""A refused command changes nothing, and a large one is sliced or refused."""
+
+import tracemalloc
+
+import pytest
+
+from dynacache.datatypes.arguments import ITEMS_LIMIT
+from dynacache.errors import OutOfMemory
+from dynacache.gateway.resp import native
+from dynacache.gateway.resp.commands.bulk import PART_ITEMS, stored_bytes
+from dynacache.gateway.resp.mapping import stored_element, stored_member
+from dynacache.gateway.resp.stepwise import STALL_MS
+from dynacache.wire.messages import CALL, DONE, ERROR, PAYLOAD_RAW, PING
+from tests.gateway.resp.local import Local
+
+LIMIT_BYTES = 2**20
+
+
+@pytest.fixture
+def local():
+    return Local(value_limit_bytes=LIMIT_BYTES)
+
+
+@pytest.fixture
+def session(local):
+    return local.open()
+
+
+def members(count, size=1, start=0):
+    return [(b"%d" % at).rjust(size, b"0") for at in range(start, start + count)]
+
+
+@pytest.mark.parametrize("tag", ["", "{t}"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "SUNIONSTORE @b @a @b",
+        "ZUNIONSTORE @b 2 @a @b",
+        "SORT @a ALPHA GET # GET # STORE @b",
+        "MULTI;SUNIONSTORE @b @a @b;SCARD @b;EXEC",
+        "MOVE @b l0",
+        "COPY @b @b DB l0",
+    ],
+)
+def test_a_refused_command_leaves_its_destination(local, session, tag, command):
+    local.ask(session, ["SADD", f"{tag}a", *members(300, 2000)], ["SADD", f"{tag}b", *members(300, 2001)])
+    assert b"\n-ERR" in b"\n" + local.ask(session, *command.replace("@", tag).split(";"))
+    assert local.ask(session, f"SCARD {tag}b", "DBSIZE") == b":300\r\n:2\r\n"
+
+
+@pytest.mark.parametrize("is_upgraded", [True, False])
+@pytest.mark.parametrize(("add", "size"), [("SADD", "SCARD"), ("RPUSH", "LLEN")])
+def test_an_addition_in_several_parts_is_refused_whole(is_upgraded, add, size):
+    local, count = Local(is_upgraded=is_upgraded, value_limit_bytes=LIMIT_BYTES), ITEMS_LIMIT + 1
+    session = local.open()
+    assert local.ask(session, [add, "k", *members(count, 50)]) == b":%d\r\n" % count
+    assert local.ask(session, [add, "k", *members(count, 50, count)]).startswith(b"-ERR the collection would take")
+    assert local.ask(session, [add, "new", *members(count), bytes(2**20 + 1)]).startswith(b"-ERR")
+    assert local.ask(session, f"{size} k", "EXISTS new") == b":%d\r\n:0\r\n" % count
+    assert add != "SADD" or local.ask(session, [add, "k", *members(count + 1, 50)]) == b":1\r\n"
+
+
+def test_an_oversized_value_refuses_all_of_an_mset(local, session):
+    assert local.ask(session, ["MSET", "a", 1, "b", bytes(LIMIT_BYTES + 1)], "DBSIZE").endswith(b"\r\n:0\r\n")
+
+
+@pytest.mark.parametrize("size", [1, 40, 300, 20_000])
+@pytest.mark.parametrize(
+    ("operation", "item"),
+    [
+        ("set.add", lambda name: [stored_member(name)]),
+        ("list.push_right", lambda name: [stored_element(name)]),
+        ("hash.set", lambda name: [stored_member(name[-9:]), PAYLOAD_RAW, name]),
+        ("sorted_set.add", lambda name: [int(name[-9:]) / 2, stored_member(name)]),
+    ],
+)
+def test_the_estimate_of_a_record_is_a_close_upper_bound(local, operation, item, size):
+    names = members(min(3000, 500_000 // size), size)
+    items, fetch = [part for name in names for part in item(name)], native.fetch(b"k")
+    local.native(native.call_of(b"k", operation, [items]))
+    actual = fetch.finish(local.native(fetch.requests[0])).size_bytes
+    assert actual <= 256 + stored_bytes(operation, items, len(items) // len(names)) <= 1.1 * actual
+
+
+def test_a_command_that_fails_after_a_write_is_uncertain(local, session):
+    local.send(session, "MSET a 1 b 1")
+    (first, second), session.requests = session.requests, []
+    session.answer([(DONE, first[1], True), (ERROR, second[1], OutOfMemory.code, "full")])
+    assert local.settle(session) == b"-UNCERTAIN the command was applied in part: OOM full\r\n"
+    local.ask(session, "SET a 1")
+    local.send(session, "RENAME a b")
+    local.turn()
+    local.turn()
+    session.answer([(ERROR, session.requests.pop()[1], OutOfMemory.code, "full")])
+    assert local.settle(session).startswith(b"-UNCERTAIN")
+
+
+@pytest.mark.parametrize(
+    ("tag", "command"), [("{t}", "SUNIONSTORE @b @a"), ("", "ZUNIONSTORE @b 1 @a"), ("{t}", "RENAME @a @b")]
+)
+def test_a_large_collection_is_written_a_part_per_turn(local, session, tag, command):
+    count = 20_000
+    local.ask(session, ["SADD", f"{tag}a", *members(count)])
+    local.send(session, command.replace("@", tag))
+    written = []
+    while not session.is_idle:
+        written.append(sum(len(each[4][0]) for each in session.requests if each[0] == CALL and each[4]))
+        local.turn()
+    assert 0 < max(written) <= 2 * PART_ITEMS
+    assert local.ask(session, f"ZINTERCARD 1 {tag}b").endswith(b":%d\r\n" % count)
+
+
+def test_a_large_union_is_sorted_in_slices():
+    local = Local(value_limit_bytes=2 * LIMIT_BYTES)
+    names = members(17_000)
+    local.ask(session := local.open(), ["SADD", "a", *names], "ZADD b -1 z")
+    assert local.ask(session, "ZUNION 2 a b").split()[2::2] == [b"z", *sorted(names)]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "GET far",
+        "GETRANGE far 0 1",
+        "BITOP NOT x far",
+        "BITFIELD x SET u1 100000000 1",
+        "SETRANGE x 10000000 a",
+        "SETBIT s 100000000 1",
+        "HMGET h" + " f" * 1000,
+        "HRANDFIELD h -1000 WITHVALUES",
+        "SRANDMEMBER e -1000",
+        "SUNION" + " e" * 200,
+        "ZUNIONSTORE x 200" + " e" * 200,
+        "SORT e ALPHA" + " GET #" * 1000,
+        "MULTI;" + "GET near;" * 50 + "EXEC",
+        "MULTI;GET s;" + "GET near;" * 50 + "EXEC",
+    ],
+    ids=lambda command: command[:24],
+)
+def test_a_small_command_cannot_build_much(local, session, command):
+    big = bytes(60_000)
+    local.ask(session, f"SETBIT far {2**27 - 1} 1", f"SETBIT near {2**22} 1", "SET s a")
+    local.ask(session, ["HSET", "h", "f", big], ["SADD", "e", big])
+    tracemalloc.start()
+    try:
+        output = local.ask(session, *command.split(";"))
+        peak_bytes = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert (b"-ERR" in output, session.is_idle) == (True, True)
+    assert peak_bytes < 10 * LIMIT_BYTES
+    assert local.ask(session, "STRLEN far") == b":%d\r\n" % 2**24
+
+
+def test_large_replies_are_built_one_at_a_time_and_wait_for_admission(local, session):
+    local.ask(session, f"SETBIT a {2**22 - 1} 1")
+    stalled, *readers = [local.open() for _ in range(4)]
+    for reader in (stalled, *readers):
+        local.send(reader, "GET a")
+    while not stalled.requests or stalled.requests[0][0] != PING:
+        local.turn()
+    assert stalled.requests[0][2] == 2**19
+    del local.sessions[stalled.client.number]
+    assert [local.settle(reader, 20) for reader in readers] == [b""] * 3
+    local.turn(STALL_MS / 1000 + 1)
+    assert {local.settle(reader) for reader in readers} == {b"$%d\r\n%b\1\r\n" % (2**19, bytes(2**19 - 1))}
+    assert not local.shared.large

@@ -1,0 +1,154 @@
+"""``MULTI``, ``WATCH`` and commands of several steps, with transactions and while a member is too old for them."""
+
+import pytest
+
+from dynacache.errors import ConnectionLost, InvalidRequest
+from dynacache.gateway.resp.programs import LANGUAGE, WORK_LIMIT, WRITE_WORK
+from dynacache.wire.messages import BATCH, ERROR, GET, SET, TRANSACT
+from tests.gateway.resp.local import Local
+
+ABORTED = b"*-1\r\n"
+
+
+@pytest.fixture
+def local():
+    return Local()
+
+
+def kinds_of(local, *commands):
+    """Run commands on a new connection, and return the kinds of all their requests."""
+    session, kinds = local.open(), []
+    local.send(session, *commands)
+    while not session.is_idle:
+        kinds += [request[0] for request in session.requests]
+        local.turn()
+    assert b"\n-" not in b"\n" + session.take_output()
+    return kinds
+
+
+@pytest.mark.parametrize(
+    "command",
+    """SET {t}s b KEEPTTL; GETEX {t}s EX 9; EXPIRE {t}s 9 NX; PERSIST {t}s; SETRANGE {t}s 1 b; BITFIELD {t}s SET u8 0 1
+    LPUSHX {t}l a; ZADD {t}z XX INCR 1 a; RENAME {t}l {t}x; COPY {t}z {t}x; LMOVE {t}l {t}x LEFT LEFT; SMOVE {t}e {t}x a
+    SUNIONSTORE {t}x {t}e; ZUNIONSTORE {t}x 2 {t}z {t}e; ZRANGESTORE {t}x {t}z 0 1; SORT {t}l ALPHA STORE {t}x
+    BITOP NOT {t}x {t}s; MSET {t}x 1 {t}y 1; MSETNX {t}x 1 {t}y 1; MGET {t}s {t}x; DEL {t}s {t}l; PFMERGE {t}x {t}y
+    LINSERT {t}l BEFORE a b; LMPOP 2 {t}x {t}l LEFT; ZREMRANGEBYLEX {t}z - +; SINTER {t}e {t}x""".replace(
+        "\n", ";"
+    ).split(";"),
+)
+def test_a_command_whose_keys_share_a_partition_is_one_request(local, command):
+    local.ask(local.open(), "SET {t}s a", "RPUSH {t}l a", "ZADD {t}z 1 a", "SADD {t}e a")
+    assert kinds_of(local, command) == [TRANSACT]
+
+
+def test_a_transaction_is_one_request_if_its_keys_share_a_partition(local):
+    assert kinds_of(local, "MULTI", "INCR n", "EXPIRE n 9", "GET n", "PUBLISH c a", "CLIENT ID", "EXEC") == [TRANSACT]
+    assert kinds_of(local, "MULTI", "SELECT 1", "SET {t}a 1", "BLPOP {t}b 0", "EXEC") == [TRANSACT]
+    assert kinds_of(local, "MULTI", "SET a 1", "SET c 1", "GET b", "EXEC") == [SET, SET, GET]
+
+
+def test_commands_about_the_connection_keep_their_place_and_their_effect(local):
+    session = local.open()
+    commands = ["CLIENT SETNAME a", "SELECT 2", "INCR n", "CLIENT GETNAME", "LPOP n", "INCR n", "UNWATCH"]
+    replies = local.ask(session, "MULTI", *commands, "EXEC", "GET n").rpartition(b"QUEUED\r\n")[2].split(b"\r\n")
+    assert [reply[:6] for reply in replies] == b"*7 +OK +OK :1 $1 a -WRONG :2 +OK $1 2 ".split(b" ")
+
+
+def test_before_the_upgrade_single_writes_with_one_hash_tag_are_a_batch():
+    local = Local(is_upgraded=False)
+    assert kinds_of(local, "MULTI", "SET {t}a 1", "SADD {t}b 1", "MSET {t}c 1 {t}d 1", "EXEC") == [BATCH]
+    assert kinds_of(local, "MULTI", "SET {t}a 1", "GET {t}c", "EXEC") == [SET, GET]
+
+
+@pytest.mark.parametrize("is_upgraded", [True, False])
+def test_a_write_just_before_a_watched_transaction_commits_aborts_it(is_upgraded):
+    local = Local(is_upgraded=is_upgraded)
+    session, other = local.open(), local.open()
+    local.ask(session, "SET a 1", "WATCH a", "MULTI", "SET a 2")
+    local.send(session, "EXEC")
+    if not is_upgraded:
+        local.turn()
+    (commit,), session.requests = session.requests, []
+    local.ask(other, "SET a 3")
+    session.requests = [commit]
+    assert local.settle(session) + local.ask(session, "GET a") == ABORTED + b"$1\r\n3\r\n"
+
+
+@pytest.mark.parametrize(
+    ("between", "aborts"),
+    [("SADD e a", False), ("SREM e b", False), ("EXPIRE e 9 XX", False), ("SADD e b", True), ("EXPIRE e 9", True)],
+)
+def test_only_a_change_aborts_a_watcher(local, between, aborts):
+    session = local.open()
+    local.ask(session, "SADD e a", "WATCH e")
+    local.ask(local.open(), between)
+    assert local.ask(session, "MULTI", "SADD e c", "SCARD e", "EXEC").endswith(ABORTED if aborts else b":1\r\n:2\r\n")
+
+
+def test_a_watch_from_before_the_upgrade_aborts():
+    local = Local(is_upgraded=False)
+    local.ask(session := local.open(), "WATCH a")
+    local.is_upgraded = True
+    assert local.ask(session, "MULTI", "SET a 1", "EXEC").endswith(ABORTED)
+
+
+@pytest.mark.parametrize(
+    ("is_upgraded", "commands", "named"),
+    [
+        (True, ["SET b 1"], b"--colocated"),
+        (True, ["SET a 1", "DBSIZE"], b"whole database"),
+        (False, ["INCR a"], b"upgraded"),
+        (False, ["SET a 2 NX"], b"upgraded"),
+    ],
+)
+def test_a_watch_that_cannot_be_honored_runs_nothing(is_upgraded, commands, named):
+    local = Local(is_upgraded=is_upgraded)
+    error = local.ask(session := local.open(), "WATCH a", "MULTI", *commands, "EXEC").splitlines()[-1]
+    assert error.startswith(b"-EXECABORT")
+    assert named in error
+    assert local.ask(session, "DBSIZE") == b":0\r\n"
+
+
+def test_reads_of_unrelated_keys_honor_a_watch(local):
+    session, reads = local.open(), ["MULTI", "GET a", "GET b", "EXEC"]
+    assert local.ask(session, "WATCH a b", *reads).endswith(b"*2\r\n$-1\r\n$-1\r\n")
+    assert local.ask(session, "WATCH a b", "SET b 1", *reads).endswith(ABORTED)
+
+
+@pytest.mark.parametrize("is_upgraded", [True, False])
+def test_commands_that_rewrite_a_value_lose_no_concurrent_update(is_upgraded):
+    local = Local(is_upgraded=is_upgraded)
+    sessions = [local.open() for _ in range(8)]
+    local.ask(sessions[0], "SET b \0", "INCR c")
+    for at, session in enumerate(sessions):
+        local.send(session, f"SETRANGE a {at} x", "BITFIELD n INCRBY u8 0 1", f"SETBIT b {at} 1", "APPEND c x")
+        local.send(session, f"SET k {at} NX KEEPTTL")
+    outputs = [local.settle(session, 2000) for session in sessions]
+    assert sum(output.endswith(b"+OK\r\n") for output in outputs) == 1
+    assert local.ask(sessions[0], "MGET a n b c").split()[2::2] == [b"x" * 8, b"\x08", b"\xff", b"1" + b"x" * 8]
+
+
+@pytest.mark.parametrize(("command", "is_repeated"), [("MGET {t}a {t}b", True), ("MSET {t}a 1 {t}b 1", False)])
+def test_only_a_transaction_that_reads_is_repeated_when_its_coordinator_dies(local, command, is_repeated):
+    local.send(session := local.open(), command)
+    session.answer([(ERROR, session.requests.pop()[1], ConnectionLost.code, "closed")])
+    assert local.settle(session).startswith(b"*2" if is_repeated else b"-UNCERTAIN")
+
+
+def test_a_transaction_that_is_too_large_runs_in_order_unless_it_watches():
+    local = Local(value_limit_bytes=2**21)
+    push = ["RPUSH", "l", *[b""] * (WORK_LIMIT // WRITE_WORK // 3)]
+    transaction = ["MULTI", push, push, push, "LPUSH l a", "EXEC"]
+    assert b"-EXECABORT" in local.ask(session := local.open(), "WATCH l", *transaction)
+    assert local.ask(session, *transaction).endswith(b":%d\r\n" % (3 * (len(push) - 2) + 1))
+
+
+@pytest.mark.parametrize(
+    "program",
+    [None, [], ["", 4, [], []], ["", 2, [[]], []], ["", 2, [["GET", "a"]], []], ["", 2, [], [1]], ["A!", 2, [], []]]
+    + [["", 2, [words.split()], []] for words in (b"FLUSHDB", b"GET", b"KEYS *", b"WATCH a", b"AUTH a", b"EXEC")],
+    ids=repr,
+)
+def test_a_program_that_no_connection_would_send_is_refused(local, program):
+    reply = local.native([TRANSACT, 1, [b"a"], LANGUAGE, program])
+    assert (reply[0], reply[2], "has failed" in reply[3]) == (ERROR, InvalidRequest.code, False)
