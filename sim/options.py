@@ -119,6 +119,8 @@ class Options:
     """Operations a second on counters whose TTL is set, changed and removed (``counter_ttls``)."""
     strong_per_s: float = 0.0
     """Gets, sets and deletes a second at level strong (``strong``)."""
+    transactions_per_s: float = 0.0
+    """Programs, reading batches and coalesced writes a second (``transactions``)."""
     consensus_per_s: float = 0.0
     """Operations a second on a strong namespace and on locks (``consensus``)."""
     consensus_lifetime_ms: int = 12_000

@@ -34,6 +34,7 @@ from . import (
     i22_durability,
     i23_misses,
     i24_first_owner,
+    i25_transactions,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -65,6 +66,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I22": i22_durability.check,
     "I23": i23_misses.check,
     "I24": i24_first_owner.check,
+    "I25": i25_transactions.check,
 }
 """Invariant to its checker."""
 

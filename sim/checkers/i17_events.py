@@ -66,6 +66,8 @@ def _made_up(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
     for mint in case.ledger.mints.values():
         change = KeyChange.DELETE if mint.version.kind == TOMBSTONE else KeyChange.SET
         causes[change][_moment(mint.event)] += 1
+        for either in (KeyChange.SET, KeyChange.DELETE):
+            causes[either][_moment(mint.event)] += _unstored(mint)
     for event in case.evidence.store_events:
         if not event.place and (event.cause is StoreCause.EXPIRE or _replaces_expired(event)):
             causes[KeyChange.EXPIRE][_moment(event)] += 1
@@ -78,6 +80,12 @@ def _made_up(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
         if left[moment] < 0:
             text = f"{each.node_id} had an event ({_name(each.change)}) at {each.at_s:.3f} s for nothing that happened"
             yield Violation("I17", each.key, text, (each.sequence,))
+
+
+def _unstored(mint: Mint) -> int:
+    """Return how many earlier writes of its transaction a version replaced. They have dots, but were never stored."""
+    before, (actor, number) = mint.event.before, mint.dot
+    return max(0, number - 1 - (0 if before is None else decode(before).context.get(actor, 0)))
 
 
 def _replaces_expired(event: StoreEvent) -> bool:

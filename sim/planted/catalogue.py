@@ -33,6 +33,7 @@ from . import (
     storage,
     strong,
     tags,
+    transactions,
     versions,
 )
 from .bug import Bug, active
@@ -54,6 +55,7 @@ BUGS: Final[Mapping[str, Bug]] = {
         *scans.BUGS,
         *namespaces.BUGS,
         *batches.BUGS,
+        *transactions.BUGS,
         *sessions.BUGS,
         *collections.BUGS,
         *datatypes.BUGS,

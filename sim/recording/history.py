@@ -48,6 +48,7 @@ class OperationKind(enum.StrEnum):
     CALL = "call"
     """An operation on a collection, named by ``call``."""
     CONSENSUS = "consensus"
+    TRANSACTION = "transaction"
     """An operation on a strong namespace or a lock; it is recorded apart from this history."""
     LOAD = "load"
     """A ``get_or_load``, or a delete of its key; it leaves the records of ``recording.loads``."""

@@ -26,7 +26,18 @@ from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord
 from ..scenario.drawn_options import draw as draw_options
 from ..scenario.draws import Draws
-from ..workload import churn, collection_calls, consensus, counter_ttls, hot_keys, loads, pipelines, strong, touch_races
+from ..workload import (
+    churn,
+    collection_calls,
+    consensus,
+    counter_ttls,
+    hot_keys,
+    loads,
+    pipelines,
+    strong,
+    touch_races,
+    transactions,
+)
 from ..workload.batches import draw as draw_batches
 from ..workload.batches import keys_touched
 from ..workload.operations import THINK_LIMIT_S, Operation
@@ -99,6 +110,7 @@ def draw_scenario(seed: int, **fixed: Any) -> Scenario:
         loads.draw,
         strong.draw,
         consensus.draw,
+        transactions.draw,
         hot_keys.draw,
         touch_races.draw,
     )
@@ -168,6 +180,8 @@ def _live(world: World, scenario: Scenario) -> tuple[str, dict[str, Any]]:
     settled = world.advance_until(lambda: world.founders_serve() and world.is_linked(), _SETTLE_LIMIT_S)
     linked_s = world.heap.now_s
     rested = world.advance_until(lambda: not _unfinished(world), options.drain_limit_s)
+    if rested and options.transactions_per_s:
+        _transact_at_rest(world)
     if not options.healing:
         _read_back(world, scenario)
     unfinished = "" if rested else _unfinished(world)
@@ -193,6 +207,17 @@ def _live(world: World, scenario: Scenario) -> tuple[str, dict[str, Any]]:
     if world.heap.halted:
         return _early(world, "stopped"), {"converged": False}
     return "" if settled else "the cluster did not settle in time", end
+
+
+def _transact_at_rest(world: World) -> None:
+    """Run transactions on the healthy cluster, and then audit every group."""
+    calm = transactions.draw_calm(world.options, world.draws)
+    audits = [transactions.operation(group, 0.0, 0, "audit", group) for group in range(transactions.CALM_GROUP + 1)]
+    for operations in (calm, audits):
+        for each in operations:
+            world.heap.after(each.at_s, world.transactions.start, each)
+        world.advance(max(each.at_s for each in operations) + _INSTANT_S)
+        world.advance_until(world.clients_rest, 2 * world.options.client_timeout_s + 1.0, 0.05)
 
 
 def _rest_s(options: Options) -> float:

@@ -99,6 +99,7 @@ def _workload(draws: Draws) -> dict[str, Any]:
         "pipelines_per_s": _stream(draws, "pipelines_per_s").weighted([(0.0, 2), (3.0, 1)]),
         "strong_per_s": _stream(draws, "strong_per_s").weighted([(0.0, 2), (8.0, 1)]),
         "consensus_per_s": _stream(draws, "consensus_per_s").weighted([(0.0, 5), (12.0, 1)]),
+        "transactions_per_s": _stream(draws, "transactions_per_s").weighted([(0.0, 3), (4.0, 1)]),
         "loads_per_s": _stream(draws, "loads_per_s").weighted([(0.0, 5), (3.0, 1)]),
         "counter_ttls_per_s": _stream(draws, "counter_ttls_per_s").weighted([(0.0, 3), (3.0, 1)]),
         "stray_share": _stream(draws, "stray_share").weighted([(0.0, 2), (0.5, 1)]),

@@ -19,6 +19,7 @@ from dynacache.node import Node
 from dynacache.observability.space_saving import SpaceSaving
 
 from ..options import Options
+from ..workload.transactions import LANGUAGE, transfer
 
 _HEALING = ("exchange", "transfer")
 
@@ -72,6 +73,7 @@ def prepare(options: Options, node: Node) -> None:
     events.idle_limit_s = options.subscription_idle_s
     node.observed.hot_keys._table = SpaceSaving(options.hot_keys_limit)
     node.observed.miss_counts._frequent = SpaceSaving(options.miss_prefixes_limit)
+    node.interpreters[LANGUAGE] = transfer
     node.strong.group.lifetime_ms = options.consensus_lifetime_ms
     for name in () if options.healing else _HEALING:
         del node.upkeep.cores[name]

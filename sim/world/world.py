@@ -39,6 +39,7 @@ from .recorder import Recorder
 from .rest import unfinished
 from .sessions import SimSessions
 from .subscribers import SimSubscriber
+from .transactions import TransactionClient, Transactions
 
 PORT = 7400
 GAUGE_INTERVAL_S = 1.0
@@ -66,6 +67,7 @@ class World:
     clients: list[SimClient] = attrs.field(factory=list)
     subscribers: list[SimSubscriber] = attrs.field(factory=list)
     consensus: Consensus = attrs.field(factory=Consensus)
+    transactions: Transactions = attrs.field(factory=Transactions)
     readers: list[SimNearReader] = attrs.field(factory=list)
     loaders: list[SimLoader] = attrs.field(factory=list)
     trouble: Trouble = attrs.field(init=False)
@@ -127,6 +129,9 @@ class World:
         for index, name in enumerate(names):
             self.clients.append(self._client(SimClient, name, index, secret))
             self.clients[-1].sessions = sessions
+            if options.transactions_per_s:
+                self.transactions.level = options.write_level
+                self.transactions.clients.append(self._client(TransactionClient, name, index, secret))
             if options.consensus_per_s:
                 self.consensus.clients.append(self._client(ConsensusClient, name, index, secret))
         followers = subscriber_names(options)
@@ -178,6 +183,8 @@ class World:
                 self.heap.at(now_s + operation.at_s, self.subscribers[operation.client].subscribe, operation)
             elif operation.kind is OperationKind.CONSENSUS:
                 self.heap.at(now_s + operation.at_s, self.consensus.start, operation)
+            elif operation.kind is OperationKind.TRANSACTION:
+                self.heap.at(now_s + operation.at_s, self.transactions.start, operation)
             elif operation.kind is OperationKind.LOAD:
                 self.heap.at(now_s + operation.at_s, self.loaders[operation.client].start, operation)
             else:
@@ -288,7 +295,7 @@ class World:
 
     def clients_rest(self) -> bool:
         """Return whether every operation has ended."""
-        if any(loader.is_busy for loader in self.loaders):
+        if any(loader.is_busy for loader in self.loaders) or not self.transactions.is_at_rest:
             return False
         return self.consensus.is_at_rest and not any(client.running for client in self.clients)
 
@@ -332,7 +339,7 @@ class World:
         history = tuple(sorted(self.history, key=lambda record: record.call_sequence))
         nodes = {name: machine for name, machine in self.machines.items() if machine.node is not None}
         snapshots = more.pop("snapshots", None) or self.snapshots()
-        keys = sorted({record.key for record in history if record.key})
+        keys = sorted({record.key for record in history if record.key} | self.transactions.keys)
         placement = next((m.node.members.placement for m in nodes.values() if m.node is not None), None)
         one = next((m.node for m in nodes.values() if m.node is not None), None)
         partitions = (
@@ -345,6 +352,7 @@ class World:
             options=self.options,
             history=history,
             consensus=self.consensus.history,
+            transactions=tuple(self.transactions.steps),
             store_events=tuple(recorder.store_events),
             snapshots=snapshots,
             witnessed=self.witnessed(),

@@ -32,12 +32,13 @@ from dynacache.coordinator.update.read_policy import always_reads, is_enough, le
 from dynacache.coordinator.update.watches import Watches
 from dynacache.coordinator.write.group import BULK_BYTES
 from dynacache.coordinator.write.writer import Writer
+from dynacache.datatypes import reading
 from dynacache.datatypes.members import NotYet
 from dynacache.errors import DynacacheError, NotEnoughReplicas, NotReady, TransactionTooLarge
 from dynacache.events import ConnectionId, Message
 from dynacache.types import KeyChange, Level
 from dynacache.versioning import packed
-from dynacache.versioning.collected import is_emptied, member_count
+from dynacache.versioning.collected import is_emptied
 from dynacache.versioning.deltas import joined
 from dynacache.versioning.extension import lacks_mark
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, CALL, DELETE, FLAG_APPEND, SET, TOUCH
@@ -178,10 +179,15 @@ class Transaction:
         update.held, update.is_own = earlier.latest or earlier.held, earlier.is_own
         update.stored, update.sent, update.unchanged = earlier.stored, earlier.sent, earlier.unchanged
         if earlier.latest is not None and not update.is_own:
-            was_there = earlier.found or (earlier.held is not None and member_count(earlier.held) > 0)
-            update.is_own = _replaces(earlier.request) or (earlier.is_read and not earlier.blind and not was_there)
+            update.is_own = _replaces(earlier.request) or (earlier.is_read and self._has_created(earlier))
         if update.stored is None or _replaces(update.request):
             update.time = self.time
+
+    def _has_created(self, first: Update) -> bool:
+        """Return whether a write has found that no replica holds its key."""
+        if first.blind or first.found or len(first.sent) > 1:
+            return False
+        return first.held is None or not reading.read(first.held, self.site.turn.now_ms).found
 
     def want(self, key: bytes, level: int, *, marks: bool = False, confirms: bool = False) -> None:
         """Read a key before the next attempt, so this one will not commit."""

@@ -71,6 +71,7 @@ def test_a_virtual_second_of_five_nodes_takes_few_calls() -> None:
         "pipelines_per_s": 0.0,
         "counter_ttls_per_s": 0.0,
         "consensus_per_s": 0.0,
+        "transactions_per_s": 0.0,
         "loads_per_s": 0.0,
         "near_staleness_s": 0.0,
         **FAIR,

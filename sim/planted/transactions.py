@@ -1,0 +1,51 @@
+"""Planted bugs in transactions."""
+
+from collections.abc import Callable
+from itertools import product
+from typing import Any
+
+from dynacache.coordinator.dispatch.batches import Batcher
+from dynacache.coordinator.update import coalescing
+
+from ..runner.run import Scenario
+from ..workload.transactions import CALM_GROUP, VOLLEY, operation
+from .bug import Bug, Patch, Script
+
+
+def _at_any_owner(original: Callable[..., bool]) -> Callable[..., bool]:
+    return lambda self, partition, hops, is_exclusive: original(self, partition, hops, False)
+
+
+def _all_the_total(original: Callable[..., Any]) -> Callable[..., Any]:
+    def summed(*given: Any) -> Any:
+        results = original(*given)
+        return results and [results[-1]] * len(results)
+
+    return summed
+
+
+def _overlapping() -> Scenario:
+    """Three clients send a transfer and a volley at once, each to another owner."""
+    script = Script.of(transactions_per_s=1.0, duration_s=2.0, clients=3)
+    for index, (at_s, action, client) in enumerate(product((0.5, 1.0), ("transfer", "volley"), range(3))):
+        script.operations.append(operation(100 + VOLLEY * index, at_s, client, action, CALM_GROUP, client))
+    return script.scenario()
+
+
+def _has_transactions(scenario: Scenario) -> bool:
+    return bool(scenario.options.transactions_per_s)
+
+
+BUGS = (
+    Bug(
+        "a transaction runs at any owner", "I25",
+        "an owner runs a program itself, and does not forward it to the first one",
+        (Patch(Batcher, "_is_elsewhere", _at_any_owner),), _overlapping, _has_transactions,
+    ),
+    Bug(
+        "coalesced increments share a result", "I25",
+        "every increment of a turn is answered with the total after the last one",
+        (Patch(coalescing._Coalesced, "_sum", _all_the_total),), _overlapping, _has_transactions,
+    ),
+)  # fmt: skip
+"""Bugs in the isolation of transactions."""

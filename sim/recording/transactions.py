@@ -1,0 +1,19 @@
+"""What clients saw of the transactions in ``workload.transactions``. Times are seconds on one clock."""
+
+from typing import Any
+
+import attrs
+
+
+@attrs.frozen
+class Step:
+    """One call that succeeded or has an unknown outcome. Calls that failed definitely are left out."""
+
+    group: int
+    action: str
+    """transfer, audit, increment or push."""
+    number: int
+    call_s: float
+    returned_s: float
+    result: Any = None
+    """None if the outcome is unknown. A transfer has ``a``, ``b`` and the length of ``log``, and an audit all keys."""

@@ -1,0 +1,89 @@
+"""Transactions on a few groups of keys, in bursts through any owner, so that they overlap.
+
+A *transfer* is a program: it reads the keys ``a`` and ``b``, overwrites both with the next number, and appends its own
+number to the list ``log``. An *audit* is a batch that reads all keys of the group. A *volley* sends increments of ``n``
+and pushes to ``queue`` in one frame, so that they are coalesced. Serial executions keep ``a``, ``b`` and the length of
+``log`` equal.
+"""
+
+from typing import Any
+
+from dynacache.coordinator.update.programs import Scope
+from dynacache.datatypes.operations import OPERATIONS
+from dynacache.errors import error_from_code
+from dynacache.events import Message
+from dynacache.namespaces.names import DEFAULT, qualify
+from dynacache.wire.messages import CALL, ERROR, GET, PAYLOAD_RAW, SET, VALUE
+
+from ..options import Options
+from ..recording.history import OperationKind
+from ..scenario.draws import Draws, Stream
+from .operations import Operation
+
+NAMES = ("a", "b", "log", "n", "queue")
+VOLLEY = 3
+"""Increments of one volley, and as many pushes. They take the numbers after its own."""
+CALM_GROUP = 2
+"""The group that is used only after the faults have ended."""
+
+LANGUAGE = "transfer"
+_CALLS = {each.name: number for number, each in OPERATIONS.items()}
+PUSH, RANGE = _CALLS["list.push_right"], _CALLS["list.range"]
+
+_FIRST_NUMBER = 4_000_000
+_BURST = 5
+_CALM_BURSTS = 4
+_ACTIONS = [("transfer", 3.0), ("audit", 1.0), ("volley", 1.5)]
+
+
+def key_of(group: int, name: str) -> bytes:
+    """Return a key of a group."""
+    return qualify(DEFAULT, f"{{t{group}}}:{name}".encode())
+
+
+def transfer(scope: Scope, program: Any) -> list[int]:
+    """Advance a group by one, and return what it held before."""
+    group, number = program
+
+    def run(*request: Any) -> Message:
+        reply = scope.run((request[0], 0, key_of(group, request[1]), *request[2:]))
+        if reply[0] == ERROR:
+            raise error_from_code(reply[2], reply[3])
+        return reply
+
+    found = [int(reply[3]) if reply[0] == VALUE else 0 for reply in (run(GET, "a"), run(GET, "b"))]
+    for name, value in zip("ab", found, strict=True):
+        run(SET, name, PAYLOAD_RAW, b"%d" % (value + 1))
+    return [*found, run(CALL, "log", PUSH, [[b"%d" % number]])[2] - 1]
+
+
+def operation(number: int, at_s: float, client: int, action: str, group: int, owner: int = 0) -> Operation:
+    """Return one operation. ``owner`` is the position of the owner that it is sent to."""
+    arguments = {"action": action, "group": group, "owner": owner}
+    return Operation(number, at_s, client, OperationKind.TRANSACTION, b"", arguments)
+
+
+def draw(options: Options, draws: Draws) -> tuple[Operation, ...]:
+    """Return the operations of a run."""
+    found: list[Operation] = []
+    for index in range(int(options.transactions_per_s * options.duration_s / _BURST)):
+        stream = draws.stream("transactions", index)
+        at_s = (index + stream.uniform()) * _BURST / options.transactions_per_s
+        found += _burst(options, stream, _CALM_BURSTS + index, at_s, stream.integer(0, CALM_GROUP - 1))
+    return tuple(found)
+
+
+def draw_calm(options: Options, draws: Draws) -> list[Operation]:
+    """Return the operations for the cluster at rest."""
+    bursts = [(index, draws.stream("calm transactions", index)) for index in range(_CALM_BURSTS)]
+    return [each for index, stream in bursts for each in _burst(options, stream, index, 0.02 * index, CALM_GROUP)]
+
+
+def _burst(options: Options, stream: Stream, index: int, at_s: float, group: int) -> list[Operation]:
+    operations = []
+    for place in range(_BURST * index, _BURST * (index + 1)):
+        at_s += stream.uniform(0.0, options.delay_mean_s)
+        client, action = stream.integer(0, options.clients - 1), stream.weighted(_ACTIONS)
+        number = _FIRST_NUMBER + VOLLEY * place
+        operations.append(operation(number, round(at_s, 5), client, action, group, stream.integer(0, 2)))
+    return operations
