@@ -224,6 +224,7 @@ def _tally_map(tally: Tally) -> dict[str, Any]:
         "operations": tally.operations,
         "coverage": dict(tally.coverage),
         "failures": [attrs.asdict(each) for each in tally.failures],
+        "traces": tally.traces,
     }
 
 

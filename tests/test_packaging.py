@@ -6,7 +6,9 @@ The wheel is built for real and run from another folder, with nothing of this ch
 import os
 import subprocess
 import sys
+import tomllib
 import zipfile
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -103,3 +105,21 @@ def test_the_source_archive_holds_the_simulator(tmp_path: Path) -> None:
     with tarfile.open(build("build_sdist", tmp_path)) as archive:
         names = {name.split("/", 1)[-1] for name in archive.getnames()}
     assert {"sim/__init__.py", "sim/runner/run.py", "dynacache/simulator/__init__.py", "pyproject.toml"} <= names
+
+
+def test_the_version_names_the_build(installed: Path, tmp_path: Path) -> None:
+    ran = ran_elsewhere(installed, tmp_path, "-m", "dynacache", "--version")
+    assert ran.stdout.split(maxsplit=1) == [version("dynacache"), "(pure Python)\n"]
+
+
+def test_every_pattern_of_the_compiled_build_names_a_module() -> None:
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"]["wheel"]
+    patterns = [*settings["hooks"]["custom"]["compiled"], *settings["hooks"]["custom"]["interpreted"]]
+    assert [each for each in patterns if not any(ROOT.glob(f"dynacache/{each}.py"))] == []
+
+
+def test_an_unclear_request_to_compile_is_refused(tmp_path: Path) -> None:
+    command = [sys.executable, "-c", BUILD.format("build_wheel"), str(tmp_path)]
+    environment = os.environ | {"DYNACACHE_COMPILE": "fast"}
+    ran = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    assert "DYNACACHE_COMPILE: got 'fast', expected 1 or 0" in ran.stderr

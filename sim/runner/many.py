@@ -58,6 +58,8 @@ class Tally:
     coverage: Counter[str] = attrs.field(factory=Counter)
     failures: list[Summary] = attrs.field(factory=list)
     """Seeds that did not hold, in the order in which they ended."""
+    traces: dict[int, str] = attrs.field(factory=dict)
+    """Each seed's trace hash."""
     began_s: float = attrs.field(factory=time.monotonic)
 
     @property
@@ -73,6 +75,7 @@ class Tally:
     def add(self, summary: Summary) -> None:
         """Count one seed."""
         self.verdicts[summary.verdict] += 1
+        self.traces[summary.seed] = summary.trace_hash
         self.virtual_s += summary.virtual_s
         self.operations += summary.operations
         self.coverage.update(summary.coverage)
