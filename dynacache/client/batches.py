@@ -1,6 +1,6 @@
-"""Combines several writes into one atomic BATCH request.
+"""Combines several operations into one atomic BATCH request.
 
-The writes keep their order and meaning but share one consistency level and timeout. A batch whose outcome is unknown is
+They keep their order and meaning but share one consistency level and timeout. A batch whose outcome is unknown is
 never retried, because an increment in it might count twice.
 """
 
@@ -29,7 +29,7 @@ _SHOWN_CHARACTERS: Final = 60
 def batch_call(
     options: Options, calls: Sequence[Call[Any]], level: Level | str | None, timeout: Duration | None
 ) -> Call[list[Any]]:
-    """Return one call for several. Raises InvalidRequest if there are too many, or one is not a write to a key."""
+    """Return one call for several. Raises InvalidRequest if there are too many, or one is not on a single key."""
     if not 0 < len(calls) <= BATCH_LIMIT_COUNT:
         raise InvalidRequest(f"a batch must have 1 to {BATCH_LIMIT_COUNT} operations, got {len(calls)}")
     size = sum(len(call.message[PAYLOAD_AT]) for call in calls if call.message[0] == SET)
@@ -64,7 +64,7 @@ def _item(call: Call[Any]) -> list[Any]:
     """Return a call's message without the fields that the batch shares, and without empty trailing fields."""
     item = list(call.message)
     if item[0] not in IN_BATCH:
-        raise InvalidRequest("a batch can only contain writes to single keys")
+        raise InvalidRequest("a batch can only contain operations on single keys")
     level_at = LEVEL_AT[item[0]]
     item[level_at] = item[call.timeout_position] = 0
     if len(item) > (place := OPERATION_ID_AT.get(item[0], len(item))):

@@ -10,6 +10,13 @@ class BatchOperations(Styled[ModeT]):
 
     __slots__ = ()
 
+    get = request(Requests.get)
+    fetch = request(Requests.fetch)
+    entry = request(Requests.entry)
+    exists = request(Requests.exists)
+    ttl = request(Requests.ttl)
+    length = request(Requests.length)
+    range = request(Requests.range)
     set = request(Requests.set)
     add = request(Requests.add)
     replace = request(Requests.replace)
@@ -28,13 +35,6 @@ class PipelineOperations(BatchOperations[ModeT], Typed[ModeT]):
 
     __slots__ = ()
 
-    get = request(Requests.get)
-    fetch = request(Requests.fetch)
-    entry = request(Requests.entry)
-    exists = request(Requests.exists)
-    ttl = request(Requests.ttl)
-    length = request(Requests.length)
-    range = request(Requests.range)
     publish = request(Requests.publish)
     invalidate = request(Requests.invalidate)
     invalidate_version = request(Requests.invalidate_version)

@@ -16,6 +16,8 @@ from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.storage.engine import Engine
 from dynacache.wire.messages import (
+    BATCH,
+    BATCH_LIMIT_BYTES,
     CALL,
     FLAG_LENGTH,
     FLAG_NO_PAYLOAD,
@@ -26,7 +28,7 @@ from dynacache.wire.messages import (
     SET,
     VALUE_LIMIT_BYTES,
 )
-from dynacache.wire.requests import FLAGS_AT, REQUESTS, ReplySize, position
+from dynacache.wire.requests import FLAGS_AT, IN_BATCH, REQUESTS, ReplySize, position
 
 MESSAGE_BYTES: Final = 160
 """Memory of a decoded message without its payload."""
@@ -103,6 +105,16 @@ class ReplySizes:
         size = self._record_bytes(message[2])
         return size if size is not None and (size < guess_bytes or message[_CALL_AT] in _WHOLE) else None
 
+    def _batch_bytes(self, message: Message, guess_bytes: int) -> int | None:
+        total = 0
+        for item in message[2]:
+            if item[0] in _SIZERS and item[0] in IN_BATCH:
+                size = _SIZERS[item[0]](self, (item[0], 0, *item[1:]), guess_bytes)
+                if size is None:
+                    return None
+                total += size
+        return min(total, BATCH_LIMIT_BYTES)
+
     def _record_bytes(self, key: bytes) -> int | None:
         key = self.namespaces.placed(key)
         partition = partition_of_key(key, self.cluster.partition_shift)
@@ -134,3 +146,4 @@ _SIZERS: Final = {
     kind: _BY_REPLY[row.reply] for kind, row in REQUESTS.items() if row.carries_data or row.reply is not ReplySize.SMALL
 }
 _SIZERS[PING] = _announced_bytes
+_SIZERS[BATCH] = ReplySizes._batch_bytes

@@ -73,6 +73,6 @@ def test_results_are_those_of_the_calls() -> None:
 
 def test_what_a_batch_cannot_take() -> None:
     large = [REQUESTS.set("k", bytes(VALUE_LIMIT_BYTES)), REQUESTS.set("j", bytes(VALUE_LIMIT_BYTES))]
-    for calls in ([], [REQUESTS.get("k")], [REQUESTS.delete("k")] * (BATCH_LIMIT_COUNT + 1), large):
+    for calls in ([], [REQUESTS.flush()], [REQUESTS.delete("k")] * (BATCH_LIMIT_COUNT + 1), large):
         with pytest.raises(InvalidRequest):
             batch_call(REQUESTS.options, calls, None, None)

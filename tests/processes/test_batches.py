@@ -48,6 +48,20 @@ async def buy(client: Any, name: str) -> None:
         await batch.run()
     assert caught.value.positions == (1,)
     assert await client.get_many([stock, cart, log], level="all") == {stock: 9, cart: ["tea"], log: "open"}
+    async with client.atomic() as batch:
+        batch.get(stock)
+        batch.increment(stock)
+        batch.touch(stock, 50)
+        batch.ttl(stock)
+        batch.fetch(cart)
+        batch.get_and_delete(cart)
+        batch.exists(cart)
+        batch.get(cart, "none")
+        batch.range(log, 1, 3)
+        batch.length(log)
+    before, after, _, ttl, fetched, *others = batch.results
+    assert (before, after, 40 < ttl <= 51, fetched.value) == (9, 10, True, ["tea"])
+    assert others == [["tea"], False, "none", "pe", 4]
     batch = client.atomic()
     batch.delete(stock)
     batch.delete("elsewhere")

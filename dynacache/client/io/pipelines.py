@@ -126,6 +126,8 @@ def _in_batch(build: Function) -> Function:
         for name in ("level", "timeout"):
             if kwargs.get(name) is not None:
                 raise InvalidRequest(f"{name}: applies to the whole batch; use atomic({name}=...)")
+        if kwargs.get("max_staleness") is not None:
+            raise InvalidRequest("max_staleness: a batch always reads the current value")
         self._calls.append(build(self.requests, *args, **kwargs))
         return len(self._calls) - 1
 
@@ -146,15 +148,15 @@ class _Batch(_Queue, BatchOperations[Noted]):
 
 
 class Batch(_Batch, _BlockingQueue):
-    """An atomic batch of writes, from `Client.atomic`.
+    """An atomic batch of reads and writes, from `Client.atomic`.
 
-    Each operation returns its position in ``results``. The writes are applied, all or none, when the ``with`` block
-    exits, unless it exits with an exception. If the batch fails, one error is raised for all of it.
+    Each operation returns its position in ``results``. They run in order and in one step, all or none, when the
+    ``with`` block exits, unless it exits with an exception. If the batch fails, one error is raised for all of it.
     """
 
 
 class AsyncBatch(_Batch, _AsyncQueue):
-    """An atomic batch of writes, from `AsyncClient.atomic`.
+    """An atomic batch of reads and writes, from `AsyncClient.atomic`.
 
     Like `Batch`, with ``async with``; operations are not awaited.
     """

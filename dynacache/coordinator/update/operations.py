@@ -156,6 +156,8 @@ class Operations:
         request, context = update.request, update.context
         if request.operation == CALL:  # unconditional, and applied to the local record
             return True
+        if request.operation == INCREMENT and not (request.ttl_ms or request.names_ttl or request.flags):
+            return True  # it keeps whatever TTL there is
         view = self.look(update)
         record = update.record
         if request.flags & (FLAG_PREVIOUS | FLAG_APPEND) and view is not None and view.collection:
@@ -271,6 +273,8 @@ class Operations:
     def _ttl_of_increment(self, update: Update) -> int | None:
         """Return the TTL in ms that an increment sets: 0 for no expiry, None to keep the key's TTL."""
         request, view = update.request, update.view
+        if not (request.ttl_ms or request.names_ttl):
+            return None
         if view is None or not view.found:
             return request.ttl_ms
         namespace = self.namespaces.of(request.key)

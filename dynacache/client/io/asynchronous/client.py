@@ -165,10 +165,10 @@ class AsyncOperations(SharedOperations[Awaited]):
         return AsyncPipeline(self.requests, self.run)
 
     def atomic(self, *, level: LevelName | None = None, timeout: Duration | None = None) -> AsyncBatch:
-        """Return a batch, which queues writes and applies all or none when its ``async with`` block exits.
+        """Return a batch, which queues operations and runs all or none when its ``async with`` block exits.
 
-        The keys must share a hash tag, like ``{user:7}:cart`` and ``{user:7}:profile``, and each may appear once. If a
-        condition fails, the batch raises ConditionFailed and changes nothing.
+        The keys must share a hash tag, like ``{user:7}:cart`` and ``{user:7}:profile``. Each operation sees the
+        writes before it. If a condition fails, the batch raises ConditionFailed and changes nothing.
         """
         return AsyncBatch(self.requests, self.run, level, timeout)
 

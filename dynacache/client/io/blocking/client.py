@@ -161,10 +161,10 @@ class Operations(SharedOperations[AtOnce]):
         return Pipeline(self.requests, self.run)
 
     def atomic(self, *, level: LevelName | None = None, timeout: Duration | None = None) -> Batch:
-        """Return a batch, which queues writes and applies all or none when its ``with`` block exits.
+        """Return a batch, which queues operations and runs all or none when its ``with`` block exits.
 
-        The keys must share a hash tag, like ``{user:7}:cart`` and ``{user:7}:profile``, and each may appear once. If a
-        condition fails, the batch raises ConditionFailed and changes nothing.
+        The keys must share a hash tag, like ``{user:7}:cart`` and ``{user:7}:profile``. Each operation sees the
+        writes before it. If a condition fails, the batch raises ConditionFailed and changes nothing.
         """
         return Batch(self.requests, self.run, level, timeout)
 
