@@ -7,7 +7,7 @@ Memory is bounded twice. One queue holds as much as the largest value. Together,
 channels take at most ``_TOTAL_SHARE`` times that; beyond it the longest queues lose their oldest messages.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Any
 
 import attrs
@@ -50,6 +50,9 @@ _NEW_PATTERNS_LIMIT_BYTES = 8 * 1024
 
 _Name = tuple[str, bytes]
 """A namespace, and a channel or pattern in it."""
+_Names = dict[_Name, None]
+_Both = tuple[_Names, _Names]
+"""Channels and patterns."""
 
 
 @attrs.define(eq=False)
@@ -71,8 +74,8 @@ class Listener(Queue[_Published]):
     """One subscription to channels and patterns."""
 
     usage: _Usage
-    channels: tuple[_Name, ...] = ()
-    patterns: tuple[_Name, ...] = ()
+    channels: _Names = attrs.field(factory=dict)
+    patterns: _Names = attrs.field(factory=dict)
 
     def trim(self, limit_bytes: int) -> None:
         """Drop the oldest messages until the others fit, and count them."""
@@ -162,24 +165,40 @@ class Channels(Subscriptions[Listener]):
         if listener is None and only_changes:
             self.turn.effects.send(connection, (DONE, message[1], False))
             return
-        self._require_room(listener, channels, patterns)
-        if listener is None:
-            limit_bytes = self.turn.value_limit_bytes
-            listener = Listener(limit_count=limit_bytes, limit_bytes=limit_bytes, usage=self._usage)
-            self._open(number, listener, connection, LISTENERS_LIMIT, "channels")
-        self._register(listener, channels, patterns)
-        self._shed()
+        held = (listener.channels, listener.patterns) if listener else ({}, {})
+        self._change(
+            number, connection, (channels, patterns), (_without(held[0], channels), _without(held[1], patterns))
+        )
         self.turn.effects.send(
             connection, (DONE, message[1], True) if only_changes else (SUBSCRIBED, message[1], number)
         )
 
-    def counts(self, namespace: str) -> tuple[dict[bytes, int], dict[bytes, int]]:
-        """Return the number of subscriptions to each channel of a namespace, and to each pattern."""
-        channels, patterns = (
-            {name: len(listeners) for (where, name), listeners in index.items() if where == namespace}
-            for index in (self._by_channel, self._by_pattern)
-        )
-        return channels, patterns
+    def amend(
+        self, number: int, connection: ConnectionId, namespace: str, channels: Any, patterns: Any, is_adding: bool
+    ) -> None:
+        """Add or remove some names at once, for a subscriber in this process. Raises as `listen`."""
+        names = _names("channel", namespace, channels), _names("pattern", namespace, patterns)
+        if is_adding:
+            self._change(number, connection, names, ({}, {}))
+        elif number in self.subscriptions:
+            self._change(number, connection, ({}, {}), names)
+
+    def clear(self, number: int) -> None:
+        """Remove all names of a subscription, if it exists."""
+        if (listener := self.subscriptions.get(number)) is not None:
+            self._register(listener, ({}, {}), (dict(listener.channels), dict(listener.patterns)))
+
+    def subscribers(self, namespace: str, channel: bytes) -> int:
+        """Return how many connected subscribers name a channel."""
+        return sum(each.connection is not None for each in self._by_channel.get((namespace, channel), ()))
+
+    def subscribed(self, namespace: str, are_patterns: bool) -> list[bytes]:
+        """Return the channels or the patterns of a namespace that have a connected subscriber."""
+        return [
+            name
+            for (where, name), listeners in (self._by_pattern if are_patterns else self._by_channel).items()
+            if where == namespace and any(each.connection is not None for each in listeners)
+        ]
 
     def _receivers(self, namespace: str, name: bytes) -> dict[Listener, None]:
         receivers = self._by_channel.get((namespace, name), {})
@@ -190,27 +209,41 @@ class Channels(Subscriptions[Listener]):
                 receivers |= self._by_pattern[pattern]
         return receivers
 
-    def _require_room(self, old: Listener | None, channels: tuple[_Name, ...], patterns: tuple[_Name, ...]) -> None:
-        new = [each for each in patterns if each not in self._matchers]
+    def _change(self, number: int, connection: ConnectionId, added: _Both, removed: _Both) -> None:
+        """Change a subscription's channels and patterns, and open it if necessary. A refusal changes nothing."""
+        listener = self.subscriptions.get(number)
+        if is_new := listener is None:
+            limit_bytes = self.turn.value_limit_bytes
+            listener = Listener(limit_count=limit_bytes, limit_bytes=limit_bytes, usage=self._usage)
+        assert listener is not None
+        added = _without(added[0], listener.channels), _without(added[1], listener.patterns)
+        self._require_room(listener, added, removed)
+        if is_new:
+            self._open(number, listener, connection, LISTENERS_LIMIT, "channels")
+        self._register(listener, added, removed)
+        self._shed()
+
+    def _require_room(self, listener: Listener, added: _Both, removed: _Both) -> None:
+        for held, more, fewer in zip((listener.channels, listener.patterns), added, removed, strict=True):
+            if len(held) + len(more) - len(fewer) > CHANNEL_LIMIT_COUNT:
+                raise InvalidRequest(f"a subscription can have {CHANNEL_LIMIT_COUNT} channels, and as many patterns")
+        new = _without(added[1], self._matchers)
         if sum(len(pattern) for _, pattern in new) > _NEW_PATTERNS_LIMIT_BYTES:
             raise InvalidRequest(f"patterns: expected at most {_NEW_PATTERNS_LIMIT_BYTES} bytes of them together")
         if len(self._matchers) + len(new) > PATTERNS_LIMIT:
             raise Overloaded(f"this node's subscribers would have more than {PATTERNS_LIMIT} different patterns")
-        held_bytes = 0 if old is None else _names_bytes(old.channels + old.patterns)
-        if self._usage.names_bytes - held_bytes + _names_bytes(channels + patterns) > self.limit_bytes // 2:
+        growth_bytes = _names_bytes(*added[0], *added[1]) - _names_bytes(*removed[0], *removed[1])
+        if growth_bytes > 0 and self._usage.names_bytes + growth_bytes > self.limit_bytes // 2:
             raise Overloaded("this node has no memory for more subscribed channels; use patterns, or raise --memory")
 
-    def _register(self, listener: Listener, channels: tuple[_Name, ...], patterns: tuple[_Name, ...]) -> None:
-        self._usage.names_bytes += _names_bytes(channels + patterns)
-        self._usage.names_bytes -= _names_bytes(listener.channels + listener.patterns)
-        _reindex(self._by_channel, listener, listener.channels, channels)
-        _reindex(self._by_pattern, listener, listener.patterns, patterns)
-        for each in listener.patterns + patterns:
+    def _register(self, listener: Listener, added: _Both, removed: _Both) -> None:
+        self._usage.names_bytes += _reindex(self._by_channel, listener, listener.channels, added[0], removed[0])
+        self._usage.names_bytes += _reindex(self._by_pattern, listener, listener.patterns, added[1], removed[1])
+        for each in removed[1] | added[1]:
             if each not in self._by_pattern:
                 self._matchers.pop(each, None)
             elif each not in self._matchers:
                 self._matchers[each] = compile_pattern(each[1])
-        listener.channels, listener.patterns = channels, patterns
 
     def _shed(self) -> None:
         """Shorten the longest queues until all fit."""
@@ -230,7 +263,7 @@ class Channels(Subscriptions[Listener]):
     def _end(self, number: int) -> None:
         listener = self.subscriptions[number]
         listener.took(listener.last)
-        self._register(listener, (), ())
+        self.clear(number)
         super()._end(number)
 
 
@@ -244,22 +277,29 @@ def _checked(what: str, name: object) -> bytes:
     return name
 
 
-def _names(what: str, namespace: str, given: object) -> tuple[_Name, ...]:
+def _names(what: str, namespace: str, given: object) -> _Names:
     if not isinstance(given, list | tuple) or len(given) > CHANNEL_LIMIT_COUNT:
         raise InvalidRequest(f"listen: expected a list of at most {CHANNEL_LIMIT_COUNT} {what}s")
-    return tuple(dict.fromkeys((namespace, _checked(what, name)) for name in given))
+    return {(namespace, _checked(what, name)): None for name in given}
 
 
-def _names_bytes(names: tuple[_Name, ...]) -> int:
+def _without(names: _Names, others: Container[_Name]) -> _Names:
+    return {name: None for name in names if name not in others}
+
+
+def _names_bytes(*names: _Name) -> int:
     return sum(len(name) + _NAME_BYTES for _, name in names)
 
 
 def _reindex(
-    index: dict[_Name, dict[Listener, None]], listener: Listener, old: tuple[_Name, ...], new: tuple[_Name, ...]
-) -> None:
-    for name in old:
-        del index[name][listener]
+    index: dict[_Name, dict[Listener, None]], listener: Listener, held: _Names, added: _Names, removed: _Names
+) -> int:
+    """Change a listener's names and their index. Return by how many bytes they grew."""
+    gone = [name for name in removed if name in held]
+    for name in gone:
+        del held[name], index[name][listener]
         if not index[name]:
             del index[name]
-    for name in new:
-        index.setdefault(name, {})[listener] = None
+    for name in added:
+        held[name] = index.setdefault(name, {})[listener] = None
+    return _names_bytes(*added) - _names_bytes(*gone)

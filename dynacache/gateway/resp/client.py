@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Protocol
 
+from dynacache.coordinator.push.channels import Channels
 from dynacache.events import Message
 from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.replies import CommandError
@@ -59,14 +60,24 @@ class Host(Protocol):
     def settings(self) -> dict[str, object]:
         """Return the parameters of ``CONFIG GET``."""
 
+    def keyspace(self) -> dict[str, object]:
+        """Return the fields of ``INFO keyspace``."""
+
+    def replicas(self, namespace: str) -> int:
+        """Return how many nodes have an acknowledged write to a namespace."""
+
+    def channels(self) -> Channels:
+        """Return the node's subscriptions, which are those of the whole cluster."""
+
     def subscribe(
         self,
         client: "Client",
         channels: Sequence[bytes],
         patterns: Sequence[bytes],
-        done: Callable[[CommandError | None], None],
+        is_adding: bool,
+        done: Callable[[], None],
     ) -> None:
-        """Start delivering these channels and patterns, and no others. Call ``done`` once that holds."""
+        """Add or remove channels and patterns on this node, or raise. Call ``done`` later, when all nodes have."""
 
     def unsubscribe(self, client: "Client") -> None:
         """End a connection's subscription, if it has one."""
@@ -87,6 +98,8 @@ class Shared:
     """The line of blocked clients at each key, in order of arrival. False for one that has begun to pop."""
     large: dict["Client", int] = field(default_factory=dict, init=False)
     """The clients whose commands hold much memory, with the time of their last step. Only the first one runs."""
+    cursors: dict[tuple[str, int], bytes] = field(default_factory=dict, init=False)
+    """The native cursors of recent scans that stopped within a partition, by namespace and Redis cursor."""
 
     def is_pinned(self, connection: int, key: bytes) -> bool:
         """Return whether a request must go to its key's first owner; see `routing`."""
@@ -168,6 +181,8 @@ class Client(Caller):
     patterns: dict[bytes, None] = field(default_factory=dict)
     channel_namespace: str = DEFAULT
     """The namespace of its subscriptions."""
+    deferred: int = 0
+    """Its subscription commands that wait for other nodes."""
     is_closing: bool = False
 
     def __post_init__(self) -> None:

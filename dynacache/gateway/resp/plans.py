@@ -21,7 +21,7 @@ Request = list[Any]
 """A native request whose id is not set yet."""
 Script = Generator["Ask | Sleep | Cost", Any, T]
 Plan = Any
-"""A reply, an `Ask` or a `Script`."""
+"""A reply, an `Ask`, a `Script` or a `Deferred`."""
 
 
 @dataclass(eq=False, slots=True)
@@ -76,6 +76,14 @@ class Sleep:
     seconds: float
     is_blocking: bool = False
     """The script waits for other clients, and is abandoned if its own disconnects."""
+
+
+@dataclass(eq=False, slots=True)
+class Deferred:
+    """The reply to a subscription command, which comes later. Only other such commands start before it."""
+
+    finish: Callable[[Any], None] | None = None
+    """Takes the reply. The session sets it."""
 
 
 @dataclass(eq=False, slots=True)

@@ -7,22 +7,25 @@ from typing import Final
 import trio
 
 from dynacache.cluster.placement.partitions import partition_of_key, partitions_of
+from dynacache.coordinator.push.channels import Channels
+from dynacache.coordinator.quorum.tally import required_answers
 from dynacache.entropy import draw_random, monotonic_now, wall_ms_now
 from dynacache.errors import AuthenticationFailed, NotReady
 from dynacache.events import Message, Note
 from dynacache.gateway.resp.client import Client, Shared
 from dynacache.gateway.resp.commands.connection import REDIS_VERSION
 from dynacache.gateway.resp.connections import RespListener
-from dynacache.gateway.resp.mapping import DATABASES
-from dynacache.gateway.resp.replies import CommandError
-from dynacache.gateway.resp.subscriptions import Subscriptions
+from dynacache.gateway.resp.mapping import DATABASES, namespace_of_database
+from dynacache.gateway.resp.subscriptions import Change, Subscriptions
 from dynacache.gateway.security import local_client
 from dynacache.namespaces.names import prefix
 from dynacache.node import Node
+from dynacache.node.admin.keyspace import estimate
 from dynacache.parsing import format_address
 from dynacache.server.listener import Listener, bind_stream
 from dynacache.server.memory import ResidentMemory
 from dynacache.server.server import Server
+from dynacache.types import Level
 from dynacache.wire.messages import LISTEN
 
 _STARTING: Final = "this node has not joined a cluster yet"
@@ -50,7 +53,7 @@ class RespService:
         with self._listener.listener.socket:
             async with local_client(self._server) as native, trio.open_nursery() as nursery:
                 self._subscriptions = Subscriptions(self._server.loop, native, nursery)
-                await trio.sleep_forever()
+                await self._subscriptions.stay_connected()
 
     async def drain(self) -> None:
         """Stop accepting. The node finishes the requests in flight."""
@@ -129,18 +132,24 @@ class RespService:
         if channels or patterns:
             self.authorize(client, [[LISTEN, 1, 1, prefix(client.channel_namespace), list(channels), list(patterns)]])
 
+    def channels(self) -> Channels:
+        """Return the node's subscriptions, which are those of the whole cluster."""
+        return self.node.push.channels
+
     def subscribe(
         self,
         client: Client,
         channels: Sequence[bytes],
         patterns: Sequence[bytes],
-        done: Callable[[CommandError | None], None],
+        is_adding: bool,
+        done: Callable[[], None],
     ) -> None:
-        """Start delivering these channels and patterns, and no others. Call ``done`` once that holds."""
-        self.authorize_listening(client, channels, patterns)
-        if self._subscriptions is None or self._server.node is None:
+        """Add or remove channels and patterns on this node, or raise. Call ``done`` later, when all nodes have."""
+        if is_adding:
+            self.authorize_listening(client, channels, patterns)
+        if self._subscriptions is None:
             raise NotReady(_STARTING)
-        self._subscriptions.change(client, channels, patterns, done)
+        self._subscriptions.change(self.node, client, Change(channels, patterns, is_adding, done))
 
     def unsubscribe(self, client: Client) -> None:
         """End a connection's subscription, if it has one."""
@@ -202,5 +211,26 @@ class RespService:
             },
             "Replication": {"role": "master", "connected_slaves": 0},
             "Cluster": {"cluster_enabled": 0},
-            "Keyspace": {},
         }
+
+    def keyspace(self) -> dict[str, object]:
+        """Return the fields of ``INFO keyspace``."""
+        lines: dict[str, object] = {}
+        if self._server.node is not None:
+            admin = self.node.namespace_admin
+            held = admin.held()
+            for number in range(DATABASES):
+                name = namespace_of_database(number)
+                keys, expires, ttl_ms = estimate(admin, name, held.get(name, (0, 0))[0], self.wall_ms())
+                if keys:
+                    lines[f"db{number}"] = f"keys={keys},expires={expires},avg_ttl={ttl_ms}"
+        return lines
+
+    def replicas(self, namespace: str) -> int:
+        """Return how many nodes have an acknowledged write to a namespace."""
+        node = self.node
+        settings, placement = node.namespaces.named(namespace), node.cluster.routes.placement
+        level = settings.write_level or node.config.coordination.default_write_level
+        first = self.partitions(namespace).start
+        owners = len(placement.owners(first)) if placement.has(first) else 1
+        return required_answers(Level.QUORUM if settings.is_strong else level, owners)

@@ -10,6 +10,7 @@ import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
@@ -22,7 +23,7 @@ from dynacache.gateway.resp.commands import dispatch, strings
 from dynacache.gateway.resp.execution import with_fallback
 from dynacache.gateway.resp.mapping import added_bytes
 from dynacache.gateway.resp.parser import ARGUMENT_BYTES, Parser
-from dynacache.gateway.resp.plans import Ask, Plan, Request, Script, Sleep, is_script, resume
+from dynacache.gateway.resp.plans import Ask, Deferred, Plan, Request, Script, Sleep, is_script, resume
 from dynacache.gateway.resp.replies import OK, CommandError, encode, translated
 from dynacache.gateway.resp.routing import LARGE_BYTES, MASK, Pins
 from dynacache.wire.messages import (
@@ -261,7 +262,7 @@ class Session:
     def _may_start_plain(self) -> bool:
         client = self.client
         return client.is_authenticated and not (
-            client.transaction or client.channels or client.patterns or self._fallible
+            client.transaction or client.channels or client.patterns or client.deferred or self._fallible
         )
 
     def _start_plain(self, commands: Iterable[Sequence[bytes]]) -> int:
@@ -301,6 +302,8 @@ class Session:
             queue.popleft()
         if not queue or started == room or (self._fallible and queue[0][0] != self._fallible_name):
             return started > 0
+        if self.client.deferred and queue[0][0][-9:].upper() != b"SUBSCRIBE":
+            return False
         words, slot = queue.popleft(), self._next_slot
         self._next_slot += 1
         self._start(slot, words[0], dispatch(self.client, words))
@@ -314,7 +317,19 @@ class Session:
             if plan.fallback is not None and name not in _GET:
                 job.is_fallible, self._fallible, self._fallible_name = True, self._fallible + 1, name
         else:
-            self._write(slot, encode(plan, self.client.protocol))
+            self._reply(slot, plan)
+
+    def _reply(self, slot: int, reply: Any) -> None:
+        if type(reply) is Deferred:
+            self.client.deferred += 1
+            reply.finish = partial(self._reply_later, slot)
+        else:
+            self._write(slot, encode(reply, self.client.protocol))
+
+    def _reply_later(self, slot: int, reply: Any) -> None:
+        self.client.deferred -= 1
+        self._reply(slot, reply)
+        self.notify()
 
     def _check_input(self) -> None:
         """Close the connection after malformed input, once everything before it has been answered."""
@@ -439,7 +454,7 @@ class Session:
             return
         del self._scripts[slot]
         self._running, self._is_woken = 0, False
-        self._write(slot, encode(reply, self.client.protocol))
+        self._reply(slot, reply)
 
     def _wake(self) -> None:
         self._is_woken = True

@@ -2,30 +2,134 @@
 
 A subscriber must poll every node, which is what the native client does. So each subscribed connection has a task that
 runs a native subscription on the node's own client.
+
+This node's channels are changed directly, as a command is parsed, and the native subscription only polls it. The other
+nodes are sent the whole list without waiting for earlier changes, which their one connection keeps in order.
 """
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from typing import Any, Final
 
 import trio
 
-from dynacache.client.channels import Message
+from dynacache.client.calls import Call
+from dynacache.client.channels import Listening, Message
 from dynacache.client.io.asynchronous.client import AsyncClient
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
+from dynacache.entropy import draw_random
 from dynacache.errors import DynacacheError, Overloaded
 from dynacache.gateway.resp.client import Client
-from dynacache.gateway.resp.commands.pubsub import deliver
 from dynacache.gateway.resp.mapping import value_bytes
-from dynacache.gateway.resp.replies import CommandError, translated
+from dynacache.gateway.resp.replies import Push
+from dynacache.namespaces.names import prefix
+from dynacache.node import Node
 from dynacache.server.data_loop import DataLoop
+from dynacache.wire.messages import DONE, LISTEN, SUBSCRIBED
+from dynacache.wire.patterns import compile_pattern
+from dynacache.wire.requests import field_of
 
-_Done = Callable[[CommandError | None], None]
+_SENDING_LIMIT: Final = 16
+"""Lists of channels that one connection may have on their way to the other nodes."""
+_LINGER_S: Final = 10.0
+"""How long a subscription without channels is kept for the next one."""
+_CONNECT_S: Final = 2.0
+
+
+@dataclass(eq=False, slots=True)
+class Change:
+    """One command. ``done`` is called when every reachable node has it."""
+
+    channels: Sequence[bytes]
+    patterns: Sequence[bytes]
+    is_adding: bool
+    done: Callable[[], None]
 
 
 @dataclass(eq=False, slots=True)
 class _Subscriber:
+    """The subscription of one connection."""
+
+    node: Node
+    client: Client
+    native: AsyncClient
+    number: int
+    """Its number on this node."""
+    namespace: str
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
-    subscription: AsyncSubscription[Message] | None = None
+    subscription: AsyncSubscription[Message] = field(init=False)
+    has_begun: trio.Event = field(default_factory=trio.Event)
+    sending: trio.Semaphore = field(default_factory=lambda: trio.Semaphore(_SENDING_LIMIT))
+    is_due: bool = False
+    """A task is about to send the latest changes."""
+    pending: deque[Change] = field(default_factory=deque)
+    confirmed: int = 0
+    """The number of changes before those in ``pending``."""
+    progressed: trio.Event = field(default_factory=trio.Event)
+    channels: set[bytes] = field(default_factory=set)
+    patterns: dict[bytes, None] = field(default_factory=dict)
+    """The names whose confirmation the client has been sent."""
+
+    def __post_init__(self) -> None:
+        interest = Listening(prefix(self.namespace), self.native.requests.codec, (), (), True)
+        self.subscription = AsyncSubscription(self.native.carrier, interest, self.native.carrier.timeout_s, self._run)
+
+    def amend(self, channels: Sequence[bytes], patterns: Sequence[bytes], is_adding: bool) -> None:
+        """Change the subscription on this node."""
+        self.node.push.channels.amend(self.number, self.client.number, self.namespace, channels, patterns, is_adding)
+
+    async def _run(self, calls: Sequence[Call[Any]]) -> None:
+        """Run the subscription's requests. An earlier list of channels must not replace the one that this node has."""
+        endpoints, others = self.native.carrier.router.endpoints, []
+        for call in calls:
+            endpoint = endpoints.get(call.address) if call.address else None
+            if call.message[0] != LISTEN or endpoint is None or endpoint.node_id != self.node.cluster.node_id:
+                others.append(call)
+            elif field_of(call.message, "only_changes"):
+                call.reply = [DONE, 0, True]
+            else:
+                if not self.scope.cancel_called:  # the node may have closed it for being idle
+                    self.amend(list(self.client.channels), list(self.client.patterns), True)
+                call.reply = [SUBSCRIBED, 0, self.number]
+        if others:
+            await self.native.run(others)
+
+    async def send(self) -> None:
+        """Send the changes so far to the other nodes, and confirm them."""
+        async with self.sending:
+            self.is_due, count = False, self.confirmed + len(self.pending)
+            if self.pending:
+                await self.subscription.change(*self.client.channels, patterns=self.client.patterns)
+        await self.has_begun.wait()
+        while self.pending and self.confirmed < count:
+            self._confirm(self.pending.popleft())
+        self.progressed.set()
+        self.progressed = trio.Event()
+
+    def _confirm(self, change: Change) -> None:
+        self.confirmed += 1
+        if change.is_adding:
+            self.channels.update(change.channels)
+            self.patterns.update(dict.fromkeys(change.patterns))
+        else:
+            self.channels.difference_update(change.channels)
+            for pattern in change.patterns:
+                del self.patterns[pattern]
+        change.done()
+
+    async def deliver(self, channel: bytes, message: bytes) -> None:
+        """Send a message once for the channel and once for each pattern that it matches, after their confirmations."""
+        client, count = self.client, self.confirmed + len(self.pending)
+        while self.confirmed < count and (
+            (channel in client.channels and channel not in self.channels) or client.patterns != self.patterns
+        ):
+            await self.progressed.wait()
+        if channel in self.channels:
+            client.push(Push([b"message", channel, message]))
+        for pattern in self.patterns:
+            if compile_pattern(pattern)(channel):
+                client.push(Push([b"pmessage", pattern, channel, message]))
 
 
 @dataclass(eq=False, slots=True)
@@ -37,56 +141,68 @@ class Subscriptions:
     nursery: trio.Nursery
     _subscribers: dict[int, _Subscriber] = field(default_factory=dict, init=False)
 
-    def change(self, client: Client, channels: Sequence[bytes], patterns: Sequence[bytes], done: _Done) -> None:
-        """Replace a connection's channels and patterns. One change runs at a time."""
+    async def stay_connected(self) -> None:
+        """Keep a connection to every member, so that a subscription does not have to wait for one."""
+        session = self.native.carrier
+        while True:
+            calls = []
+            for endpoint in session.pool.nodes():
+                if endpoint.alive and not endpoint.connections:
+                    calls.append(call := self.native.requests.ping(timeout=_CONNECT_S))
+                    call.address, call.once = endpoint.address, True
+            is_first = session.router.table is None  # the first ping only finds the members
+            await session.run(calls)
+            await trio.sleep(_CONNECT_S / 20 if is_first else _CONNECT_S)
+
+    def change(self, node: Node, client: Client, change: Change) -> None:
+        """Change a connection's subscription on this node, and start to send it. Raises if this node refuses it."""
+        subscriber = self._subscribers.get(client.number) or _Subscriber(
+            node, client, self.native, draw_random().getrandbits(62), client.channel_namespace
+        )
+        subscriber.amend(change.channels, change.patterns, change.is_adding)
+        subscriber.pending.append(change)
         self.loop.share()
-        subscriber = self._subscribers.get(client.number)
-        if subscriber is None:
-            subscriber = self._subscribers[client.number] = _Subscriber()
-            self.nursery.start_soon(self._listen, client, subscriber, channels, patterns, done)
-        else:
-            self.nursery.start_soon(self._change, client, subscriber, channels, patterns, done)
+        if client.number not in self._subscribers:
+            self._subscribers[client.number] = subscriber
+            self.nursery.start_soon(self._listen, subscriber)
+        if not subscriber.is_due:
+            subscriber.is_due = True
+            self.nursery.start_soon(self._send, subscriber)
 
     def end(self, client: Client) -> None:
         """End a connection's subscription, if it has one."""
         if (subscriber := self._subscribers.pop(client.number, None)) is not None:
+            subscriber.node.push.channels.clear(subscriber.number)
             subscriber.scope.cancel()
+            subscriber.pending.clear()
+            subscriber.has_begun.set()
 
-    async def _change(
-        self, client: Client, subscriber: _Subscriber, channels: Sequence[bytes], patterns: Sequence[bytes], done: _Done
-    ) -> None:
-        assert subscriber.subscription is not None
+    async def _send(self, subscriber: _Subscriber) -> None:
         try:
-            await subscriber.subscription.change(*channels, patterns=patterns)
+            await subscriber.send()
         except DynacacheError as error:
-            done(translated(error))
-            return
-        if not channels and not patterns:
-            self.end(client)
-        done(None)
+            self._fail(subscriber, error)
 
-    async def _listen(
-        self, client: Client, subscriber: _Subscriber, channels: Sequence[bytes], patterns: Sequence[bytes], done: _Done
-    ) -> None:
-        native = self.native.namespace(client.channel_namespace)
+    async def _listen(self, subscriber: _Subscriber) -> None:
         with subscriber.scope:
             try:
-                async with native.listen(*channels, patterns=patterns) as subscription:
-                    subscriber.subscription = subscription
-                    done(None)
-                    await self._forward(client, subscription)
+                async with subscriber.subscription:
+                    subscriber.has_begun.set()
+                    await self._forward(subscriber)
+                    self.end(subscriber.client)
             except DynacacheError as error:
-                self.end(client)
-                connection = self.loop.transport.by_number.get(client.number)
-                if subscriber.subscription is None:
-                    done(translated(error))
-                elif connection is not None:
-                    self.loop.transport.refuse(connection, error)
+                self._fail(subscriber, error)
 
-    async def _forward(self, client: Client, subscription: AsyncSubscription[Message]) -> None:
+    async def _forward(self, subscriber: _Subscriber) -> None:
         """Like Redis, disconnect a subscriber that is too slow, so that it knows that it has missed messages."""
-        connection = self.loop.transport.by_number.get(client.number)
-        async for item in subscription:
+        connection = self.loop.transport.by_number.get(subscriber.client.number)
+        while True:
+            item = await subscriber.subscription.get(_LINGER_S)
+            if item is None:
+                if not (subscriber.channels or subscriber.patterns or subscriber.pending):
+                    return
+                await trio.sleep(0.1)  # a subscription that the stopping client has closed does not wait
+                continue
             self.loop.share()
             if connection is None or connection.blocked or (not isinstance(item, Message) and item.count):
                 raise Overloaded("this subscriber does not keep up with its messages")
@@ -94,4 +210,10 @@ class Subscriptions:
                 raise error
             if isinstance(item, Message):
                 assert isinstance(item.channel, bytes)
-                deliver(client, item.channel, value_bytes(item.flags, item.payload))
+                await subscriber.deliver(item.channel, value_bytes(item.flags, item.payload))
+
+    def _fail(self, subscriber: _Subscriber, error: DynacacheError) -> None:
+        connection = self.loop.transport.by_number.get(subscriber.client.number)
+        if connection is not None and not subscriber.scope.cancel_called:
+            self.loop.transport.refuse(connection, error)
+            self.end(subscriber.client)

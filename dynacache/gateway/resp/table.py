@@ -69,10 +69,9 @@ UNSUPPORTED: Final = {
     " GEOSEARCH GEOSEARCHSTORE",
     "Modules": "MODULE",
     "Redis Cluster and replication": "ASKING CLUSTER FAILOVER MIGRATE PSYNC READONLY READWRITE REPLCONF REPLICAOF"
-    " SLAVEOF SPUBLISH SSUBSCRIBE SUNSUBSCRIBE SYNC WAIT",
+    " SLAVEOF SPUBLISH SSUBSCRIBE SUNSUBSCRIBE SYNC",
     "Redis's storage formats": "BGREWRITEAOF BGSAVE DUMP LASTSAVE OBJECT PFDEBUG PFSELFTEST RESTORE SAVE",
     "Server administration commands": "DEBUG LATENCY LOLWUT MONITOR SHUTDOWN SLOWLOG SWAPDB",
-    "Subscription listings": "PUBSUB",
     "String comparisons": "LCS",
 }
 """The Redis 7.0 commands that are refused, by feature."""

@@ -110,7 +110,12 @@ def test_closing_frees_everything(cluster):
     assert ask(cluster, UNSUBSCRIBE, 1) == [DONE, True]
     cluster.run(31)
     node = cluster.nodes["n1"].push.channels
-    assert (node.used_bytes, node.counts(""), publish(cluster, b"c")) == (0, ({}, {}), 0)
+    assert (node.used_bytes, node.subscribed("", False), node.subscribed("", True), publish(cluster, b"c")) == (
+        0,
+        [],
+        [],
+        0,
+    )
 
 
 def test_a_large_message_is_stored_once_and_sent_over_several_turns(cluster):

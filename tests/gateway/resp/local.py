@@ -25,7 +25,7 @@ class Local:
     def __init__(self, *, is_upgraded=True, value_limit_bytes=None):
         """``is_upgraded``: the cluster has transactions. Without ``value_limit_bytes``, commands are kept small."""
         self.is_upgraded = is_upgraded
-        self.now_s, self.sessions, self.connections = 1000.0, {}, 0
+        self.now_s, self.sessions, self.connections, self.unconfirmed = 1000.0, {}, 0, []
         bootstrap = Bootstrap(node_id="node", incarnation=self.wall_ms() << 16, host="127.0.0.1", port=7400, founders=1)
         bootstrap.tick(self.now_s)
         founders = [Candidate("node", 1, "127.0.0.1", 7400, "", 1)]
@@ -56,6 +56,8 @@ class Local:
         """Serve the requests that the sessions have made."""
         self.now_s += later_s
         received = []
+        while self.unconfirmed:
+            self.unconfirmed.pop(0)()
         for number, session in self.sessions.items():
             session.advance(self.now_s)
             if session.requests:
@@ -96,8 +98,17 @@ class Local:
     def partitions(self, namespace):
         return range(PARTITIONS)
 
-    def subscribe(self, client, channels, patterns, done):
-        done(None)
+    def subscribe(self, client, channels, patterns, is_adding, done):
+        self.unconfirmed.append(done)
+
+    def channels(self):
+        return self.node.push.channels
+
+    def keyspace(self):
+        return {}
+
+    def replicas(self, namespace):
+        return 1
 
     def information(self):
         return {"Server": {"redis_mode": "standalone"}}

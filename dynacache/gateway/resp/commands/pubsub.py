@@ -1,33 +1,34 @@
-"""Publish and subscribe. The subscriptions themselves are kept by the `Host`."""
+"""Publish and subscribe. The subscriptions themselves are kept by the `Host`.
 
+Many clients do not wait for a subscription to be confirmed. So a command takes effect on this node as it is parsed, and
+does not wait for the confirmation of the one before it.
+"""
+
+from collections.abc import Sequence
 from typing import Any, Final
 
+from dynacache.coordinator.push.channels import Channels
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.client import Caller, Client
-from dynacache.gateway.resp.plans import Ask, Script, Sleep
+from dynacache.gateway.resp.plans import Ask, Deferred, Plan, Script
 from dynacache.gateway.resp.replies import CommandError, Push, Several
 from dynacache.gateway.resp.table import NO_KEYS, Group
-from dynacache.namespaces.names import DEFAULT
-from dynacache.wire.messages import PAYLOAD_RAW, PUBLISH
+from dynacache.namespaces.names import DEFAULT, prefix
+from dynacache.wire.messages import LISTEN, PAYLOAD_RAW, PUBLISH
 from dynacache.wire.patterns import compile_pattern
 
 command = Group("Pub/sub", NO_KEYS)
 
 _FLAGS: Final = "pubsub subscribed no_multi"
-_SCOPED: Final = "Databases 0 to 15 share the channels of the default namespace."
+_SUBSCRIBES: Final = (
+    "Counts on this node at once, and on all nodes when it is confirmed."
+    " Databases 0 to 15 share the channels of the default namespace."
+)
+_CLUSTER_WIDE: Final = "For the whole cluster."
 
 
 def _namespace(client: Caller) -> str:
     return DEFAULT if client.namespace.isdigit() else client.namespace
-
-
-def deliver(client: Client, channel: bytes, message: bytes) -> None:
-    """Send a published message once for the channel and once for each pattern that it matches."""
-    if channel in client.channels:
-        client.push(Push([b"message", channel, message]))
-    for pattern in client.patterns:
-        if compile_pattern(pattern)(channel):
-            client.push(Push([b"pmessage", pattern, channel, message]))
 
 
 @command(
@@ -43,40 +44,72 @@ def _publish(client: Caller, channel: bytes, message: bytes) -> Script[int]:
     return receivers
 
 
-def _apply(client: Client, channels: dict[bytes, None], patterns: dict[bytes, None]) -> Script[None]:
-    """Have the cluster deliver these. The connection takes them over afterwards, so its reply precedes any message."""
-    outcome: list[CommandError | None] = []
+@command("SUBSCRIBE", -2, _FLAGS, False, True, note=_SUBSCRIBES)
+@command("PSUBSCRIBE", -2, _FLAGS, True, True, note=_SUBSCRIBES)
+@command("UNSUBSCRIBE", -1, _FLAGS, False, False)
+@command("PUNSUBSCRIBE", -1, _FLAGS, True, False)
+def _subscription(client: Client, are_patterns: bool, is_adding: bool, *names: bytes) -> Plan:
+    def after_earlier_commands() -> Script[Any]:
+        yield Ask([], lambda: None)
+        return _change(client, are_patterns, is_adding, names)
 
-    def done(error: CommandError | None) -> None:
-        outcome.append(error)
-        client.wake()
-
-    client.shared.host.subscribe(client, list(channels), list(patterns), done)
-    while not outcome:
-        yield Sleep(1)
-    if outcome[0] is not None:
-        raise outcome[0]
-    client.channels, client.patterns = channels, patterns
+    return _change(client, are_patterns, is_adding, names) if client.deferred else after_earlier_commands()
 
 
-@command("SUBSCRIBE", -2, _FLAGS, b"subscribe", note=_SCOPED)
-@command("PSUBSCRIBE", -2, _FLAGS, b"psubscribe", note=_SCOPED)
-@command("UNSUBSCRIBE", -1, _FLAGS, b"unsubscribe")
-@command("PUNSUBSCRIBE", -1, _FLAGS, b"punsubscribe")
-def _change(client: Client, kind: bytes, *names: bytes) -> Script[Any]:
-    channels, patterns = dict(client.channels), dict(client.patterns)
-    changed, replies = patterns if kind.startswith(b"p") else channels, Several()
-    if not channels and not patterns:
+def _change(client: Client, are_patterns: bool, is_adding: bool, names: Sequence[bytes]) -> Plan:
+    held = client.patterns if are_patterns else client.channels
+    kind = b"p" * are_patterns + (b"subscribe" if is_adding else b"unsubscribe")
+    if is_adding and client.channel_namespace != _namespace(client):
+        if client.channels or client.patterns:
+            raise CommandError("ERR a connection can subscribe in one namespace at a time")
+        client.shared.host.unsubscribe(client)
         client.channel_namespace = _namespace(client)
-    elif client.channel_namespace != _namespace(client) and b"un" not in kind:
-        raise CommandError("ERR a connection can subscribe in one namespace at a time")
-    for name in names or list(changed):
-        if b"un" in kind:
-            changed.pop(name, None)
+    for name in names if is_adding else ():
+        client.key(name)  # checks its length
+    names = names or list(held)
+    changed = [name for name in dict.fromkeys(names) if (name in held) != is_adding]
+    deferred, replies = Deferred(), Several()
+
+    def done() -> None:
+        assert deferred.finish is not None
+        deferred.finish(replies)
+
+    if changed:
+        channels, patterns = ([], changed) if are_patterns else (changed, [])
+        client.shared.host.subscribe(client, channels, patterns, is_adding, done)
+    for name in names:
+        if is_adding:
+            held[name] = None
         else:
-            client.key(name)  # checks its length
-            changed[name] = None
-        replies.append(Push([kind, name, len(channels) + len(patterns)]))
-    if (channels, patterns) != (client.channels, client.patterns):
-        yield from _apply(client, channels, patterns)
-    return replies or Push([kind, None, len(channels) + len(patterns)])
+            held.pop(name, None)
+        replies.append(Push([kind, name, len(client.channels) + len(client.patterns)]))
+    return deferred if changed else replies or Push([kind, None, len(client.channels) + len(client.patterns)])
+
+
+def _visible(client: Client, channels: Sequence[bytes], patterns: Sequence[bytes]) -> Channels:
+    """Return the subscriptions, if the connection may subscribe to the names that it asks about."""
+    if channels or patterns:
+        request = [LISTEN, 1, 1, prefix(_namespace(client)), list(channels), list(patterns)]
+        client.shared.host.authorize(client, [request])
+    return client.shared.host.channels()
+
+
+@command("PUBSUB|CHANNELS", -2, "pubsub", note=_CLUSTER_WIDE)
+def _channels(client: Client, *pattern: bytes) -> list[bytes]:
+    if len(pattern) > 1:
+        raise CommandError("ERR unknown subcommand or wrong number of arguments for 'CHANNELS'. Try PUBSUB HELP.")
+    glob = pattern[0] if pattern else b"*"
+    if not glob:
+        return []
+    return list(filter(compile_pattern(glob), _visible(client, [], [glob]).subscribed(_namespace(client), False)))
+
+
+@command("PUBSUB|NUMSUB", -2, "pubsub", note=_CLUSTER_WIDE)
+def _numsub(client: Client, *names: bytes) -> list[bytes | int]:
+    channels, namespace = _visible(client, names, []), _namespace(client)
+    return [part for name in names for part in (name, channels.subscribers(namespace, name))]
+
+
+@command("PUBSUB|NUMPAT", 2, "pubsub", note=_CLUSTER_WIDE)
+def _numpat(client: Client) -> int:
+    return len(_visible(client, [], [b"*"]).subscribed(_namespace(client), True))

@@ -1,13 +1,17 @@
 """Commands that walk a namespace, and the options that all ``SCAN`` commands share.
 
-Redis clients expect a cursor to be a small integer, while a native cursor holds a key. So a page always ends with a
+Redis clients expect a cursor to be a small integer, while a native cursor holds a key. So a page ends with a
 partition, and the cursor is the number of the next one. Any node can continue from it.
+
+Only a large partition, such as a colocated namespace, is split. The cursor's higher bits then name a native cursor that
+this node remembers. A node that does not know it returns the whole partition, because a scan may repeat keys.
 """
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from dynacache.cluster.placement.partitions import MAX_PARTITION_COUNT
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import integer, options, syntax_error
 from dynacache.gateway.resp.client import Client
@@ -26,6 +30,9 @@ command = Group("Keys", NO_KEYS)
 ONE_PAGE: Final = "Returns the whole collection as one page."
 _KEY_BYTES: Final = 64
 """What a key in a reply takes besides its length."""
+_SPLIT_BYTES: Final = 256 * 1024
+"""A page of this size may end within a partition."""
+_CURSORS_LIMIT: Final = 1_024
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,9 +90,9 @@ def _page(client: Client, cursor: bytes, pattern: bytes | None, count: int) -> A
 
 
 def _collect(
-    client: Client, cursor: bytes, pattern: bytes | None, count: int, stop: int
+    client: Client, cursor: bytes, pattern: bytes | None, count: int, stop: int, may_split: bool = False
 ) -> Script[tuple[bytes, list[bytes]]]:
-    """Read pages until the cursor has reached the partition ``stop``."""
+    """Read pages until the cursor has reached the partition ``stop``, or with ``may_split`` until they are large."""
     found: list[bytes] = []
     left_bytes = client.shared.reply_limit_bytes
     while True:
@@ -94,22 +101,32 @@ def _collect(
         left_bytes -= sum(map(len, keys)) + _KEY_BYTES * len(keys)
         if left_bytes < 0:
             raise CommandError("ERR too many keys for one reply; use SCAN, or a narrower pattern")
-        if not cursor or unpack_cursor(cursor)[0] >= stop:
+        is_large = may_split and client.shared.reply_limit_bytes - left_bytes >= _SPLIT_BYTES
+        if not cursor or unpack_cursor(cursor)[0] >= stop or is_large:
             return cursor, found
         count = min(max(count, len(found)), PAGE_LIMIT_COUNT)  # a large partition takes few rounds
 
 
-@command("SCAN", -2, READ, note="A page holds whole partitions, so it can be larger than `COUNT`.")
+@command("SCAN", -2, READ, note="A page holds whole partitions, up to about 256 KiB of keys, so it can exceed `COUNT`.")
 def _scan(client: Client, cursor: bytes, *rest: bytes) -> Script[list[Any]]:
     wanted, host = _options(cursor, rest, b"TYPE"), client.shared.host
     partitions = host.partitions(client.namespace)
-    if wanted.cursor >= len(partitions):
+    part, index = divmod(wanted.cursor, MAX_PARTITION_COUNT)
+    if index >= len(partitions):
         return [b"0", []]
-    first = partitions[wanted.cursor]
+    first, cursors = partitions[index], client.shared.cursors
+    start = cursors.get((client.namespace, wanted.cursor)) if part else pack_cursor(first)
     # One more than asked for, because the keys of the last partition are left to the next page.
     count = min(wanted.count + 1, PAGE_LIMIT_COUNT)
-    reached, keys = yield from _collect(client, pack_cursor(first), wanted.pattern, count, first + 1)
+    reached, keys = yield from _collect(
+        client, start or pack_cursor(first), wanted.pattern, count, first + 1, bool(start)
+    )
     following = unpack_cursor(reached)[0] if reached else partitions.start
+    if reached and following == first:
+        following += client.shared.random.randrange(1, 2**32) * MAX_PARTITION_COUNT
+        cursors[client.namespace, following - partitions.start] = reached
+        if len(cursors) > _CURSORS_LIMIT:
+            del cursors[next(iter(cursors))]
     while reached and keys and host.partition_of(keys[-1]) == following:
         keys.pop()
     if wanted.type_name is not None:

@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from typing import Any, Final
 
-from dynacache.gateway.resp.arguments import one_of, syntax_error
+from dynacache.gateway.resp.arguments import integer, one_of, syntax_error
 from dynacache.gateway.resp.client import Caller, Client
 from dynacache.gateway.resp.mapping import DATABASES, namespace_of_database
 from dynacache.gateway.resp.plans import Ask, Script
-from dynacache.gateway.resp.replies import OK, Text, Unordered
+from dynacache.gateway.resp.replies import OK, CommandError, Text, Unordered
 from dynacache.gateway.resp.table import COMMANDS, NO_KEYS, READ, WRITE, Command, Group
 from dynacache.wire.messages import INVALIDATE
 from dynacache.wire.patterns import compile_pattern
@@ -29,13 +29,16 @@ def _flush(client: Client, everything: bool, *mode: bytes) -> Script[str]:
     return OK
 
 
-@command("INFO", -1, note="The main fields, for this node. `keyspace` is empty: use `DBSIZE`.")
+@command("INFO", -1, note="The main fields, for this node. `keyspace` estimates the replicas that it holds.")
 def _info(client: Client, *sections: bytes) -> Text:
     wanted = {section.lower() for section in sections}
     is_all = not wanted or wanted & {b"all", b"default", b"everything"}
+    information = client.shared.host.information()
+    if is_all or b"keyspace" in wanted:
+        information["Keyspace"] = client.shared.host.keyspace()
     parts = [
         "".join([f"# {name}\r\n", *(f"{field}:{value}\r\n" for field, value in fields.items())])
-        for name, fields in client.shared.host.information().items()
+        for name, fields in information.items()
         if is_all or name.lower().encode() in wanted
     ]
     return Text("\r\n".join(parts))
@@ -57,6 +60,20 @@ def _time(client: Caller) -> list[bytes]:
 @command("ROLE", 1, note="Every node is a master.")
 def _role(_: Client) -> list[Any]:
     return [b"master", 0, []]
+
+
+@command(
+    "WAIT",
+    3,
+    note="Returns at once how many further nodes the write level waits for: with three replicas, 1 at `quorum` and 2 at"
+    " `all`.",
+)
+def _wait(client: Client, replicas: bytes, timeout_ms: bytes) -> Script[int]:
+    integer(replicas)
+    if integer(timeout_ms, "ERR timeout is not an integer or out of range") < 0:
+        raise CommandError("ERR timeout is negative")
+    yield Ask([], lambda: None)  # a script starts when the earlier commands have been answered
+    return client.shared.host.replicas(client.namespace) - 1
 
 
 def _families() -> dict[bytes, list[Command]]:

@@ -1,0 +1,30 @@
+"""Redis commands in a colocated database."""
+
+import pytest
+
+from tests.gateway.resp.link import OK
+
+pytestmark = pytest.mark.processes
+
+
+def test_a_scan_takes_several_pages_and_survives_a_change_of_node(connect, cache):
+    cache.namespace("scanned").configure({"colocated": True})
+    links = [connect(node) for node in range(2)]
+    assert [link("SELECT scanned") for link in links] == [OK, OK]
+    keys = [b"%0900d" % number for number in range(1000)]
+    assert set(links[0].pipeline([["SET", key, 1] for key in keys])) == {OK}
+    cache.namespace("scanned").get_many(keys, level="all")
+
+    def scan(*nodes):
+        cursor, pages = b"0", []
+        while not pages or cursor != b"0":
+            cursor, page = links[nodes[len(pages) % len(nodes)]]("SCAN", cursor)
+            pages.append(page)
+        return pages
+
+    pages = scan(0)
+    assert len(pages) > 1
+    assert [key for page in pages for key in page] == keys
+    assert {key for page in scan(0, 1) for key in page} == set(keys)
+    assert links[1].pipeline(["DBSIZE", "KEYS *999"]) == [1000, keys[-1:]]
+    assert links[1]("RANDOMKEY") in keys

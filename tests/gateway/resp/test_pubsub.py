@@ -1,0 +1,95 @@
+"""When a subscription begins to count, and the commands that describe subscriptions, replicas and databases."""
+
+import signal
+
+import pytest
+
+from tests.gateway.resp.link import OK, Link, error_of, port_of
+from tests.processes.nodes import PATIENT_NODE, free_ports, until
+
+pytestmark = pytest.mark.processes
+
+
+def test_subscriptions_count_on_their_node_while_another_node_does_not_answer(nodes):
+    processes = nodes.found(free_ports(2), "--resp-port", "0", *PATIENT_NODE)
+    with Link(port_of(processes[0])) as subscriber, Link(port_of(processes[0])) as publisher:
+        assert subscriber("SUBSCRIBE first") == [b"subscribe", b"first", 1]
+        processes[1].popen.send_signal(signal.SIGSTOP)
+        try:
+            subscriber.send(*(f"SUBSCRIBE task{number}" for number in range(50)), "UNSUBSCRIBE task0", "PING")
+            until(lambda: publisher("PUBSUB NUMSUB task49") == [b"task49", 1], 30, "the commands have arrived")
+            assert publisher.pipeline(["PUBLISH task0 no", "PUBLISH task49 done"]) == [0, 1]
+        finally:
+            processes[1].popen.send_signal(signal.SIGCONT)
+        replies = [subscriber.read() for _ in range(53)]
+        assert replies.index([b"message", b"task49", b"done"]) >= 50
+        assert [reply for reply in replies if reply[0] != b"message"] == [
+            *([b"subscribe", b"task%d" % number, number + 2] for number in range(50)),
+            [b"unsubscribe", b"task0", 50],
+            [b"pong", b""],
+        ]
+
+
+def test_a_confirmed_subscription_counts_on_every_node(connect):
+    subscriber, publishers = connect(0), [connect(node) for node in range(3)]
+    for turn in range(20):
+        names = [b"c%d.%d" % (turn, number) for number in range(3)]
+        subscriber.send(*(["SUBSCRIBE", name] for name in names))
+        assert [subscriber.read()[1] for _ in names] == names
+        for name, publisher in zip(names, publishers, strict=True):
+            assert publisher("PUBLISH", name, "x") == 1
+            assert subscriber.read() == [b"message", name, b"x"]
+        assert subscriber.pipeline([["UNSUBSCRIBE", name] for name in names])[-1] == [b"unsubscribe", names[-1], 0]
+        assert publishers[turn % 3]("PUBLISH", names[0], "x") == 0
+
+
+def test_a_subscription_keeps_its_place_among_other_commands(connect):
+    link = connect(0, 3)
+    link.send("PUBLISH own before", "SUBSCRIBE own", "PUBLISH own after", "SUBSCRIBE own")
+    replies = [link.read() for _ in range(5)]
+    replies.remove((">", [b"message", b"own", b"after"]))
+    assert replies == [0, (">", [b"subscribe", b"own", 1]), 1, (">", [b"subscribe", b"own", 1])]
+
+
+def test_a_refused_subscription_changes_nothing(connect):
+    link = connect()
+    link.send(["SUBSCRIBE", *range(4096)], "SUBSCRIBE more", "UNSUBSCRIBE 7")
+    assert [link.read() for _ in range(4096)][-1] == [b"subscribe", b"4095", 4096]
+    assert "4096 channels" in error_of(link.read())
+    assert link.read() == [b"unsubscribe", b"7", 4095]
+    assert connect(1)("PUBSUB NUMSUB more 7 8") == [b"more", 0, b"7", 0, b"8", 1]
+
+
+def test_subscriptions_are_listed_on_every_node(connect, cache):
+    first, second, asker = (connect(node) for node in range(3))
+    assert [link("SELECT listed") for link in (first, second, asker)] == [OK] * 3
+    first.pipeline(["SUBSCRIBE a1", "SUBSCRIBE b", "PSUBSCRIBE a*"])
+    second.pipeline(["SUBSCRIBE a1", "PSUBSCRIBE a*"])
+    with cache.namespace("listed").listen("a2", patterns=["z?"]):
+        assert sorted(asker("PUBSUB CHANNELS")) == [b"a1", b"a2", b"b"]
+        assert sorted(asker("PUBSUB CHANNELS a*")) == [b"a1", b"a2"]
+        assert asker("PUBSUB NUMSUB a1 b none") == [b"a1", 2, b"b", 1, b"none", 0]
+        assert asker.pipeline(["PUBSUB NUMPAT", "PUBSUB NUMSUB", ["PUBSUB", "CHANNELS", ""]]) == [2, [], []]
+    first.close()
+    until(lambda: asker("PUBSUB CHANNELS") == [b"a1"], 30, "the closed subscriptions are gone")
+
+
+def test_wait_reports_what_the_write_level_guarantees(link, cache):
+    cache.namespace("everywhere").configure({"default_write_level": "all"}, level="all")
+    assert link.pipeline(["SET a 1", "WAIT 1 0", "WAIT 2 100"]) == [OK, 1, 1]
+    assert link.pipeline(["SELECT everywhere", "SET a 1", "WAIT 2 0"]) == [OK, OK, 2]
+    assert [error_of(link(command)) for command in ("WAIT 1 -1", "WAIT x 0")] == [
+        "ERR timeout is negative",
+        "ERR value is not an integer or out of range",
+    ]
+
+
+def test_info_counts_the_keys_of_each_database(link):
+    def line():
+        return b"".join(each for each in link("INFO keyspace").split() if each.startswith(b"db13:"))
+
+    link.pipeline(["SELECT 13", "SET a 1 EX 1000", "SET b 1", "RPUSH c 1", "RPUSH d 1", "LPOP d"])
+    until(lambda: line().startswith(b"db13:keys=3,expires=1,avg_ttl="), 30, "this node has the writes")
+    assert 900_000 < int(line().rpartition(b"=")[2]) <= 1_001_000
+    link("FLUSHDB")
+    assert line() == b""
