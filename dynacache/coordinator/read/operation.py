@@ -49,6 +49,9 @@ FLAG_EXTEND: Final = 1024
 FLAG_IN_USE: Final = 2048
 """A background read of a key that clients use."""
 
+FLAG_CREATE: Final = 4096
+"""A counter or collection is created if nothing is found (``ReadOperation.unsettled_until``)."""
+
 RESTARTS_LIMIT: Final = 3
 """How often a read restarts because its owners changed."""
 
@@ -129,8 +132,11 @@ class ReadOperation:
         self._take(self.cluster.node_id, self.own_answer())
         if self.flags & FLAG_MAY_MISS and self.absent and not self.watermarks:
             self._finish(unrepaired=False)
-        else:
-            self._step()
+            return
+        if self.flags & FLAG_CREATE and self.watermarks:
+            self.widened = True
+            self._ask(len(self.route.readers))
+        self._step()
 
     def resume(self, own_answer: Any, target: Target) -> None:
         """Continue a fast-path read that has the local answer and has asked ``target``."""
@@ -190,7 +196,11 @@ class ReadOperation:
 
     def hedge(self) -> None:
         """Ask one more peer while another is slow."""
-        if not self.done and not self.repairing:
+        if self.done or self.repairing:
+            return
+        if self.flags & FLAG_CREATE and len(self.absent) == self._counting() >= self._needed() and self.merged is None:
+            self._evaluate()  # the last owner's answer would only have saved a tombstone
+        else:
             self._ask(1)
 
     def expired(self, target: Target) -> None:
@@ -302,6 +312,14 @@ class ReadOperation:
     def forgotten_until(self) -> int:
         """Return the newest timestamp that a replica which answered may have evicted, or 0."""
         return max((0, *self.evicted.values(), *self.watermarks.values()))
+
+    def unsettled_until(self) -> int:
+        """Return the timestamp up to which an owner may hold versions that this read treated as gone, or 0.
+
+        A new counter or collection must hide them. They would merge into it, although they may have been deleted.
+        """
+        is_settled = not self.rejected and len(self._owners_heard()) == len(self.route.readers)
+        return 0 if is_settled or self.merged is not None else self.forgotten_until()
 
     def _is_unconfirmed(self) -> bool:
         """Return whether a replica abstains on what was found, and the other owners that answered are no majority."""

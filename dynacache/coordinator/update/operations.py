@@ -68,7 +68,7 @@ class Update:
 
     __slots__ = (
         "blind", "context", "evicted", "fill", "held", "is_own", "is_read", "latest", "partition", "record", "request",
-        "rest", "sent", "stored", "time", "unchanged", "view",
+        "rest", "sent", "stored", "time", "unchanged", "unsettled", "view",
     )  # fmt: skip
 
     def __init__(self, request: Request, partition: int) -> None:
@@ -91,6 +91,8 @@ class Update:
         """Too few of them answered."""
         self.evicted = 0
         """The newest timestamp that one of them may have evicted."""
+        self.unsettled = 0
+        """The timestamp up to which another replica may still hold what the read treated as gone."""
         self.is_own = False
         """The transaction has written all that the key holds, so no other replica knows more."""
         self.latest: bytes | None = None
@@ -257,7 +259,7 @@ class Operations:
     def _increment(self, update: Update, route: Route) -> Change:
         ttl_ms = self._ttl_of_increment(update)
         stored, replicated, value = increment(
-            update.held,
+            update.held or self._clean_slate(update),
             self.local.issuer,
             update.request.delta,
             update.time or self.turn.timestamp(),
@@ -379,7 +381,7 @@ class Operations:
         """Change a collection. ``asked``: the local record includes everything that a quorum holds."""
         old = update.held
         performed = perform(
-            old,
+            old or self._clean_slate(update),
             update.request.key,
             type_code,
             operate,
@@ -398,6 +400,13 @@ class Operations:
                 raise self.turn.too_large("the collection", size)
             self.local.count_resolved(old)
         return performed
+
+    def _clean_slate(self, update: Update) -> bytes | None:
+        """Return a tombstone that keeps old versions on other replicas out of a new counter or collection."""
+        if not update.unsettled:
+            return None
+        time = min(update.unsettled + 1, (update.time or self.turn.clock.last) - 1)
+        return packed.delete(None, self.local.issuer, time, self.turn.now_ms, None, True)[1]
 
     def _current(self, update: Update) -> bytes | None:
         """Merge the local record with the result of the read, which may have been invalidated since."""

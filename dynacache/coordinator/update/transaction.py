@@ -23,7 +23,7 @@ from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.key_events import KeyEvents
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
-from dynacache.coordinator.read.operation import FLAG_EXTEND, FLAG_UPDATE, Concluded, ReadOperation
+from dynacache.coordinator.read.operation import FLAG_CREATE, FLAG_EXTEND, FLAG_UPDATE, Concluded, ReadOperation
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.update.acknowledgements import Acknowledgements
@@ -42,6 +42,7 @@ from dynacache.versioning.collected import is_emptied
 from dynacache.versioning.deltas import joined
 from dynacache.versioning.extension import lacks_mark
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, CALL, DELETE, FLAG_APPEND, SET, TOUCH
+from dynacache.wire.requests import ACCUMULATING
 
 _MARKINGS_LIMIT: Final = 3
 """Quorum reads for one touch. It reads again if the key was written while it waited."""
@@ -73,7 +74,7 @@ class Site:
 class Read:
     """A quorum read of one key, which serves all later attempts."""
 
-    __slots__ = ("confirms", "error", "evicted", "is_late", "level", "markings", "record")
+    __slots__ = ("confirms", "error", "evicted", "flags", "is_late", "level", "markings", "record", "unsettled")
 
     def __init__(self) -> None:
         self.level = 0
@@ -82,7 +83,8 @@ class Read:
         self.confirms = True
         """It only asks whether a collection has members that this node missed."""
         self.record: bytes | None = None
-        self.evicted = 0
+        self.evicted = self.unsettled = 0
+        self.flags = FLAG_UPDATE
         self.error: DynacacheError | None = None
         """Why too few replicas answered."""
         self.is_late = False
@@ -164,6 +166,8 @@ class Transaction:
         is_enough_here = update.is_own or (not must_read and is_enough(request, route, update.held))
         if read is None:
             if not self._shares_read(update) and not is_enough_here:
+                if request.operation in ACCUMULATING and not only_reads:
+                    self.reads.setdefault(key, Read()).flags |= FLAG_CREATE
                 self.want(key, level_of_read(request), marks=request.operation == TOUCH)
         elif not is_enough_here and (
             read.level < level_of_read(request) or (request.operation == TOUCH and not read.markings)
@@ -219,6 +223,8 @@ class Transaction:
             if not is_allowed:
                 raise read.error
             update.blind = True
+        else:
+            update.unsettled = read.unsettled
         update.is_read, update.evicted = True, read.evicted
         if update.stored is None:
             update.record = read.record
@@ -241,13 +247,14 @@ class Transaction:
                 read.markings += marks
                 site.reader.start(
                     self.connection, self.rid, key, self.partition, self.route, read.level, timeout_ms,
-                    partial(self._read_done, read), FLAG_UPDATE | FLAG_EXTEND if marks else FLAG_UPDATE,
+                    partial(self._read_done, read), read.flags | FLAG_EXTEND if marks else read.flags,
                 )  # fmt: skip
         except DynacacheError as error:
             self.fail(error)
 
     def _read_done(self, read: Read, operation: ReadOperation, outcome: Concluded) -> None:
         read.record, read.evicted, read.error = outcome.record, operation.forgotten_until(), outcome.error
+        read.unsettled = operation.unsettled_until()
         if outcome.degraded and outcome.error is None:
             read.error = NotEnoughReplicas("too few complete replicas answered to decide the condition")
         read.is_late = operation.remaining_ms() < (0 if read.error is None else -self.timeout_ms)
