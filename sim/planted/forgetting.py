@@ -42,15 +42,18 @@ def _hot_keys_on_full_nodes() -> Scenario:
     return script.scenario()
 
 
-def _cut_off_during_touches() -> Scenario:
-    """A node is cut off while it extends TTLs. The keys are overwritten, and expire before it returns."""
+def _cut_off_during_touches(is_overwritten: bool) -> Scenario:
+    """A node is cut off while it extends TTLs. The keys are overwritten or read, and expire before it returns."""
     script = Script.of(clients=_TOUCHED_KEYS)
     owners = script.owners()
     for index, key in enumerate(script.keys_of(owners, _TOUCHED_KEYS)):
         about: dict[str, Any] = {"key": key, "client": index, "level": 3}
         script.set(1.0, ttl_s=1.5, **about)
         script.at(2.0 - (index + 1) * script.options.delay_mean_s / 2, OperationKind.TOUCH, ttl_s=600.0, **about)
-        script.set(8.0, ttl_s=2.0, **about)
+        if is_overwritten:
+            script.set(8.0, ttl_s=2.0, **about)
+        else:
+            script.get(8.0, **about)
         for at_s in (17.0, 19.0, 21.0):
             script.get(at_s, **about | {"level": 4})
     script.fault(2.0, "isolate", node=owners[0], duration_s=14.0)
@@ -87,7 +90,13 @@ BUGS = (
             Patch(operation, "marked", lambda _: lambda record: record),
             Patch(transaction, "lacks_mark", lambda _: lambda record: False),
         ),
-        _cut_off_during_touches, _has_touch_before_partition,
+        lambda: _cut_off_during_touches(True), _has_touch_before_partition,
+    ),
+    Bug(
+        "expiry is not confirmed", "I21",
+        "a TTL that only a disconnected node has extended revives a key that a quorum read found expired",
+        (Patch(operation, "confirmed", lambda _: lambda record, now_ms: record),),
+        lambda: _cut_off_during_touches(False), _has_touch_before_partition,
     ),
 )  # fmt: skip
 """Bugs in eviction and expiry."""

@@ -1,4 +1,4 @@
-"""Touches that are in flight when a network partition begins, on keys that are then overwritten with a short TTL.
+"""Touches that are in flight when a network partition begins, on keys that are then overwritten or left to expire.
 
 A coordinator that is cut off at the right moment is left with the only extended replica of the old value. Random
 operations and faults almost never meet that moment, so this workload brings its own partition.
@@ -18,7 +18,9 @@ from ..scenario.placement import owners_of
 from .operations import Operation, value_of
 
 _FIRST_NUMBER = 390_000
-_KEYS = 16
+_KEYS = 24
+_OVERWRITTEN_KEYS = 16
+"""The others are read once they have expired."""
 _TTL_S = 1.5
 _CUT_AT_S = 2.0
 _CUT_S = 14.0
@@ -27,7 +29,7 @@ _MESSAGE_DELAYS = (2, 5)
 
 
 def draw(options: Options, draws: Draws) -> tuple[Operation, ...]:
-    """Return a set, a touch and a later set of some keys that one node coordinates."""
+    """Return a set, a touch and a later set or get of some keys that one node coordinates."""
     if not options.touch_races:
         return ()
     node, names = _node(options, draws), (b"touched%d" % number for number in range(1_000))
@@ -35,13 +37,16 @@ def draw(options: Options, draws: Draws) -> tuple[Operation, ...]:
     operations: list[Operation] = []
     for index, key in enumerate(islice(keys, _KEYS)):
         stream = draws.stream("touch race", index)
+        last = OperationKind.SET if index < _OVERWRITTEN_KEYS else OperationKind.GET
         for at_s, kind, ttl_s in (
             (_CUT_AT_S - 1.0, OperationKind.SET, _TTL_S),
             (_CUT_AT_S - stream.uniform(*_MESSAGE_DELAYS) * options.delay_mean_s, OperationKind.TOUCH, 600.0),
-            (_CUT_AT_S + stream.uniform(0.2, _CUT_S / 2), OperationKind.SET, _TTL_S),
+            (_CUT_AT_S + stream.uniform(0.2, _CUT_S / 2), last, _TTL_S),
         ):
             number = _FIRST_NUMBER + len(operations)
-            arguments: dict[str, Any] = {"level": Level.STRICT_QUORUM.value, "ttl_s": ttl_s}
+            arguments: dict[str, Any] = {"level": Level.STRICT_QUORUM.value}
+            if kind is not OperationKind.GET:
+                arguments["ttl_s"] = ttl_s
             if kind is OperationKind.SET:
                 arguments["value"] = value_of(number, 20)
             client = index % options.clients
