@@ -12,7 +12,7 @@ from ..recording.history import HINT
 EXITS = frozenset({"crashed", "stopped", "halted"})
 """The machine events that end a process."""
 
-_RECOVERY_S = 10.0
+RECOVERY_S = 10.0
 """A fault counts as active for this long after it ends, while nodes reconnect and catch up."""
 _AFTER_STALL_S = 0.1
 """A stream delivers what it held up, and the replies arrive, within this time."""
@@ -40,7 +40,7 @@ class Conditions:
         """Extract them from a run."""
         start_s = evidence.start_s
         faults = [
-            (start_s + each.at_s, start_s + max(each.at_s, 0.0) + _length_s(each) + _RECOVERY_S, each)
+            (start_s + each.at_s, start_s + max(each.at_s, 0.0) + _length_s(each) + RECOVERY_S, each)
             for each in evidence.faults
         ]
         changes_s = [each.at_s for each in evidence.tables]
@@ -65,10 +65,14 @@ class Conditions:
                 return True
         return False
 
+    def is_faultless(self, begin_s: float, end_s: float) -> bool:
+        """Return whether an interval had no fault, ring change or state transfer."""
+        is_changing = any(begin_s - RECOVERY_S <= each <= end_s for each in self.changes_s)
+        return not (is_changing or self.active(begin_s, end_s))
+
     def is_healthy(self, begin_s: float, end_s: float, key: bytes | None = None) -> bool:
-        """Return whether an interval had no fault, ring change or state transfer, and no packet loss for a key."""
-        is_changing = any(begin_s - _RECOVERY_S <= each <= end_s for each in self.changes_s)
-        return not (is_changing or self.active(begin_s, end_s) or self.is_disturbed(key, begin_s, end_s))
+        """Return whether an interval was faultless, and had no packet loss for a key."""
+        return self.is_faultless(begin_s, end_s) and not self.is_disturbed(key, begin_s, end_s)
 
     def wrong_clock(self, begin_s: float, end_s: float | None) -> bool:
         """Return whether a clock was beyond the allowed skew at some time in an interval."""
@@ -85,7 +89,7 @@ def _disturbances(evidence: Evidence) -> dict[str, list[tuple[float, float]]]:
         suspected = [(each.subject, each.at_s) for each in evidence.membership if each.state != "alive"]
         hinted = [(each.place[len(HINT) :], each.at_s) for each in evidence.store_events if each.place]
         for node_id, at_s in (*suspected, *hinted):
-            spans.setdefault(node_id, []).append((at_s, at_s + _RECOVERY_S))
+            spans.setdefault(node_id, []).append((at_s, at_s + RECOVERY_S))
     return {host: _joined(each) for host, each in spans.items()}
 
 

@@ -3,7 +3,7 @@
 One operation *precedes* another if it returned before the other began, and one of these holds:
 
 - Each ran at a strict level, or on a healthy cluster at any level. If the first ran at ``one``, the cluster must have
-  stayed healthy in between.
+  stayed healthy in between. Packet loss does not count for a ``quorum`` operation that only owners served, in time.
 - They belong to one session, or to one attempt of a pipeline while no fault is active.
 - The first is a write at ``quorum`` or above, and the second is a final read.
 
@@ -16,7 +16,7 @@ from dynacache.types import Level
 
 from ..recording.evidence import Evidence
 from ..recording.history import OperationRecord, Outcome
-from .conditions import Conditions
+from .conditions import RECOVERY_S, Conditions
 
 _STRICT = (Level.STRICT_QUORUM, Level.ALL, Level.STRONG)
 
@@ -37,6 +37,15 @@ class Ordering:
         """Classify the operations of a run."""
         retries = {_sent_with(each) for each in evidence.history if each.metadata.get("attempts", 1) > 1}
         retried = frozenset(each.number for each in evidence.history if _sent_with(each) in retries)
+        sloppy_s = _sloppy_s(evidence, conditions)
+
+        def is_on_owners(each: OperationRecord) -> bool:
+            end_s = each.return_s or each.call_s
+            if each.level != Level.QUORUM or end_s - each.call_s >= evidence.options.read_timeout_ms / 1000:
+                return False
+            is_sloppy = any(each.call_s - RECOVERY_S <= at_s <= end_s for at_s in sloppy_s.get(each.key, ()))
+            return not is_sloppy and conditions.is_faultless(each.call_s, end_s)
+
         fresh = frozenset(
             each.number
             for each in evidence.history
@@ -44,7 +53,7 @@ class Ordering:
             or (
                 each.outcome is Outcome.OK
                 and each.number not in retried
-                and conditions.is_healthy(each.call_s, each.return_s or each.call_s, each.key)
+                and (is_on_owners(each) or conditions.is_healthy(each.call_s, each.return_s or each.call_s, each.key))
             )
         )
         return cls(conditions, fresh, retried, frozenset(each.number for each in evidence.final_reads))
@@ -91,6 +100,18 @@ def named(operation: OperationRecord) -> str:
     what = operation.arguments.get("call", operation.kind.value)
     within = "".join(f", in a {each}" for each in ("pipeline", "session") if each in operation.metadata)
     return f"operation {operation.number} ({what} at {Level(operation.level).name.lower()}{within})"
+
+
+def _sloppy_s(evidence: Evidence, conditions: Conditions) -> dict[bytes, list[float]]:
+    """Return, by key, when a fallback node stored it or one of its owners was suspected."""
+    suspected = [each for each in evidence.membership if each.state != "alive"]
+    found = {
+        key: [each.at_s for each in suspected if each.subject in owners] for key, owners in conditions.owners.items()
+    }
+    for event in evidence.store_events:
+        if event.place and event.node_id not in evidence.owners.get(event.key, ()):
+            found.setdefault(event.key, []).append(event.at_s)
+    return found
 
 
 def _sent_with(operation: OperationRecord) -> object:
