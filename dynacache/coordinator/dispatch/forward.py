@@ -41,7 +41,7 @@ _GRACE_MS: Final = 200
 
 
 @dataclass(eq=False, slots=True)
-class _Forwarded(Pending):
+class Forwarded(Pending):
     """One forwarded request in flight."""
 
     forwarder: "Forwarder"
@@ -116,14 +116,27 @@ class Forwarder:
 
     def forward(
         self, client: ConnectionId, message: Message, timeout_ms: int, hops: int, slow_ms: int | None = None
-    ) -> None:
+    ) -> Forwarded:
         """Send a request on to a node that holds its key. Raises ``NotEnoughReplicas`` or ``NotReady``.
 
         A read that has no answer after ``slow_ms`` goes to the next node.
         """
         if hops >= self.settings.forward_hops and self._choices(message, hops) != [LOOPBACK]:
             raise NotReady(f"forwarded {hops} times without reaching an owner; the cluster topology is changing")
-        self._send(_Forwarded(self, client, message[1], list(message), hops, timeout_ms, slow_ms))
+        forwarded = Forwarded(self, client, message[1], list(message), hops, timeout_ms, slow_ms)
+        self._send(forwarded)
+        return forwarded
+
+    def follow(self, first: Forwarded, client: ConnectionId, message: Message) -> None:
+        """Send a write where another one on its key, with the same timeout, has gone in this turn."""
+        fields, connection = list(message), first.connection
+        fields[2] = first.message[2]
+        forwarded = Forwarded(
+            self, client, message[1], fields, first.hops, first.timeout_ms, None, connection, [connection]
+        )
+        self.turn.counters.forwarded += 1
+        forwarded.request_id = self.in_flight.add(forwarded, first.timeout_ms + _GRACE_MS)
+        self._queue(forwarded)
 
     def earlier_owners(self, partition: int, hops: int, has_lease: bool = False) -> list[ConnectionId]:
         """Return the connections to the responsive owners that precede this node for a partition.
@@ -149,7 +162,7 @@ class Forwarder:
             if request is not None:
                 request.replied(connection, reply)
 
-    def again(self, forwarded: _Forwarded) -> None:
+    def again(self, forwarded: Forwarded) -> None:
         """Send a request to the next node after a connection loss, unless that could apply it twice."""
         message = forwarded.message
         is_read = message[0] == SCAN or only_reads(message)
@@ -166,7 +179,7 @@ class Forwarder:
             unsure = ConnectionLost("the connection to the key's coordinator closed, and no other node can be reached")
             self.turn.fail(forwarded.client, forwarded.rid, unsure if forwarded.uncertain else error)
 
-    def elsewhere(self, forwarded: _Forwarded) -> bool:
+    def elsewhere(self, forwarded: Forwarded) -> bool:
         """Send a refused request to the next node. Return False if there is none."""
         try:
             self._send(forwarded)
@@ -174,7 +187,7 @@ class Forwarder:
             return False
         return True
 
-    def repeat(self, forwarded: _Forwarded) -> bool:
+    def repeat(self, forwarded: Forwarded) -> bool:
         """Resend a request that was refused unread, keeping its deadline. Return False if no node is left."""
         choices = self._choices(forwarded.message, forwarded.hops)
         if not choices:
@@ -207,7 +220,7 @@ class Forwarder:
         has_lease = message[0] in LEASE_AT and len(message) > LEASE_AT[message[0]]
         return [*self.earlier_owners(partition, hops, has_lease), LOOPBACK]
 
-    def _send(self, forwarded: _Forwarded) -> None:
+    def _send(self, forwarded: Forwarded) -> None:
         choices = [each for each in self._choices(forwarded.message, forwarded.hops) if each not in forwarded.tried]
         if not choices:
             raise NotEnoughReplicas("no node that holds this key can be reached")
@@ -217,7 +230,7 @@ class Forwarder:
         forwarded.request_id = self.in_flight.add(forwarded, forwarded.timeout_ms + _GRACE_MS, forwarded.slow_ms)
         self._queue(forwarded)
 
-    def _queue(self, forwarded: _Forwarded) -> None:
+    def _queue(self, forwarded: Forwarded) -> None:
         message = list(forwarded.message)
         message[1] = forwarded.request_id
         if forwarded.connection == LOOPBACK:
@@ -231,7 +244,8 @@ def in_frames(messages: list[Message]) -> Iterator[list[Message]]:
     part: list[Message] = []
     size_bytes = 0
     for message in messages:
-        size = size_of(message)
+        is_number = len(message) == 3 and type(message[2]) is int
+        size = 0 if is_number or len(messages) == 1 else size_of(message)
         if part and size_bytes + size > ANSWERS_LIMIT_BYTES:
             yield part
             part, size_bytes = [], 0

@@ -354,8 +354,10 @@ class Gate:
 
     def _forward(self, connection: ConnectionId, message: Message, key: bytes, timeout_ms: int, hops: int) -> None:
         """Forward a request under the key that nodes use."""
-        self.forwarder.forward(connection, (*message[:2], key, *message[3:]), timeout_ms, hops)
+        forwarded = self.forwarder.forward(connection, (*message[:2], key, *message[3:]), timeout_ms, hops)
         self.key_order.begin(connection, message[1], (message[2],), FORWARDED)
+        if message[0] in ACCUMULATING:
+            self.coalescer.note_forward(message[2], forwarded)
 
     def _serve_general(self, connection: ConnectionId, message: Message, hops: int, follows: bool = False) -> None:
         """Serve any request. ``follows``: the previous one on its key was forwarded, so this one is too."""

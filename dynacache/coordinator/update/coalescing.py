@@ -5,7 +5,7 @@ the same level and timeout join it, from any connection. Any other request that 
 at once. Consecutive like operations become one call (``datatypes.combining``).
 
 Clients cannot tell: each write gets its own reply or error. If the combined change cannot be stored, the writes run
-one by one.
+one by one. A node that forwards such writes checks and routes only the first.
 """
 
 from collections.abc import Callable
@@ -14,8 +14,8 @@ from functools import partial
 from itertools import accumulate
 from typing import Any, Final
 
-from dynacache.coordinator.dispatch.forward import Forwarder
-from dynacache.coordinator.dispatch.key_order import WRITING
+from dynacache.coordinator.dispatch.forward import Forwarded, Forwarder
+from dynacache.coordinator.dispatch.key_order import FORWARDED, WRITING
 from dynacache.coordinator.dispatch.requests import Request
 from dynacache.coordinator.update.acknowledgements import ITSELF
 from dynacache.coordinator.update.transaction import Transaction
@@ -39,6 +39,10 @@ _ID_AT: Final = position(INCREMENT, "operation_id")
 _CALL_AT: Final = position(CALL, "call")
 _ARGUMENTS_AT: Final = position(CALL, "arguments")
 
+_AFTER_ARGUMENTS: Final = slice(_ARGUMENTS_AT + 1, None)
+_BEFORE_ID: Final = slice(_DELTA_AT + 1, _ID_AT)
+_AFTER_ID: Final = slice(_ID_AT + 1, None)
+
 
 class _Run:
     """Consecutive writes that differ only in their operand: the amount of an increment or the arguments of a call."""
@@ -53,21 +57,12 @@ class _Run:
 
     def take(self, connection: ConnectionId, message: Message) -> bool:
         """Add an unchecked request if it is like the first. Raises ``InvalidRequest`` for its arguments."""
-        first = self.message
-        if message[0] != first[0] or len(message) != len(first):
+        if not _is_like(message, self.message):
             return False
-        if message[0] == CALL:
-            arguments, rest = message[_ARGUMENTS_AT], _ARGUMENTS_AT + 1
-            if message[_CALL_AT] != first[_CALL_AT] or message[rest:] != first[rest:] or type(arguments) is not list:
-                return False
-            self.operands.append(OPERATIONS[self.request.call].check(arguments))
-        else:
-            delta, rest = message[_DELTA_AT], _DELTA_AT + 1
-            if type(delta) is not int or message[rest:_ID_AT] != first[rest:_ID_AT]:
-                return False
-            if len(message) > _ID_AT and message[_ID_AT + 1 :] != first[_ID_AT + 1 :]:
-                return False
-            self.operands.append(delta)
+        is_call = message[0] == CALL
+        self.operands.append(
+            OPERATIONS[self.request.call].check(message[_ARGUMENTS_AT]) if is_call else message[_DELTA_AT]
+        )
         self.senders.append((connection, message[1]))
         return True
 
@@ -99,8 +94,8 @@ class Coalescer:
     updater: Updater
     forwarder: Forwarder
     parse: Callable[[Message, int], tuple[Message, Request]]
-    gathered: dict[bytes, _Gathering] = field(default_factory=dict)
-    """By the key as it was sent."""
+    gathered: dict[bytes, _Gathering | Forwarded] = field(default_factory=dict)
+    """By the key as it was sent. For a key with another coordinator, the first write that was forwarded."""
 
     def start(self, connection: ConnectionId, message: Message, request: Request, partition: int) -> None:
         """Run or gather a write that holds its lane. One that others queue behind runs at once."""
@@ -112,6 +107,12 @@ class Coalescer:
             site.turn.at_end(self.flush)
         self.gathered[key] = _Gathering(connection, _Run(connection, message, request), partition)
 
+    def note_forward(self, key: bytes, forwarded: Forwarded) -> None:
+        """Let this turn's like writes follow a forwarded one without being checked and routed here."""
+        if not self.gathered:
+            self.updater.site.turn.at_end(self.flush)
+        self.gathered.setdefault(key, forwarded)
+
     def offer(self, connection: ConnectionId, message: Message, hops: int) -> bool:
         """Let an unchecked request join, or else run the writes that it must follow. Return whether it has joined."""
         kind = message[0]
@@ -119,14 +120,17 @@ class Coalescer:
             gathering = self.gathered.get(message[2])
             if gathering is None:
                 return False
+            if isinstance(gathering, Forwarded):
+                return self._follow(gathering, connection, message, hops)
             if self._join(gathering, connection, message, hops):
                 return True
         elif kind in (STAMP, PING):
             return False
         for key in keys_of(message) or list(self.gathered):
             gathering = self.gathered.get(key)
-            if gathering is not None and connection in gathering.holders:
-                self._run(self.gathered.pop(key))
+            if isinstance(gathering, _Gathering) and connection in gathering.holders:
+                del self.gathered[key]
+                self._run(gathering)
         return False
 
     def flush(self) -> None:
@@ -134,7 +138,20 @@ class Coalescer:
         gatherings = list(self.gathered.values())
         self.gathered.clear()
         for gathering in gatherings:
-            self._run(gathering)
+            if isinstance(gathering, _Gathering):
+                self._run(gathering)
+
+    def _follow(self, first: Forwarded, connection: ConnectionId, message: Message, hops: int) -> bool:
+        order, rid, key = self.updater.site.key_order, message[1], message[2]
+        lanes = order.lanes.get(connection)
+        lane = lanes.get(key) if lanes else None
+        if lane is not None and (lane.queue or lane.mode != FORWARDED or lane.turn != order.turn):
+            return False
+        if hops != first.hops or type(rid) is not int or not _is_like(list(message), first.message):
+            return False
+        self.forwarder.follow(first, connection, message)
+        order.begin(connection, rid, (key,), FORWARDED)
+        return True
 
     def _join(self, gathering: _Gathering, connection: ConnectionId, message: Message, hops: int) -> bool:
         site, rid = self.updater.site, message[1]
@@ -142,7 +159,8 @@ class Coalescer:
         if is_new and message[2] in site.key_order.lanes.get(connection, ()):
             return False
         if gathering.count >= _LIMIT_COUNT:
-            self._run(self.gathered.pop(message[2]))
+            del self.gathered[message[2]]
+            self._run(gathering)
             return False
         # An owner that is not the first takes some writes and forwards others.
         if type(rid) is not int or (gathering.count == 1 and self.forwarder.earlier_owners(gathering.partition, 0)):
@@ -168,6 +186,18 @@ class Coalescer:
             Single(self.updater, run.senders[0][0], run.request, gathering.partition).run()
         else:
             _Coalesced(self.updater, gathering).run()
+
+
+def _is_like(message: Message, first: Message) -> bool:
+    """Return whether an unchecked write differs from a checked one only in its operand and its ids."""
+    if message[0] != first[0] or len(message) != len(first):
+        return False
+    if message[0] == CALL:
+        is_same_call = message[_CALL_AT] == first[_CALL_AT] and type(message[_ARGUMENTS_AT]) is list
+        return is_same_call and message[_AFTER_ARGUMENTS] == first[_AFTER_ARGUMENTS]
+    if type(message[_DELTA_AT]) is not int or message[_BEFORE_ID] != first[_BEFORE_ID]:
+        return False
+    return message[_AFTER_ID] == first[_AFTER_ID]
 
 
 def _may_wait(request: Request) -> bool:

@@ -184,6 +184,18 @@ def test_writes_from_many_connections_are_replicated_as_one_change():
     assert write[6][::2] == [A, B]
 
 
+def test_forwarded_writes_from_many_connections_keep_their_replies_and_survive_a_refusal():
+    cluster = FakeCluster()
+    first, second, _ = cluster.owners(A)
+    for is_refused, start in ((False, 0), (True, 10)):
+        cluster.nodes[first].cluster.is_stopping = is_refused
+        replies = cluster.ask_many(second, [[INCREMENT, A, 1] for _ in range(10)])
+        assert [reply[2] - start for reply in replies] == list(range(1, 11))
+    cluster.nodes[first].cluster.is_stopping = False
+    ((_, forward),) = from_many(cluster, second, [[INCREMENT, A, number] for number in range(20)]).shared
+    assert [message[3] for message in forward[4]] == list(range(20))
+
+
 def test_each_connection_gets_its_own_reply_or_error():
     cluster = FakeCluster(1, copies=1)
     requests = [[INCREMENT, A, 2**63 - 3], [INCREMENT, A, 1], [INCREMENT, A, 5], call(A, "set.add", [b"x"])]
