@@ -120,9 +120,10 @@ def _complete(original: Callable[..., None]) -> Callable[..., None]:
 def _reads_after_loss() -> Scenario:
     """One owner missed a write, another lost its memory; only the third still knows."""
     script = Script.of(hint_settle_s=40.0, healing=False)
-    first, last, _ = owners = script.owners()
+    first, last, third = owners = script.owners()
     script.part(1.0, 9.0, [last])
     script.fault(4.5, "crash", node=first, down_s=0.5)
+    script.between(14.5, 19.0, [first], [third])  # so that the reads ask the owner that missed the writes
     for step, key in enumerate(script.keys_of(owners, 12)):
         script.set(2.0 + step / 10, level=3, key=key)
         script.get(15.0 + step / 5, level=3, key=key)
