@@ -54,14 +54,14 @@ def _pipeline() -> Scenario:
 
 def skewed_sets(level: int = _STRICT, **options: Any) -> Scenario:
     """An owner with a fast clock accepts a set. Just afterwards, an owner that has not seen it accepts the next."""
-    script = Script.of(hint_settle_s=40.0, healing=False, **options)
+    script = Script.of(hint_settle_s=40.0, healing=False, replica_timeout_ms=50, **options)
     behind, ahead, last = script.owners()
     script.fault(0.2, "clock_offset", node=ahead, offset_ms=400, duration_s=9.0)
     script.hide(0.0, 6.0, 0, [behind])
     script.get(1.2)  # the client learns to avoid the owner that it cannot reach
-    script.cut(2.9, 3.2, [ahead, last], [behind])
+    script.cut(2.9, 3.3, [ahead, last], [behind])
     script.set(3.0, level=level)
-    script.set(3.05, client=1, level=level)
+    script.set(3.2, client=1, level=level)
     script.get(7.0, client=1, level=level)
     return script.scenario()
 

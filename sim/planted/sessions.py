@@ -64,13 +64,13 @@ def _one_behind(*, forgets: bool = False) -> Scenario:
 
 def _slow_clock() -> Scenario:
     """A session writes at an owner whose clock is ahead, and at once again at one that has heard of neither."""
-    script = Script.of(hint_settle_s=40.0, healing=False)
+    script = Script.of(hint_settle_s=40.0, healing=False, replica_timeout_ms=50)
     behind, ahead, last = script.owners()
     script.fault(0.2, "clock_offset", node=ahead, offset_ms=400, duration_s=9.0)
     script.hide(1.0, 6.0, 0, [behind])
     script.cut(2.9, 3.4, [ahead, last], [behind])
     script.set(2.0, session=0)  # it waits a second for the owner that it cannot reach
-    script.set(3.05, client=1, session=0)
+    script.set(3.2, client=1, session=0)
     for step in range(3):
         script.get(7.0 + step, client=step % 2, session=0)
     return script.scenario(10.0)
