@@ -10,5 +10,5 @@ def advance(walk: Iterator[int], budget: int) -> int:
     """Take steps until the budget is spent; return the work done. Less than the budget means that the walk ended."""
     done = 0
     while done < budget and (work := next(walk, None)) is not None:
-        done += work
+        done += work or 2  # A batch may be empty.
     return done
