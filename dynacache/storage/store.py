@@ -293,6 +293,7 @@ class Store:
                 trees.leaves[shard][prefix >> trees.drops[shard]] ^= difference
             except IndexError:
                 growth += trees.plant(shard, prefix, difference)
+            trees.roots[shard] ^= difference
             trees.journal.append(shard << PREFIX_BITS | prefix)
         budget.used_bytes = used_bytes = budget.used_bytes + growth
         if self.on_change is not None:

@@ -5,7 +5,7 @@ use of an entry is ``cells[slot] = steps[cells[slot]]``, where ``steps`` is the 
 is the same for all policies. Uses are not counted in the entries, because other replicas report them by hash alone.
 
 Keys that share a cell cost LRU up to two points of hit ratio with few cells per entry and half a point with many, so
-the array has four to eight cells per entry, and more while it is small. It doubles by copying itself.
+the array has four to eight cells per entry, and more while it is small. It doubles by copying itself, in steps.
 """
 
 from collections import deque
@@ -20,7 +20,7 @@ LEAST_CELLS: Final = 1 << 17
 """Cells of a policy before it grows, where the limit has room for them."""
 
 MOST_CELLS: Final = 1 << 24
-"""Cells beyond which a policy does not grow, because copying more would be a pause."""
+"""Cells beyond which a policy does not grow."""
 
 PATIENCE_COUNT: Final = 256
 """Entries that one search for victims may examine and keep."""
@@ -32,6 +32,7 @@ READS_LIMIT: Final = 32_768
 """Reads that wait to be reported. They take a megabyte."""
 
 _CELLS_AN_ENTRY: Final = 4
+_COPIED_CELLS: Final = 1 << 20
 _BYTES_A_FIRST_CELL: Final = 16
 _BYTES_A_CELL: Final = 32
 
@@ -86,13 +87,15 @@ class EvictionPolicy:
             cells[slot] = steps[cells[slot]]
 
     def grow(self) -> int:
-        """Double the cells if there are too few; return the growth in bytes."""
-        size = len(self.cells)
-        if size >= self._cell_limit or self.count * _CELLS_AN_ENTRY <= size:
+        """Take a step of doubling the cells if there are too few; return the growth in bytes."""
+        size, cells = self.mask + 1, self.cells
+        if len(cells) == size and (size >= self._cell_limit or self.count * _CELLS_AN_ENTRY <= size):
             return 0
-        self.cells *= 2
-        self.mask = 2 * size - 1
-        return size
+        copied, part = len(cells) - size, min(size, _COPIED_CELLS)
+        cells += cells[copied : copied + part]
+        if len(cells) == 2 * size:
+            self.mask = 2 * size - 1
+        return part
 
 
 def _power_of_two(number: int) -> int:

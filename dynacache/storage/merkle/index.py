@@ -108,6 +108,7 @@ class MerkleIndex:
         if difference:
             prefix = hashed >> trees.prefix_shift & PREFIX_MASK
             trees.leaves[shard][prefix >> trees.drops[shard]] ^= difference
+            trees.roots[shard] ^= difference
             trees.journal.append(shard << PREFIX_BITS | prefix)
 
     def settle(self, count: int = PENDING_LIMIT_COUNT) -> bool:

@@ -3,8 +3,7 @@
 A tree is a flat array of ``2**level`` leaves. A leaf is the XOR of the contributions of its records and ghosts, and the
 root is the XOR of all leaves. A key's leaf is given by the top bits of its *prefix*: the ``PREFIX_BITS`` of its hash
 below the partition's bits. *Folding* XORs neighbouring leaves to give the next lower level, so trees of different sizes
-can be compared. There are no inner nodes: a write updates one leaf and appends to a journal, and roots are computed on
-demand.
+can be compared. There are no inner nodes: a write updates one leaf and the root, and appends to a journal.
 
 ``changed`` names each position altered by a write, a merge or a discarded ghost. Removals that every replica makes in
 the same second are not included.
@@ -17,8 +16,6 @@ import sys
 from array import array
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from functools import reduce
-from operator import xor
 from typing import Final
 
 from pyroaring import BitMap
@@ -37,8 +34,6 @@ GROWTH_COST: Final = 3
 """An entry that is added to a growing tree counts as so many looked at, as its record has to be digested."""
 
 _GROWTH_LEAVES: Final = 4
-_SUMMED_LEVEL: Final = 6
-"""Up to this level, XORing the leaves one by one is faster than folding them."""
 
 _JOURNAL_COUNT: Final = 4_096
 """Changes that the journal may have before clean-up shortens it by so many a slice: a few tenths of a millisecond."""
@@ -107,7 +102,7 @@ class Trees:
     """By shard: by how many bits a prefix is shifted right to give its place in ``leaves``."""
 
     journal: "array[int]" = field(default_factory=lambda: array("I"))
-    """``shard << PREFIX_BITS | prefix`` of changes whose roots have not been brought up to date."""
+    """``shard << PREFIX_BITS | prefix`` of changes that are not yet in ``changed``."""
 
     _noted: BitMap = field(default_factory=BitMap)
     """What was taken out of the journal lest it grow for ever."""
@@ -119,9 +114,8 @@ class Trees:
     prefix_shift: int = field(init=False)
     """``hash >> prefix_shift & PREFIX_MASK`` is the prefix of a key's hash."""
 
-    _roots: "array[int]" = field(default_factory=lambda: array("Q"))
-    _outdated: set[int] = field(default_factory=set)
-    """Shards whose root is not that of their leaves."""
+    roots: "array[int]" = field(default_factory=lambda: array("Q"))
+    """By shard, the XOR of its leaves."""
 
     _growth: _Growth | None = None
 
@@ -130,7 +124,7 @@ class Trees:
 
     def extend(self, shards: int) -> None:
         """Add ``shards`` empty trees."""
-        self._roots.extend([0] * shards)
+        self.roots.extend([0] * shards)
         self.leaves.extend([_NONE] * shards)
         self.drops.extend([PREFIX_BITS - LEAST_LEVEL] * shards)
 
@@ -145,10 +139,9 @@ class Trees:
             self.leaves[shard][prefix >> self.drops[shard]] ^= difference
         except IndexError:
             growth = self.plant(shard, prefix, difference)
+        self.roots[shard] ^= difference
         if marked:
             self.journal.append(shard << PREFIX_BITS | prefix)
-        else:
-            self._roots[shard] ^= difference
         return growth
 
     def toggle_many(self, shard: int, prefixes: Sequence[int], differences: Iterable[int]) -> None:
@@ -156,16 +149,15 @@ class Trees:
         leaves, drop = self.leaves[shard], self.drops[shard]
         for prefix, difference in zip(prefixes, differences, strict=True):
             leaves[prefix >> drop] ^= difference
+            self.roots[shard] ^= difference
         self.journal.extend(map((shard << PREFIX_BITS).__or__, prefixes))
 
     def leave(self, shards: Iterable[int], hashes: Iterable[int], contributions: Iterable[int]) -> None:
         """Take entries out whose time has come, each by its shard, the hash of its key and what it contributes."""
-        leaves, drops, roots, shift = self.leaves, self.drops, self._roots, self.prefix_shift
-        outdated = self._outdated
+        leaves, drops, roots, shift = self.leaves, self.drops, self.roots, self.prefix_shift
         for shard, hashed, contribution in zip(shards, hashes, contributions, strict=True):
             leaves[shard][(hashed >> shift & PREFIX_MASK) >> drops[shard]] ^= contribution
-            if shard not in outdated:
-                roots[shard] ^= contribution
+            roots[shard] ^= contribution
 
     def plant(self, shard: int, prefix: int, difference: int) -> int:
         """Make the leaves of a shard that had none, the first entry's in place; return the growth in bytes."""
@@ -177,7 +169,7 @@ class Trees:
         self.size_bytes += growth
         return growth
 
-    # Roots.
+    # Changes and digests.
 
     @property
     def has_work(self) -> bool:
@@ -193,40 +185,16 @@ class Trees:
             del self.journal[-taken:]
 
     def write_up(self) -> None:
-        """Empty the journal: note what has changed, and which roots are out of date."""
+        """Empty the journal into ``changed``."""
         if not self.journal and not self._noted:
             return
         changed = self._noted | BitMap(self.journal)
         self.journal, self._noted = array("I"), BitMap()
         self.changed |= changed
-        outdated, shard, last = self._outdated, changed.min() >> PREFIX_BITS, changed.max() >> PREFIX_BITS
-        outdated.add(shard)
-        while shard < last:
-            shard = changed.next_set_bit(shard + 1 << PREFIX_BITS) >> PREFIX_BITS
-            outdated.add(shard)
 
     def root(self, shard: int) -> int:
         """Return the XOR of all leaves of a shard."""
-        self.write_up()
-        if shard in self._outdated:
-            self._outdated.discard(shard)
-            self._roots[shard] = self._sum_of(shard)
-        return self._roots[shard]
-
-    @property
-    def roots(self) -> "array[int]":
-        """The roots of all shards as they are now, not to be changed."""
-        self.write_up()
-        for shard in self._outdated:
-            self._roots[shard] = self._sum_of(shard)
-        self._outdated.clear()
-        return self._roots
-
-    def _sum_of(self, shard: int) -> int:
-        leaves = self.leaves[shard]
-        if len(leaves) > 1 << _SUMMED_LEVEL or self._growth is not None:
-            leaves = self.folded(shard, min(_SUMMED_LEVEL, self.level(shard)))
-        return reduce(xor, leaves, 0)
+        return self.roots[shard]
 
     def level(self, shard: int) -> int:
         """Return the level at which a tree can be compared."""
@@ -259,13 +227,11 @@ class Trees:
 
     def clear(self, shard: int) -> int:
         """Make a tree that of an empty shard; return the growth in bytes. Everything in it counts as changed."""
-        self.write_up()
-        self._outdated.discard(shard)
         before = self.size_bytes
         self.size_bytes -= self._shard_bytes(shard)
         if self._growth is not None and self._growth.shard == shard:
             self._growth = None
-        self._roots[shard] = 0
+        self.roots[shard] = 0
         self.leaves[shard] = _NONE
         self.drops[shard] = PREFIX_BITS - LEAST_LEVEL
         self.changed.add_range(shard << PREFIX_BITS, (shard + 1) << PREFIX_BITS)

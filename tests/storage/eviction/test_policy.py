@@ -4,8 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.storage.eviction.policy import LEAST_CELLS, EvictionPolicy
 from dynacache.storage.merkle.contributions import key_hash
-from tests.storage.builders import key_of
+from tests.storage.builders import key_of, table_of
 from tests.storage.eviction.stores import POLICIES, Store
 
 STEPS = st.lists(
@@ -86,3 +87,13 @@ def test_cells_double_with_the_entries_up_to_a_share_of_the_limit_and_keep_their
     for number in range(1_000):
         small.insert(key_of(number))
     assert len(small.policy.cells) == 1_024
+
+
+def test_many_cells_double_in_steps_and_keep_their_counts():
+    policy = EvictionPolicy(table_of()[0], 1 << 30)
+    policy.main.count = 1 << 20
+    policy.cells[5] = 3
+    steps = list(iter(policy.grow, 0))
+    assert max(steps) == 1 << 20
+    assert len(policy.cells) == policy.mask + 1 == LEAST_CELLS + sum(steps) == 1 << 22
+    assert set(policy.cells[5::LEAST_CELLS]) == {3}
