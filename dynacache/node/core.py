@@ -70,6 +70,7 @@ from dynacache.events import (
     Writable,
 )
 from dynacache.gateway.resp.commands import interpreter_of
+from dynacache.gateway.resp.lua.scripts import Scripts
 from dynacache.gateway.resp.programs import LANGUAGE
 from dynacache.node.admin.backups import Backups
 from dynacache.node.admin.commands import Commands
@@ -93,6 +94,7 @@ from dynacache.node.quarantine import Quarantine
 from dynacache.node.questions import Questions
 from dynacache.node.rehoming import Rehoming
 from dynacache.node.repair_port import NodeRepairPort
+from dynacache.node.scripts import ScriptSharing
 from dynacache.node.strong import Strong
 from dynacache.node.upkeep import Upkeep
 from dynacache.persistence.tables import DurableTables
@@ -107,7 +109,7 @@ from dynacache.storage.engine import Engine
 from dynacache.types import Instant, NodeId, Role
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock
-from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, FORWARD_REPLY, GET_HITS, REPORT
+from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, FORWARD_REPLY, GET_HITS, REPORT, SCRIPT, SCRIPTS
 
 _TICK_S: Final = 0.05
 """Housekeeping (links, hints, clean-up, operation ids) runs at most this often."""
@@ -172,6 +174,7 @@ class Node:
         self.programs = Programs(Tokens(self.catalogue), self.push.channels)
         self.interpreters = self.programs.interpreters
         self.redis_commands = interpreter_of(self.config, self.random)
+        self.scripts = self.redis_commands.state["scripts"] = Scripts()
         self.interpreters[LANGUAGE] = self.redis_commands.run
         self._build_coordinator(founded_ms=now.wall_ms if complete else 0)
         self.strong = Strong(
@@ -308,10 +311,12 @@ class Node:
         caller = Caller(turn, self.local, in_flight, settings, self.random, self.reader)
         scanner = Scanner(turn, cluster, self.engine, in_flight, settings, self.namespaces, self.forwarder)
         hits = Hits(cluster, settings, self.namespaces, self.key_order, self.reader, self.observed.sample_hits)
+        sharing = ScriptSharing(self.scripts, self.members, self.questions, settings.replica_timeout_ms)
         handlers: dict[int, Handler] = {
             **self.strong.client_handlers(scanner.serve, self.invalidator.serve),
             **self.push.served(),
             GET_HITS: hits.serve,
+            SCRIPT: sharing.serve,
         }
         self.gate = Gate(
             turn, cluster, self.local, settings, self.namespaces, self.key_order, self.reader, self.writer,
@@ -324,6 +329,7 @@ class Node:
             self.catalogue_sync, self.lag, screen,
         )  # fmt: skip
         self.peer_messages.handlers |= self.strong.peer_handlers()
+        self.peer_messages.handlers[SCRIPTS] = lambda link, peer, message, now: sharing.serve_peer(link, message)
 
     def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
         """Take one turn's inputs and messages; return what to do. ``now`` never goes back on the monotonic clock."""

@@ -106,7 +106,7 @@ _SCOPES: Final[dict[int, Scope]] = {
     kinds.INVALIDATE: _invalidation,
     kinds.LISTEN: _channels,
     kinds.TRACK: NO_KEYS,  # it receives only the keys that the token covers
-    **dict.fromkeys((kinds.PING, kinds.EVENTS, kinds.UNSUBSCRIBE), NO_KEYS),
+    **dict.fromkeys((kinds.PING, kinds.EVENTS, kinds.UNSUBSCRIBE, kinds.SCRIPT), NO_KEYS),
 }
 _USE_SUBSCRIPTION: Final = (kinds.LISTEN, kinds.EVENTS, kinds.UNSUBSCRIBE)
 
@@ -145,6 +145,8 @@ def authorize(grant: Grant, message: Message, may_use: MayUse) -> None:
             rule = _READ_KEY
         elif kind == kinds.SCAN and (field_of(message, "flags") or 0) & ~kinds.FLAG_ONE_PARTITION:
             rule = _OPERATOR  # a backup
+        elif kind == kinds.SCRIPT and message[2] == "flush":
+            rule = Rule(WRITE, NO_KEYS)
         if (
             rule is not None
             and grant.role >= rule.role

@@ -24,7 +24,7 @@ from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
 from dynacache.cluster.placement.checks import WireValueError
 from dynacache.cluster.placement.identity import location, shortened
 from dynacache.config import Config
-from dynacache.entropy import draw_incarnation, draw_nonce, draw_random, instant_now, monotonic_now
+from dynacache.entropy import draw_incarnation, draw_nonce, draw_random, instant_now, monotonic_now, processor_now
 from dynacache.errors import (
     AddressInUse,
     AuthenticationFailed,
@@ -276,6 +276,7 @@ class Server:
             self._fail(outcome.error)
             return
         node, disk = self._make_node(outcome), self.disk
+        node.scripts.cpu_s = processor_now
         if disk is not None:
             self.loop.replace_core(BootstrapCore(self.bootstrap, self._driver.changed))
             try:

@@ -28,7 +28,7 @@ DONE                  rid, applied, metadata=nil
 NUMBER                rid, value, metadata=nil
 BATCHED               rid, nil, [answer without its rid, ...], metadata=nil; or, where conditions do not hold and
                       nothing was done, rid, [place of such a request, ...], [], metadata=nil
-RESULT                rid, what the operation returns, metadata=nil; answers a CALL or a TRANSACT
+RESULT                rid, what the operation returns, metadata=nil; answers a CALL, a TRANSACT or a SCRIPT
 ERROR                 rid, code, text; under the rid 0 it says why the connection is about to be closed
 REPORTED              rid, map
 PONG                  rid
@@ -81,6 +81,8 @@ PAXOS                 request_id, clock, epoch, the acceptor's generation, diges
 PAXOS_REPLY           request_id, clock, answers (nil: another epoch or generation), fraction of its memory in use
 PAXOS_STATUS          incarnation, generation, configuration ([epoch, members, previous members] or nil)
 HOLDS                 request_id, clock, namespace; answered by PAXOS_REPLY with whether the store has a key of it
+SCRIPTS               request_id, clock, action, argument; a SCRIPT for this node alone (version 3)
+SCRIPTS_REPLY         request_id, clock, the text that was found or nil
 CLOCK                 number; asks what the answerer's wall clock shows
 CLOCKED               number, wall clock (ms)
 CATALOGUE             request_id (0: no answer is waited for), clock, incarnation, number of the change before, of the
@@ -245,9 +247,13 @@ PAXOS_REPLY: Final = 90
 PAXOS_STATUS: Final = 91
 HOLDS: Final = 92
 
+SCRIPT: Final = 96
+SCRIPTS: Final = 97
+SCRIPTS_REPLY: Final = 98
+
 PEER_MESSAGES: Final = frozenset(
     {
-        *(PAXOS, PAXOS_REPLY, PAXOS_STATUS, HOLDS),
+        *(PAXOS, PAXOS_REPLY, PAXOS_STATUS, HOLDS, SCRIPTS, SCRIPTS_REPLY),
         *(WRITE, WRITE_ACK, READ, READ_REPLY, FORWARD, FORWARD_REPLY, STALE_TABLE, TABLE, MEMBERSHIP),
         *(FENCE, FENCED, COMPARE, COMPARED, ENTRIES, DIFFERENCES, RECORDS, PULL, PAGE),
         *(CLOCK, CLOCKED, CATALOGUE, CATALOGUE_TAKEN, CATALOGUE_PULL, CATALOGUE_PAGE, TOUCHED, LAG, LAG_REPLY),

@@ -200,6 +200,13 @@ _ROWS: Final = (
     RequestType(kinds.EVENTS, "events", dict(subscription=..., taken=..., wait_ms=0), _READ),
     # Answered by DONE, which says whether the node knew the subscription.
     RequestType(kinds.UNSUBSCRIBE, "unsubscribe", dict(subscription=...), _READ),
+    # On the Lua scripts of all reachable nodes: "load" with a text, "find" with a SHA-1 digest in hex, or "flush",
+    # which needs the write role. Answered by RESULT with the text that was found, or nil (version 3).
+    RequestType(
+        kinds.SCRIPT, "script",
+        dict(action=..., argument=None),
+        _READ, reply=ReplySize.UNKNOWN, carries_data=True,
+    ),
     # Answered by REPORTED.
     RequestType(kinds.REPORT, "report", dict(topic=..., argument=None), _BY_NAME, reply=ReplySize.UNKNOWN),
     # An operator's command, with a map of arguments. Answered by REPORTED.

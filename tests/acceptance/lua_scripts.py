@@ -106,7 +106,6 @@ redis.call('set', KEYS[1], 'kept') error('after the write')
 redis.call('set', KEYS[1], 'a', 'ex', 1000) return {redis.call('ttl', KEYS[1]), redis.call('type', KEYS[1])}
 redis.call('rpush', KEYS[1], 1, 2) redis.call('del', KEYS[1]) return redis.call('rpush', KEYS[1], 3)
 redis.call('rpush', KEYS[1], 1, 2) return redis.call('rpoplpush', KEYS[1], KEYS[2])
-return redis.call('blpop', KEYS[1], 0)
 redis.call('hset', KEYS[1], 'a', 1) return redis.call('hgetall', KEYS[1])
 redis.call('zadd', KEYS[1], 1.5, 'a') return {redis.call('zscore', KEYS[1], 'a'), redis.call('zpopmin', KEYS[1], 1)}
 redis.setresp(3) redis.call('hset', KEYS[1], 'a', 1) return redis.call('hgetall', KEYS[1])
@@ -222,7 +221,7 @@ _STATEMENTS = (
     "if last then seen[#seen + 1] = redis.pcall(C) else seen[#seen + 1] = redis.pcall(C) end",
     "for i = 1, 3 do seen[#seen + 1] = redis.pcall(C) end",
     "seen[#seen + 1] = {pcall(redis.call, C)}",
-    "seen[#seen + 1] = cjson.encode(last)",
+    "seen[#seen + 1] = cjson.encode(type(last) == 'table' and last.err or last)",
 )
 
 

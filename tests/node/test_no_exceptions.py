@@ -45,6 +45,7 @@ def requests(key):
         [m.SUBSCRIBE, key[:-3], 15, 1],
         [m.LISTEN, 2, key[:-3], [b"news"], [b"n*"], False],
         [m.TRACK, 3],
+        [m.SCRIPT, "load", b"return 1"],
         [m.PUBLISH, key, 0, b"\1", bytes(16)],
         [m.EVENTS, 2, 0, 10],
         [m.UNSUBSCRIBE, 2],

@@ -78,6 +78,9 @@ KINDS = {
     "PAXOS_REPLY": 90,
     "PAXOS_STATUS": 91,
     "HOLDS": 92,
+    "SCRIPT": 96,
+    "SCRIPTS": 97,
+    "SCRIPTS_REPLY": 98,
 }
 
 

@@ -28,6 +28,7 @@ RELEASED = {
     m.TRACK: "subscription",
     m.EVENTS: "subscription taken wait_ms",
     m.UNSUBSCRIBE: "subscription",
+    m.SCRIPT: "action argument",
     m.REPORT: "topic argument",
     m.COMMAND: "name arguments",
 }

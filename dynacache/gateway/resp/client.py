@@ -7,6 +7,7 @@ from typing import Any, Protocol
 
 from dynacache.coordinator.push.channels import Channels
 from dynacache.events import Message
+from dynacache.gateway.resp.lua.scripts import Scripts
 from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.replies import CommandError
 from dynacache.gateway.resp.routing import Pins
@@ -41,6 +42,9 @@ class Host(Protocol):
 
     def has_transactions(self) -> bool:
         """Return whether every member of the cluster can run transactions."""
+
+    def scripts(self) -> Scripts:
+        """Return the node's Lua scripts."""
 
     def is_open(self) -> bool:
         """Return whether clients need no password."""

@@ -15,6 +15,7 @@ from dynacache.events import Message, Note
 from dynacache.gateway.resp.client import Client, Shared
 from dynacache.gateway.resp.commands.connection import REDIS_VERSION
 from dynacache.gateway.resp.connections import RespListener
+from dynacache.gateway.resp.lua.scripts import Scripts
 from dynacache.gateway.resp.mapping import DATABASES, namespace_of_database
 from dynacache.gateway.resp.subscriptions import Change, Subscriptions
 from dynacache.gateway.security import local_client
@@ -99,6 +100,10 @@ class RespService:
         """Return whether every member of the cluster can run transactions."""
         node = self._server.node
         return node is not None and node.cluster.version >= 3
+
+    def scripts(self) -> Scripts:
+        """Return the node's Lua scripts."""
+        return self.node.scripts
 
     def is_open(self) -> bool:
         """Return whether clients need no password."""

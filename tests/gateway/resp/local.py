@@ -125,6 +125,9 @@ class Local:
     def has_transactions(self):
         return self.is_upgraded
 
+    def scripts(self):
+        return self.node.scripts
+
     def is_open(self):
         return True
 

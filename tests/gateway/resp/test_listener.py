@@ -106,7 +106,7 @@ def test_an_oversized_length_is_refused_after_the_earlier_replies(link):
     assert link.lines.read().startswith(b"+OK\r\n-ERR Protocol error: invalid bulk length: a command can have at most")
 
 
-@pytest.mark.parametrize("command", ["EVAL return 0", "XADD s * a b", "GEOADD g 1 1 a", "CONFIG SET a b"])
+@pytest.mark.parametrize("command", ["FCALL f 0", "XADD s * a b", "GEOADD g 1 1 a", "CONFIG SET a b"])
 def test_what_is_not_supported_says_so(link, command):
     assert "supported" in error_of(link(command))
 

@@ -149,6 +149,14 @@ def test_numbers_that_overflow_in_c_are_refused(lua):
         assert "out of range" in run(lua, text).text
 
 
+def test_functions_that_can_overflow_the_stack_are_refused(lua):
+    before = "local t = {'a', 1.5} local function g(...) return t, t[1] == true, t[2] == nil, ... end\n"
+    assert run(lua, before + "return (function(a, b, c, ...) return select('#', ...) end)()") == 0
+    assert run(lua, before + "return (function(a, b, c, d, ...) return arg end)(1, 2, 3, 4, 5)") == [5]
+    with pytest.raises(CommandError, match=r"user_script:2: .* only 3 parameters"):
+        run(lua, before + "return function() return function(a, b, c, d, ...) return ... end end")
+
+
 def test_the_size_of_a_script_is_limited(lua):
     with pytest.raises(CommandError, match="at most 524288 bytes"):
         Source(b" " * (SCRIPT_LIMIT_BYTES + 1))

@@ -30,12 +30,12 @@ pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("secured"), pytest.
 KEY = "mine:key"
 ROLES = ("read", "write", "admin")
 KEYLESS = {
-    *("PING", "TRACK", "GET /metrics", "GET /api/v1/cache/stats", "GET /openapi.json"),
+    *("PING", "TRACK", "SCRIPT", "GET /metrics", "GET /api/v1/cache/stats", "GET /openapi.json"),
     *(f"report {topic}" for topic in ("alerts", "change", "handoff", "hints", "node", "ready", "repair")),
     *(f"report {topic}" for topic in ("backup", "statistics", "status", "strong", "table")),
 }
 """What reveals and changes no key."""
-READS = {"GET", "GET_HITS", "SCAN", "SUBSCRIBE", "LISTEN", "EVENTS", "UNSUBSCRIBE", "PING", "TRACK", "LEASE"}
+READS = {"GET", "GET_HITS", "SCAN", "SUBSCRIBE", "LISTEN", "EVENTS", "UNSUBSCRIBE", "PING", "TRACK", "LEASE", "SCRIPT"}
 """The kinds that the read role may send."""
 PUBLIC = re.compile(r"/|/healthz|/readyz|/dashboard/[\w.]+")
 SUBSCRIPTION = 4711

@@ -16,6 +16,7 @@ from dynacache.gateway.resp.commands import (
     lists,
     pubsub,
     scans,
+    scripts,
     server,
     sets,
     sorted_algebra,
@@ -38,7 +39,7 @@ GROUPS = tuple(
         module.command.name
         for module in (
             *(strings, keys, expiry, scans, sorting, hashes, lists, sets, sorted_sets, sorted_algebra),
-            *(bitmaps, hyperloglogs, pubsub, transactions, connection, server),
+            *(bitmaps, hyperloglogs, pubsub, scripts, transactions, connection, server),
         )
     )
 )

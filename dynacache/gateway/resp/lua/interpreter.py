@@ -13,7 +13,7 @@ from typing import Any, Final
 from lupa.lua51 import LuaError as LuaFailure
 from lupa.lua51 import LuaRuntime
 
-from dynacache.gateway.resp.lua import binary, encodings
+from dynacache.gateway.resp.lua import binary, encodings, varargs
 from dynacache.gateway.resp.lua.budget import MEMORY_LIMIT_BYTES, Budget, out_of_memory
 from dynacache.gateway.resp.lua.conversions import line_of, to_reply
 from dynacache.gateway.resp.lua.helpers import HELPERS, Call, Run
@@ -85,18 +85,25 @@ class Interpreter:
         sha, source = script.sha, script.text
         entry = self._compiled.pop(sha, None)
         if entry is None:
-            if len(_BRANCH.findall(source)) > BRANCHES_LIMIT:
-                raise CommandError(f"ERR a script can have at most {BRANCHES_LIMIT:,} of and, or, elseif and break")
-            function, reason = self._compile(b"--" + source if source.startswith(b"#!") else source)
-            self._collect()
-            if function is False:
-                raise CommandError(f"ERR Error compiling script (new function): {line_of(reason)}")
-            entry = function, len(source) + _SCRIPT_BYTES
+            entry = self._function_of(source), len(source) + _SCRIPT_BYTES
             self._compiled_bytes += entry[1]
             while self._compiled and self._compiled_bytes > COMPILED_LIMIT_BYTES:
                 self._compiled_bytes -= self._compiled.pop(next(iter(self._compiled)))[1]
         self._compiled[sha] = entry
         return entry[0]
+
+    def _function_of(self, source: bytes) -> Any:
+        if len(_BRANCH.findall(source)) > BRANCHES_LIMIT:
+            raise CommandError(f"ERR a script can have at most {BRANCHES_LIMIT:,} of and, or, elseif and break")
+        function, reason = self._compile(b"--" + source if source.startswith(b"#!") else source)
+        self._collect()
+        if function is False:
+            raise CommandError(f"ERR Error compiling script (new function): {line_of(reason)}")
+        if b"..." in source and (line := varargs.unsafe_line(self._runtime.globals()[b"string"][b"dump"](function))):
+            raise CommandError(
+                f"ERR user_script:{line}: a function that uses ... can name only {varargs.PARAMETERS_LIMIT} parameters"
+            )
+        return function
 
     def run(
         self, script: Source, keys: Sequence[bytes], arguments: Sequence[bytes], call: Call, budget: Budget, seed: int

@@ -1,0 +1,177 @@
+"""Unmodified libraries that rest on Lua scripts give Redis's results through all three nodes, under contention."""
+
+import asyncio
+import contextlib
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import cashews
+import limits
+import pytest
+import redis
+from django.conf import settings
+from django_redis.cache import RedisCache
+
+from dynacache.bench.redis_servers import start_server
+from dynacache.harness.processes import ProcessGroup, free_ports
+from tests.gateway.resp.link import port_of
+from tests.processes.nodes import HOST, PATIENT_NODE, nodes_in
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.processes,
+    pytest.mark.filterwarnings("ignore:Call to deprecated close:DeprecationWarning"),  # in cashews
+]
+
+WORKERS = 6
+CALLS = 20
+LIMIT = 50
+
+
+@pytest.fixture(scope="module", params=["redis", "dynacache"])
+def urls(request, tmp_path_factory):
+    """One for each worker. Redis runs the same tests, to show that they expect its results."""
+    with ProcessGroup() as group, nodes_in(tmp_path_factory.mktemp("libraries")) as nodes:
+        if request.param == "redis":
+            request.getfixturevalue("redis_server_path")
+            ports = free_ports(1)
+            start_server(group, ports[0])
+        else:
+            ports = [port_of(process) for process in nodes.found(free_ports(3), "--resp-port", "0", *PATIENT_NODE)]
+        yield [f"redis://{HOST}:{ports[at % len(ports)]}" for at in range(WORKERS)]
+
+
+def together(work, targets):
+    """Run `work` for each target at once, and join the lists that it returns."""
+    with ThreadPoolExecutor(len(targets)) as pool:
+        return [result for results in pool.map(work, targets) for result in results]
+
+
+class Room:
+    """Records how many are inside whenever one leaves."""
+
+    def __init__(self):
+        self.inside, self.counts = [], []
+
+    @contextlib.contextmanager
+    def entered(self):
+        self.inside.append(None)
+        yield
+        self.counts.append(len(self.inside))
+        self.inside.pop()
+
+
+def take_turns(locks):
+    room = Room()
+
+    def work(lock):
+        for _ in range(CALLS):
+            with lock, room.entered():
+                time.sleep(0.001)
+                assert lock.extend(5)
+                assert lock.reacquire()
+        return []
+
+    together(work, locks)
+    assert room.counts == [1] * WORKERS * CALLS
+
+
+def test_redis_py_lock(urls):
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(redis.Redis.from_url(url, socket_timeout=60)) for url in urls]
+        take_turns([client.lock("redis-py", timeout=60, sleep=0.005) for client in clients])
+        lock = clients[0].lock("stolen", timeout=60)
+        assert lock.acquire()
+        clients[1].set("stolen", "by another")
+        with pytest.raises(redis.exceptions.LockNotOwnedError):
+            lock.release()
+
+
+@pytest.fixture
+def django_caches(urls):
+    if not settings.configured:
+        settings.configure()
+    caches = [RedisCache(url, {"OPTIONS": {"SOCKET_TIMEOUT": 60}}) for url in urls]
+    yield caches
+    for cache in caches:
+        cache.client.do_close_clients()
+
+
+def test_django_redis_incr(django_caches):
+    first = django_caches[0]
+    first.set("visits", 0, timeout=1000)
+    counts = together(lambda cache: [cache.incr("visits") for _ in range(CALLS)], django_caches)
+    assert sorted(counts) == list(range(1, WORKERS * CALLS + 1))
+    assert (first.decr("visits", 20), first.get("visits")) == (WORKERS * CALLS - 20,) * 2
+    assert 900 < first.ttl("visits") <= 1000
+    with pytest.raises(ValueError, match="not found"):
+        first.incr("missing")
+
+
+def test_django_redis_lock(django_caches):
+    take_turns([cache.lock("django", timeout=60, sleep=0.005) for cache in django_caches])
+
+
+def with_cashews(urls, work):
+    async def one(url):
+        cache = cashews.Cache()
+        cache.setup(url, suppress=False, socket_timeout=60)
+        try:
+            await cache.init()
+            return await work(cache)
+        finally:
+            await cache.close()
+
+    return together(lambda url: asyncio.run(one(url)), urls)
+
+
+def test_cashews_lock(urls):
+    room = Room()
+
+    async def work(cache):
+        for _ in range(CALLS):
+            async with cache.lock("cashews", expire=600, check_interval=0.005):
+                with room.entered():
+                    await asyncio.sleep(0.001)
+        return []
+
+    with_cashews(urls, work)
+    assert room.counts == [1] * WORKERS * CALLS
+
+
+def test_cashews_rate_limit(urls):
+    async def work(cache):
+        @cache.rate_limit(limit=LIMIT, period="10m", key="fixed", action=lambda: False)
+        async def call():
+            return True
+
+        return await asyncio.gather(*[call() for _ in range(CALLS)])
+
+    assert sum(with_cashews(urls, work)) == LIMIT
+
+
+def test_cashews_sliding_rate_limit(urls):
+    """It counts only the calls dated before its own, so one call per worker can overtake the limit, as on Redis."""
+
+    async def work(cache):
+        @cache.slice_rate_limit(limit=LIMIT, period="10m", key="sliding", action=lambda: False)
+        async def call():
+            return True
+
+        return [await call() for _ in range(CALLS)]
+
+    assert LIMIT <= sum(with_cashews(urls, work)) <= LIMIT + WORKERS
+
+
+@pytest.mark.parametrize("strategy", ["fixed-window", "moving-window"])
+def test_limits(urls, strategy):
+    storages = [limits.storage.storage_from_string(url, socket_timeout=60) for url in urls]
+    limiters, rate = [limits.strategies.STRATEGIES[strategy](each) for each in storages], limits.parse(f"{LIMIT}/day")
+    try:
+        assert sum(together(lambda limiter: [limiter.hit(rate, strategy) for _ in range(CALLS)], limiters)) == LIMIT
+        assert limiters[0].get_window_stats(rate, strategy).remaining == 0
+        limiters[0].clear(rate, strategy)
+        assert limiters[1].hit(rate, strategy)
+    finally:
+        for storage in storages:
+            storage.get_connection().close()
