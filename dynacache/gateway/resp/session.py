@@ -1,7 +1,8 @@
 """One Redis connection without its socket: bytes become native requests, and native replies become bytes.
 
 Every command gets the next *slot*, and replies are written in the order of their slots. A plain ``GET`` or ``SET`` is
-translated inline, with its slot as the request id. Other commands go through the table (see `plans`).
+translated inline, with its slot as the request id. Other commands go through the table (see `plans`), and the common
+additions to counters and collections also use their slot.
 
 Input that cannot be started yet is kept unparsed, so a long pipeline costs little more than its bytes.
 """
@@ -26,6 +27,7 @@ from dynacache.gateway.resp.parser import ARGUMENT_BYTES, Parser
 from dynacache.gateway.resp.plans import Ask, Deferred, Plan, Request, Script, Sleep, is_script, resume
 from dynacache.gateway.resp.replies import OK, CommandError, encode, translated
 from dynacache.gateway.resp.routing import LARGE_BYTES, MASK, Pins
+from dynacache.gateway.resp.table import COMMANDS
 from dynacache.wire.messages import (
     CALL,
     DONE,
@@ -56,6 +58,11 @@ _FIRST_JOB_ID: Final = 1 << 56
 """Request ids from here on belong to jobs. Lower ones are slots."""
 _GET: Final = frozenset((b"GET", b"get"))
 _SET: Final = frozenset((b"SET", b"set"))
+_ADDITIONS: Final = {
+    spelling: COMMANDS[name]
+    for name in b"INCR INCRBY DECR DECRBY LPUSH RPUSH SADD HSET HINCRBY ZADD ZINCRBY".split()
+    for spelling in (name, name.lower())
+}
 _ESCAPED: Final = frozenset(b"\0{")
 """The first bytes of the keys that the default namespace escapes."""
 _RETRY_LIMIT: Final = 3
@@ -108,6 +115,8 @@ class Session:
     _early_bytes: int = field(default=0, init=False)
     _read_keys: dict[int, bytes] = field(default_factory=dict, init=False)
     """The keys of the plain reads in flight, by slot."""
+    _additions: dict[int, Ask] = field(default_factory=dict, init=False)
+    """The plain additions in flight, by slot."""
     _last_write: int = field(default=0, init=False)
     """The slot of the newest command that writes."""
     _next_job_id: int = field(default=_FIRST_JOB_ID, init=False)
@@ -189,6 +198,8 @@ class Session:
             elif kind == MISS and slot in read_keys:
                 del read_keys[slot]
                 text = b"$-1\r\n" if self.client.protocol == 2 else b"_\r\n"
+            elif slot in self._additions:
+                text = self._finish_addition(self._additions.pop(slot), reply)
             else:
                 self.is_plain = False
                 self._answer_other(reply)
@@ -266,7 +277,7 @@ class Session:
         )
 
     def _start_plain(self, commands: Iterable[Sequence[bytes]]) -> int:
-        """Start the leading commands that are a plain GET or SET, and return how many there were."""
+        """Start the leading commands that are a plain GET, SET or addition, and return how many there were."""
         requests, head, pins = self.requests, self.client.head, self._pins
         has_pins = pins.last_until_s > pins.now_s
         first = slot = self._next_slot
@@ -274,6 +285,11 @@ class Session:
             count = len(words)
             if count < 2 or not 0 < len(key := words[1]) <= USER_KEY_LIMIT_BYTES:
                 break
+            if words[0] in _ADDITIONS:
+                if not self._start_addition(slot, words):
+                    break
+                slot, has_pins = slot + 1, True
+                continue
             if head:
                 key = head + key
             elif key[0] in _ESCAPED:
@@ -291,6 +307,30 @@ class Session:
             slot += 1
         self._next_slot = slot
         return slot - first
+
+    def _start_addition(self, slot: int, words: Sequence[bytes]) -> bool:
+        """Start a write that is one request and has a short reply, without a job. Return False for any other."""
+        client, command = self.client, _ADDITIONS[words[0]]
+        if client.shared.blocked or (len(words) != command.arity and not len(words) >= -command.arity > 0):
+            return False
+        try:
+            ask = command.handler(client, *words[1:])
+        except (CommandError, DynacacheError):
+            return False
+        if type(ask) is not Ask or len(ask.requests) != 1 or ask.fallback is not None:
+            return False
+        request = ask.requests[0]
+        request[1] = self._last_write = slot
+        self._additions[slot] = ask
+        self._pins.add(request[2])
+        self.requests.append(request)
+        return True
+
+    def _finish_addition(self, ask: Ask, reply: Message) -> bytes:
+        shared = self.client.shared
+        if shared.blocked:
+            shared.wake(ask.requests[0][2])
+        return encode(ask.outcome((reply,)), self.client.protocol)
 
     def _start_some(self) -> bool:
         """Start queued commands, up to the first that is not a plain GET or SET. Return whether any started."""
