@@ -20,6 +20,7 @@ from dynacache.wire.messages import (
     BATCH_LIMIT_BYTES,
     CALL,
     FLAG_LENGTH,
+    FLAG_METADATA,
     FLAG_NO_PAYLOAD,
     FLAG_PREVIOUS,
     GET,
@@ -65,12 +66,14 @@ class ReplySizes:
             try:
                 if (
                     kind == GET
-                    and (len(message) <= _GET_FLAGS or not message[_GET_FLAGS])
+                    and (len(message) <= _GET_FLAGS or not message[_GET_FLAGS] or message[_GET_FLAGS] == FLAG_METADATA)
                     and (key := message[2])[0]
                     and (record := peek(key_hash(key) >> shift, key))
                 ):
                     size = len(record)
-                elif kind == SET and (len(message) <= _SET_FLAGS or not message[_SET_FLAGS]):
+                elif kind == SET and (
+                    len(message) <= _SET_FLAGS or not message[_SET_FLAGS] or message[_SET_FLAGS] == FLAG_METADATA
+                ):
                     size = len(message[_SET_PAYLOAD])
                     written += size
                     largest = size if size > largest else largest  # noqa: FURB136 - hot path

@@ -64,6 +64,7 @@ from dynacache.wire.messages import (
     CALL,
     COMMAND,
     DENIED,
+    FLAG_METADATA,
     FLAG_RETRY,
     GET,
     LEASE,
@@ -220,7 +221,7 @@ class Gate:
             or not 0 < level <= _HIGHEST_LEVEL
             or type(timeout_ms) is not int
             or not 0 < timeout_ms <= self.settings.longest_timeout_ms
-            or flags
+            or (flags and (type(flags) is not int or flags != FLAG_METADATA))
             or count > 6
             or cluster.is_stopping
             or not self.turn.clock_safe
@@ -244,9 +245,13 @@ class Gate:
             level = Level.QUORUM
         if not route.coordinates:
             self._forward(connection, message, key, timeout_ms, hops)
-        elif self.reader.get(connection, rid, key, partition, route, level, timeout_ms):
+        elif (
+            self.reader.fetch(connection, rid, key, partition, route, level, timeout_ms)
+            if flags
+            else self.reader.get(connection, rid, key, partition, route, level, timeout_ms)
+        ):
             self.key_order.begin(connection, rid, (message[2],), READING)
-        return (GET, message[3:], level, timeout_ms, 0) if key[0] else None
+        return (GET, message[3:], level, timeout_ms, 0) if key[0] and not flags else None
 
     def _get_again(self, connection: ConnectionId, message: Message, terms: _Terms) -> bool:
         """Serve a get that differs from the previous request only in its key. Return False for any other."""
@@ -285,7 +290,7 @@ class Gate:
                 operation_id is not None
                 and (type(operation_id) is not bytes or len(operation_id) > OPERATION_ID_LIMIT_BYTES)
             )
-            or (flags and flags != FLAG_RETRY)
+            or (flags and flags != FLAG_RETRY and (type(flags) is not int or flags != FLAG_METADATA))
             or condition
             or context is not None
             or count > 13
@@ -321,12 +326,14 @@ class Gate:
                 if not ttl_ms and message[3] & SLIDING:
                     raise InvalidRequest(NOTHING_SLIDES)
                 payload_flags, payload = attach_life(payload_flags, payload, ttl_ms)
+            is_described = flags == FLAG_METADATA
             self.writer.set(
-                connection, rid, key, partition, route, payload_flags, payload, level, timeout_ms, ttl_ms, operation_id
-            )
+                connection, rid, key, partition, route, payload_flags, payload, level, timeout_ms, ttl_ms, operation_id,
+                is_described,
+            )  # fmt: skip
             if len(key) + len(payload) > _LARGE_BYTES:  # later requests could overtake it on the other connection
                 self.key_order.begin(connection, rid, (message[2],), WRITING)
-            if key[0] and count <= 12 and not payload_flags & SLIDING:
+            if key[0] and count <= 12 and not (is_described or payload_flags & SLIDING):
                 return SET, message[5:11], level, timeout_ms, ttl_ms
         else:
             self._forward(connection, message, key, timeout_ms, hops)

@@ -17,8 +17,9 @@ from dynacache.coordinator.quorum.routes import Route, Target
 from dynacache.coordinator.quorum.tally import required_answers
 from dynacache.coordinator.read.batch import Asker, FastItem
 from dynacache.coordinator.read.operation import FLAG_UPDATE, Concluded, ReadOperation, Then
-from dynacache.coordinator.read.reply import reply_to_read
+from dynacache.coordinator.read.reply import metadata_of, reply_to_read
 from dynacache.coordinator.turn import Turn
+from dynacache.datatypes.reading import read
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId
 from dynacache.types import Level
@@ -26,7 +27,7 @@ from dynacache.versioning.attachments import ATTACHED, value_start
 from dynacache.versioning.context import Context
 from dynacache.versioning.packed import HEADER_BYTES, SLIDING, version_prefix
 from dynacache.versioning.packed import VALUE as KIND_VALUE
-from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_NEAR, FLAG_RECORD, MISS, PAYLOAD_FLAGS, VALUE
+from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_METADATA, FLAG_NEAR, FLAG_RECORD, MISS, PAYLOAD_FLAGS, VALUE
 
 _ONE, _ALL = int(Level.ONE), int(Level.ALL)
 """Looking up an enum member is too slow for the hot path."""
@@ -82,6 +83,23 @@ class Reader:
                 self._miss(connection, rid, key, partition, level)
                 return False
         self.start(connection, rid, key, partition, route, level, timeout_ms)
+        return True
+
+    def fetch(
+        self, connection: ConnectionId, rid: int, key: bytes, partition: int, route: Route, level: int, timeout_ms: int
+    ) -> bool:
+        """Like ``get``, with metadata."""
+        turn = self.turn
+        if level == _ONE and route.complete and turn.reply_bytes <= self.settings.turn_reply_limit_bytes:
+            record = self.local.store.get(partition, key, turn.now_ms)
+            if record is not None and record[1] == KIND_VALUE and not record[2] & SLIDING:
+                view = read(record, turn.now_ms)
+                turn.reply_bytes += len(record)
+                turn.counters.hits += 1
+                reply = (VALUE, rid, view.flags & PAYLOAD_FLAGS, view.payload, metadata_of(record, view, key))
+                turn.effects.send(connection, reply)
+                return False
+        self.start(connection, rid, key, partition, route, level, timeout_ms, reply_to_read, FLAG_METADATA)
         return True
 
     def start(

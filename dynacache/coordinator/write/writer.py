@@ -58,6 +58,7 @@ class Writer:
         timeout_ms: int,
         ttl_ms: int,
         operation_id: bytes | None,
+        is_described: bool = False,
     ) -> None:
         """Overwrite the local record without reading a quorum. Raises ``UnavailableError``."""
         turn, local, in_flight = self.turn, self.local, self.in_flight
@@ -65,6 +66,7 @@ class Writer:
             self.check(route, level)
         if (
             operation_id is not None
+            and not is_described  # the local record may no longer be its version
             and self.operations.recall(operation_id, key)
             and self.repeat(connection, rid, key, partition, route, level, timeout_ms)
         ):
@@ -93,7 +95,8 @@ class Writer:
             self.operations.remember(operation_id, key)
         if self.key_events.subscriptions:
             self.key_events.happened(KeyChange.SET, key)
-        self.replicate(route, partition, key, replica, level, timeout_ms, (connection, (DONE, rid, True)), True)
+        reply = (DONE, rid, True, metadata_of(new, read(new, now_ms), key)) if is_described else (DONE, rid, True)
+        self.replicate(route, partition, key, replica, level, timeout_ms, (connection, reply), True)
 
     def repeat(
         self, connection: ConnectionId, rid: int, key: bytes, partition: int, route: Route, level: int, timeout_ms: int
