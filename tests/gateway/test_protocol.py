@@ -128,6 +128,11 @@ def test_a_shortcut_follows_the_settings_of_its_namespace(node):
     assert web("GET", "/cache/k?namespace=packed", headers={"accept": "application/octet-stream"}).body == bytes(10_000)
 
 
+def test_a_shortcut_keeps_a_small_body_limit(nodes):
+    _, web = alone(nodes, "--set", "http.body_limit_bytes=100")
+    assert [web("PUT", "/cache/k", bytes(size)).status for size in (100, 100, 101)] == [200, 200, 413]
+
+
 def cut(random, data):
     places = sorted(random.sample(range(len(data)), min(len(data), random.choice((1, 10, 300)))))
     return [data[start:end] for start, end in zip([0, *places], [*places, len(data)], strict=True)]

@@ -109,6 +109,8 @@ class HttpConnection:
     def _feed(self, data: bytes | memoryview) -> list[Message]:
         if self._is_screened:
             data = self._screen(data)
+            if not self.connection.open:
+                return []
         parser, connection = self._parser, self.connection
         requests = parser.requests
         if self._state or self._has_work() or len(data) > SLICE_BYTES:
@@ -152,7 +154,7 @@ class HttpConnection:
                 self._state, self._request = _IDLE, None
                 if connection.output_bytes or connection.number in self._admission.flows:
                     self._admission.sent(connection, [reply], len(data))
-        if self._unread or self._outgoing or self._parser.requests or self._has_hung_up or self._parser.failure:
+        if self._outgoing or self._has_work():
             self._owner.call_soon(self)
 
     def resume(self, now_s: float) -> list[Message]:
@@ -183,6 +185,7 @@ class HttpConnection:
             self._transport.lose(self.connection)
         else:
             self._has_hung_up = True
+            self._transport.watch(self.connection)
             self._owner.call_soon(self)
 
     def overdue(self, now_s: float) -> None:
@@ -421,8 +424,11 @@ class HttpConnection:
             return error
         if isinstance(error, DynacacheError):
             return problem_of(error, is_write=request.is_write)
-        self._server.log.write(Note("http.failed", {"traceback": "".join(traceback.format_exception(error))}, "error"))
+        self._log(error)
         return Problem(500, "InternalError", "see the node's log", may_have_applied=request.is_write)
+
+    def _log(self, error: Exception) -> None:
+        self._server.log.write(Note("http.failed", {"traceback": "".join(traceback.format_exception(error))}, "error"))
 
     def _submit(self, calls: list[Call[Any]]) -> None:
         self._state, now_s = _REPLIES, monotonic_now()
@@ -504,11 +510,16 @@ class HttpConnection:
         if connection.output_bytes and not head:
             return
         pieces, size_bytes = [head], 0
-        for piece in self._pieces:
-            pieces.append(piece)
-            size_bytes += len(piece)
-            if size_bytes >= _TURN_BYTES:
-                break
+        try:
+            for piece in self._pieces:
+                pieces.append(piece)
+                size_bytes += len(piece)
+                if size_bytes >= _TURN_BYTES:
+                    break
+        except Exception as error:
+            self._log(error)
+            self._transport.lose(connection)
+            return
         self._progress += 1
         self._transport.send(connection, b"".join(pieces))
         self._release()

@@ -87,7 +87,7 @@ class Shortcuts:
     """The shapes that one node has seen."""
 
     def __init__(self, server: Server) -> None:
-        self._server = server
+        self._server, self._body_limit_bytes = server, server.config.http.body_limit_bytes
         self._by_shape: dict[object, Shortcut] = {}
         server.access.changed.append(self._by_shape.clear)
 
@@ -138,7 +138,7 @@ class Shortcuts:
             message = shortcut.message.copy()
             message[2] = encode_key(key, shortcut.requests.head)
             if body:
-                if shortcut.settings is not self._settings(shortcut.requests):
+                if shortcut.settings is not self._settings(shortcut.requests) or len(body) > self._body_limit_bytes:
                     request.shape = shape
                     return None
                 flags, message[4] = _ENCODE(value if options else value_of_body(body, shortcut.content_type))
@@ -148,7 +148,7 @@ class Shortcuts:
                 if not self._server.access.is_valid(shortcut.token):
                     return None
                 authorize(shortcut.token, message, _uses_no_subscription)
-        except (AttributeError, DynacacheError, LookupError, Problem, TypeError, UnicodeError):
+        except (AttributeError, DynacacheError, LookupError, Problem, TypeError, ValueError):
             return None
         return shortcut, key, message
 

@@ -245,6 +245,7 @@ class _Rendering:
             reason = str(error)
         except _MALFORMED as error:
             reason = f"cannot decode the stored value: {str(error)[:100]!a}"
+        assert not self.size_bytes, "the text's length has been announced"
         self._failed[stored], self.is_extended = Opaque(reason), True
 
     def _text(self, text: _Text) -> Iterator[bytes]:
