@@ -52,6 +52,11 @@ def test_a_stored_value(value):
     assert rendered(stored) == at_once(stored.decoded())
 
 
+@given(VALUES)
+def test_a_value_is_encoded_as_the_client_would(value):
+    assert values.CODEC.encode(value) == encode_value(value)
+
+
 @given(DOCUMENTS)
 def test_a_value_of_the_json_serializer(document):
     stored = Stored(*codec_of("json").encode(document))

@@ -75,6 +75,10 @@ def _as_json(value: Any, error: InvalidRequest) -> bytes:
 
 
 def _encode(value: Any) -> tuple[int, bytes]:
+    if type(value) in _CONTAINERS and _is_within(value, DEPTH_LIMIT):
+        # Strict packing refuses whatever needs the client's check of each element, which takes far longer.
+        with contextlib.suppress(OverflowError, TypeError, ValueError):
+            return PAYLOAD_MSGPACK, checked_size(msgpack.Packer(buf_size=1024, strict_types=True).pack(value))
     try:
         return encode_value(value)
     except InvalidRequest as error:
@@ -177,19 +181,24 @@ def parse_json(body: bytes | bytearray, envelope_depth: int = 0) -> Any:
         raise InvalidRequest("an integer can have at most 4,300 digits") from error
     except RecursionError:
         raise InvalidRequest(_TOO_DEEP) from None
-    if text.count("[") + text.count("{") <= DEPTH_LIMIT:
-        return document
+    if text.count("[") + text.count("{") > DEPTH_LIMIT and not _is_within(document, DEPTH_LIMIT + envelope_depth):
+        raise InvalidRequest(_TOO_DEEP)
+    return document
+
+
+def _is_within(document: Any, depth: int) -> bool:
+    """Return whether lists and dicts are nested at most this deep."""
     level = [document]
-    for _ in range(DEPTH_LIMIT + envelope_depth + 1):
+    for _ in range(depth + 1):
         if _CONTAINERS.isdisjoint(map(type, level)):
-            return document
+            return True
         level = [
             inner
             for outer in level
             if type(outer) in _CONTAINERS
             for inner in (outer.values() if type(outer) is dict else outer)
         ]
-    raise InvalidRequest(_TOO_DEEP)
+    return False
 
 
 def _refuse_constant(text: str) -> NoReturn:
