@@ -37,6 +37,9 @@ class Host(Protocol):
     def is_strong(self, namespace: str) -> bool:
         """Return whether a namespace is known to be strong."""
 
+    def may_be_colocated(self, namespace: str) -> bool:
+        """Return whether a namespace is colocated, or its settings are not known yet."""
+
     def read_level(self, namespace: str) -> int:
         """Return the consistency level of a namespace's reads."""
 

@@ -92,6 +92,11 @@ class RespService:
         node = self._server.node
         return node is not None and node.namespaces.named(namespace).is_strong
 
+    def may_be_colocated(self, namespace: str) -> bool:
+        """Return whether a namespace is colocated, or its settings are not known yet."""
+        node = self._server.node
+        return node is None or not node.namespaces.is_known or node.namespaces.named(namespace).colocated
+
     def read_level(self, namespace: str) -> int:
         """Return the consistency level of a namespace's reads."""
         return self.node.namespaces.named(namespace).read_level or self._server.config.coordination.default_read_level

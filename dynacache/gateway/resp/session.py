@@ -66,6 +66,7 @@ _ADDITIONS: Final = {
 _ESCAPED: Final = frozenset(b"\0{")
 """The first bytes of the keys that the default namespace escapes."""
 _RETRY_LIMIT: Final = 3
+_OUTAGES: Final = (b"-UNCERTAIN ", b"-TRYAGAIN ", b"-CLUSTERDOWN ")
 
 
 @dataclass(eq=False, slots=True)
@@ -503,7 +504,13 @@ class Session:
     # Output
 
     def _write(self, slot: int, text: bytes) -> None:
-        early = self._early
+        client, early = self.client, self._early
+        if client.head and text.startswith(_OUTAGES) and client.shared.host.may_be_colocated(client.namespace):
+            # Task queues exit on an error that they do not know, so fail as a single Redis server does.
+            if text.startswith(_OUTAGES[0]):
+                client.is_closing = True
+                return
+            text = b"-LOADING " + text.partition(b" ")[2]
         if slot != self._due_slot:
             early[slot] = text
             self._early_bytes += len(text)

@@ -128,6 +128,9 @@ class Local:
     def scripts(self):
         return self.node.scripts
 
+    def may_be_colocated(self, namespace):
+        return self.node.namespaces.named(namespace).colocated
+
     def is_open(self):
         return True
 

@@ -2,11 +2,13 @@
 
 import pytest
 
+from dynacache.errors import ConnectionLost, NotEnoughReplicas, NotReady
+from dynacache.wire.messages import ERROR
 from tests.gateway.resp.link import OK
+from tests.gateway.resp.local import Local
 
-pytestmark = pytest.mark.processes
 
-
+@pytest.mark.processes
 def test_a_scan_takes_several_pages_and_survives_a_change_of_node(connect, cache):
     cache.namespace("scanned").configure({"colocated": True})
     links = [connect(node) for node in range(2)]
@@ -28,3 +30,23 @@ def test_a_scan_takes_several_pages_and_survives_a_change_of_node(connect, cache
     assert {key for page in scan(0, 1) for key in page} == set(keys)
     assert links[1].pipeline(["DBSIZE", "KEYS *999"]) == [1000, keys[-1:]]
     assert links[1]("RANDOMKEY") in keys
+
+
+@pytest.mark.parametrize(
+    ("error", "elsewhere", "colocated"),
+    [
+        (NotReady, b"-TRYAGAIN why\r\n", b"-LOADING why\r\n"),
+        (NotEnoughReplicas, b"-CLUSTERDOWN why\r\n", b"-LOADING why\r\n"),
+        (ConnectionLost, b"-UNCERTAIN why\r\n", b""),
+    ],
+)
+def test_it_fails_as_one_redis_server_does(error, elsewhere, colocated):
+    local = Local()
+    node = local.node
+    node.catalogue.merge(*node.namespaces.change("1", {"colocated": True}, None, node.turn.timestamp()))
+    for database, expected in ((1, colocated), (2, elsewhere)):
+        session = local.open()
+        local.ask(session, f"SELECT {database}")
+        local.send(session, "LPUSH jobs a")
+        session.answer([(ERROR, session.requests.pop()[1], error.code, "why")])
+        assert (session.take_output(), session.client.is_closing) == (expected, not expected)
