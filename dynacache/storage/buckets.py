@@ -20,10 +20,10 @@ SLOT: Final = struct.Struct("<III")
 
 SLOT_BYTES: Final = SLOT.size
 
-SPLIT_COUNT: Final = 20
+SPLIT_COUNT: Final = 28
 """Mean entries per bucket above which one splits. Below a quarter of that, two merge."""
 
-FULL_BYTES: Final = 96 * SLOT_BYTES
+FULL_BYTES: Final = 128 * SLOT_BYTES
 """The size of a full bucket, which ordinary keys do not reach."""
 
 
