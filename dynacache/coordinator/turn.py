@@ -8,14 +8,14 @@ A part with work to do asks to be called (``at_end``, ``call_at``), so that idle
 
 import math
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from dynacache.coordinator.counters import Counters
 from dynacache.coordinator.read.misses import MissMemory
 from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError
-from dynacache.events import ConnectionId, Effects, Note
+from dynacache.events import ConnectionId, Effects, Note, Received
 from dynacache.versioning.hybrid_clock import HybridClock
 from dynacache.wire.messages import ERROR, VALUE_LIMIT_BYTES
 
@@ -41,6 +41,8 @@ class Turn:
     effects: Effects = field(default_factory=Effects)
     counters: Counters = field(default_factory=Counters)
     errors_by_type: Counter[str] = field(default_factory=Counter)
+    received: Sequence[Received] = ()
+    """The messages of this turn, while they are being served."""
     reply_bytes: int = 0
     """Bytes of values read for clients in this turn."""
     sliding: dict[bytes, bytes] = field(default_factory=dict)

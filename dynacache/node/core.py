@@ -356,12 +356,13 @@ class Node:
             self._take_input(each, now)
         self.cluster.routes.refresh()
         self.lag.refresh()
-        peers = self._peers
+        peers, turn.received = self._peers, received
         for connection, messages in received:
             if connection in peers:
                 self.peer_messages.serve(connection, peers[connection], messages, now)
             else:
                 self._serve_client(connection, messages)
+        turn.received = ()
         self._act_on_time(now, bool(received))
         self._end_turn(effects)
         return effects

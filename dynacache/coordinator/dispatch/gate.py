@@ -412,6 +412,12 @@ class Gate:
         if follows or not route.coordinates or (is_exclusive and self.forwarder.earlier_owners(partition, hops)):
             self._forward(connection, message, request.key, request.timeout_ms, hops)
             return
+        if not reading and kind != LEASE:
+            self.turn.counters.writes += int(kind != SET)
+            if request.seen is not None:
+                follow(self.turn, request.seen)
+            self.coalescer.start(connection, message, request, partition)
+            return
         self.key_order.begin(connection, rid, (message[2],), READING if reading else WRITING)
         if reading and self.cluster.is_lagging and request.level == Level.ONE:
             request = replace(request, level=Level.QUORUM)
@@ -419,13 +425,8 @@ class Gate:
             self.caller.read(connection, request, partition, route)
         elif reading:
             self._read(connection, request, partition, route)
-        elif kind == LEASE:
-            self.updater.leases.serve(connection, request)
         else:
-            self.turn.counters.writes += int(kind != SET)
-            if request.seen is not None:
-                follow(self.turn, request.seen)
-            self.coalescer.start(connection, message, request, partition)
+            self.updater.leases.serve(connection, request)
 
     def _with_lease(self, request: Request, partition: int, hops: int) -> tuple[Request, bool]:
         """Return a request with a lease, and whether another node grants it. Any owner may serve a fresh value."""

@@ -98,9 +98,17 @@ class Coalescer:
     """By the key as it was sent. For a key with another coordinator, the first write that was forwarded."""
 
     def start(self, connection: ConnectionId, message: Message, request: Request, partition: int) -> None:
-        """Run or gather a write that holds its lane. One that others queue behind runs at once."""
+        """Run or gather a write. It runs at once if others queue behind it, or if it is the turn's last message."""
         key, site = message[2], self.updater.site
-        if not _may_wait(request) or key in self.gathered or site.key_order.lanes[connection][key].queue:
+        order, received = site.key_order, site.turn.received
+        if connection not in order.lanes and received and received[-1][1] and received[-1][1][-1] is message:
+            single = Single(self.updater, connection, request, partition)
+            single.run()
+            if not single.has_passed:
+                order.begin(connection, request.rid, (key,), WRITING)
+            return
+        order.begin(connection, request.rid, (key,), WRITING)
+        if not _may_wait(request) or key in self.gathered or order.lanes[connection][key].queue:
             Single(self.updater, connection, request, partition).run()
             return
         if not self.gathered:

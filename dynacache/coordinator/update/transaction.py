@@ -38,7 +38,7 @@ from dynacache.errors import DynacacheError, NotEnoughReplicas, NotReady, Transa
 from dynacache.events import ConnectionId, Message
 from dynacache.types import KeyChange, Level
 from dynacache.versioning import packed
-from dynacache.versioning.collected import is_emptied
+from dynacache.versioning.collected import is_emptied, member_count
 from dynacache.versioning.deltas import joined
 from dynacache.versioning.extension import lacks_mark
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, CALL, DELETE, FLAG_APPEND, SET, TOUCH
@@ -165,7 +165,7 @@ class Transaction:
         must_read = request.level != Level.ONE if only_reads else always_reads(request, route, site.cluster.is_lagging)
         is_enough_here = update.is_own or (not must_read and is_enough(request, route, update.held))
         if read is None:
-            if not self._shares_read(update) and not is_enough_here:
+            if not (site.key_order.lanes and self._shares_read(update)) and not is_enough_here:
                 if request.operation in ACCUMULATING and not only_reads:
                     self.reads.setdefault(key, Read()).flags |= FLAG_CREATE
                 self.want(key, level_of_read(request), marks=request.operation == TOUCH)
@@ -182,8 +182,10 @@ class Transaction:
         """Continue with the working copy that an earlier operation left."""
         update.held, update.is_own = earlier.latest or earlier.held, earlier.is_own
         update.stored, update.sent, update.unchanged = earlier.stored, earlier.sent, earlier.unchanged
-        if earlier.latest is not None and not update.is_own:
-            update.is_own = _replaces(earlier.request) or (earlier.is_read and self._has_created(earlier))
+        if earlier.latest is not None:
+            self.site.local.orders.allow_for(member_count(earlier.sent[-1]))
+            if not update.is_own:
+                update.is_own = _replaces(earlier.request) or (earlier.is_read and self._has_created(earlier))
         if update.stored is None or _replaces(update.request):
             update.time = self.time
 

@@ -37,13 +37,15 @@ class Updater:
 class Single(Transaction):
     """One write, whose reply or error is the transaction's."""
 
-    __slots__ = ("request", "sliced", "then", "updater")
+    __slots__ = ("has_passed", "request", "sliced", "then", "updater")
 
     def __init__(self, updater: Updater, connection: ConnectionId, request: Request, partition: int) -> None:
         Transaction.__init__(
             self, updater.site, connection, request.rid, request.key, partition, request.level, request.timeout_ms
         )
         self.updater, self.request = updater, request
+        self.has_passed = False
+        """It is on its way to the replicas, and later requests on its key may start."""
         self.sliced: SlicedCall | None = None
         self.then: Callable[[], None] | None = None
         """Called at the end of the turn in which the write was stored or has failed."""
@@ -76,6 +78,7 @@ class Single(Transaction):
         if sliced is not None:
             sliced.rest = change.rest
         elif may_go_on:
+            self.has_passed = True
             site.key_order.finish(self.connection, self.rid)
 
     def fail(self, error: DynacacheError) -> None:
