@@ -60,11 +60,17 @@ class Orders:
     _turn: int = 0
     _is_spent: bool = False
     """Whether this turn has already advanced an unfinished view."""
+    _extra_pages: int = 0
 
     def next_turn(self) -> None:
         """Allow the next step of an unfinished view."""
         self._turn += 1
         self._is_spent = False
+        self._extra_pages = 0
+
+    def allow_for(self, members: int) -> None:
+        """Let views follow this turn's uncommitted changes at once. They would be different ones in the next turn."""
+        self._extra_pages += 2 * members
 
     def of(self, key: bytes, index: Index[Any], pages: Pages, type_code: bytes) -> Any:
         """Return the view of a key's members of one type, valid until the next call. Raises ``NotYet``."""
@@ -92,17 +98,18 @@ class Orders:
 
     def _advance(self, kept: _CachedView, index: Index[Any], pages: Pages, type_code: bytes) -> None:
         """Update a view to ``pages``, or advance it by one step if this turn allows."""
-        if self._is_spent and abs(len(pages.pages) - len(kept.pages.pages)) > PAGES_AT_ONCE:
+        at_once = PAGES_AT_ONCE + self._extra_pages
+        if self._is_spent and abs(len(pages.pages) - len(kept.pages.pages)) > at_once:
             return  # at least as many pages have changed, and listing them would be slow
         changed = _changed_pages(kept.pages, pages)
-        if len(changed) > PAGES_AT_ONCE:
+        if len(changed) > at_once:
             if self._is_spent or (kept.pages is NO_PAGES and not self._may_begin()):
                 return
             self._is_spent = True
-        if len(changed) > max(PAGES_AT_ONCE, len(pages.pages)):  # most of it is gone
+        if len(changed) > max(at_once, len(pages.pages)):  # most of it is gone
             kept.view, kept.pages = index.build({}), NO_PAGES
             changed = _changed_pages(kept.pages, pages)
-        if len(changed) > PAGES_AT_ONCE:
+        if len(changed) > at_once:
             pages = _intermediate(kept.pages, pages, changed)
             changed = _changed_pages(kept.pages, pages)
         kept.view = index.changed(kept.view, *_difference(changed, type_code))

@@ -1,8 +1,7 @@
 """A program on one key of a strong namespace. It runs inside the change function, so it is linearizable."""
 
 from collections.abc import Callable
-from copy import copy
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from typing import Any, Final
 
 from dynacache.coordinator.dispatch.requests import Request
@@ -52,7 +51,7 @@ class _Register(Scope):
         super().__init__(operation.program, operation.group.turn.now_ms)
         self.operation = operation
         self.loaded = state
-        self.state = copy(state)
+        self.state = replace(state)
 
     def run_on_key(self, request: Message) -> Message:
         outer = self.operation
@@ -69,7 +68,7 @@ class _Register(Scope):
         return b"%d %d %d" % (self.state.version, self.state.expire_ms, self.state.found)
 
     def forget_writes(self) -> None:
-        self.state = copy(self.loaded)
+        self.state = replace(self.loaded)
 
     def _require_declared(self, key: Any) -> None:
         if key != self.program.keys[0]:

@@ -45,11 +45,9 @@ OPERATION_ID_LIMIT_BYTES: Final = 32
 TTL_LIMIT_MS: Final = 100 * 365 * 24 * 3600 * 1000
 """One hundred years, so that expiry times fit in 64 bits."""
 
-_OPTIONS: Final = {kind: tuple(REQUESTS[kind].fields)[1:] for kind in KEYED}
-"""The fields after the key."""
-_REQUIRED: Final = {
-    kind: {name for name in names if REQUESTS[kind].fields[name] is ...} for kind, names in _OPTIONS.items()
-}
+_OPTIONS: Final = {kind: tuple(REQUESTS[kind].fields.items())[1:] for kind in KEYED}
+"""The fields after the key, with their defaults."""
+_REQUIRED: Final = {kind: {name for name, default in names if default is ...} for kind, names in _OPTIONS.items()}
 _WRITE_TIMEOUT_AT: Final = {kind: TIMEOUT_AT[kind] for kind in KEYED - {GET}}
 
 
@@ -112,8 +110,8 @@ def parse(
     if type(key) is not bytes or not 1 <= len(key) <= limit:
         raise InvalidRequest(f"key: got {_shown(key)}, expected 1 to {USER_KEY_LIMIT_BYTES} bytes")
     fields = {}
-    for name, value in zip(names, message[3:]):  # noqa: B905 - hot path
-        if value is not None:
+    for (name, default), value in zip(names, message[3:]):  # noqa: B905 - hot path
+        if value is not default and value is not None:
             _CHECKS[name](name, value)
             fields[name] = value
     if not fields.keys() >= _REQUIRED[operation]:

@@ -235,6 +235,15 @@ def test_an_unconfirmed_change_is_uncertain_for_every_write_and_not_repeated():
     assert cluster.ask(first, [GET, A, Level.ONE], 3.0)[3] == b"\x04"
 
 
+def test_a_transaction_can_sort_the_many_members_that_it_has_written():
+    cluster = FakeCluster(1, copies=1)
+    add = call(A, "sorted_set.add", [part for number in range(5_000) for part in (number, b"%d" % number)])
+    for added in (5_000, 0):
+        replies = cluster.ask_many("n1", [list(add), call(A, "sorted_set.pop_min", 0), call(A, "sorted_set.size")])
+        assert [reply[2] for reply in replies] == [added, [], 5_000]
+    assert cluster.ask("n1", [BATCH, [add, call(A, "sorted_set.range", 0, 1)]])[3][1] == [RESULT, [b"0", 0.0]]
+
+
 def test_a_batch_reads_its_own_writes():
     cluster = FakeCluster()
     requests = [[GET, A], put(A, b"1"), [INCREMENT, A, 2], [TOUCH, A, 500], [DELETE, B], [GET, A]]
