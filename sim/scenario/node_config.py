@@ -19,7 +19,7 @@ from dynacache.node import Node
 from dynacache.observability.space_saving import SpaceSaving
 
 from ..options import Options
-from ..workload.transactions import LANGUAGE, transfer
+from ..workload.transactions import INTERPRETERS
 
 _HEALING = ("exchange", "transfer")
 
@@ -73,7 +73,7 @@ def prepare(options: Options, node: Node) -> None:
     events.idle_limit_s = options.subscription_idle_s
     node.observed.hot_keys._table = SpaceSaving(options.hot_keys_limit)
     node.observed.miss_counts._frequent = SpaceSaving(options.miss_prefixes_limit)
-    node.interpreters[LANGUAGE] = transfer
+    node.interpreters.update(INTERPRETERS)
     node.strong.group.lifetime_ms = options.consensus_lifetime_ms
     for name in () if options.healing else _HEALING:
         del node.upkeep.cores[name]

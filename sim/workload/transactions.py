@@ -8,12 +8,14 @@ and pushes to ``queue`` in one frame, so that they are coalesced. Serial executi
 
 from typing import Any
 
+import msgpack
+
 from dynacache.coordinator.update.programs import Scope
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import error_from_code
 from dynacache.events import Message
 from dynacache.namespaces.names import DEFAULT, qualify
-from dynacache.wire.messages import CALL, ERROR, GET, PAYLOAD_RAW, SET, VALUE
+from dynacache.wire.messages import CALL, ERROR, GET, PAYLOAD_MSGPACK, PAYLOAD_RAW, SET, VALUE
 
 from ..options import Options
 from ..recording.history import OperationKind
@@ -26,7 +28,6 @@ VOLLEY = 3
 CALM_GROUP = 2
 """The group that is used only after the faults have ended."""
 
-LANGUAGE = "transfer"
 _CALLS = {each.name: number for number, each in OPERATIONS.items()}
 PUSH, RANGE = _CALLS["list.push_right"], _CALLS["list.range"]
 
@@ -55,6 +56,19 @@ def transfer(scope: Scope, program: Any) -> list[int]:
     for name, value in zip("ab", found, strict=True):
         run(SET, name, PAYLOAD_RAW, b"%d" % (value + 1))
     return [*found, run(CALL, "log", PUSH, [[b"%d" % number]])[2] - 1]
+
+
+def count(scope: Scope, key: Any) -> int:
+    """Increment a key by reading and overwriting it. The strong workload uses this."""
+    found = scope.run((GET, 0, key))
+    number = 1 + (msgpack.unpackb(found[3]) if found[0] == VALUE else 0)
+    reply = scope.run((SET, 0, key, PAYLOAD_MSGPACK, msgpack.packb(number)))
+    if reply[0] == ERROR:
+        raise error_from_code(reply[2], reply[3])
+    return int(number)
+
+
+INTERPRETERS = {"transfer": transfer, "count": count}
 
 
 def operation(number: int, at_s: float, client: int, action: str, group: int, owner: int = 0) -> Operation:

@@ -12,6 +12,8 @@ from dynacache.client.locks import Lease
 from dynacache.client.results import Fetched, Written
 from dynacache.errors import DynacacheError
 from dynacache.node import Node
+from dynacache.wire.messages import TRANSACT
+from dynacache.wire.requests import TIMEOUT_AT, build
 
 from ..recording.consensus import Action, ConsensusHistory, Tenure
 from ..recording.history import OperationKind
@@ -106,6 +108,9 @@ class Consensus:
         given = [*([version] if action == "compare_and_set" else []), *([value] if action in _WITH_VALUE else [])]
         method = getattr(client.requests.of_namespace(NAMESPACE), "fetch" if action == "get" else action)
         call = method(name, *given, **({"ttl": ttl_s} if ttl_s else {}))
+        if action == "increment" and number & 1:
+            message = build(TRANSACT, keys=[call.key], language="count", program=call.key, timeout_ms=0)
+            call = Call(message, TIMEOUT_AT[TRANSACT], call.key, lambda reply, *_: reply[2], False, True)
         begun = Action(name, action, client.heap.now_s, math.inf, value, None, demanded, ttl_s)
         client.carry(call, partial(self._ended, client, begun))
 

@@ -14,7 +14,7 @@ from dynacache.wire.requests import TIMEOUT_AT, build
 
 from ..recording.transactions import Step
 from ..workload.operations import Operation
-from ..workload.transactions import LANGUAGE, NAMES, PUSH, RANGE, VOLLEY, key_of
+from ..workload.transactions import NAMES, PUSH, RANGE, VOLLEY, key_of
 from .consensus import ConsensusClient
 
 
@@ -73,9 +73,7 @@ class Transactions:
         terms = {"level": self.level, "timeout_ms": 0}
         if action == "transfer":  # half of them do not declare all their keys
             declared = keys[: 3 if number & 1 else 1]
-            return [
-                (action, number, build(TRANSACT, keys=declared, language=LANGUAGE, program=[group, number], **terms))
-            ]
+            return [(action, number, build(TRANSACT, keys=declared, language=action, program=[group, number], **terms))]
         if action == "audit":
             reads = [[GET, a], [GET, b], [CALL, log, RANGE, []], [GET, n], [CALL, queue, RANGE, []]]
             return [(action, number, build(BATCH, requests=reads, **terms))]
