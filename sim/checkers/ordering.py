@@ -43,7 +43,9 @@ class Ordering:
             end_s = each.return_s or each.call_s
             if each.level != Level.QUORUM or end_s - each.call_s >= evidence.options.read_timeout_ms / 1000:
                 return False
-            is_sloppy = any(each.call_s - RECOVERY_S <= at_s <= end_s for at_s in sloppy_s.get(each.key, ()))
+            is_sloppy = any(
+                from_s <= end_s and each.call_s <= until_s for from_s, until_s in sloppy_s.get(each.key, ())
+            )
             return not is_sloppy and conditions.is_faultless(each.call_s, end_s)
 
         fresh = frozenset(
@@ -102,15 +104,16 @@ def named(operation: OperationRecord) -> str:
     return f"operation {operation.number} ({what} at {Level(operation.level).name.lower()}{within})"
 
 
-def _sloppy_s(evidence: Evidence, conditions: Conditions) -> dict[bytes, list[float]]:
-    """Return, by key, when a fallback node stored it or one of its owners was suspected."""
-    suspected = [each for each in evidence.membership if each.state != "alive"]
-    found = {
-        key: [each.at_s for each in suspected if each.subject in owners] for key, owners in conditions.owners.items()
-    }
+def _sloppy_s(evidence: Evidence, conditions: Conditions) -> dict[bytes, list[tuple[float, float]]]:
+    """Return, by key, when a fallback node stored it, or an owner was suspected or had a link that timed out."""
+    away = [(each.subject, each.at_s, each.at_s + RECOVERY_S) for each in evidence.membership if each.state != "alive"]
+    for stall in evidence.stalls:
+        if stall.end_s - stall.begin_s >= evidence.options.read_timeout_ms / 1000:
+            away += [(host, stall.begin_s, stall.end_s) for host in (stall.source, stall.target)]
+    found = {key: [each[1:] for each in away if each[0] in owners] for key, owners in conditions.owners.items()}
     for event in evidence.store_events:
         if event.place and event.node_id not in evidence.owners.get(event.key, ()):
-            found.setdefault(event.key, []).append(event.at_s)
+            found.setdefault(event.key, []).append((event.at_s, event.at_s + RECOVERY_S))
     return found
 
 

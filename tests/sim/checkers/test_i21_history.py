@@ -128,6 +128,13 @@ def test_packet_loss_excuses_a_read_only_while_it_stalls_an_owner_of_the_key(hos
     assert (not findings(*history, options=Options(loss_rate=0.05), stalls=stalls, **placed)) is holds
 
 
+@pytest.mark.parametrize(("stall_s", "holds"), [(0.4, False), (30.0, True)])
+def test_a_quorum_read_is_excused_only_by_a_stall_that_makes_an_owner_unreachable(stall_s, holds):
+    history = [attrs.evolve(each, level=Level.QUORUM) for each in (OLD, NEW, op("get", b"old"))]
+    placed = {"partitions": {b"k": 0}, "tables": (TableEvent(0, 0.0, "a", 1, (), (("a", "b", "c"),)),)}
+    assert (not findings(*history, stalls=(Stall(29.9, 29.9 + stall_s, "a", "e"),), **placed)) is holds
+
+
 @pytest.mark.parametrize(("level", "holds"), [(Level.ONE, True), (Level.STRICT_QUORUM, False)])
 def test_a_value_that_a_quorum_saw_expire_does_not_return(level, holds):
     story = Story()
