@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from dynacache.gateway.resp.lua import budget, interpreter, scripts
+from dynacache.gateway.resp.lua import budget, scripts
 from dynacache.gateway.resp.lua.budget import Budget, LimitExceeded
 from dynacache.gateway.resp.lua.interpreter import Interpreter
 from dynacache.gateway.resp.lua.sources import SCRIPT_LIMIT_BYTES, Source
@@ -14,12 +14,12 @@ from dynacache.gateway.resp.replies import CommandError
 @pytest.fixture
 def lua(monkeypatch):
     monkeypatch.setattr(budget, "INSTRUCTIONS_LIMIT", 1_000_000)
-    monkeypatch.setattr(interpreter, "MEMORY_LIMIT_BYTES", 1024 * 1024)
+    monkeypatch.setattr(budget, "MEMORY_LIMIT_BYTES", 1024 * 1024)
     return Interpreter()
 
 
 def run(lua, text, *arguments, call=lambda words: b"reply", cpu_s=lambda: 0.0):
-    return lua.run(Source(text.encode()), [], arguments, call, Budget(cpu_s), 1)
+    return lua.run(Source(text.encode()), [], arguments, call, Budget(cpu_s, 16 * 1024 * 1024), 1)
 
 
 TOO_LONG = [
@@ -32,6 +32,8 @@ TOO_LONG = [
     "string.rep('a', 30):gsub(string.rep('a?', 30) .. string.rep('a', 30) .. 'b', '')",
     "for _ in string.rep('(', 50000):gmatch('%b()') do end",
     "string.find(string.rep('a', 200000), string.rep('a', 100000) .. 'b', 1, true)",
+    "string.find(string.rep('a', 200000), '[' .. string.rep('b', 100000) .. 'a]*')",
+    "string.find(string.rep('a', 200000), '[' .. string.rep('b', 100000) .. ']')",
     "string.rep('', 2^29)",
     "table.insert({}, -2^29, 1)",
     "local t = {} for i = 1, 5000 do t[i] = '' end for i = 1, 5000 do table.concat(t) end",
@@ -100,6 +102,11 @@ def test_slow_instructions_are_ended_by_the_clock():
 def test_nesting_is_limited(lua, text):
     with pytest.raises(LimitExceeded, match="nested"):
         run(lua, text)
+
+
+def test_a_small_node_gives_a_script_less_memory():
+    with pytest.raises(LimitExceeded, match="8 MiB"):
+        Interpreter().run(Source(b"string.rep('abcdefghij', 1e6)"), [], [], list, Budget(float, 2 * 1024 * 1024), 1)
 
 
 def test_large_replies_count_as_memory(lua):

@@ -8,6 +8,8 @@ from dynacache.gateway.resp.replies import CommandError
 INSTRUCTIONS_LIMIT: Final = 20_000_000
 """Lua instructions. The work of library functions and commands is counted in the same unit."""
 MEMORY_LIMIT_BYTES: Final = 32 * 1024 * 1024
+MEMORY_LIMIT_VALUES: Final = 4
+"""A small node gives a script less: this many of its largest values."""
 CPU_LIMIT_S: Final = 1.0
 """One instruction can take long, such as a comparison of two large strings, so counting them is not enough."""
 DEPTH_LIMIT: Final = 100
@@ -25,20 +27,16 @@ class LimitExceeded(CommandError):
         super().__init__(f"ERR the script exceeded its limit of {limit}, and changed nothing")
 
 
-def out_of_memory() -> LimitExceeded:
-    """Return the error for the memory limit."""
-    return LimitExceeded(f"{MEMORY_LIMIT_BYTES >> 20} MiB of memory")
-
-
 class Budget:
     """What a running script may still use. Its methods raise `LimitExceeded`."""
 
-    def __init__(self, cpu_s: Callable[[], float]) -> None:
+    def __init__(self, cpu_s: Callable[[], float], value_limit_bytes: int) -> None:
         """``cpu_s`` returns the CPU time used so far."""
         self._cpu_s = cpu_s
         self._deadline_s: float | None = None
         self._instructions = 0.0
-        self.room_bytes = MEMORY_LIMIT_BYTES
+        self.memory_bytes = min(MEMORY_LIMIT_BYTES, MEMORY_LIMIT_VALUES * value_limit_bytes)
+        self.room_bytes = self.memory_bytes
         """The memory that the current library function may use."""
 
     def spend(self, instructions: float) -> None:
@@ -55,9 +53,13 @@ class Budget:
         elif now_s > self._deadline_s:
             raise LimitExceeded(f"{CPU_LIMIT_S:g} s of CPU time")
 
+    def out_of_memory(self) -> LimitExceeded:
+        """Return the error for the memory limit."""
+        return LimitExceeded(f"{self.memory_bytes >> 20} MiB of memory")
+
     def build(self, values: int, size_bytes: int = 0) -> None:
         """Count the work and memory for values that are built outside Lua."""
         self.room_bytes -= values * VALUE_BYTES + size_bytes
         if self.room_bytes < 0:
-            raise out_of_memory()
+            raise self.out_of_memory()
         self.spend(values * VALUE_INSTRUCTIONS + size_bytes / _BYTES_PER_INSTRUCTION)

@@ -14,7 +14,7 @@ from lupa.lua51 import LuaError as LuaFailure
 from lupa.lua51 import LuaRuntime
 
 from dynacache.gateway.resp.lua import binary, encodings, varargs
-from dynacache.gateway.resp.lua.budget import MEMORY_LIMIT_BYTES, Budget, out_of_memory
+from dynacache.gateway.resp.lua.budget import Budget
 from dynacache.gateway.resp.lua.conversions import line_of, to_reply
 from dynacache.gateway.resp.lua.helpers import HELPERS, Call, Run
 from dynacache.gateway.resp.lua.sources import Source
@@ -114,9 +114,9 @@ class Interpreter:
         """
         function, runtime = self.compile(script), self._runtime
         self._run = Run(runtime, self._null, budget, call, seed)
-        self._limit_bytes = runtime.get_memory_used() + MEMORY_LIMIT_BYTES
+        self._limit_bytes = runtime.get_memory_used() + budget.memory_bytes
         try:
-            budget.room_bytes = MEMORY_LIMIT_BYTES
+            budget.room_bytes = budget.memory_bytes
             budget.build(len(keys) + len(arguments), sum(map(len, keys)) + sum(map(len, arguments)))
             tables = runtime.table_from(keys), runtime.table_from(arguments)
             runtime.table()  # leaves a free reference for the table that lupa passes to `_host` under the limit
@@ -132,7 +132,7 @@ class Interpreter:
         if failure is not None:
             raise failure
         if outcome is _UNFINISHED:
-            raise out_of_memory()
+            raise budget.out_of_memory()
         if type(outcome) is tuple:
             return CommandError(f"{outcome[0]} script: {script.sha.decode()}, on @user_script:{outcome[1]}.")
         return outcome
@@ -164,7 +164,7 @@ class Interpreter:
             given = dict(run.items(table, 0))
             result = self._serve(run, Arguments(name.decode(), [given.get(at + 1) for at in range(count)]))
             if runtime.get_memory_used() + (len(result[1]) if type(result[1]) is bytes else 0) > self._limit_bytes:
-                raise out_of_memory()
+                raise run.budget.out_of_memory()
         except BaseException as error:
             self._failure, result = self._failure or error, (b"halt", None)
         runtime.set_max_memory(max(self._limit_bytes, runtime.get_memory_used()) + _SLACK_BYTES)

@@ -5,6 +5,7 @@ local charge = ...
 
 local CAPTURES_LIMIT = 32
 local POSITION, OPEN = -1, -2 -- in place of a capture's end
+local SCAN_LIMIT = 2 ^ 26 -- C scans with a class only if its length times that of the text is below this
 local PLAIN_SEARCH_LIMIT = 2 ^ 32 -- the product of the lengths up to which the worst case takes a fraction of a second
 
 local byte, find, sub, concat = string.byte, string.find, string.sub, table.concat
@@ -61,6 +62,7 @@ local function parse(pattern)
     local items, at = parsed[pattern], 1
     if items then return items end
     items = {}
+    charge(#pattern)
     local text = sub(pattern, 1, (find(pattern, "\0", 1, true) or 0) - 1)
     while at and at <= #text do
         items[#items + 1], at = item_at(text, at)
@@ -70,6 +72,20 @@ local function parse(pattern)
 end
 
 -- Matching. A search is { text, items, count, starts, stops }, and the last three describe its captures.
+
+-- The position of the last character in the run of an item's class that begins at `at`.
+local function run_end(text, item, at)
+    if item.cost * (#text - at) < SCAN_LIMIT then
+        local _, last = find(text, item.run, at)
+        charge((last - at) * (1 + item.cost / 4))
+        return last
+    end
+    while find(text, item.one, at) do
+        charge(item.cost)
+        at = at + 1
+    end
+    return at - 1
+end
 
 local function match_from(search, at, index)
     local text, items = search.text, search.items
@@ -83,9 +99,7 @@ local function match_from(search, at, index)
             if not find(text, item.one, at) then return nil end
             at = at + 1
         elseif kind == "*" or kind == "+" then
-            local _, last = find(text, item.run, at)
-            charge((last - at) * (1 + item.cost / 4))
-            for stop = last + 1, kind == "+" and at + 1 or at, -1 do
+            for stop = run_end(text, item, at) + 1, kind == "+" and at + 1 or at, -1 do
                 local found = match_from(search, stop, index)
                 if found then return found end
             end
@@ -157,9 +171,9 @@ end
 -- The start of the first match from `at` on, and the position after it.
 local function next_match(search, at)
     local text, first = search.text, search.items[1]
-    local leading = not search.is_anchored and first and (first.kind == "" or first.kind == "+") and first.cost < 64
+    local leading = not search.is_anchored and first and (first.kind == "" or first.kind == "+")
     while at <= #text + 1 do
-        if leading then
+        if leading and first.cost * (#text - at) < SCAN_LIMIT then
             local start = find(text, first.class, at)
             charge(((start or #text) - at) * (1 + first.cost / 4))
             if not start then return nil end
