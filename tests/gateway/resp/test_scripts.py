@@ -1,0 +1,97 @@
+"""What scripts do that Redis has no counterpart for: partitions, limits, permissions and upgrades."""
+
+import pytest
+
+import dynacache
+from dynacache.gateway.resp.lua import budget
+from dynacache.wire.credentials import format_token, verifier_of
+from tests.gateway.resp.link import NIL, OK, Link, error_of, port_of
+from tests.gateway.resp.local import Local
+from tests.processes.nodes import HOST, free_ports, until
+
+SET_BOTH = "redis.call('set', ARGV[1], 1) return redis.call('set', ARGV[2], 2)"
+SECRET = "a secret for one node of this test"
+
+
+@pytest.fixture
+def ask(monkeypatch):
+    monkeypatch.setattr(budget, "INSTRUCTIONS_LIMIT", 100_000)
+    local = Local()
+    session = local.open()
+    return lambda *commands: local.ask(session, *commands)
+
+
+@pytest.mark.parametrize("keys", [["a", "b"], ["a"], []])
+def test_a_script_that_spans_partitions_names_the_remedy(ask, keys):
+    reply = ask(["EVAL", f"pcall(function() {SET_BOTH} end)", len(keys), *keys, "a", "b"])
+    assert reply.startswith(b"-CROSSSLOT")
+    assert b"--colocated" in reply
+    assert ask("EXISTS a b") == b":0\r\n"
+
+
+def test_undeclared_keys_of_the_partition_may_be_used(ask):
+    assert ask(["EVAL", SET_BOTH, 1, "{t}a", "{t}b", "{t}c"], "EXISTS {t}b {t}c") == b"+OK\r\n:2\r\n"
+
+
+@pytest.mark.parametrize("excess", ["while true do end", "local s = 'a' while true do s = s .. s end"])
+def test_a_script_that_exceeds_a_limit_changes_nothing(ask, excess):
+    script = ["EVAL", f"redis.call('set', KEYS[1], 'script') pcall(function() {excess} end)", 1, "a"]
+    assert b"changed nothing" in ask("SET a before", script)
+    assert b"-EXECABORT" in ask("MULTI", "SET a queued", script, "EXEC")
+    assert ask("GET a") == b"$6\r\nbefore\r\n"
+
+
+def test_the_scripts_of_a_transaction_share_their_instructions(ask):
+    script = ["EVAL", "for i = 1, 60000 do end return 1", 0]
+    assert ask(script, script) == b":1\r\n" * 2
+    assert b"100,000 instructions" in ask("MULTI", script, script, "EXEC")
+
+
+def test_scripts_wait_for_the_upgrade_of_every_node():
+    local = Local(is_upgraded=False)
+    local.turn()
+    local.node.cluster.version = 2
+    for command in (["EVAL", "return 1", 0], f"EVALSHA {'0' * 40} 0", ["SCRIPT", "LOAD", "return 1"]):
+        assert b"upgraded" in local.ask(local.open(), command)
+
+
+@pytest.mark.slow
+@pytest.mark.processes
+def test_a_colocated_script_uses_any_keys_and_wakes_clients(cache, connect):
+    cache.namespace("jobs").configure({"colocated": True})
+    sender, listener, worker = links = [connect(node) for node in range(3)]
+    assert [link("SELECT jobs") for link in links] == [OK] * 3
+    assert listener("SUBSCRIBE news") == [b"subscribe", b"news", 1]
+    worker.send("BLPOP queue 0")
+    script = "redis.call('publish', 'news', ARGV[1]) redis.call('rpush', 'queue', ARGV[1]) redis.call('incr', 'sent') "
+    assert "instructions" in error_of(sender("EVAL", script + "string.rep('', 1e9)", 0, "abandoned"))
+    assert sender("EVAL", script, 0, "kept") == NIL
+    assert (listener.read(), worker.read()) == ([b"message", b"news", b"kept"], [b"queue", b"kept"])
+    assert sender("GET sent") == b"1"
+
+
+@pytest.mark.slow
+@pytest.mark.processes
+def test_a_script_has_its_callers_permissions_and_limited_time(nodes):
+    node = nodes.start(*free_ports(1), "--founders", "1", "--resp-port", "0", "--secret", SECRET)
+    until(lambda: node.log("node.serving"), 60, "the node serves")
+    tokens = {role: format_token(role[0].encode() * 32) for role in ("read", "write")}
+    with dynacache.Client(f"{HOST}:{node.port}", secret=SECRET, timeout=30) as cache:
+        cache.namespace("1").configure({"colocated": True})
+        for role, token in tokens.items():
+            grant = {"name": role, "role": role, "namespaces": ["1"], "prefixes": ["mine:"]}
+            cache.command("token_create", grant | {"hash": verifier_of(token).hex()})
+
+    def call(link, *words):
+        return link("EVAL", "return redis.call(unpack(ARGV))", 1, "mine:a", *words)
+
+    with Link(port_of(node)) as reader, Link(port_of(node)) as writer:
+        for link, token in zip((reader, writer), tokens.values(), strict=True):
+            assert link.pipeline([["AUTH", token], "SELECT 1"]) == [OK] * 2
+        assert (call(writer, "set", "mine:b", 1), call(reader, "get", "mine:b")) == (OK, b"1")
+        refused = [call(writer, "get", "other"), call(writer, "publish", "other", 1), call(reader, "del", "mine:b")]
+        assert [error_of(reply)[:6] for reply in (*refused, reader("SCRIPT FLUSH"))] == ["NOPERM"] * 4
+        assert writer("EVAL", "redis.call('select', 2) return redis.call('get', KEYS[1])", 1, "mine:b")[0] == "-"
+        slow = "local a = string.rep('a', 1e6) local b = a .. 'b' while a < b do end"
+        assert "CPU time" in error_of(writer("EVAL", slow, 1, "mine:a"))
+        assert writer("SCRIPT FLUSH") == OK
