@@ -21,6 +21,7 @@ from dynacache.gateway.resp.service import RespService  # noqa: F401  # importin
 from dynacache.security.rules import COMMANDS, KINDS, REPORTS
 from dynacache.wire import messages as m
 from dynacache.wire.codec import frame_of_messages
+from dynacache.wire.credentials import token_id, verifier_of
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.requests import REQUESTS
 from tests.processes.nodes import HOST
@@ -35,7 +36,8 @@ KEYLESS = {
     *(f"report {topic}" for topic in ("backup", "statistics", "status", "strong", "table")),
 }
 """What reveals and changes no key."""
-READS = {"GET", "GET_HITS", "SCAN", "SUBSCRIBE", "LISTEN", "EVENTS", "UNSUBSCRIBE", "PING", "TRACK", "LEASE", "SCRIPT"}
+READS = {"GET", "GET_HITS", "SCAN", "SUBSCRIBE", "LISTEN", "EVENTS", "UNSUBSCRIBE", "PING", "TRACK", "LEASE"}
+READS |= {"SCRIPT", "TRANSACT"}
 """The kinds that the read role may send."""
 PUBLIC = re.compile(r"/|/healthz|/readyz|/dashboard/[\w.]+")
 SUBSCRIPTION = 4711
@@ -47,6 +49,7 @@ FIELDS = {
     "INVALIDATE": [112, b"", KEY.encode() + b"*"],
     "LISTEN": [SUBSCRIPTION + 1, b"", [KEY.encode()], []],
     "SCAN": [b"", KEY.encode()],
+    "TRANSACT": [[KEY.encode()], "resp", None],
     "UNSUBSCRIBE": [SUBSCRIPTION],
 }
 """What follows the request id, where that is not the key."""
@@ -94,7 +97,8 @@ def test_every_message_needs_the_role_and_the_keys(secured, tokens):
             expected |= dict.fromkeys(("other prefix", "other namespace"), name not in KEYLESS)
             for who, is_denied in expected.items():
                 assert admin.ask(m.SUBSCRIBE, 1, KEY.encode(), 15, SUBSCRIPTION)[0] == m.SUBSCRIBED
-                assert (error_of(callers[who], message) == PermissionDenied.code) == is_denied, (name, who)
+                own_id = [token_id(verifier_of(tokens[who]))] if name == "TRANSACT" else []
+                assert (error_of(callers[who], message + own_id) == PermissionDenied.code) == is_denied, (name, who)
 
 
 def test_a_token_cannot_send_any_other_kind(secured, tokens):
