@@ -50,6 +50,7 @@ from dynacache.storage.records import HEAD, deleted_s, due_of, is_tombstone, rea
 from dynacache.storage.segments import Entry, Log, Queue, Segment, segment_bytes_for
 from dynacache.storage.tables import PREFIX_END, Table
 from dynacache.types import MissReason
+from dynacache.versioning.collected import record_size
 from dynacache.versioning.packed import MANY
 
 DEAD_LOG: Final = 4
@@ -263,8 +264,8 @@ class Store:
 
     def insert(self, shard: int, key: bytes, record: bytes, cause: Cause, room: Room, buried: bool = False) -> None:
         """Store a live record under a key that has none. ``buried`` says that the key has a tombstone."""
-        size, budget = len(key) + len(record) + ENTRY_BYTES, self.budget
-        if len(record) > self._unchecked_bytes or budget.used_bytes + size > budget.limit_bytes:
+        size, budget = len(key) + record_size(record) + ENTRY_BYTES, self.budget
+        if record_size(record) > self._unchecked_bytes or budget.used_bytes + size > budget.limit_bytes:
             room.admit(shard, key, record, size)
         hashed, trees, growth, returned = key_hash(key), self.trees, size, 0
         prefix = hashed >> trees.prefix_shift & PREFIX_MASK
@@ -307,7 +308,7 @@ class Store:
         """Store a live record in place of the live record ``old``, and count a use."""
         growth = 0
         if not self.live.overwrite(key, old, record):
-            if growth := len(record) - len(old):
+            if growth := record_size(record) - record_size(old):
                 room.admit(shard, key, record, growth)
                 self._resize(key, growth)
             self.live.replace(shard, key, record)
@@ -322,7 +323,7 @@ class Store:
         if self.budget.used_bytes > self.budget.limit_bytes:
             room.shrink(key)
         if growth:
-            self._clean_for(len(old))
+            self._clean_for(record_size(old))
 
     def put_tombstone(self, shard: int, key: bytes, record: bytes, cause: Cause) -> None:
         """Store a tombstone in place of whatever is held. The caller makes room."""
@@ -338,7 +339,7 @@ class Store:
         index.toggle(shard, key, difference)
         if self.on_change is not None:
             self.on_change(shard, key, old, record, cause)
-        self._clean_for(len(record))
+        self._clean_for(record_size(record))
 
     # Removing.
 
@@ -351,7 +352,7 @@ class Store:
         if record is not None and left is not None and not is_tombstone(left):
             if key in index.pending:
                 index.settle_key(key)
-            self._resize(key, len(left) - len(record))
+            self._resize(key, record_size(left) - record_size(record))
             self.live.replace(shard, key, left)
         else:
             if record is None:
@@ -412,7 +413,7 @@ class Store:
         key = entry[3]
         if key in self.index.pending:
             self.index.settle_key(key, record)
-        size = len(key) + len(record) + ENTRY_BYTES
+        size = len(key) + record_size(record) + ENTRY_BYTES
         self.live.drop(entry, record)
         self.budget.used_bytes -= size
         if not key[0]:
@@ -494,7 +495,7 @@ class Store:
             self.tombstones.insert(shard, key, record, self.tombstone_queue)
         else:
             self.tombstones.replace(shard, key, record)
-        self.budget.used_bytes += stored_bytes(key, record) if old is None else len(record) - len(old)
+        self.budget.used_bytes += stored_bytes(key, record) if old is None else record_size(record) - record_size(old)
         self.reaper.note(shard, record)
 
     def _drop_tombstone(self, shard: int, key: bytes) -> bytes:

@@ -17,6 +17,7 @@ from dynacache.storage.memory.accounting import ENTRY_BYTES
 from dynacache.storage.merkle.contributions import PREFIX_BITS, key_hash
 from dynacache.storage.records import EXPIRY, NEVER
 from dynacache.storage.segments import HEADER, HEADER_BYTES, WORK_BYTES_LOG, Entry, Log, Queue, Segment
+from dynacache.versioning.collected import record_size
 from dynacache.versioning.layout import VALUE
 
 PREFIX_END: Final = 1 << PREFIX_BITS
@@ -133,7 +134,7 @@ class Table:
             index.slots[number] = bucket + slot
         else:
             index.spill(hashed, key, slot)
-        size, self._key = len(key) + len(record) + ENTRY_BYTES, None
+        size, self._key = len(key) + record_size(record) + ENTRY_BYTES, None
         queue.count += 1
         queue.size_bytes += size
         self.count += 1
@@ -145,7 +146,7 @@ class Table:
     def overwrite(self, key: bytes, old: bytes, record: bytes) -> bool:
         """Replace ``old`` in place and return True, if it was just looked up and ``record`` has the same length."""
         segment, offset, start, size = self._place
-        if key is not self._key or old is not self._record or len(record) != size or type(record) is not bytes:
+        if key is not self._key or old is not self._record or record_size(record) != size or type(record) is not bytes:
             return False
         segment.data[start : start + size] = self._record = record
         if old[EXPIRY] != record[EXPIRY] and self.wheel is not None:
@@ -156,9 +157,9 @@ class Table:
         """Replace the record of a held key. If its length changes, it goes to the end of its queue."""
         old: Any = self.get(shard, key)
         segment, offset, _, size = self._place
-        if len(record) == size and self.overwrite(key, old, record):
+        if record_size(record) == size and self.overwrite(key, old, record):
             return
-        growth = len(record) - len(old)
+        growth = record_size(record) - record_size(old)
         segment.queue.size_bytes += growth
         self.size_bytes += growth
         if type(old) is not bytes and type(record) is not bytes:
@@ -204,7 +205,7 @@ class Table:
         index.count -= 1
         if 8 * index.count < SPLIT_COUNT * (index.end - 2):
             index.shrink()
-        size, queue = len(key) + len(record) + ENTRY_BYTES, segment.queue
+        size, queue = len(key) + record_size(record) + ENTRY_BYTES, segment.queue
         queue.count -= 1
         queue.size_bytes -= size
         self.count -= 1
@@ -224,7 +225,7 @@ class Table:
             self.log.requeue(segment, queue)
         else:
             record = self.record(entry)
-            length = len(record)
+            length = record_size(record)
             self._rewrite(entry, record, record, queue)
         if queue is not source:
             size = len(key) + length + ENTRY_BYTES
@@ -260,8 +261,8 @@ class Table:
     def _append(self, shard: int, key: bytes, hashed: int, record: bytes, queue: Queue) -> bytes:
         """Write an entry; return its slot."""
         stored = record if type(record) is bytes else b""
-        header = _pack_header(1, shard, len(key), len(stored))
-        segment, size = queue.head, HEADER_BYTES + len(key) + len(stored)
+        header = _pack_header(1, shard, len(key), record_size(stored))
+        segment, size = queue.head, HEADER_BYTES + len(key) + record_size(stored)
         if segment is None or size > segment.room or size > self.log.large_bytes:
             segment = self.log.open(queue, size)
         if stored is not record:
@@ -322,4 +323,4 @@ class Table:
     def recount_bytes(self) -> int:
         """Return ``size_bytes`` by visiting every entry."""
         used = [shard for shard, index in enumerate(self.shards) if index.count]
-        return sum(len(key) + len(record) + ENTRY_BYTES for shard in used for key, record in self.items(shard))
+        return sum(len(key) + record_size(record) + ENTRY_BYTES for shard in used for key, record in self.items(shard))

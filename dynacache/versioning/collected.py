@@ -15,7 +15,7 @@ compare heads. A record of several pages is kept as a ``Collected``, so that a w
 """
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -64,7 +64,9 @@ _recent: "dict[bytes, Collection]" = {}
 """Memoizes `opened` for small records, so that a hot collection is not decoded on every call. About 300 KB at most."""
 
 _unpack = msgpack.unpackb
-_length = bytes.__len__
+_length: Final = bytes.__len__
+record_size: Final[Callable[[bytes], int]] = len
+"""The size of a record that may be a ``Collected``. In compiled code, ``len`` would ignore its pages."""
 
 
 @dataclass(eq=False, slots=True)
@@ -113,7 +115,7 @@ def opened(record: bytes) -> Collection:
         return record.content
     if not is_collected(record):
         return Collection(decode(record))
-    if len(record) <= _RECENT_BYTES and (known := _recent.get(record)) is not None:
+    if record_size(record) <= _RECENT_BYTES and (known := _recent.get(record)) is not None:
         return known
     end = HEADER_BYTES + ENTRY_BYTES * record[3]
     own_members, count, length, digest = COLLECTED_HEAD.unpack_from(record, end)
@@ -126,7 +128,7 @@ def opened(record: bytes) -> Collection:
 
 
 def _remember(record: bytes, collection: Collection) -> None:
-    if len(record) <= _RECENT_BYTES:
+    if record_size(record) <= _RECENT_BYTES:
         if len(_recent) >= _RECENT_COUNT:
             _recent.clear()
         _recent[record] = collection

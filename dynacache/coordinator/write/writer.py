@@ -25,6 +25,7 @@ from dynacache.errors import DynacacheError, NotEnoughReplicas, Unconfirmed
 from dynacache.events import ConnectionId, Message
 from dynacache.types import KeyChange, Level
 from dynacache.versioning import packed
+from dynacache.versioning.collected import record_size
 from dynacache.versioning.packed import MANY, TAGGED
 from dynacache.wire.messages import DONE, GROUP_LIMIT_KEYS
 
@@ -167,7 +168,7 @@ class Writer:
         """
         if self.local.hints.total_bytes and route.is_owner:
             self.local.hints.refresh(key, record, self.turn.now_ms)
-        size = len(key) + len(record)
+        size = len(key) + record_size(record)
         bulk = size > BULK_BYTES
         group_key = (route, level, timeout_ms, bulk, restarts, must_win)
         group = self.groups.get(group_key)
