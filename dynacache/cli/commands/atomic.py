@@ -58,7 +58,7 @@ def atomic(context: Context, file: Annotated[str, FILE_OR_STREAM] = "-", *, leve
 
     Reads one operation per line, with shell quoting: `set KEY VALUE [TTL]`, `add KEY VALUE [TTL]`,
     `replace KEY VALUE [TTL]`, `delete KEY`, `touch KEY TTL`, `persist KEY`, `increment KEY [BY]` or `append KEY TEXT`.
-    Each key may appear once, and all must start with the same hash tag, as in `{user:7}:name`.
+    All keys must start with the same hash tag, as in `{user:7}:name`.
 
     If a condition is not met, nothing is applied and the exit code is 3.
 

@@ -1,4 +1,4 @@
-"""Read-only operations on collections. Those that write go through ``update.updater``.
+"""Read-only operations on collections. Those that write are transactions (``update.transaction``).
 
 At level ``one`` an operation runs on the local replica, and otherwise on the merged result of a quorum read. It
 needs the whole collection: the deltas in a fallback node's hints are not enough.
