@@ -61,34 +61,35 @@ class ClientProtocol:
     ready: bool = attrs.field(default=False, init=False)
     """Whether the handshake is done."""
 
-    _encoder: Encoder = attrs.field(factory=Encoder, init=False)
+    encoder: Encoder = attrs.field(factory=Encoder, init=False)
     _hello: bytes = attrs.field(init=False)
-    _reader: FrameReader = attrs.field(init=False)
+    reader: FrameReader = attrs.field(init=False)
     _pending: dict[int, Any] = attrs.field(factory=dict, init=False)
     _deadlines: list[tuple[float, int]] = attrs.field(factory=list, init=False)
     _queue: list[bytes] = attrs.field(factory=list, init=False)
     _queued_bytes: int = attrs.field(default=0, init=False)
     _partial_bytes: int = attrs.field(default=0, init=False)
     """How much of a frame had arrived at the last `extend_if_receiving`."""
-    _last_id: int = attrs.field(default=0, init=False)
-    _last_handed_id: int = attrs.field(default=0, init=False)
+    last_id: int = attrs.field(default=0, init=False)
+    last_handed_id: int = attrs.field(default=0, init=False)
     _has_gaps: bool = attrs.field(default=False, init=False)
     """Some entries of the queue were emptied."""
     _has_write: bool = attrs.field(default=False, init=False)
-    _node_ahead_ms: float | None = attrs.field(default=None, init=False)
+    node_ahead_ms: float | None = attrs.field(default=None, init=False)
     """The node's monotonic clock less ours, as far as known."""
     _learned_s: float = attrs.field(default=0.0, init=False)
-    _ask_s: float = attrs.field(default=math.inf, init=False)
+    ask_s: float = attrs.field(default=math.inf, init=False)
+    """When to ask for the node's clock again."""
 
     def __attrs_post_init__(self) -> None:
         """Queue the handshake."""
         self._hello = frame_of_messages([self.initiator.first()])
-        self._reader = FrameReader(HELLO_LIMIT_BYTES)
+        self.reader = FrameReader(HELLO_LIMIT_BYTES)
 
     def restart(self, initiator: Initiator) -> None:
         """Begin the handshake again, for another socket. No request may have been sent, and they all stay queued."""
         self.initiator, self.ready, self.topology, self.refusal = initiator, False, None, None
-        self._node_ahead_ms = None
+        self.node_ahead_ms = None
         self.__attrs_post_init__()
 
     def take_hello(self) -> bytes:
@@ -114,19 +115,19 @@ class ClientProtocol:
         pending = self._pending
         if len(pending) >= self.in_flight_limit:
             raise Overloaded(f"{self.in_flight_limit} requests are already in flight on this connection")
-        request_id = message[1] = self._last_id + 1
+        request_id = message[1] = self.last_id + 1
         if timeout_position:
             left_ms = int((deadline_s - now_s) * 1000)
-            message[timeout_position] = left_ms if 0 < left_ms < TIMEOUT_LIMIT_MS else _bounded_ms(left_ms)
+            message[timeout_position] = left_ms if 0 < left_ms < TIMEOUT_LIMIT_MS else bounded_ms(left_ms)
         if message[0] != GET:
             self._has_write = True
-        packed = self._encoder.pack(message)
+        packed = self.encoder.pack(message)
         size = len(packed)
         if size > KEPT_BYTES:
-            self._encoder.shrink()
+            self.encoder.shrink()
         if self._queue and self._queued_bytes + size > self.unsent_limit_bytes:
             raise Overloaded(f"{self._queued_bytes} bytes are already queued on this connection")
-        self._last_id = request_id
+        self.last_id = request_id
         pending[request_id] = token
         self._queue.append(packed)
         self._queued_bytes += size
@@ -138,8 +139,8 @@ class ClientProtocol:
         self, messages: list[list[Any]], timeout_position: int, now_s: float, deadline_s: float, tokens: Sequence[Any]
     ) -> bool:
         """`submit` several requests with one deadline. Return False, with nothing queued, if that would raise."""
-        ids = range(self._last_id + 1, self._last_id + 1 + len(messages))
-        timeout_ms = _bounded_ms(int((deadline_s - now_s) * 1000))
+        ids = range(self.last_id + 1, self.last_id + 1 + len(messages))
+        timeout_ms = bounded_ms(int((deadline_s - now_s) * 1000))
         for request_id, message in zip(ids, messages, strict=True):
             message[1] = request_id
             if timeout_position:
@@ -153,7 +154,7 @@ class ClientProtocol:
         queued_bytes = self._queued_bytes + sum(map(len, packed))
         if queued_bytes > self.unsent_limit_bytes or len(self._pending) + len(ids) > self.in_flight_limit:
             return False
-        self._last_id += len(ids)
+        self.last_id += len(ids)
         self._pending.update(zip(ids, tokens, strict=True))
         self._queue += packed
         self._queued_bytes = queued_bytes
@@ -163,26 +164,10 @@ class ClientProtocol:
             self._compact()
         return True
 
-    def frame_alone(
-        self, message: list[Any], timeout_position: int, now_s: float, deadline_s: float, token: Any
-    ) -> bytes:
-        """`submit` one request and return `data_to_send`. In any unusual case, return no bytes and queue nothing."""
-        ahead_ms, left_ms = self._node_ahead_ms, int((deadline_s - now_s) * 1000)
-        if self._pending or self._queue or self._hello or ahead_ms is None or now_s >= self._ask_s:
-            return b""
-        request_id = message[1] = self._last_id + 1
-        if timeout_position:
-            message[timeout_position] = left_ms if 0 < left_ms < TIMEOUT_LIMIT_MS else _bounded_ms(left_ms)
-        try:
-            frame = self._encoder.frame(
-                (message,) if message[0] == GET else ((STAMP, 0, int(now_s * 1000 + ahead_ms), False), message)
-            )
-        except (OverflowError, TypeError, ValueError):
-            return b""
-        self._last_id = self._last_handed_id = request_id
-        self._pending[request_id] = token
-        self._deadlines = [(deadline_s, request_id)]
-        return frame
+    def expect(self, deadline_s: float, token: Any) -> None:
+        """Await the reply to request `last_id`, which the caller has sent itself while nothing was queued."""
+        self._pending[self.last_id] = token
+        heapq.heappush(self._deadlines, (deadline_s, self.last_id))
 
     def data_to_send(self, now_s: float) -> bytes:
         """Return the bytes to send now, which the caller must send in full."""
@@ -192,14 +177,14 @@ class ClientProtocol:
             return hello
         if self._has_gaps:
             queue, self._has_gaps = [packed for packed in queue if packed], False
-        if self._has_write or now_s >= self._ask_s:
+        if self._has_write or now_s >= self.ask_s:
             self._has_write = False
-            if self._node_ahead_ms is not None:
+            if self.node_ahead_ms is not None:
                 queue.insert(0, self._stamp(now_s))
         data = frame_of_packed(queue, len(queue))
         self._queue = []
         self._queued_bytes = 0
-        self._last_handed_id = self._last_id
+        self.last_handed_id = self.last_id
         return data
 
     def receive(self, data: bytes, now_s: float) -> list[tuple[Any, Message]]:
@@ -211,7 +196,7 @@ class ClientProtocol:
         answered = []
         message: Message | None = None
         pop = self._pending.pop
-        for message in self._reader.feed(data):
+        for message in self.reader.feed(data):
             if not self.ready:
                 self._greet(message)
                 continue
@@ -239,7 +224,7 @@ class ClientProtocol:
 
     def extend_if_receiving(self, deadline_of: Callable[[Any], float]) -> None:
         """Give all requests later deadlines, by token, if much of a large frame has arrived since the last call."""
-        before, self._partial_bytes = self._partial_bytes, self._reader.pending_bytes
+        before, self._partial_bytes = self._partial_bytes, self.reader.pending_bytes
         if self._partial_bytes - (before if before <= self._partial_bytes else 0) >= _PROGRESS_BYTES:
             pending = self._pending
             self._deadlines = sorted(
@@ -257,7 +242,7 @@ class ClientProtocol:
             token = self._pending.pop(request_id, None)
             if token is not None:
                 expired.append(token)
-                if request_id > self._last_handed_id:
+                if request_id > self.last_handed_id:
                     self._unqueue(request_id)
         return expired
 
@@ -267,24 +252,24 @@ class ClientProtocol:
         self._deadlines.clear()
         self._queue.clear()
         self._queued_bytes = 0
-        unknown = [token for request_id, token in pending.items() if request_id <= self._last_handed_id]
-        unsent = [token for request_id, token in pending.items() if request_id > self._last_handed_id]
+        unknown = [token for request_id, token in pending.items() if request_id <= self.last_handed_id]
+        unsent = [token for request_id, token in pending.items() if request_id > self.last_handed_id]
         return unknown, unsent
 
     def _unqueue(self, request_id: int) -> None:
         """Drop an expired request that was not sent: its retry, or a later write, may already be on its way."""
-        index = request_id - self._last_handed_id - 1
+        index = request_id - self.last_handed_id - 1
         self._queued_bytes -= len(self._queue[index])
         self._queue[index], self._has_gaps = b"", True
         if not self._queued_bytes:
             self._queue.clear()
-            self._last_handed_id = self._last_id
+            self.last_handed_id = self.last_id
 
     def _greet(self, message: Message) -> None:
         self._hello = frame_of_messages(self.initiator.receive(message))
         self.ready = self.initiator.done
-        self._reader.limit_bytes = FRAME_LIMIT_BYTES
-        self._reader.element_limit_count = ELEMENT_LIMIT_COUNT
+        self.reader.limit_bytes = FRAME_LIMIT_BYTES
+        self.reader.element_limit_count = ELEMENT_LIMIT_COUNT
 
     def _unasked(self, message: Message, now_s: float) -> None:
         """Handle a message with id 0: a topology, the node's time, or its reason for closing the connection."""
@@ -309,17 +294,17 @@ class ClientProtocol:
         if type(node_ms) is not int:
             return
         ahead_ms = node_ms - now_s * 1000
-        known_ms = self._node_ahead_ms
+        known_ms = self.node_ahead_ms
         if known_ms is None or ahead_ms >= known_ms or now_s - self._learned_s > _FORGET_TIME_S:
-            self._node_ahead_ms, self._learned_s = ahead_ms, now_s
-        self._ask_s = now_s + _ASK_TIME_S
+            self.node_ahead_ms, self._learned_s = ahead_ms, now_s
+        self.ask_s = now_s + _ASK_TIME_S
 
     def _stamp(self, now_s: float) -> bytes:
         """Return the send time on the node's clock, now and then with a request for that clock."""
-        asks = now_s >= self._ask_s
+        asks = now_s >= self.ask_s
         if asks:
-            self._ask_s = now_s + _ASK_TIME_S
-        return self._encoder.pack((STAMP, 0, int(now_s * 1000 + (self._node_ahead_ms or 0.0)), asks))
+            self.ask_s = now_s + _ASK_TIME_S
+        return self.encoder.pack((STAMP, 0, int(now_s * 1000 + (self.node_ahead_ms or 0.0)), asks))
 
     def _compact(self) -> None:
         pending = self._pending
@@ -327,5 +312,6 @@ class ClientProtocol:
         heapq.heapify(self._deadlines)
 
 
-def _bounded_ms(left_ms: int) -> int:
+def bounded_ms(left_ms: int) -> int:
+    """Return the nearest timeout that a node accepts."""
     return min(max(left_ms, 1), TIMEOUT_LIMIT_MS)

@@ -128,13 +128,13 @@ class Router:
     def group(self, keys: list[bytes], hot: Container[int]) -> list[list[bytes]]:
         """Group keys by their first owner. Leave out those whose hash is in ``hot`` or whose owner has failed."""
         partitions, shift = self._partitions, self._shift
-        groups = {each: list[bytes]() for each in self._members if each.alive and not each.failures}
+        groups: dict[Endpoint, list[bytes]] = defaultdict(list)
+        if hot:
+            keys = [key for key in keys if key_hash(key) not in hot]
         for key in keys if partitions else ():
-            hashed = key_hash(key)
-            owners = partitions[hashed >> shift if key[0] else self._numbered(key)]
-            if owners and owners[0] in groups and hashed not in hot:
+            if owners := partitions[key_hash(key) >> shift if key[0] else self._numbered(key)]:
                 groups[owners[0]].append(key)
-        return list(groups.values())
+        return [groups[each] for each in self._members if each.alive and not each.failures]
 
     def _numbered(self, key: bytes) -> int:
         """Return the partition of a key with a namespace prefix or a hash tag."""

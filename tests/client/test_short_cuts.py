@@ -9,7 +9,7 @@ import pytest
 from dynacache import Client
 from dynacache.client import many
 from dynacache.client.calls import BATCH_LIMIT_BYTES, BATCH_LIMIT_CALLS, _split, chunks
-from dynacache.client.io.blocking import session
+from dynacache.client.io.blocking.pool import BlockingPool
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.retries import RetryPolicy
@@ -17,7 +17,7 @@ from dynacache.client.serializers import codec_of
 from dynacache.client.values import encode_key, encode_keys
 from dynacache.errors import DynacacheError, InvalidRequest, Overloaded
 from dynacache.wire.codec import KEPT_BYTES, Encoder, frame_of_messages
-from dynacache.wire.messages import GET, MESSAGE_LIMIT_COUNT, MISS, PAYLOAD_RAW, PING, PONG, SET, TIME, VALUE
+from dynacache.wire.messages import GET, MESSAGE_LIMIT_COUNT, MISS, PAYLOAD_RAW, SET, VALUE
 from dynacache.wire.requests import OPERATION_ID_AT
 from tests.client.fake_peer import FakePeer
 from tests.client.io.fake_node import ANSWER, HANG_UP, SERVE_AND_HANG_UP, FakeCluster
@@ -76,7 +76,7 @@ def history_of_calls(seed):
 @pytest.mark.parametrize("seed", range(2))
 def test_a_call_alone_ends_as_one_in_a_batch(seed, monkeypatch) -> None:
     short = history_of_calls(seed)
-    monkeypatch.setattr(session, "_send", lambda pool, calls: session._take_rounds(pool, pool.rounds(calls)))
+    monkeypatch.setattr(BlockingPool, "run", lambda pool, calls: pool._take_rounds(pool.rounds(calls)))
     assert history_of_calls(seed) == short
 
 
@@ -152,25 +152,3 @@ def test_an_encoder_makes_the_same_frames_at_any_size() -> None:
     encoder = Encoder()
     for messages in ([[1]], [[1, bytes(KEPT_BYTES)]], [[1]] * (MESSAGE_LIMIT_COUNT + 1), [[2, "after"]]):
         assert encoder.frame(messages) == frame_of_messages(messages)
-
-
-@pytest.mark.parametrize("seed", range(5))
-def test_a_frame_alone_equals_a_queued_one(seed) -> None:
-    choose, short, general, taken = Random(seed).choice, FakePeer.greeted(), FakePeer.greeted(), set()
-    for peer in (short, general):
-        peer.answer((TIME, 0, 5_000))
-    for token in range(60):
-        short.now_s = general.now_s = now_s = short.now_s + choose([0.001, 0.001, 20])
-        message, position = choose([([GET, 0, b"k", 0, 0, 0], 4), ([SET, 0, b"k", 1, b"v", 0, 0], 6), ([PING, 0], 0)])
-        terms = position, now_s, now_s + choose([0, 1, 100]), token
-        frame = short.protocol.frame_alone(list(message), *terms)
-        taken.add(bool(frame))
-        if not frame:
-            short.protocol.submit(list(message), *terms)
-        general.protocol.submit(list(message), *terms)
-        assert (frame or short.protocol.data_to_send(now_s)) == general.protocol.data_to_send(now_s)
-        assert short.protocol.next_deadline() == general.protocol.next_deadline()
-        if choose([True, False]):
-            assert short.protocol.expire(now_s + 100) == general.protocol.expire(now_s + 100)
-        assert short.answer((PONG, token + 1)) == general.answer((PONG, token + 1))
-    assert taken == {True, False}

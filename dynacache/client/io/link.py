@@ -46,7 +46,7 @@ from dynacache.security.tls.session import TlsSession
 from dynacache.types import Role
 from dynacache.wire.handshake import Initiator
 
-_RECEIVE_BYTES: Final = 96 * 1024
+RECEIVE_BYTES: Final = 96 * 1024
 """Below the size from which malloc maps memory for each call."""
 _TERMS: Final = attrgetter("deadline_s", "repeatable", "patient", "attempts", "timeout_position")
 """Calls that agree in these get the same timeout."""
@@ -147,25 +147,6 @@ class Link:
                 except (OverflowError, TypeError, ValueError) as error:
                     _fail(call, InvalidRequest(f"an argument cannot be encoded: {error}"))
 
-    def send_alone(self, call: Call[Any], now_s: float) -> None:
-        """`submit` and `send` one call, on a link that is ready and idle."""
-        assert self.sock is not None
-        deadline_s = attempt_deadline_s(call, self.settings.policy, now_s)
-        frame = self.tls is None and self.protocol.frame_alone(
-            call.message, call.timeout_position, now_s, deadline_s, call
-        )
-        if frame:
-            try:
-                sent = self.sock.send(frame)
-            except OSError:  # `send` meets it again
-                sent = 0
-            if sent == len(frame):
-                return
-            self.backlog = memoryview(frame)[sent:]
-        else:
-            self.submit((call,), now_s)
-        self.send()
-
     def advance(self, now_s: float) -> None:
         """Act on a finished lookup or a connect timeout. The socket may be replaced."""
         if now_s < self.advance_s or self.failure is not None:
@@ -215,12 +196,12 @@ class Link:
             self.receive()  # the node may have said why
             self._lose(str(error))
 
-    def receive(self) -> None:
-        """Read what has arrived and give the calls their replies."""
+    def receive(self, data: bytes = b"") -> None:
+        """Give the calls their replies: from ``data`` that the caller has read, or else from the socket."""
         if self.sock is None or self.failure is not None:
             return
         try:
-            if data := self.sock.recv(_RECEIVE_BYTES):
+            if data := data or self.sock.recv(RECEIVE_BYTES):
                 self._take(data if self.tls is None else self._decrypted(self.tls, data))
             else:
                 self._lose("closed by the node")

@@ -11,53 +11,39 @@ reason threads wait on a `SimpleQueue`: an exception inside `Condition.wait` can
 import contextlib
 import os
 import queue
-import select
 import time
 import weakref
-from collections.abc import Callable
+from collections.abc import Mapping, Sequence
+from operator import attrgetter
 from typing import Any, Final
 
 import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.endpoints import Endpoint
-from dynacache.client.io.blocking.link import exchange
+from dynacache.client.io.blocking.link import BlockingLink, exchange
 from dynacache.client.io.link import Link
-from dynacache.client.io.pool import CLOSED, Pool
+from dynacache.client.io.pool import CLOSED, Pool, Rounds
 from dynacache.client.retries import attempt_deadline_s
+from dynacache.client.steps import Sleep
 from dynacache.errors import DynacacheError, Overloaded, UnavailableError
+from dynacache.wire.messages import ERROR
 
 IDLE_LIMIT_S: Final = 60.0
 """A connection that was idle for longer is replaced, because nodes close silent connections."""
 _RECHECK_S: Final = 0.05
-_FIRST_WAIT_MS: Final = 5
-"""How long a single call waits before it looks at its deadline, and so how late a shorter timeout can be noticed."""
+_ADDRESS: Final = attrgetter("address")
+_JUST_USED_S: Final = 0.001
+"""A read does not check a connection that was used this recently. A node may close it during the read just as well."""
 
 
-@attrs.define(eq=False, repr=False)
-class _PooledLink(Link):
-    lease: "weakref.ref[Lease] | None" = None
-    used_s: float = 0.0
-    wait: Callable[[float], Any] | None = None
-    """Once the link is ready: waits this many milliseconds at most, and returns whether the socket is readable."""
-
-    def changed(self) -> None:
-        if self.wait is None and self.ready and self.sock is not None:
-            poller = select.poll()
-            poller.register(self.sock, select.POLLIN)
-            self.wait = poller.poll
-
-
-@attrs.define(eq=False)
-class Lease:
+class Lease(list[BlockingLink]):
     """The links that one caller has taken."""
-
-    links: list[_PooledLink] = attrs.field(factory=list)
 
 
 @attrs.define(eq=False)
 class _Slots:
-    links: list[_PooledLink] = attrs.field(factory=list)
+    links: list[BlockingLink] = attrs.field(factory=list)
     freed: queue.SimpleQueue[None] = attrs.field(factory=queue.SimpleQueue)
 
 
@@ -78,7 +64,7 @@ class BlockingPool(Pool):
                 slots = self._slots.get(endpoint) or self._add_endpoint(endpoint)
                 link = self._free_link(slots, endpoint)
                 if link is not None:
-                    lease.links.append(link)
+                    lease.append(link)
                     link.lease = weakref.ref(lease)
             if link is None:
                 self._wait(slots, endpoint, deadline_s)
@@ -88,57 +74,73 @@ class BlockingPool(Pool):
                 with self.lock:
                     self._discard(link)
 
-    def attempt_alone(self, lease: Lease, call: Call[Any], now_s: float) -> None:
-        """Make one attempt of one call, and release the lease.
-
-        The usual case is short: a link is idle, and its next read brings the reply. `exchange` takes over otherwise.
-        """
-        link = None
-        with self.lock:
-            call.endpoint = endpoint = self.router.choose_for(call, now_s)
-            slots = self._slots.get(endpoint)
-            for each in slots.links if slots is not None else ():
-                if each.lease is None:
-                    link = each
-                    lease.links.append(link)
-                    link.lease = weakref.ref(lease)
-                    break
-        if slots is None or link is None or link.wait is None or now_s - link.used_s > IDLE_LIMIT_S or link.wait(0):
-            self._attempt_slowly(lease, call, endpoint, link)
+    def run(self, calls: Sequence[Call[Any]]) -> None:
+        """Run calls until each has a reply or an error. A lone call that finds an idle link takes a short path."""
+        if len(calls) != 1 or self.closed:
+            self._take_rounds(self.rounds(calls))
             return
-        link.send_alone(call, now_s)
-        if call.error is None and not link.backlog and link.wait(_FIRST_WAIT_MS):
-            link.receive()
-        if call.reply is None or link.failure is not None or link.backlog:
-            exchange((link,))
-            self.release(lease)
-            return
-        link.used_s, link.lease = now_s, None
-        if slots.freed.empty():
-            slots.freed.put(None)
-        if self.closed:
-            self.close()
-
-    def _attempt_slowly(self, lease: Lease, call: Call[Any], endpoint: Endpoint, idle: _PooledLink | None) -> None:
-        if idle is not None:
-            with self.lock:
-                idle.lease = None
-                lease.links = []
-                if self.closed:
-                    self._discard(idle)
+        call, now_s, lease = calls[0], time.monotonic(), Lease()
+        call.deadline_s = now_s + (call.timeout_s or self.settings.options.timeout_s)
         try:
-            link = self.acquire(lease, endpoint, attempt_deadline_s(call, self.settings.policy, time.monotonic()))
-        except DynacacheError as error:
-            call.error = error
-        else:
-            link.submit((call,), time.monotonic())
-            exchange((link,))
+            with self.lock:
+                call.endpoint = endpoint = self.router.choose_for(call, now_s)
+                slots = self._slots.get(endpoint) or _Slots()
+                for link in slots.links:
+                    if link.lease is None and (idle_s := now_s - link.used_s) <= IDLE_LIMIT_S:
+                        lease.append(link)
+                        link.lease = weakref.ref(lease)
+                        break
+            if not lease or endpoint.failures or ((call.changes or idle_s > _JUST_USED_S) and link.wait(0)):
+                self.release(lease)
+                self._attempt(lease, {endpoint: calls}, now_s)
+            elif link.ask(call, now_s):
+                link.used_s, link.lease = now_s, None
+                if slots.freed.empty():
+                    slots.freed.put(None)
+                if self.closed:
+                    self.close()
+            else:
+                exchange(lease)
+                self.release(lease)
+        except BaseException:
+            self.release(lease, discard=True)
+            raise
+        if call.reply is None or call.reply[0] == ERROR:
+            self._take_rounds(self.retries(calls))
+
+    def _take_rounds(self, rounds: Rounds) -> None:
+        for step in rounds:
+            if isinstance(step, Sleep):
+                time.sleep(step.seconds)
+                continue
+            now_s, lease = time.monotonic(), Lease()
+            try:
+                self._attempt(lease, self.route(step, now_s), now_s)
+            except BaseException:
+                self.release(lease, discard=True)
+                raise
+
+    def _attempt(self, lease: Lease, groups: Mapping[Endpoint, Sequence[Call[Any]]], now_s: float) -> None:
+        """Make one attempt of each call, and release the lease."""
+        leased: dict[Link, Sequence[Call[Any]]] = {}
+        for endpoint in groups if len(groups) == 1 else sorted(groups, key=_ADDRESS):
+            calls = groups[endpoint]
+            try:
+                leased[self.acquire(lease, endpoint, attempt_deadline_s(calls[0], self.settings.policy, now_s))] = calls
+            except DynacacheError as error:
+                for call in calls:
+                    call.error = type(error)(str(error))
+        now_s = time.monotonic()
+        for link, calls in leased.items():
+            link.submit(calls, now_s)
+            link.send()  # this node works while the next one's calls are encoded
+        exchange(list(leased))
         self.release(lease)
 
     def release(self, lease: Lease, *, discard: bool = False) -> None:
         """Take back a lease's links. Pass ``discard`` after an exception, which may have left them in any state."""
         with self.lock:
-            for link in lease.links:
+            for link in lease:
                 if link.lease is None or link.lease() is not lease:
                     continue
                 if link.timed_out:
@@ -151,7 +153,7 @@ class BlockingPool(Pool):
                 slots = self._slots.get(link.endpoint)
                 if slots is not None and slots.freed.empty():
                     slots.freed.put(None)
-            lease.links = []
+            lease.clear()
 
     def close(self) -> None:
         """Close idle connections now, and leased ones when they are released."""
@@ -183,7 +185,7 @@ class BlockingPool(Pool):
                 del self._slots[old]
         return self._slots.setdefault(endpoint, _Slots())
 
-    def _free_link(self, slots: _Slots, endpoint: Endpoint) -> _PooledLink | None:
+    def _free_link(self, slots: _Slots, endpoint: Endpoint) -> BlockingLink | None:
         for link in slots.links:
             if link.lease is None:
                 return link
@@ -191,7 +193,7 @@ class BlockingPool(Pool):
             self._discard(link)
         if len(slots.links) >= self.settings.connections_per_node:
             return None
-        link = _PooledLink(endpoint, self.settings, self.router, self.lock)
+        link = BlockingLink(endpoint, self.settings, self.router, self.lock)
         slots.links.append(link)
         return link
 
@@ -202,15 +204,12 @@ class BlockingPool(Pool):
         with contextlib.suppress(queue.Empty):
             slots.freed.get(timeout=min(left_s, _RECHECK_S))
 
-    def _is_good(self, link: _PooledLink) -> bool:
+    def _is_good(self, link: BlockingLink) -> bool:
         """Check an idle link, so that a write is not sent to a node that has already closed the connection."""
         if link.ready and time.monotonic() - link.used_s > IDLE_LIMIT_S:
             return False
-        if link.sock is not None:
-            poller = select.poll()
-            poller.register(link.sock, select.POLLIN)
-            while link.failure is None and poller.poll(0):
-                link.receive()
+        while link.failure is None and link.wait(0):
+            link.receive()
         return link.failure is None
 
     def _discard_idle(self, endpoint: Endpoint) -> None:
@@ -218,7 +217,7 @@ class BlockingPool(Pool):
         for link in [link for link in slots.links if link.lease is None]:
             self._discard(link)
 
-    def _discard(self, link: _PooledLink) -> None:
+    def _discard(self, link: BlockingLink) -> None:
         link.end(UnavailableError(f"the client closed its connection to {link.endpoint}"), blame=False)
         link.close()
         slots = self._slots.get(link.endpoint)

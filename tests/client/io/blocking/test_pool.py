@@ -35,6 +35,16 @@ def test_a_connection_is_reused_until_it_is_closed_or_idle_for_long(cluster, mon
         assert [client.increment("n"), node.accepted] == [4, 3]
 
 
+def test_an_idle_connection_is_checked_before_a_read_and_any_before_a_write(cluster, monkeypatch):
+    [node] = cluster.nodes
+    with dynacache.Client(cluster.addresses, retries=ONCE) as client:
+        for just_used_s, call, result in [(math.inf, client.increment, 1), (0.0, client.get, 1)]:
+            monkeypatch.setattr(pool, "_JUST_USED_S", just_used_s)
+            node.stop()
+            node.start()
+            assert call("n") == result
+
+
 def test_a_connection_that_timed_out_is_not_reused(cluster):
     cluster.behaviour = lambda _, request: SILENCE if request[2] == b"silent" else ANSWER
     with dynacache.Client(cluster.addresses, retries=ONCE) as client:

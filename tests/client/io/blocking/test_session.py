@@ -65,8 +65,9 @@ def test_a_child_process_after_a_fork_has_its_own_connections_and_operation_ids(
     assert len(set(ids)) == 2
 
 
-def test_an_interrupted_request_cannot_answer_a_later_one(cluster: FakeCluster) -> None:
-    class Interrupted(Exception):
+@pytest.mark.parametrize("kind", [Exception, TimeoutError, ValueError])
+def test_an_interrupted_request_cannot_answer_a_later_one(cluster: FakeCluster, kind) -> None:
+    class Interrupted(kind):
         pass
 
     def interrupt(_: int, __: Any) -> None:
