@@ -326,14 +326,13 @@ class Gate:
                 if not ttl_ms and message[3] & SLIDING:
                     raise InvalidRequest(NOTHING_SLIDES)
                 payload_flags, payload = attach_life(payload_flags, payload, ttl_ms)
-            is_described = flags == FLAG_METADATA
             self.writer.set(
                 connection, rid, key, partition, route, payload_flags, payload, level, timeout_ms, ttl_ms, operation_id,
-                is_described,
+                flags == FLAG_METADATA,
             )  # fmt: skip
             if len(key) + len(payload) > _LARGE_BYTES:  # later requests could overtake it on the other connection
                 self.key_order.begin(connection, rid, (message[2],), WRITING)
-            if key[0] and count <= 12 and not (is_described or payload_flags & SLIDING):
+            if key[0] and count <= 12 and flags != FLAG_METADATA and not payload_flags & SLIDING:
                 return SET, message[5:11], level, timeout_ms, ttl_ms
         else:
             self._forward(connection, message, key, timeout_ms, hops)
