@@ -301,4 +301,5 @@ def seeds() -> list[bytes]:
     found += [bytes((TARGETS.index(data_directory),)) + seed for seed in data_directory_seeds()]
     found += [bytes((TARGETS.index(each),)) + seed for each in (resp_parser, resp_commands) for seed in resp_seeds()]
     found += [bytes((TARGETS.index(http_parser),)) + seed for seed in http_seeds()]
+    found += [bytes((TARGETS.index(http_values), 0)) + msgpack.packb([{"a": "text" * 9, 1: b"bytes"}, [0.5] * 9])]
     return found
