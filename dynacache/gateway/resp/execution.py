@@ -114,10 +114,10 @@ def is_unfit(error: CommandError) -> bool:
     return isinstance(error.cause, CrossPartition | TransactionTooLarge)
 
 
-def fits_transaction(client: Client, keys: Sequence[bytes]) -> bool:
+def fits_transaction(client: Client, keys: Sequence[bytes], limit_count: int = BATCH_LIMIT_COUNT) -> bool:
     """Return whether one transaction can have these distinct keys."""
     host = client.shared.host
-    if not 0 < len(keys) <= BATCH_LIMIT_COUNT or not host.has_transactions():
+    if not 0 < len(keys) <= limit_count or not host.has_transactions():
         return False
     if host.is_strong(client.namespace):
         return len(keys) == 1
@@ -145,7 +145,8 @@ def transact(
 
     program = [client.namespace, client.protocol, list(map(list, commands)), list(map(list, watched.items()))]
     level = shared.host.read_level(client.namespace) if is_read and not watched else 0
-    return Ask([[TRANSACT, 0, keys, LANGUAGE, program, client.token_id, level]], finish, is_read=is_read)
+    declared = keys[:BATCH_LIMIT_COUNT]  # the others are found when they are used
+    return Ask([[TRANSACT, 0, declared, LANGUAGE, program, client.token_id, level]], finish, is_read=is_read)
 
 
 def _only(outcome: Any) -> Encoded:
@@ -168,8 +169,7 @@ def _at_coordinator(client: Client, command: Command, words: Sequence[bytes]) ->
     keys = client.keys(command, words) or [client.key(NO_KEY)]
     sent = yield from resolved(client, command, words)
     try:
-        # A transaction can declare only so many keys. The others are found when they are used.
-        return (yield transact(client, keys[:BATCH_LIMIT_COUNT], [sent], {}, _only, READ in command.flags))
+        return (yield transact(client, keys, [sent], {}, _only, READ in command.flags))
     except CommandError as error:
         if not isinstance(error.cause, CrossPartition):
             raise

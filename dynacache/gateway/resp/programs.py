@@ -31,6 +31,8 @@ WRITE_WORK: Final = 8
 _SMALL_WORK: Final = 2_048
 _SMALL_BYTES: Final = 64 * 1024
 """A program that takes more than either of these waits for the next turn if the current one has done enough."""
+_ONE_KEY_BYTES: Final = 2 * 1024 * 1024
+"""A command on one key that reads and builds more is left to its connection, where it can wait without a timeout."""
 _LISTS: Final = (list, tuple)
 _TOO_LARGE: Final = "the script or transaction reads or changes too much at once; split it"
 
@@ -62,6 +64,8 @@ class Program(Caller):
     spent: dict[str, Any] = field(default_factory=dict, init=False)
     """What they have used of their own limits in this one."""
     written: dict[bytes, None] = field(default_factory=dict, init=False)
+    has_one_key: bool = field(default=False, init=False)
+    """It is a single command on one key, which is as safe step by step."""
     _is_loaded: bool = field(default=False, init=False)
     _writes: int = field(default=0, init=False)
     used: _Usage = field(default_factory=_Usage, init=False)
@@ -141,7 +145,8 @@ class Program(Caller):
         used, turn = self.used, self._turn
         used.work += work
         used.size_bytes += size_bytes
-        if used.work + coming_work > WORK_LIMIT or used.size_bytes > 2 * self.reply_limit_bytes:
+        limit_bytes = _ONE_KEY_BYTES if self.has_one_key else 2 * self.reply_limit_bytes
+        if used.work + coming_work > WORK_LIMIT or used.size_bytes > limit_bytes:
             raise _TooLarge(_TOO_LARGE)
         is_large = used.work > _SMALL_WORK or used.size_bytes > _SMALL_BYTES
         if is_large and (turn.work > WORK_LIMIT // 4 or turn.size_bytes > self.reply_limit_bytes // 4):
@@ -182,6 +187,8 @@ class Interpreter:
         program.random, program.protocol = self.random, protocol
         program.value_limit_bytes, program.reply_limit_bytes = self.value_limit_bytes, self.reply_limit_bytes
         program.select(namespace)
+        if len(commands) == 1 and not watched and "program" not in commands[0][0].flags:
+            program.has_one_key = len(commands[0][0].keys_in(commands[0][1])) == 1
         try:
             return [self._replies(program, commands), list(program.written)]
         except _TooLarge as error:

@@ -140,7 +140,8 @@ def encode(value: Any, protocol: int) -> bytes:
     if value is None or value is NULL_ARRAY:
         return b"_\r\n" if is_new else b"$-1\r\n" if value is None else b"*-1\r\n"
     if kind is float:
-        return b",%b\r\n" % score_text(value) if is_new else encode(score_text(value), 2)
+        score = score_text(value)
+        return b",%b\r\n" % score if is_new else b"$%d\r\n%b\r\n" % (len(score), score)
     if kind is CommandError:
         return b"-%b\r\n" % _CONTROL.sub(" ", value.text).encode(errors="replace")
     if kind is Encoded:

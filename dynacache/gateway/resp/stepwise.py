@@ -113,6 +113,7 @@ class _Attempt:
             raise (uncertain(translated(error)) if self.has_written else translated(error)) from None
         finally:
             script.close()
+            self._seen.clear()
         return _AGAIN
 
     def _ask(self, ask: Ask) -> Script[Any]:

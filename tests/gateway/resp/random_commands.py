@@ -8,6 +8,8 @@ import re
 
 import attrs
 
+from dynacache.gateway.resp.table import COMMANDS
+
 _KEYS = {
     "string": ["s1", "s2", "{t}s", "\0s"],
     "counter": ["n1", "{t}n"],
@@ -121,6 +123,16 @@ class Drawn:
         return self.words[0].upper().decode()
 
 
+def keys_of(words):
+    return COMMANDS[words[0].upper()].keys_in(words)
+
+
+def tagged(words, tag):
+    """The command with a hash tag before each word that is one of its keys."""
+    keys = keys_of(words)
+    return Drawn([words[0], *(tag + word if word in keys else word for word in words[1:])])
+
+
 class Commands:
     """Draws commands."""
 
@@ -143,7 +155,7 @@ class Commands:
         return Drawn(random.choice([words[:-1], [*words, b"junk"], [*words[:at], b"junk", *words[at + 1 :]]]), True)
 
     def transaction(self):
-        """MULTI, some commands and its end. A third of them can be one atomic batch."""
+        """MULTI, some commands and its end. A third of them have keys with one hash tag."""
         random = self.random
         inside = [self.draw() for _ in range(random.randrange(5))]
         if random.random() < 0.3:
@@ -152,6 +164,15 @@ class Commands:
             inside = [Drawn(write.encode().split()) for write in random.sample(writes, 3)]
         inside = [each for each in inside if each.name not in ("EXEC", "DISCARD")]
         return [Drawn([b"MULTI"]), *inside, Drawn([b"EXEC" if random.random() < 0.9 else b"DISCARD"])]
+
+    def on_keys(self, tag):
+        """A well-formed command on keys of one database, with ``tag`` before each of them."""
+        while True:
+            drawn = self.draw()
+            row = COMMANDS.get(drawn.words[0].upper())
+            is_elsewhere = drawn.name == "MOVE" or b"DB" in drawn.words or (tag and drawn.name == "SORT")
+            if row is not None and row.has_keys and not drawn.is_mutated and not is_elsewhere:
+                return tagged(drawn.words, tag)
 
     def _word(self, part):
         name, is_placeholder, ending = part[1:].partition(">")

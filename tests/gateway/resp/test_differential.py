@@ -12,17 +12,20 @@ from dynacache.bench.redis_servers import start_server
 from dynacache.gateway.resp.commands import GROUPS
 from dynacache.gateway.resp.table import COMMANDS
 from dynacache.harness.processes import ProcessGroup, free_ports
-from tests.gateway.resp.link import Link, error_of
-from tests.gateway.resp.random_commands import SETUP, TEMPLATES, Commands
+from tests.gateway.resp.link import Link, error_of, words_of
+from tests.gateway.resp.random_commands import SETUP, TEMPLATES, Commands, Drawn, keys_of, tagged
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 
 SEEDS = int(os.environ.get("DYNACACHE_TEST_SEEDS", "3").split()[-1])
 COMMANDS_PER_SEED = 900
+TRANSACTIONS_PER_SEED = 120
 
 _UNORDERED = {"KEYS", "HKEYS", "HVALS", "SMEMBERS", "SPOP", "SRANDMEMBER", "SUNION", "SINTER", "SDIFF"}
 _UNORDERED |= {"HGETALL", "HRANDFIELD", "ZRANDMEMBER", "HSCAN", "SSCAN", "ZSCAN"}
 _SECONDS = {"TTL": 1, "EXPIRETIME": 1, "PTTL": 1000, "PEXPIRETIME": 1000}
+_ALWAYS_ABORT = {"LTRIM", "PFCOUNT"}
+"""In Redis these abort a watcher also when they change nothing."""
 _KEY_FIRST = {"LINDEX", "BITCOUNT", "BITPOS", "GETEX", "HSCAN", "SSCAN", "ZSCAN"}
 """Redis answers these for a missing key without looking at the other arguments."""
 
@@ -88,6 +91,38 @@ def test_replies_equal_those_of_redis(connect, redis_port, seed, protocol):
             found = list(_differences(batch, link.pipeline(words), redis.pipeline(words)))
             assert not found, f"(command, ours, Redis's) after {sent} commands: {found[0]}, in {words}"
             sent += len(batch)
+
+
+@pytest.mark.parametrize("tag", [b"{all}", b""], ids=["hash tag", "colocated"])
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_watched_transactions_equal_those_of_redis(connect, cache, redis_port, seed, tag):
+    """Another connection runs commands on the watched keys before each transaction."""
+    random, protocol, aborted = Random(f"{seed} {tag}"), 2 + seed % 2, 0
+    commands, ours = Commands(random), [connect(seed % 3, protocol) for _ in range(2)]
+    if not tag:
+        cache.namespace("9").configure({"colocated": True}, level="all")
+    with Link(redis_port, protocol) as watcher, Link(redis_port, protocol) as other:
+
+        def compare(who, batch):
+            words = [command.words for command in batch]
+            replies = ours[who].pipeline(words)
+            found = list(_differences(batch, replies, (watcher, other)[who].pipeline(words)))
+            assert not found, f"(command, ours, Redis's): {found[0]}, in {words}, after {between}"
+            return replies
+
+        between = []
+        for who in (0, 1):
+            compare(who, [Drawn(words_of(f"SELECT {0 if tag else 9}")), Drawn([b"FLUSHDB"])])
+        compare(0, [tagged(words_of(command), tag) for command in SETUP])
+        for _ in range(TRANSACTIONS_PER_SEED):
+            between = [commands.on_keys(tag) for _ in range(random.randrange(3))]
+            between = [command for command in between if command.name not in _ALWAYS_ABORT]
+            inside = [commands.on_keys(tag) for _ in range(random.choice([0, 1, 3, 12]))]
+            if watched := [key for command in between + inside[:1] for key in keys_of(command.words)]:
+                compare(0, [Drawn([b"WATCH", *watched])])
+            compare(1, between)
+            aborted += not isinstance(compare(0, [Drawn([b"MULTI"]), *inside, Drawn([b"EXEC"])])[-1], list)
+    assert 0 < aborted < TRANSACTIONS_PER_SEED / 2
 
 
 EDGES = """

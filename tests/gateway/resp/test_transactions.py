@@ -44,6 +44,8 @@ def test_a_command_whose_keys_share_a_partition_is_one_request(local, command):
 def test_a_transaction_is_one_request_if_its_keys_share_a_partition(local):
     assert kinds_of(local, "MULTI", "INCR n", "EXPIRE n 9", "GET n", "PUBLISH c a", "CLIENT ID", "EXEC") == [TRANSACT]
     assert kinds_of(local, "MULTI", "SELECT 1", "SET {t}a 1", "BLPOP {t}b 0", "EXEC") == [TRANSACT]
+    many = [f"SET {{t}}{at} 1" for at in range(1100)]
+    assert kinds_of(Local(value_limit_bytes=2**20), "MULTI", *many, "EXEC") == [TRANSACT]
     assert kinds_of(local, "MULTI", "SET a 1", "SET c 1", "GET b", "EXEC") == [SET, SET, GET]
 
 

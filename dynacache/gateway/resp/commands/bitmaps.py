@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import INTEGER_MAX, at_least, each_option, integer, one_of, syntax_error
-from dynacache.gateway.resp.client import Caller
+from dynacache.gateway.resp.client import Caller, Client
 from dynacache.gateway.resp.commands.bulk import mapped
 from dynacache.gateway.resp.commands.common import SEVERAL_KEYS, overwrite, string_cost
 from dynacache.gateway.resp.commands.strings import read, string_of
@@ -218,6 +218,6 @@ def _apply(client: Caller, key: bytes, fields: Sequence[_Field]) -> Script[list[
     yield string_cost(client, length)
     value = bytearray(found or b"").ljust(length, b"\0")
     results = yield from mapped(lambda field: field.apply(value), fields)
-    if length:
+    if length and (bytes(value) != found or isinstance(client, Client)):  # outside a transaction the read may be stale
         yield overwrite(client, key, entry, bytes(value))
     return results

@@ -56,7 +56,10 @@ def by_member(
         )
 
     def merge(ranges: list[list[Any]]) -> Scored:
-        return sorted(scored(native.joined(ranges)), key=lambda entry: entry[0][1:], reverse=reverse)[offset:most]
+        entries = scored(native.joined(ranges))
+        if all(ranges):
+            entries.sort(key=lambda entry: entry[0][1:], reverse=reverse)
+        return entries[offset:most]
 
     return gather(asks).then(merge)
 

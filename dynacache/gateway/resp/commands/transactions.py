@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, islice
 from typing import Any, Final
 
+from dynacache.coordinator.update.programs import REQUESTS_LIMIT
 from dynacache.errors import CrossPartition, DynacacheError
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.client import Client, Queued, Transaction
@@ -126,7 +127,7 @@ def _exec(client: Client) -> Script[Any]:
         declared = [] if keys is None else list(dict.fromkeys([*watched, *keys]))
         if keys is None:
             obstacle = "it cannot have a command on the whole database"
-        elif (watched or len(commands) > 1) and fits_transaction(client, declared):
+        elif (watched or len(commands) > 1) and fits_transaction(client, declared, REQUESTS_LIMIT):
             try:
                 return (yield from _run_isolated(client, commands, declared, watched))
             except CommandError as error:
