@@ -46,6 +46,8 @@ class Route:
     is_owner: bool
     complete: bool
     """This node is a reader, and its replica is neither warming nor stale."""
+    leads: bool
+    """This node is the complete first owner and reaches all others, so their quorum writes wait for it."""
     counts_self: bool
     """This node's own write counts above level one: it is a fallback node, or an owner that is not stale."""
     coordinates: bool
@@ -84,6 +86,8 @@ class Routes:
     links: Links
     copies: Completeness = field(default_factory=_AllComplete)
     table: list[Route | None] = field(init=False)
+    refills: int = field(init=False, default=0)
+    """How often replicas here have become complete."""
     _epoch: int = field(init=False, default=-1)
     _warming: BitMap = field(init=False, default_factory=BitMap)
     _stale: BitMap = field(init=False, default_factory=BitMap)
@@ -122,6 +126,7 @@ class Routes:
         if warming != self._warming or stale != self._stale:
             for partition in (warming ^ self._warming) | (stale ^ self._stale):
                 self.table[partition] = None
+            self.refills += bool((self._warming - warming) | (self._stale - stale))
             self._warming, self._stale = BitMap(warming), BitMap(stale)
             self._lacking = bool(warming or stale)
 
@@ -182,6 +187,7 @@ class Routes:
             first=first,
             is_owner=is_owner,
             complete=is_reader and not warming and not stale,
+            leads=first == own and not (warming or stale or absent) and len(owner_sets) == 1,
             counts_self=counts_self,
             coordinates=coordinates,
             self_stands_for=self_stands_for,

@@ -130,7 +130,7 @@ class ReadOperation:
         """Take the local answer, then ask as many peers as the level needs."""
         self.began = self.turn.clock.last
         self._take(self.cluster.node_id, self.own_answer())
-        if self.flags & FLAG_MAY_MISS and self.absent and not self.watermarks:
+        if self.flags & FLAG_MAY_MISS and self.absent:
             self._finish(unrepaired=False)
             return
         if self.flags & FLAG_CREATE and self.watermarks:

@@ -3,10 +3,15 @@
 The fast path applies when the local replica is complete and holds one live value, or nothing that was evicted. It
 answers level ``one`` at once, and compares versions with one peer for a quorum of two. Its result is always the one
 that a ``ReadOperation``, which handles every other read, would give.
+
+A miss at level ``one`` asks a second replica, except on the key's first owner: every quorum write waits for that owner,
+or marks it as lagging. It still asks about a key that it remembers evicting. Behind a watermark it cannot tell, so it
+asks about a sample of its misses, and about all of them after a state transfer and while that finds enough values.
 """
 
 from dataclasses import dataclass
 from functools import partial
+from typing import Final
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
@@ -18,16 +23,22 @@ from dynacache.coordinator.quorum.tally import required_answers
 from dynacache.coordinator.read.batch import Asker, FastItem
 from dynacache.coordinator.read.operation import FLAG_UPDATE, Concluded, ReadOperation, Then
 from dynacache.coordinator.read.reply import metadata_of, reply_to_read
+from dynacache.coordinator.read.sessions import FLAG_MARK
 from dynacache.coordinator.turn import Turn
 from dynacache.datatypes.reading import read
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId
-from dynacache.types import Level
+from dynacache.types import Level, MissReason
 from dynacache.versioning.attachments import ATTACHED, value_start
 from dynacache.versioning.context import Context
 from dynacache.versioning.packed import HEADER_BYTES, SLIDING, version_prefix
 from dynacache.versioning.packed import VALUE as KIND_VALUE
 from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_METADATA, FLAG_NEAR, FLAG_RECORD, MISS, PAYLOAD_FLAGS, VALUE
+
+PROBE_ONE_IN: Final = 32
+ASKS_PER_HIT: Final = 100
+"""Each value that asking finds pays for this many more questions, so not asking costs under 1 % of the misses."""
+ASKS_LIMIT: Final = 1_000
 
 _ONE, _ALL = int(Level.ONE), int(Level.ALL)
 """Looking up an enum member is too slow for the hot path."""
@@ -44,6 +55,10 @@ class Reader:
     settings: CoordinationConfig
     asker: Asker
     key_order: KeyOrder
+    _refills: int = 0
+    _asks_left: int = 0
+    _probe_at: int = PROBE_ONE_IN
+    """The count of misses at which to ask again."""
 
     def get(
         self, connection: ConnectionId, rid: int, key: bytes, partition: int, route: Route, level: int, timeout_ms: int
@@ -70,18 +85,19 @@ class Reader:
                     item: FastItem = (connection, rid, key, record, offset, partition, level, timeout_ms)
                     self.asker.ask(self._peer(route), timeout_ms, key, version_prefix(record), item)
                     return True
-            elif (
-                record is None
-                and level != _ALL
-                and self._one_more_is_enough(route, level)
-                and not store.absence.missing(partition, key)
-            ):
-                item = (connection, rid, key, None, 0, partition, level, timeout_ms)
-                self.asker.ask(self._peer(route), timeout_ms, key, None, item)
-                return True
-            elif record is None and route.is_alone:
-                self._miss(connection, rid, key, partition, level)
-                return False
+            elif record is None:
+                if (level == _ONE and self.misses_alone(route, partition, key)) or route.is_alone:
+                    turn.effects.send(connection, (MISS, rid, self.note_miss(key, partition, level)))
+                    return False
+                if (
+                    level != _ALL
+                    and self._one_more_is_enough(route, level)
+                    and not store.absence.missing(partition, key)
+                    and not (level == _ONE and self._is_unsure(route, partition, key))
+                ):
+                    item = (connection, rid, key, None, 0, partition, level, timeout_ms)
+                    self.asker.ask(self._peer(route), timeout_ms, key, None, item)
+                    return True
         self.start(connection, rid, key, partition, route, level, timeout_ms)
         return True
 
@@ -123,6 +139,14 @@ class Reader:
             flags &= ~FLAG_MAY_MISS
         elif flags & FLAG_NEAR:
             level = Level.QUORUM
+        if flags & FLAG_MAY_MISS and self.local.store.absence.watermark_of(partition, key):
+            flags &= ~FLAG_MAY_MISS
+        is_plain = level == _ONE and minimum_context is None and not flags & (FLAG_MARK | FLAG_RECORD)
+        if is_plain and self.misses_alone(route, partition, key):
+            flags |= FLAG_MAY_MISS
+        elif is_plain and self._is_unsure(route, partition, key):
+            self._asks_left, self._probe_at = max(0, self._asks_left - 1), self.turn.counters.misses + PROBE_ONE_IN
+            then = partial(self._asked, then)
         shared = self.key_order.shared_read
         if shared is not None and self._may_share(key, partition, route, level, flags):
             terms = key, level, timeout_ms, flags & (FLAG_MAY_MISS | FLAG_RECORD), minimum_context
@@ -145,15 +169,34 @@ class Reader:
             return False
         return level != _ONE or not route.complete or self.local.store.peek(partition, key) is None
 
-    def _miss(self, connection: ConnectionId, rid: int, key: bytes, partition: int, level: int) -> None:
-        """Answer a miss on a node that is the key's only replica."""
-        turn = self.turn
+    def misses_alone(self, route: Route, partition: int, key: bytes) -> bool:
+        """Return whether a read at level ``one`` is a miss if this replica lacks the key."""
+        cluster = self.cluster
+        if not route.leads or cluster.version < 3 or cluster.is_lagging:
+            return False
+        if self._refills != cluster.routes.refills:
+            self._refills, self._asks_left = cluster.routes.refills, ASKS_LIMIT
+        evicted = self.local.store.absence.missing(partition, key)
+        return evicted is None or not (evicted or self._asks_left or self.turn.counters.misses >= self._probe_at)
+
+    def _is_unsure(self, route: Route, partition: int, key: bytes) -> bool:
+        """Return whether this first owner lacks a key, and may have evicted it without a trace."""
+        store = self.local.store
+        return route.leads and store.peek(partition, key) is None and store.absence.missing(partition, key) == 0
+
+    def _asked(self, then: Then, operation: ReadOperation, outcome: Concluded) -> None:
+        if outcome.record is not None and read(outcome.record, self.turn.now_ms).found:
+            self._asks_left = min(ASKS_LIMIT, self._asks_left + ASKS_PER_HIT)
+        then(operation, outcome)
+
+    def note_miss(self, key: bytes, partition: int, level: int) -> MissReason:
+        """Record a miss that no other replica was asked about, and return its reason."""
+        turn, own = self.turn, self.cluster.node_id
         evicted = self.local.store.absence.missing(partition, key) or 0
         reason = self.local.gone_reason(partition, key, evicted)
-        answers = {self.cluster.node_id: "evicted" if evicted else "absent"}
         turn.counters.misses += 1
-        turn.misses.fresh.append((key, turn.now_ms, level, reason, self.cluster.node_id, answers))
-        turn.effects.send(connection, (MISS, rid, reason))
+        turn.misses.fresh.append((key, turn.now_ms, level, reason, own, {own: "evicted" if evicted else "absent"}))
+        return reason
 
     def refuse(self) -> None:
         """Raise ``Overloaded``, because this turn's replies are too large."""

@@ -91,7 +91,7 @@ def test_replies_between_nodes_fit_a_frame(is_owner: bool) -> None:
         cluster.nodes[owners[0]].engine.store.remove(cluster.partition(key), key)
     cluster.seen.clear()
     asked = owners[0] if is_owner else stranger
-    replies = cluster.ask_many(asked, [[GET, key, Level.ONE] for key in keys], 1.0)
+    replies = cluster.ask_many(asked, [[GET, key, Level.QUORUM] for key in keys], 1.0)
     assert [reply[0] for reply in replies] == [VALUE] * 3
     sent = [message for _, _, _, message in cluster.seen if message[0] in (READ_REPLY, FORWARD_REPLY)]
     assert sent
