@@ -234,11 +234,11 @@ class FakeCluster:
 
     def perform(self, name: str, effects: Effects) -> None:
         """Carry out what a node asked for."""
-        for connections, message in effects.shared:
-            for connection in connections:
-                self._send(name, connection, message)
         for connection, messages in effects.sends.items():
             for message in messages:
+                self._send(name, connection, message)
+        for connections, message in effects.shared:
+            for connection in connections:
                 self._send(name, connection, message)
         for payload, address in effects.datagrams:
             self._post(self.delay_s, name, address[0], -1, payload)

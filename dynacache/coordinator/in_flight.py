@@ -79,6 +79,13 @@ class InFlight:
             self.attention.add(self.turn.now_s, slow_ms, request_id)
         return request_id
 
+    def watch(self, timer: Pending, slow_ms: int) -> int:
+        """Register a timer without a deadline, whose owner removes it. ``slow_ms`` is a timeout class."""
+        self._last_id = request_id = self._last_id + 1
+        self.pending[request_id] = timer
+        self.attention.add(self.turn.now_s, slow_ms, request_id)
+        return request_id
+
     def require_room(self) -> None:
         """Raise ``Overloaded`` if no more requests may start."""
         if len(self.pending) >= self.settings.pending_limit:

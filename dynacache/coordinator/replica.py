@@ -1,14 +1,16 @@
 """The replica's side of replication: merges ``WRITE`` groups and answers ``READ`` batches from other coordinators.
 
 One acknowledgement covers a whole group and lists the exceptions by position. A fallback node stores the records as
-hints. A message whose timestamp is too far ahead is refused, and one that is too old is dropped.
+hints. An acknowledgement that no client waits for is held until the next reply on its connection, or for as long as
+the coordinator allows. A message whose timestamp is too far ahead is refused, and one that is too old is dropped.
 
 A stale replica lists its writes as exceptions that do not count, because catching up may discard them. A warming or
 stale replica answers reads with data that does not count toward a quorum, and never with "absent".
 """
 
-from dataclasses import dataclass
-from typing import Any
+import math
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
@@ -32,6 +34,9 @@ from dynacache.wire.messages import (
     WRITE_ACK,
 )
 
+HELD_LIMIT: Final = 8
+"""Acknowledgements held for one connection. Their coordinator keeps the records until they arrive."""
+
 ASK_WITH_A_SKETCH: list[Any] = []
 """The answer for a large collection that differs from the coordinator's."""
 
@@ -45,6 +50,8 @@ class Replica:
     local: LocalStore
     settings: CoordinationConfig
     catalogue: Catalogue
+    _held: dict[ConnectionId, list[Message]] = field(default_factory=dict)
+    _due_s: float = math.inf
 
     def write(self, connection: ConnectionId, message: Message) -> None:
         """Merge a group of records and acknowledge it. The caller has checked the table digest."""
@@ -74,7 +81,39 @@ class Replica:
             exceptions = [[WHOLE_GROUP, DiskFailed.code]]
         turn.counters.replica_writes += len(payload) >> 1
         reply = (WRITE_ACK, request_id, turn.clock.last, exceptions)
-        turn.effects.send(connection, (*reply, rivals) if rivals else reply)
+        if len(message) > 10 and message[10] and not (exceptions or rivals):
+            self._hold(connection, reply, message[10])
+        else:
+            self._reply(connection, (*reply, rivals) if rivals else reply)
+
+    def _hold(self, connection: ConnectionId, reply: Message, delay_ms: int) -> None:
+        held = self._held.get(connection)
+        if held is None:
+            self._held[connection] = [reply]
+        elif len(held) < HELD_LIMIT:
+            held.append(reply)
+        else:
+            self._reply(connection, reply)
+            return
+        due_s = self.turn.now_s + min(delay_ms, self.settings.replica_timeout_ms) / 1000
+        if due_s < self._due_s:
+            self._due_s = due_s
+            self.turn.call_at(due_s, self._release_all)
+
+    def _reply(self, connection: ConnectionId, reply: Message) -> None:
+        if connection in self._held:
+            self._release(connection)
+        self.turn.effects.send(connection, reply)
+
+    def _release(self, connection: ConnectionId) -> None:
+        turn = self.turn
+        for reply in self._held.pop(connection):
+            turn.effects.send(connection, (*reply[:3], [[WHOLE_GROUP, DiskFailed.code]]) if turn.disk_failed else reply)
+
+    def _release_all(self) -> None:
+        self._due_s = math.inf
+        for connection in list(self._held):
+            self._release(connection)
 
     def read(self, connection: ConnectionId, message: Message) -> None:
         """Answer a group of keys. The caller has checked the table digest."""
@@ -95,7 +134,7 @@ class Replica:
         reply: Message = (READ_REPLY, request_id, turn.clock.last, answers)
         if self.catalogue.sequence:
             reply = (*reply, self.catalogue.sequence)
-        turn.effects.send(connection, reply)
+        self._reply(connection, reply)
 
     def _merge(self, payload: list[Any], rivals: list[tuple[int, bytes]] | None = None) -> list[list[int]] | None:
         """Merge records and collect their ``rivals``; returns the positions refused, None when all were taken."""

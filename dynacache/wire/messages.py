@@ -47,7 +47,8 @@ node to node
 WRITE                 request_id, clock, digest, remaining_ms, hint_for (node id or nil), [key, record, key, ...],
                       whether they are of one batch, to be taken whole or not at all=false, whether to report
                       rivals (``coordinator.write.rivals``)=false, the start of the read that confirmed the only
-                      record (protocol 3)=0
+                      record (protocol 3)=0, ms for which a plain WRITE_ACK may be held (protocol 3)=0; one without
+                      records asks for those that are held
 WRITE_ACK             request_id, clock, exceptions (nil, or [[position or ``WHOLE_GROUP``, error code], ...]), rivals
                       ([[position, context], ...])=[]
 READ                  request_id, clock, digest, remaining_ms, [key, version_prefix or nil, ...]

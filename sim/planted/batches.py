@@ -8,20 +8,15 @@ from typing import Any
 
 from dynacache.coordinator.dispatch.requests import Request
 from dynacache.coordinator.update.sequences import Batch
-from dynacache.coordinator.write.batch_group import BatchGroup
+from dynacache.coordinator.write.group import WriteGroup
 
 from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 
-def _without_the_last(original: Callable[..., None]) -> Callable[..., None]:
-    def send(
-        self: BatchGroup, connections: tuple[int, ...], hint_for: str | None, payload: list[bytes] | None = None
-    ) -> None:
-        original(self, connections, hint_for, (payload or self.payload)[:-2])
-
-    return send
+def _without_the_last(original: Callable[..., list[bytes]]) -> Callable[..., list[bytes]]:
+    return lambda self, writes: original(self, writes)[: -2 if self.terms.is_batch else None]
 
 
 def _one_by_one(original: Callable[..., Any]) -> Callable[..., Any]:
@@ -60,7 +55,7 @@ BUGS = (
     Bug(
         "one key of a batch is lost", "I18",
         "the message that brings a batch to the other owners lacks its last record",
-        (Patch(BatchGroup, "_send", _without_the_last),), _bought,
+        (Patch(WriteGroup, "_payload", _without_the_last),), _bought,
     ),
     Bug(
         "conditions of a batch are checked while it is written", "I18",

@@ -1,10 +1,21 @@
 """Planted bugs in the rules that let a key's first owner answer alone."""
 
+from collections.abc import Callable
+from typing import Any
+
 from dynacache.coordinator.read.reader import Reader
-from dynacache.coordinator.write.group import WriteGroup
+from dynacache.coordinator.write.quorum import Quorum
 
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
+
+
+def _any_quorum(original: Callable[..., None]) -> Callable[..., None]:
+    def init(self: Quorum, *given: Any) -> None:
+        original(self, *given)
+        self.first = None
+
+    return init
 
 
 def _through_the_second() -> Scenario:
@@ -37,7 +48,8 @@ BUGS = (
     Bug(
         "the first owner is not awaited", "I24",
         "a write at quorum is acknowledged by any two owners",
-        (Patch(WriteGroup, "_await_first", lambda original: lambda self: None),), _through_the_second,
+        (Patch(Quorum, "__init__", _any_quorum), Patch(Quorum, "rank", lambda original: lambda *_: None)),
+        _through_the_second,
         lambda scenario: scenario.options.stray_share > 0,
     ),
 )  # fmt: skip

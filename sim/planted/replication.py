@@ -11,7 +11,7 @@ from dynacache.coordinator.quorum import routes
 from dynacache.coordinator.quorum.tally import Tally
 from dynacache.coordinator.read.operation import ReadOperation
 from dynacache.coordinator.replica import Replica
-from dynacache.coordinator.write.group import WriteGroup
+from dynacache.coordinator.write.writer import Writer
 from dynacache.node import Node
 from dynacache.repair.hints.replay import HintReplay
 from dynacache.repair.hints.store import HintStore
@@ -140,10 +140,8 @@ def _sloppy_needed(original: Callable[..., tuple[int, ...]]) -> Callable[..., tu
 
 
 def _sloppy_start(original: Callable[..., None]) -> Callable[..., None]:
-    def start(self: WriteGroup) -> None:
-        if self.level == Level.STRICT_QUORUM:
-            self.level = Level.QUORUM
-        original(self)
+    def start(self: Writer, route: Any, partition: int, payload: Any, level: int, *others: Any) -> None:
+        original(self, route, partition, payload, Level.QUORUM if level == Level.STRICT_QUORUM else level, *others)
 
     return start
 
@@ -199,7 +197,7 @@ BUGS = (
     Bug(
         "quorum counts a fallback as home", "I21",
         "at strict_quorum the answer of a fallback counts like that of the owner it stands in for",
-        (Patch(routes._Reachable, "needed", _sloppy_needed), Patch(WriteGroup, "start", _sloppy_start), WITHOUT_READ),
+        (Patch(routes._Reachable, "needed", _sloppy_needed), Patch(Writer, "_start", _sloppy_start), WITHOUT_READ),
         _two_sides, _has_fallbacks,
     ),
     Bug(

@@ -10,7 +10,6 @@ from dynacache import fast_paths
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.coordinator.dispatch.gate import Gate
-from dynacache.coordinator.write.group import WriteGroup
 from dynacache.datatypes import counter, reading
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.namespaces.names import qualify
@@ -72,15 +71,8 @@ def test_short_cuts_change_no_reply_and_no_record(seed) -> None:
 
 def test_short_cuts_inside_functions_change_no_reply_and_no_record() -> None:
     short = [history(seed) for seed in range(3, 6)]
-    with (
-        patch.object(fast_paths, "enabled", False),
-        patch.object(WriteGroup, "start", _without_kept_tallies(WriteGroup.start)),
-    ):
+    with patch.object(fast_paths, "enabled", False):
         assert [history(seed) for seed in range(3, 6)] == short
-
-
-def _without_kept_tallies(start):
-    return lambda group: (group.route.tallies.clear(), start(group))
 
 
 def draw_batch(random):

@@ -1,6 +1,6 @@
 """Where a partition's requests go, computed once per change instead of once per key.
 
-Partitions with equal routes share one ``Route`` object, which is also the key by which a turn's writes are grouped.
+Partitions with equal routes share one ``Route`` object.
 A route is cached until the placement, the reachable peers or the completeness of the local replica changes.
 
 During a ring change, writes need a quorum in every owner set while reads ask only one of them. Each fallback node
@@ -8,13 +8,14 @@ replaces exactly one unreachable owner, in rendezvous order (Dynamo, section 4.6
 """
 
 from dataclasses import dataclass, field
+from typing import Any
 
 from pyroaring import BitMap
 
 from dynacache.cluster.placement.placement import Placement
 from dynacache.coordinator.ports import Completeness
 from dynacache.coordinator.quorum.links import Links
-from dynacache.coordinator.quorum.tally import Tally, required_answers
+from dynacache.coordinator.quorum.tally import required_answers
 from dynacache.events import ConnectionId
 from dynacache.types import Level, NodeId
 
@@ -62,8 +63,8 @@ class Route:
     forward_to: tuple[ConnectionId, ...]
     write_needed: tuple[int, ...]
     """The acknowledgements needed from other nodes, by ``Level``; -1 if the level cannot be reached now."""
-    tallies: dict[int, Tally] = field(default_factory=dict, repr=False)
-    """By level, the tally that a write starts with. Writes fill this in, and copy from it."""
+    quorums: dict[int, Any] = field(default_factory=dict, repr=False)
+    """By level, the ``write.quorum.Quorum`` of this route. Writes fill this in."""
 
     @property
     def is_alone(self) -> bool:

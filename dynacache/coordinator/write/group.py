@@ -1,461 +1,386 @@
-"""A turn's writes with the same route and consistency level, replicated in one ``WRITE`` message.
+"""A turn's writes, replicated in one ``WRITE`` message to each peer, whatever their partitions.
 
-One acknowledgement and one tally cover the whole group. A key that a replica refuses continues with its own tally.
-Clients are answered once: when every owner set has a quorum, when all replicas have answered, or at the deadline. If
-the owners change, the unanswered writes restart, so a quorum is always counted under one member table.
+One acknowledgement covers a message and lists the exceptions by position. Only the peers that a quorum needs
+acknowledge at once. The others may wait for later traffic, and are hurried if one of the former is slow or refuses.
 
-Above level ``one`` a quorum also needs the first reachable owner, which decides conditional writes and answers misses
-alone. If it refuses or is slow, it is marked as lagging and any quorum will do.
-
-An owner that has not acknowledged gets a hint, on a fallback node or here. If there is no room for the hint,
-anti-entropy visits the partition first. See Dynamo, section 4.6, for sloppy quorums and hinted handoff.
+A first owner that refuses or is slow is marked as lagging, and any quorum will do. If the owners change, the unanswered
+writes restart, so a quorum is always counted under one member table.
 """
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final, NamedTuple
 
-from dynacache import fast_paths
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.in_flight import InFlight, Pending
-from dynacache.coordinator.local_store import LocalStore
-from dynacache.coordinator.quorum.links import Link
-from dynacache.coordinator.quorum.routes import Route, Target
-from dynacache.coordinator.quorum.tally import Tally
 from dynacache.coordinator.quorum.timeline import timeout_class_ms
 from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.watermarks import BELOW_WATERMARK
-from dynacache.errors import (
-    DiskFailed,
-    NeedsWhole,
-    OutOfMemory,
-    ReplicasFull,
-    TimedOut,
-    UncertainError,
-    Unconfirmed,
-    error_from_code,
-)
+from dynacache.coordinator.write.missed import Missed
+from dynacache.coordinator.write.write import UNCOUNTED, Write
+from dynacache.errors import NeedsWhole, ProtocolError
 from dynacache.events import ConnectionId, Message
 from dynacache.types import Level, NodeId
 from dynacache.versioning import packed
-from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, LAG_REPLY, TAKEN_UNCOUNTED, WHOLE_GROUP, WRITE
-
-__all__ = ["BULK_BYTES", "WriteGroup"]
+from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, GROUP_LIMIT_KEYS, TAKEN_UNCOUNTED, WHOLE_GROUP, WRITE
 
 BULK_BYTES: Final = 256 * 1024
 """A record larger than this travels on the peer's bulk connection, so that it delays no acknowledgement."""
+SMALL_BYTES: Final = 32 * 1024
+"""A larger group is acknowledged at once, because it is kept until then, and is encoded once for equal messages."""
+ACK_DELAY_SHARE: Final = 5
+"""An acknowledgement may wait for this part of the replica timeout, or of the write's own if that is shorter."""
+RESEND_LIMIT: Final = 3
+_GROUP_LIMIT_BYTES: Final = 4 * 1024 * 1024
+_RESTARTED: Final = -1
+"""As ``Write.covered``: another write has taken its place, and keeps the hints."""
 
-_RESEND_LIMIT: Final = 3
-_UNCOUNTED: Final = {
-    TAKEN_UNCOUNTED: "its replica is stale",
-    BELOW_WATERMARK: "it may have evicted a newer version",
-    DiskFailed.code: "it cannot write to its disk",
-}
+
+class Terms(NamedTuple):
+    """What the writes of a group have in common."""
+
+    timeout_ms: int
+    began_s: float
+    restarts: int
+    must_win: bool
+    """Replicas report rivals (``rivals``)."""
+    is_bulk: bool
+    is_batch: bool
+    """It is one atomic batch, which each replica applies entirely or not at all."""
+    hint_for: NodeId
+    """The owner for which fallback nodes keep the writes; empty if they go to the owners."""
 
 
 @dataclass(eq=False, slots=True)
-class WriteGroup(Pending):
-    """Writes under way to one route.
-
-    ``replies``: (client connection, message to send when the level is reached), one per key.
-    ``payload``: key, record, key, record, ... as they travel. ``partitions``: one per key.
-    """
+class Outbox:
+    """The groups that this turn fills, and what they use."""
 
     turn: Turn
     cluster: ClusterView
-    local: LocalStore
     in_flight: InFlight
-    route: Route
-    level: int
-    timeout_ms: int
-    bulk: bool = False
-    replies: list[tuple[ConnectionId, Message]] = field(default_factory=list)
-    payload: list[bytes] = field(default_factory=list)
-    partitions: list[int] = field(default_factory=list)
-    size_bytes: int = 0
-    answered: bool = False
-    request_id: int = 0
-    restarts: int = 0
-    again: Callable[["WriteGroup"], None] | None = None
-    """Restarts the unanswered writes under the current owners."""
-    rewrite: Callable[["WriteGroup", int, bytes], bool] | None = None
-    """Writes the key at a position again above a rival, and takes its reply over; False if that is needless."""
-    tally: Tally = field(init=False)
-    waiting: dict[ConnectionId, Target] = field(default_factory=dict)
-    _used: set[NodeId] = field(default_factory=set)
-    _first: NodeId = ""
-    """The first owner, while the clients' answers wait for it."""
-    _sent_at_s: float = 0.0
-    _resends: int = 0
-    _digest: int = 0
-    _is_over: bool = False
-    _solos: dict[int, "WriteGroup"] = field(default_factory=dict)
-    _refusals: dict[NodeId, int] = field(default_factory=dict)
-    """The code of each replica whose answer did not count."""
+    missed: Missed
+    again: Callable[["WriteGroup", Write], None]
+    """Restarts a write under the current owners, and takes its answer over."""
+    rewrite: Callable[["WriteGroup", Write, bytes], None]
+    """Writes again above a rival and takes the answer over, unless that is needless."""
+    groups: dict[tuple[object, ...], "WriteGroup"] = field(default_factory=dict)
+    """By their terms."""
 
-    def start(self) -> None:
-        """Send the group to every reachable owner, and to a fallback node for each other one."""
-        route = self.route
-        first = route.tallies.get(self.level) or self._first_tally()
-        self.tally = Tally(first.owner_sets, first.required, first.covered.copy(), first.machines.copy())
-        self._sent_at_s = self.turn.now_s
-        self._digest = self.cluster.digest
-        self.request_id = self.in_flight.add(self, self.timeout_ms, self.in_flight.settings.replica_timeout_ms)
-        if self.level > Level.ONE and self.cluster.version >= 3 and route.first not in ("", self.cluster.node_id):
-            self._await_first()
-        if self.turn.disk_failed:
-            self.tally = Tally.at_level(self.level, route.owner_sets)
-            self._refusals[self.cluster.node_id] = DiskFailed.code
-        self._send_to_owners()
-        if route.absent:
-            for owner in route.absent:
-                self._missed_by(owner)
-            self._send_to_fallbacks()
-        if self.tally.won() and not self._first:
-            self._answer()
-        if not self.waiting:
-            self.overdue()
-            del self.in_flight.pending[self.request_id]
+    def send_to_fallback(self, write: Write, terms: Terms, node_id: NodeId, owner: NodeId) -> None:
+        """Ask a node to keep a write for an owner."""
+        terms = Terms(*terms[:6], owner)
+        group = self.groups.get(terms) or WriteGroup(self, terms)
+        write.retries += (node_id,)
+        write.unheard += 1
+        group.parts.setdefault(node_id, []).append(write)
+        group.prompt.add(node_id)
+        self.groups[terms] = group
+        if group.grow(sum(map(len, write.payload))) or terms.is_batch:
+            self.groups.pop(terms).start()
 
-    def _await_first(self) -> None:
-        """Wait for the first owner, unless it has just been slow. A short timeout leaves time to go on without it."""
-        if not self.cluster.links.link(self.route.first).avoid_s:
-            self._first = self.route.first
-            patience_ms = timeout_class_ms(self.timeout_ms // 3)
-            if patience_ms < self.in_flight.settings.replica_timeout_ms:
-                self.in_flight.attention.add(self.turn.now_s, patience_ms, self.request_id)
 
-    def _release(self) -> None:
-        """Stop waiting for the first owner, and answer what has a quorum."""
-        self._first = ""
-        for group in (*self._solos.values(), self):
-            group._first = ""
-            if group.tally.won() and not group.answered:
-                group._answer()
+class WriteGroup(Pending):
+    """The messages of one request id."""
 
-    def _first_tally(self) -> Tally:
-        """Return the tally with this node's own write, which is the same for every group of the route and level."""
-        route = self.route
-        route.tallies[self.level] = tally = Tally.at_level(self.level, route.owner_sets)
-        sloppy = self.level in (Level.ONE, Level.QUORUM)
-        counts = route.counts_self or self.level == Level.ONE
-        if route.self_stands_for and counts and (route.is_owner or sloppy):
-            tally.add(self.cluster.node_id, route.self_stands_for)
-        return tally
+    __slots__ = (
+        "count", "digest", "outbox", "parts", "prompt", "request_id", "resends", "size_bytes", "terms", "waiting",
+        "watch_id", "whole",
+    )  # fmt: skip
 
-    def replied(self, connection: ConnectionId, message: Message) -> bool:
-        """Count an acknowledgement. Keys that it excepts continue alone."""
-        target = self.waiting.pop(connection, None)
-        if target is None:
-            return not self.waiting
-        link = self.cluster.links.by_connection.get(connection)
-        if link is not None:
-            self.cluster.links.succeeded(link, (self.turn.now_s - self._sent_at_s) * 1000)
-        if len(message) > 4:
-            self._overtake(message[4])
-        exceptions = message[3] if len(message) > 3 else None
-        if exceptions:
-            self._except(target, exceptions)
-        else:
-            self._acknowledged(target)
-        if target.node_id == self._first and target not in self.waiting.values():
-            if exceptions and any(code == BELOW_WATERMARK for _, code in exceptions):
-                self._missed_by(self._first)
-            self._release()
-        if self.waiting:
-            return False
-        if not self.answered or self._solos or self.route.absent or not fast_paths.enabled:
-            self.overdue()
-        return True
+    def __init__(self, outbox: Outbox, terms: Terms) -> None:
+        self.outbox = outbox
+        self.terms = terms
+        self.parts: dict[NodeId, list[Write]] = {}
+        """The writes for each peer, until it has answered."""
+        self.prompt: set[NodeId] = set()
+        """Those of the peers that must answer at once."""
+        self.waiting: dict[ConnectionId, NodeId] = {}
+        self.whole: list[bytes] | None = None
+        """What to send in place of the deltas of the only write."""
+        self.count = self.size_bytes = self.request_id = self.watch_id = self.resends = self.digest = 0
 
-    def lost(self, connection: ConnectionId) -> bool:
-        """Ask a fallback node instead, or keep a hint here."""
-        if self._is_over:
-            return True
-        target = self.waiting.pop(connection, None)
-        if target is not None:
-            self._missed_by(target.stands_for)
-            if target.node_id == self._first:
-                self._release()
-            if not self._stand_in(target):
-                self._hint(target)
-        return self._finished()
-
-    def slow(self) -> None:
-        """Count a timeout against the slow replicas, and ask fallback nodes if the level is not reached yet."""
-        if self._first:
-            self._missed_by(self._first)
-            self._release()
-        if (self.turn.now_s - self._sent_at_s) * 1000 + 1 < self.in_flight.settings.replica_timeout_ms:
-            return
-        for connection, target in list(self.waiting.items()):
-            link = self.cluster.links.by_connection.get(connection)
-            if link is not None and link.connection == connection:
-                self.cluster.links.failed(link, self.turn.now_s)
-            if not self.answered:
-                self._stand_in(target)
-
-    def overdue(self) -> None:
-        """Keep hints for the owners that did not acknowledge, and fail the writes that are still unanswered."""
-        if not self._is_over:
-            self._end(all_answered=not self.waiting)
-
-    def distrust(self, is_suspect: Callable[[bytes, bytes], bool]) -> None:
-        """Give up if a record is suspect, so that it is not sent again."""
-        if any(map(is_suspect, self.payload[::2], self.payload[1::2])):
-            self.overdue()
-
-    def _end(self, all_answered: bool) -> None:
-        for solo in self._solos.values():
-            solo._end(all_answered)
-        for target in self.waiting.values():
-            self._hint(target)
-        self.waiting.clear()
-        for owner in self.route.absent:
-            if owner not in self.tally.covered and owner != self.route.self_stands_for:
-                self._hint(Target(owner, 0, owner))
-        if not self.answered:
-            self.answered = True
-            counted, needed = len(self.tally.covered), max(self.tally.required)
-            for position, (connection, message) in enumerate(self.replies):
-                if position in self._solos:
-                    continue
-                if all_answered and self._refusals:
-                    self.turn.fail(connection, message[1], _unconfirmed(self._refusals, counted, needed))
-                else:
-                    self.turn.counters.timeouts += 1
-                    error = TimedOut(f"write timed out: {counted} of {needed} replicas answered")
-                    self.turn.fail(connection, message[1], error)
+    def grow(self, size_bytes: int) -> bool:
+        """Count one more write, and return whether the group is full."""
+        self.count += 1
+        self.size_bytes += size_bytes
+        return self.size_bytes > _GROUP_LIMIT_BYTES or self.count >= GROUP_LIMIT_KEYS
 
     def left_ms(self) -> int:
         """Return the remaining timeout, at least 1."""
-        return max(1, self.timeout_ms - int((self.turn.now_s - self._sent_at_s) * 1000))
+        return max(1, self.terms.timeout_ms - int((self.outbox.turn.now_s - self.terms.began_s) * 1000))
 
-    def unanswered(self) -> list[tuple[int, bytes, bytes, tuple[ConnectionId, Message]]]:
-        """Hand over the unanswered writes as (partition, key, record, reply), and keep hints for the others."""
-        found = []
-        for position, partition in enumerate(self.partitions):
-            group = self._solos.get(position, self)
-            if not group.answered:
-                key, record = self.payload[2 * position : 2 * position + 2]
-                found.append((partition, key, record, self.replies[position]))
+    def start(self) -> None:
+        """Send each peer its writes."""
+        outbox, terms, prompt = self.outbox, self.terms, self.prompt
+        in_flight, links = outbox.in_flight, outbox.cluster.links.by_node
+        slow_ms, timeout_ms = in_flight.settings.replica_timeout_ms, terms.timeout_ms
+        if terms.began_s != outbox.turn.now_s:
+            timeout_ms = self.left_ms()
+        self.digest = outbox.cluster.digest
+        self.request_id = in_flight.add(self, timeout_ms, slow_ms)
+        if self.size_bytes > SMALL_BYTES:
+            prompt.update(self.parts)
+        latency_ms = 0.0
+        for node_id in self.parts:
+            link = links[node_id]
+            self.waiting[(terms.is_bulk and link.bulk_connection) or link.connection] = node_id
+            if link.latency_ms > latency_ms and node_id in prompt:
+                latency_ms = link.latency_ms
+        if 0 in self.waiting:
+            self._drop_unreachable()
+        self._send(self.waiting, timeout_ms)
+        if len(prompt) < len(self.parts):
+            if prompt:
+                hedge_ms = max(in_flight.settings.hedge_floor_ms, int(latency_ms * 4))
+                self._watch(min(hedge_ms, slow_ms // 2, timeout_ms // 3))
+        elif timeout_ms < 3 * slow_ms:
+            self._watch(timeout_ms // 3)
+
+    def _drop_unreachable(self) -> None:
+        """A connection has closed since the writes were gathered."""
+        del self.waiting[0]
+        for node_id in [node_id for node_id in self.parts if node_id not in self.waiting.values()]:
+            self._give_up_on(node_id, self._take(node_id))
+        if not self.waiting:
+            del self.outbox.in_flight.pending[self.request_id]
+
+    def _send(self, peers: dict[ConnectionId, NodeId], timeout_ms: int) -> None:
+        outbox, terms = self.outbox, self.terms
+        effects, clock, digest = outbox.turn.effects, outbox.turn.clock.last, outbox.cluster.digest
+        head = (WRITE, self.request_id, clock, digest, timeout_ms, terms.hint_for or None)
+        message: Message = ()
+        last: list[Write] | None = None
+        for connection, node_id in peers.items():
+            writes = self.parts[node_id]
+            if writes != last:
+                last, message = writes, (*head, self.whole or self._payload(writes), terms.is_batch, terms.must_win)
+            elif self.size_bytes > SMALL_BYTES:
+                effects.shared[-1] = ((*effects.shared[-1][0], connection), message)
+                continue
+            own = message
+            if node_id not in self.prompt:
+                own = (*message, 0, min(timeout_ms, outbox.in_flight.settings.replica_timeout_ms) // ACK_DELAY_SHARE)
+            if effects.shared or self.size_bytes > SMALL_BYTES:  # it must not overtake what is there
+                effects.shared.append(((connection,), own))
             else:
-                for target in self.waiting.values():
-                    self._keep(position, target.stands_for)
-        self.answered = True
-        self._solos.clear()
-        self.waiting.clear()
-        return found
+                effects.send(connection, own)
+
+    def _payload(self, writes: list[Write]) -> list[bytes]:
+        payload: list[bytes] = []
+        for write in writes:
+            payload += write.payload
+        return payload
+
+    # Answers
+
+    def replied(self, connection: ConnectionId, message: Message) -> bool:
+        """Count an acknowledgement."""
+        node_id = self.waiting.get(connection)
+        if node_id is None:
+            return not self.waiting
+        outbox = self.outbox
+        turn, links = outbox.turn, outbox.cluster.links
+        link = links.by_node[node_id]
+        is_timed = node_id in self.prompt and not self.terms.hint_for and self.whole is None
+        links.succeeded(link, (turn.now_s - self.terms.began_s) * 1000 if is_timed else link.latency_ms)
+        if len(message) > 4 or (len(message) > 3 and message[3]):
+            codes, rivals = _exceptions(message, is_batch=self.terms.is_batch)
+            del self.waiting[connection]
+            self._excepted(node_id, self._take(node_id), codes, rivals)
+            return not self.waiting
+        del self.waiting[connection]
+        owner = self.terms.hint_for or node_id
+        for write in self._take(node_id):
+            write.covered |= write.quorum.bits[owner]
+            if write.answer is not None:
+                write.unheard -= 1
+                write.conclude(turn)
+        return not self.waiting
+
+    def _take(self, node_id: NodeId) -> list[Write]:
+        """Return the writes of a peer that is no longer waited for."""
+        prompt = self.prompt
+        prompt.discard(node_id)
+        if self.watch_id and not prompt:
+            self.outbox.in_flight.pending.pop(self.watch_id, None)
+        return self.parts.pop(node_id)
+
+    def _excepted(self, node_id: NodeId, writes: list[Write], codes: dict[int, int], rivals: dict[int, bytes]) -> None:
+        """Handle an acknowledgement with writes that have rivals, were refused or do not count."""
+        outbox, owner = self.outbox, self.terms.hint_for or node_id
+        if codes:
+            self.hurry()
+        for position, write in enumerate(writes):
+            may_rewrite = self.terms.must_win and self.terms.restarts < RESEND_LIMIT and self.left_ms() > 1
+            if position in rivals and may_rewrite and write.answer is not None:
+                outbox.rewrite(self, write, rivals[position])
+            code = codes.get(WHOLE_GROUP, codes.get(position))
+            if code is None or (code == TAKEN_UNCOUNTED and write.quorum.level == Level.ONE):
+                write.covered |= write.quorum.bits[owner]
+            elif code == NeedsWhole.code and self._send_whole(node_id, write, codes):
+                continue
+            else:
+                write.refusals += ((node_id, code),)
+                if write.stop_awaiting(node_id) and code == BELOW_WATERMARK:
+                    outbox.missed.mark(node_id)
+                if code != TAKEN_UNCOUNTED and (WHOLE_GROUP in codes or self.terms.is_batch):
+                    self._replace(write, owner)
+                elif code not in UNCOUNTED:
+                    outbox.missed.hint(write, owner, self.terms.began_s)
+            write.unheard -= 1
+            write.conclude(outbox.turn)
+
+    def _send_whole(self, node_id: NodeId, write: Write, codes: dict[int, int]) -> bool:
+        """Resend a write with whole collections in place of the deltas that a replica cannot apply, if possible."""
+        payload, store = list(write.payload), self.outbox.missed.local.store
+        for at in range(0, len(payload), 2):
+            if not self.terms.is_batch or codes.get(at >> 1) == NeedsWhole.code:
+                record = store.peek(write.partition, payload[at])
+                if record is None or packed.is_partial(record):
+                    return False
+                payload[at + 1] = packed.wire(record)
+        size_bytes = sum(map(len, payload))
+        if write.retries.count(node_id) >= RESEND_LIMIT or size_bytes > ANSWERS_LIMIT_BYTES:
+            return False
+        write.retries += (node_id,)
+        group = WriteGroup(self.outbox, self.terms)
+        group.parts[node_id], group.whole, group.size_bytes = [write], payload, size_bytes
+        group.prompt.add(node_id)
+        group.start()
+        return True
 
     def refused(self, connection: ConnectionId) -> bool:
         """Resend after the member tables were merged. If this node's table changed, restart under the new owners."""
-        if self._digest != self.cluster.digest and not self.answered:
-            if self.again is None or self.restarts >= _RESEND_LIMIT:
-                return False
-            self.again(self)
-            self._is_over = True
+        if self.digest != self.outbox.cluster.digest:
+            for write in dict.fromkeys([write for writes in self.parts.values() for write in writes]):
+                if write.answer is not None and self.terms.restarts < RESEND_LIMIT:
+                    self.outbox.again(self, write)
+                    write.covered = _RESTARTED
+        node_id = self.waiting.get(connection)
+        if node_id is None or self.resends >= RESEND_LIMIT * (len(self.parts) + 1):
             return False
-        target = self.waiting.get(connection)
-        if target is None or self._resends >= _RESEND_LIMIT:
+        writes = self.parts[node_id] = [write for write in self.parts[node_id] if write.covered != _RESTARTED]
+        if not writes or (self.digest != self.outbox.cluster.digest and any(each.answer for each in writes)):
             return False
-        self._resends += 1
-        self._send((connection,), None if target.stands_for == target.node_id else target.stands_for)
+        self.resends += 1
+        self._send({connection: node_id}, self.left_ms())
         return True
 
-    def _send(
-        self, connections: tuple[ConnectionId, ...], hint_for: NodeId | None, payload: list[bytes] | None = None
-    ) -> None:
-        payload = payload or self.payload
-        message = (
-            WRITE,
-            self.request_id,
-            self.turn.clock.last,
-            self.cluster.digest,
-            self.timeout_ms,
-            hint_for,
-            payload,
-        )
-        self.turn.effects.shared.append((connections, message if self.rewrite is None else (*message, False, True)))
+    # Silence
 
-    def _send_to_owners(self) -> None:
-        waiting, links = self.waiting, self.cluster.links
-        if self.bulk:
-            for target in self.route.others:
-                waiting[_connection(links.link(target.node_id), True)] = target
+    def lost(self, connection: ConnectionId) -> bool:
+        """Ask fallback nodes instead, or keep hints here."""
+        node_id = self.waiting.pop(connection, None)
+        if node_id is not None:
+            self._give_up_on(node_id, self._take(node_id))
+            self.hurry()
+        return not self.waiting
+
+    def _give_up_on(self, node_id: NodeId, writes: list[Write]) -> None:
+        turn, owner = self.outbox.turn, self.terms.hint_for or node_id
+        for write in writes:
+            if write.covered != _RESTARTED:
+                self.outbox.missed.mark(owner)
+                if write.stop_awaiting(node_id):
+                    write.conclude(turn)
+                self._replace(write, owner)
+                write.unheard -= 1
+                write.conclude(turn)
+
+    def _replace(self, write: Write, owner: NodeId) -> None:
+        fallback = self.outbox.missed.fallback(write)
+        if fallback:
+            self.outbox.send_to_fallback(write, self.terms, fallback, owner)
         else:
-            for target in self.route.others:
-                waiting[target.connection] = target
-        if waiting:
-            self._send(tuple(waiting), None)
+            self.outbox.missed.hint(write, owner, self.terms.began_s)
 
-    def _send_to_fallbacks(self) -> None:
-        if self.level > Level.QUORUM:
-            return
-        self.turn.counters.sloppy_writes += len(self.replies)
-        for target in self.route.fallbacks:
-            self._ask(target)
+    def _watch(self, delay_ms: int) -> None:
+        self.watch_id = self.outbox.in_flight.watch(_Watch(self), timeout_class_ms(delay_ms))
 
-    def _ask(self, target: Target) -> None:
-        connection = _connection(self.cluster.links.link(target.node_id), self.bulk)
-        self._used.add(target.node_id)
-        self.waiting[connection] = target
-        self._send((connection,), target.stands_for)
+    def hurry(self) -> None:
+        """Make the other peers send their acknowledgements now, by a ``WRITE`` without records."""
+        turn, cluster = self.outbox.turn, self.outbox.cluster
+        for connection, node_id in self.waiting.items():
+            writes = self.parts[node_id]
+            if node_id not in self.prompt and any(write.answer for write in writes):
+                turn.effects.send(connection, (WRITE, 0, turn.clock.last, cluster.digest, 1, None, []))
+                for write in writes:
+                    write.quorum.ranked_until_s = 0.0
 
-    def _stand_in(self, lost: Target) -> bool:
-        """Ask the next fallback to acknowledge for ``lost``'s owner; False if there is none or the level forbids it."""
-        if self.answered or self.level > Level.QUORUM or not self.partitions:
-            return False
-        owners = self.route.owners
-        for node in self.cluster.routes.placement.preference(self.partitions[0])[len(owners) :]:
-            taken = node in self._used or node == self.cluster.node_id or node in self.route.owners
-            if not taken and self.cluster.links.usable(node):
-                self._ask(Target(node, 0, lost.stands_for))
-                return True
-        return False
+    def late(self) -> None:
+        """Hurry the other peers. After a third of a short timeout, also stop waiting for first owners."""
+        in_flight = self.outbox.in_flight
+        in_flight.pending.pop(self.watch_id, None)
+        self.hurry()
+        wait_ms = self.left_ms() - self.terms.timeout_ms * 2 // 3
+        if wait_ms <= 1:
+            self._stop_awaiting()
+        elif self.terms.timeout_ms < 3 * in_flight.settings.replica_timeout_ms:
+            self._watch(wait_ms)
 
-    def _acknowledged(self, target: Target) -> None:
-        for solo in self._solos.values():
-            solo._acknowledged(target)
-        if self.tally.add(target.node_id, target.stands_for) and not (self.answered or self._first):
-            self._answer()
+    def _stop_awaiting(self) -> None:
+        for node_id, writes in self.parts.items():
+            for write in writes:
+                if write.answer is not None and write.stop_awaiting(node_id):
+                    self.outbox.missed.mark(node_id)
+                    write.conclude(self.outbox.turn)
 
-    def _answer(self) -> None:
-        self.answered = True
-        sends = self.turn.effects.sends
-        replies = self.replies
-        if self._solos:
-            replies = [reply for position, reply in enumerate(replies) if position not in self._solos]
-        for connection, message in replies:
-            queue = sends.get(connection)
-            if queue is None:
-                sends[connection] = [message]
-            else:
-                queue.append(message)
+    def slow(self) -> None:
+        """Count a timeout against the slow replicas, and ask fallback nodes where the level is not reached yet."""
+        outbox = self.outbox
+        links = outbox.cluster.links
+        self._stop_awaiting()
+        for connection, node_id in self.waiting.items():
+            link = links.by_connection.get(connection)
+            if link is not None and link.connection == connection:
+                links.failed(link, outbox.turn.now_s)
+            for write in self.parts[node_id]:
+                if fallback := outbox.missed.fallback(write):
+                    outbox.send_to_fallback(write, self.terms, fallback, self.terms.hint_for or node_id)
 
-    def _overtake(self, rivals: list[tuple[int, bytes]]) -> None:
-        """Write again where a replica reports a rival, as long as the client still waits."""
-        if self.rewrite is None or self.restarts >= _RESEND_LIMIT or self.left_ms() <= 1:
-            return
-        for position, rival in rivals:
-            solo = self._solos.get(position) or self._split(position)
-            if not solo.answered and self.rewrite(self, position, rival):
-                solo.answered = True
-                self._solos[position] = solo
+    def overdue(self) -> None:
+        """Keep hints for the owners that did not acknowledge, and fail the writes that are still unanswered."""
+        self.waiting.clear()
+        for node_id in list(self.parts):
+            for write in self._take(node_id):
+                if write.covered != _RESTARTED:
+                    self.outbox.missed.hint(write, self.terms.hint_for or node_id, self.terms.began_s)
+                    write.fail(self.outbox.turn)
 
-    def _except(self, target: Target, exceptions: list[list[int]]) -> None:
-        """Handle an acknowledgement with keys that were refused or do not count."""
-        codes = {each[0]: each[1] for each in exceptions}
-        if WHOLE_GROUP in codes:
-            for group in (self, *self._solos.values()):
-                group._refusals[target.node_id] = codes[WHOLE_GROUP]
-            if codes[WHOLE_GROUP] != TAKEN_UNCOUNTED:
-                if not self._stand_in(target):
-                    self._hint(target)
-            elif self.level == Level.ONE:
-                self._acknowledged(target)
-            return
-        if self.level == Level.ONE:
-            codes = {position: code for position, code in codes.items() if code != TAKEN_UNCOUNTED}
-        needing = [position for position, code in codes.items() if code == NeedsWhole.code]
-        if needing and self._send_whole(target, needing):
-            return
-        for position in sorted(codes):
-            if 0 <= position < len(self.partitions) and position not in self._solos:
-                self._solos[position] = self._split(position)
-        for position, solo in self._solos.items():
-            code = codes.get(position)
-            if code is None:
-                solo._acknowledged(target)
-                continue
-            solo._refusals[target.node_id] = code
-            if code not in _UNCOUNTED:
-                solo._hint(target)
-        if self.tally.add(target.node_id, target.stands_for) and not (self.answered or self._first):
-            self._answer()
-
-    def _send_whole(self, target: Target, positions: list[int]) -> bool:
-        """Resend the group with whole collections in place of deltas that a replica cannot apply, if possible."""
-        if self._resends >= _RESEND_LIMIT:
-            return False
-        payload = list(self.payload)
-        for position in positions:
-            if not 0 <= position < len(self.partitions):
-                return False
-            record = self.local.store.peek(self.partitions[position], payload[2 * position])
-            if record is None or packed.is_partial(record):
-                return False
-            payload[2 * position + 1] = packed.wire(record)
-        if sum(map(len, payload)) > ANSWERS_LIMIT_BYTES:
-            return False
-        self._resends += 1
-        connection = _connection(self.cluster.links.link(target.node_id), self.bulk)
-        self.waiting[connection] = target
-        self._send((connection,), None if target.stands_for == target.node_id else target.stands_for, payload)
-        return True
-
-    def _split(self, position: int) -> "WriteGroup":
-        """Return a group for one key, with the acknowledgements so far."""
-        solo = WriteGroup(self.turn, self.cluster, self.local, self.in_flight, self.route, self.level, self.timeout_ms)
-        solo.answered, solo._first = self.answered, self._first
-        solo.payload = self.payload[2 * position : 2 * position + 2]
-        solo.partitions = [self.partitions[position]]
-        solo._refusals = dict(self._refusals)
-        solo.tally = Tally(self.tally.owner_sets, self.tally.required)
-        for machine, owner in self.tally.machines.items():
-            solo.tally.add(machine, owner)
-        if not self.answered:
-            solo.replies = [self.replies[position]]
-        return solo
-
-    def _hint(self, target: Target) -> None:
-        """Keep the group's records for an owner that did not acknowledge, unless a fallback did for it."""
-        self._missed_by(target.stands_for)
-        if target.stands_for not in self.tally.covered:
-            for position in range(len(self.partitions)):
-                self._keep(position, target.stands_for)
-
-    def _missed_by(self, owner: NodeId) -> None:
-        """Record that a write did not reach an owner, and notify it of the first one."""
-        link = self.cluster.links.link(owner)
-        if link.asked_on and not link.missed_ms:
-            self.turn.effects.send(link.asked_on, (LAG_REPLY, 0, True))
-        link.missed_ms = self.turn.now_ms
-
-    def _keep(self, position: int, owner: NodeId) -> None:
-        """Keep a hint for one record, or mark the partition for anti-entropy if there is no room.
-
-        The hint is as old as the write: after a long pause, a tombstone that supersedes it may have been reaped.
-        """
-        turn = self.turn
-        age_ms = int((turn.now_s - self._sent_at_s) * 1000)
-        key, record = self.payload[2 * position : 2 * position + 2]
-        partition = self.partitions[position]
-        if self.local.hints.add(
-            owner, partition, key, record, turn.now_ms, counted=False, age_ms=age_ms, by_key=self.route.is_owner
-        ):
-            turn.counters.hints_stored += 1
-        else:
-            turn.counters.hints_refused += 1
-            self.local.store.dirty.add(partition)
-
-    def _finished(self) -> bool:
-        if self.waiting:
-            return False
-        self.overdue()
-        return True
+    def distrust(self, is_suspect: Callable[[bytes, bytes], bool]) -> None:
+        """Give up if a record is suspect, so that it is not sent again."""
+        payloads = [write.payload for writes in self.parts.values() for write in writes]
+        if any(any(map(is_suspect, payload[::2], payload[1::2])) for payload in payloads):
+            self.overdue()
 
 
-def _unconfirmed(refusals: dict[NodeId, int], counted: int, needed: int) -> UncertainError:
-    """Return the error for a write that all replicas answered and too few accepted."""
-    reasons = [
-        f"{node}: {_UNCOUNTED.get(code) or type(error_from_code(code, '')).__name__}"
-        for node, code in sorted(refusals.items())
-    ]
-    text = (
-        f"{counted} of {needed} replicas stored the write, which is not rolled back; not counted: {', '.join(reasons)}"
-    )
-    return ReplicasFull(f"out of memory: {text}") if OutOfMemory.code in refusals.values() else Unconfirmed(text)
+class _Watch(Pending):
+    """A timer that runs while a group waits for a prompt acknowledgement."""
+
+    __slots__ = ("group",)
+
+    def __init__(self, group: WriteGroup) -> None:
+        self.group = group
+
+    def slow(self) -> None:
+        self.group.late()
 
 
-def _connection(link: Link, bulk: bool) -> ConnectionId:
-    return link.bulk_connection if bulk and link.bulk_connection else link.connection
+def _exceptions(message: Message, *, is_batch: bool) -> tuple[dict[int, int], dict[int, bytes]]:
+    """Return the error codes and the rivals of an acknowledgement, by position.
+
+    An atomic batch takes an exception for one record as one for all, unless sending whole collections helps.
+    """
+    codes: dict[int, int] = dict(_pairs(message[3] or [], int))
+    rivals: dict[int, bytes] = dict(_pairs(message[4], bytes)) if len(message) > 4 else {}
+    if is_batch and codes:
+        serious = [code for code in codes.values() if code != TAKEN_UNCOUNTED]
+        codes[WHOLE_GROUP] = NeedsWhole.code if NeedsWhole.code in serious else [*serious, TAKEN_UNCOUNTED][0]
+    return codes, rivals
+
+
+def _pairs(given: Any, kind: type) -> list[Any]:
+    """Return a list of [position, value] pairs. Raises ``ProtocolError`` for anything else."""
+    if type(given) is not list or not all(type(each) is list and [*map(type, each)] == [int, kind] for each in given):
+        raise ProtocolError(f"WRITE_ACK: expected a list of positions, each with {kind.__name__}")
+    return given

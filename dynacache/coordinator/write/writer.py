@@ -1,7 +1,7 @@
 """Replicates new versions, and serves the plain set.
 
-A write is stored on the coordinator first, which counts as one acknowledgement. It then joins the turn's group for
-its route and consistency level, and ``flush`` sends the groups. A version is created only when enough replicas are
+A write is stored on the coordinator first, which counts as one acknowledgement. It then joins the turn's messages
+to the other owners, and ``flush`` sends them. A version is created only when enough replicas are
 reachable and there is room for it, so an ``UnavailableError`` always means that nothing was changed.
 """
 
@@ -16,22 +16,23 @@ from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.read.reply import metadata_of
 from dynacache.coordinator.read.sessions import mark_of
 from dynacache.coordinator.turn import NOBODY, Turn
-from dynacache.coordinator.write.batch_group import BatchGroup
-from dynacache.coordinator.write.group import BULK_BYTES, WriteGroup
+from dynacache.coordinator.write.group import BULK_BYTES, Outbox, Terms, WriteGroup
+from dynacache.coordinator.write.missed import Missed
 from dynacache.coordinator.write.operation_ids import OperationIds
+from dynacache.coordinator.write.quorum import Quorum
 from dynacache.coordinator.write.rivals import write_above
+from dynacache.coordinator.write.write import Answer, Write
 from dynacache.datatypes.reading import read
-from dynacache.errors import DynacacheError, NotEnoughReplicas, Unconfirmed
-from dynacache.events import ConnectionId, Message
+from dynacache.errors import DiskFailed, DynacacheError, NotEnoughReplicas, Unconfirmed
+from dynacache.events import ConnectionId
 from dynacache.types import KeyChange, Level
 from dynacache.versioning import packed
-from dynacache.versioning.collected import record_size
 from dynacache.versioning.packed import MANY, TAGGED
-from dynacache.wire.messages import DONE, GROUP_LIMIT_KEYS
+from dynacache.wire.messages import DONE
 
+_ONE: Final = int(Level.ONE)
 _QUORUM: Final = int(Level.QUORUM)
 _SPREAD_TIMEOUT_MS: Final = 1_000
-_GROUP_LIMIT_BYTES: Final = 4 * 1024 * 1024
 
 
 @dataclass(eq=False, slots=True)
@@ -44,7 +45,13 @@ class Writer:
     in_flight: InFlight
     key_events: KeyEvents
     operations: OperationIds
-    groups: dict[tuple[Route, int, int, bool, int, bool], WriteGroup] = field(default_factory=dict)
+    outbox: Outbox = field(init=False)
+    groups: dict[tuple[object, ...], WriteGroup] = field(init=False)
+
+    def __post_init__(self) -> None:
+        missed = Missed(self.turn, self.cluster, self.local)
+        self.outbox = Outbox(self.turn, self.cluster, self.in_flight, missed, self._again, self._rewrite)
+        self.groups = self.outbox.groups
 
     def set(
         self,
@@ -97,7 +104,7 @@ class Writer:
         if self.key_events.subscriptions:
             self.key_events.happened(KeyChange.SET, key)
         reply = (DONE, rid, True, metadata_of(new, read(new, now_ms), key)) if is_described else (DONE, rid, True)
-        self.replicate(route, partition, key, replica, level, timeout_ms, (connection, reply), True)
+        self._start(route, partition, [key, replica], level, timeout_ms, (connection, reply), level == _QUORUM, 0)
 
     def repeat(
         self, connection: ConnectionId, rid: int, key: bytes, partition: int, route: Route, level: int, timeout_ms: int
@@ -116,20 +123,18 @@ class Writer:
         if route.is_owner and route.write_needed[Level.ONE] >= 0:
             self.replicate(route, partition, key, record, Level.ONE, _SPREAD_TIMEOUT_MS, (NOBODY, (DONE, 0, True)))
 
-    def again(self, group: WriteGroup) -> None:
-        """Restart the unanswered writes of a group, because its owners have changed."""
-        left_ms = group.left_ms()
-        for partition, key, record, reply in group.unanswered():
-            route = self.cluster.routes.route(partition)
-            self.replicate(
-                route, partition, key, record, group.level, left_ms, reply, bool(group.rewrite), group.restarts + 1
-            )
+    def _again(self, group: WriteGroup, write: Write) -> None:
+        """Restart an unanswered write, because its owners have changed."""
+        answer, write.answer = write.answer, None
+        assert answer is not None
+        route, terms = self.cluster.routes.route(write.partition), group.terms
+        level, left_ms = write.quorum.level, group.left_ms()
+        self._start(route, write.partition, write.payload, level, left_ms, answer, terms.must_win, terms.restarts + 1)
 
-    def rewrite(self, group: WriteGroup, position: int, rival: bytes) -> bool:
-        """Write one key of a group again above a rival; False if a later write has replaced it."""
-        partition = group.partitions[position]
-        key, written = group.payload[2 * position : 2 * position + 2]
-        connection, reply = group.replies[position]
+    def _rewrite(self, group: WriteGroup, write: Write, rival: bytes) -> None:
+        """Write a key again above a rival, unless a later write has replaced it."""
+        assert write.answer is not None
+        partition, (key, written), (connection, reply) = write.partition, write.payload, write.answer
         route = self.cluster.routes.route(partition)
         held = self.local.store.peek(partition, key) if route.is_owner and self.turn.clock_safe else None
         try:
@@ -137,18 +142,19 @@ class Writer:
                 None if held is None else write_above(self.local, key, held, written, rival, self.turn.timestamp())
             )
             if records is None:
-                return False
+                return
             stored, record = records
             self.local.put(route, partition, key, stored)
         except DynacacheError as error:
+            write.answer = None
             self.turn.fail(connection, reply[1], Unconfirmed(f"a concurrent version may hide the write: {error}"))
-            return True
+            return
+        write.answer = None
         if len(reply) > 3:
             fresh = {**metadata_of(record, read(record, self.turn.now_ms), key), "v": mark_of(self.turn, record)}
             reply = (*reply[:3], {name: fresh.get(name, value) for name, value in reply[3].items()})
-        fields = (group.level, group.left_ms(), (connection, reply), True, group.restarts + 1)
-        self.replicate(route, partition, key, record, *fields)
-        return True
+        restarts = group.terms.restarts + 1
+        self._start(route, partition, [key, record], _QUORUM, group.left_ms(), (connection, reply), True, restarts)
 
     def replicate(
         self,
@@ -158,61 +164,82 @@ class Writer:
         record: bytes,
         level: int,
         timeout_ms: int,
-        reply: tuple[ConnectionId, Message],
+        reply: Answer,
         must_win: bool = False,
-        restarts: int = 0,
     ) -> None:
-        """Add a record to this turn's group; ``reply`` is sent when the level is reached.
+        """Add a record to this turn's messages; ``reply`` is sent when the level is reached.
 
         ``must_win``: at ``quorum``, replicas report versions that would beat it (``rivals``).
         """
-        if self.local.hints.total_bytes and route.is_owner:
-            self.local.hints.refresh(key, record, self.turn.now_ms)
-        size = len(key) + record_size(record)
-        bulk = size > BULK_BYTES
-        group_key = (route, level, timeout_ms, bulk, restarts, must_win)
-        group = self.groups.get(group_key)
-        if group is None:
-            group = WriteGroup(self.turn, self.cluster, self.local, self.in_flight, route, level, timeout_ms, bulk)
-            self.groups[group_key] = group
-            group.restarts, group.again = restarts, self.again
-            if must_win and level == _QUORUM:
-                group.rewrite = self.rewrite
-        group.replies.append(reply)
-        group.partitions.append(partition)
-        group.payload += (key, record)
-        group.size_bytes += size
-        if group.size_bytes > _GROUP_LIMIT_BYTES or len(group.partitions) >= GROUP_LIMIT_KEYS:
-            del self.groups[group_key]
-            group.start()
+        self._start(route, partition, [key, record], level, timeout_ms, reply, must_win and level == _QUORUM, 0)
 
     def replicate_batch(
+        self, route: Route, partition: int, records: list[bytes], level: int, timeout_ms: int, reply: Answer
+    ) -> None:
+        """Send an atomic batch (key, record, key, record, ...); ``reply`` is sent when the level is reached.
+
+        A replica without room for one record refuses them all, so that its readers never see part of a batch.
+        """
+        self._start(route, partition, records, level, timeout_ms, reply, False, 0)
+
+    def _start(
         self,
         route: Route,
         partition: int,
-        records: list[bytes],
+        payload: list[bytes],
         level: int,
         timeout_ms: int,
-        reply: tuple[ConnectionId, Message],
-        restarts: int = 0,
+        answer: Answer,
+        must_win: bool,
+        restarts: int,
     ) -> None:
-        """Send an atomic batch (key, record, key, record, ...); ``reply`` is sent when the level is reached."""
-        bulk = sum(map(len, records)) > BULK_BYTES
-        group = BatchGroup(self.turn, self.cluster, self.local, self.in_flight, route, level, timeout_ms, bulk)
-        group.payload, group.partitions = records, [partition] * (len(records) >> 1)
-        group.replies, group.restarts, group.again = [reply], restarts, self._batch_again
+        turn, cluster = self.turn, self.cluster
+        quorum: Quorum | None = route.quorums.get(level)
+        if quorum is None:
+            quorum = route.quorums[level] = Quorum(cluster, route, level)
+        write = Write(quorum, partition, payload, answer)
+        if quorum.first is not None and cluster.version >= 3 and not quorum.first.avoid_s:
+            write.needs = quorum.with_first
         if self.local.hints.total_bytes and route.is_owner:
-            for position in range(0, len(records), 2):
-                self.local.hints.refresh(records[position], records[position + 1], self.turn.now_ms)
-        group.start()
+            for at in range(0, len(payload), 2):
+                self.local.hints.refresh(payload[at], payload[at + 1], turn.now_ms)
+        prompt = quorum.prompt
+        if turn.now_s >= quorum.ranked_until_s:  # this write measures them all again
+            quorum.rank(cluster, turn.now_s)
+            prompt = quorum.others
+        if turn.disk_failed:
+            write.covered, write.refusals, prompt = 0, ((cluster.node_id, DiskFailed.code),), quorum.others
+        size_bytes, is_batch = sum(map(len, payload)), len(payload) > 2
+        terms = (timeout_ms, turn.now_s, restarts, must_win, size_bytes > BULK_BYTES, is_batch, "")
+        if route.absent:
+            self._replace_absent(write, Terms(*terms))
+        if quorum.others:
+            group = self.groups.get(terms)
+            if group is None:
+                group = self.groups[terms] = WriteGroup(self.outbox, Terms(*terms))
+            parts = group.parts
+            for node_id in quorum.others:
+                if node_id in parts:
+                    parts[node_id].append(write)
+                else:
+                    parts[node_id] = [write]
+            group.prompt.update(prompt)
+            if group.grow(size_bytes) or is_batch:
+                self.groups.pop(terms).start()
+        if not write.unheard or level == _ONE or len(route.readers) == 1:
+            write.conclude(turn)
 
-    def _batch_again(self, group: WriteGroup) -> None:
-        """Restart a whole batch, because its owners have changed."""
-        group.answered = True
-        group.waiting.clear()
-        partition = group.partitions[0]
-        fields = (group.level, group.left_ms(), group.replies[0], group.restarts + 1)
-        self.replicate_batch(self.cluster.routes.route(partition), partition, group.payload, *fields)
+    def _replace_absent(self, write: Write, terms: Terms) -> None:
+        """Send a write to a fallback node for each unreachable owner, or else keep a hint here."""
+        route, missed = write.quorum.route, self.outbox.missed
+        fallbacks = {each.stands_for: each.node_id for each in route.fallbacks if write.quorum.level <= _QUORUM}
+        self.turn.counters.sloppy_writes += write.quorum.level <= _QUORUM
+        for owner in route.absent:
+            missed.mark(owner)
+            if owner in fallbacks:
+                self.outbox.send_to_fallback(write, terms, fallbacks[owner], owner)
+            elif owner != route.self_stands_for:
+                missed.hint(write, owner, terms.began_s)
 
     def give_up(self) -> None:
         """Fail every pending write as uncertain and forget the operation ids, before versions with a wrong clock go.
@@ -229,10 +256,9 @@ class Writer:
 
     def flush(self) -> None:
         """Start the groups that this turn filled."""
-        if self.groups:
-            groups, self.groups = self.groups, {}
-            for group in groups.values():
-                group.start()
+        groups = self.groups
+        while groups:
+            groups.pop(next(iter(groups))).start()
 
     def check(self, route: Route, level: int) -> None:
         """Raise unless a write at this level can begin now."""

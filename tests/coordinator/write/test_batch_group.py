@@ -1,7 +1,7 @@
 """The writes of a batch are replicated, refused and restarted together."""
 
 from dynacache.cluster.placement.table import MemberState
-from dynacache.coordinator.write.batch_group import BatchGroup
+from dynacache.coordinator.write.group import WriteGroup
 from dynacache.errors import OutOfMemory
 from dynacache.namespaces.names import qualify
 from dynacache.types import Level
@@ -20,13 +20,14 @@ def test_an_error_for_one_record_applies_to_the_whole_batch() -> None:
     cluster.paused.update((second, third))
     assert cluster.ask(first, [*REQUEST], 0.05) is None
     node = cluster.nodes[first]
-    request_id, group = next((each, one) for each, one in node.in_flight.pending.items() if isinstance(one, BatchGroup))
+    request_id, group = next((each, one) for each, one in node.in_flight.pending.items() if isinstance(one, WriteGroup))
+    (write,) = group.parts[second]
     connections = {owner: node.links.by_node[owner].connection for owner in (second, third)}
     group.replied(connections[second], (WRITE_ACK, request_id, 0, [[1, OutOfMemory.code]]))
-    assert not group.answered, "the first record does not count alone"
+    assert write.answer is not None, "the first record does not count alone"
     assert sorted(node.hints.keys(second)) == [A, B]
     group.replied(connections[third], (WRITE_ACK, request_id, 0, None))
-    assert group.answered
+    assert write.answer is None
 
 
 def test_a_batch_starts_again_as_one_when_the_owners_change() -> None:

@@ -45,11 +45,78 @@ def test_the_reply_waits_for_exactly_the_level(level: int, acknowledgements: int
 def test_a_batch_is_one_message_to_each_owner_and_one_acknowledgement() -> None:
     cluster = FakeCluster(3)
     cluster.seen.clear()
-    replies = cluster.ask_many("n1", [_set(b"{key}%d" % 0, b"value %d" % index) for index in range(50)])
+    replies = cluster.ask_many("n1", [_set(b"key %d" % index, b"value") for index in range(50)])
     assert all(reply[0] == DONE for reply in replies)
     kinds = [content[0] for *_, content in cluster.seen]
     assert kinds.count(WRITE) == 2
     assert kinds.count(WRITE_ACK) == 2
+
+
+def _busy(size):
+    """Return a cluster and keys that n1 leads, after a write to each has measured their replicas."""
+    cluster = FakeCluster(size)
+    cluster.run(2.0)
+    keys = [key for key in (b"key %d" % number for number in range(200)) if cluster.owners(key)[0] == "n1"]
+    cluster.ask_many("n1", [_set(key, b"value") for key in keys], 0.15)
+    cluster.seen.clear()
+    return cluster, keys
+
+
+def _senders(cluster, kind):
+    return [(source, target) for source, target, _, content in cluster.seen if content[0] == kind]
+
+
+def test_each_peer_gets_one_message_whatever_the_sets_of_owners():
+    cluster, keys = _busy(7)
+    assert {reply[0] for reply in cluster.ask_many("n1", [_set(key, b"new") for key in keys], 0.003)} == {DONE}
+    assert sorted(_senders(cluster, WRITE)) == [("n1", f"n{number}") for number in range(2, 8)]
+    assert all(cluster.holders(key) == sorted(cluster.owners(key)) for key in keys)
+
+
+@pytest.mark.parametrize(("level", "prompt"), [(Level.ONE, 0), (Level.QUORUM, 1)])
+def test_an_acknowledgement_that_no_client_needs_comes_later(level, prompt):
+    cluster, keys = _busy(3)
+    cluster.ask("n1", _set(keys[0], b"measures", level), 0.003)
+    cluster.run(0.15)
+    cluster.seen.clear()
+    for _ in range(3):
+        assert cluster.ask("n1", _set(keys[0], b"new", level), 0.003)[0] == DONE
+    assert (len(_senders(cluster, WRITE)), len(_senders(cluster, WRITE_ACK))) == (6, 3 * prompt)
+    cluster.run(0.11)
+    assert len(_senders(cluster, WRITE_ACK)) == 6
+    assert not cluster.nodes["n1"].in_flight.pending
+    assert cluster.nodes["n1"].hints.counts() == {}
+
+
+@pytest.mark.parametrize("trouble", ["paused", "cut", "unsafe"])
+@pytest.mark.parametrize("name", ["n2", "n3"])
+def test_the_other_replica_is_hurried_when_the_prompt_one_fails(name, trouble):
+    cluster, keys = _busy(3)
+    cluster.nodes[name].turn.clock_safe = trouble != "unsafe"
+    cluster.paused = set() if trouble == "unsafe" else {name}
+    cluster.ask("n1", _set(keys[0], b"new"), 0.0)
+    if trouble == "cut":
+        cluster.cut_link("n1", name)
+    cluster.run(0.01)
+    assert cluster.replies[cluster.next_rid - 1][0][0] == DONE
+
+
+def test_a_held_acknowledgement_does_not_count_after_the_disk_has_failed():
+    cluster, keys = _busy(3)
+    cluster.ask("n1", _set(keys[0], b"new"), 0.003)
+    for name in ("n2", "n3"):
+        cluster.nodes[name].turn.disk_failed = True
+    cluster.run(0.11)
+    assert sum(cluster.nodes["n1"].hints.counts().values()) == 1
+
+
+def test_older_clusters_acknowledge_at_once():
+    cluster, keys = _busy(3)
+    cluster.nodes["n1"].cluster.version = 2
+    cluster.nodes["n1"].links.epoch += 1
+    for _ in range(2):
+        cluster.ask("n1", _set(keys[0], b"new"), 0.003)
+    assert [len(content) for *_, content in cluster.seen if content[0] == WRITE] == [9] * 4
 
 
 def test_a_fallback_accepts_a_write_for_an_unreachable_owner_and_hands_it_off() -> None:

@@ -1,0 +1,60 @@
+"""What the coordinator does for an owner that a write has not reached.
+
+The owner is marked as lagging and gets a hint, on a fallback node or here. If there is no room for the hint,
+anti-entropy visits the partition first. See Dynamo, section 4.6, for sloppy quorums and hinted handoff.
+"""
+
+from dataclasses import dataclass
+
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.local_store import LocalStore
+from dynacache.coordinator.turn import Turn
+from dynacache.coordinator.write.write import Write
+from dynacache.types import Level, NodeId
+from dynacache.wire.messages import LAG_REPLY
+
+
+@dataclass(eq=False, slots=True)
+class Missed:
+    """Marks, hints and fallback nodes."""
+
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+
+    def mark(self, owner: NodeId) -> None:
+        """Record that a write did not reach an owner, and notify it of the first one."""
+        link = self.cluster.links.link(owner)
+        if link.asked_on and not link.missed_ms:
+            self.turn.effects.send(link.asked_on, (LAG_REPLY, 0, True))
+        link.missed_ms = self.turn.now_ms
+
+    def hint(self, write: Write, owner: NodeId, began_s: float) -> None:
+        """Keep a write for an owner, unless a fallback node has done so.
+
+        The hint is as old as the write: after a long pause, a tombstone that supersedes it may have been reaped.
+        """
+        self.mark(owner)
+        if write.covered & write.quorum.bits[owner]:
+            return
+        turn, partition, by_key = self.turn, write.partition, write.quorum.route.is_owner
+        age_ms = int((turn.now_s - began_s) * 1000)
+        for key, record in zip(write.payload[::2], write.payload[1::2], strict=True):
+            if self.local.hints.add(
+                owner, partition, key, record, turn.now_ms, counted=False, age_ms=age_ms, by_key=by_key
+            ):
+                turn.counters.hints_stored += 1
+            else:
+                turn.counters.hints_refused += 1
+                self.local.store.dirty.add(partition)
+
+    def fallback(self, write: Write) -> NodeId:
+        """Return the next node that could acknowledge for an owner; empty if none can, or no client needs it."""
+        if write.answer is None or write.quorum.level > Level.QUORUM:
+            return ""
+        cluster, owners = self.cluster, write.quorum.route.owners
+        for node in cluster.routes.placement.preference(write.partition)[len(owners) :]:
+            is_taken = node in write.retries or node == cluster.node_id or node in owners
+            if not is_taken and cluster.links.usable(node):
+                return node
+        return ""
