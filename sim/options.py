@@ -71,6 +71,8 @@ class Options:
     """Whether most namespaces, including the default one, start in this mode, and settings changes choose a mode."""
     unnamed_share: float = 0.0
     """Share of reads and writes of values that use the namespace's default level."""
+    many_share: float = 0.0
+    """Share of plain sets whose first attempt is a WRITE_MANY."""
     stray_share: float = 0.0
     """Share of plain writes at ``quorum`` that are sent to another owner than the first, as Redis clients do."""
     compressing: bool = False

@@ -14,7 +14,7 @@ from dynacache.client.endpoints import Endpoint
 from dynacache.client.results import Decoder, Reply
 from dynacache.errors import DynacacheError, ProtocolError, UncertainError
 from dynacache.parsing import Address
-from dynacache.wire.messages import CALL, DONE, ERROR, GET, INVALIDATE, SET
+from dynacache.wire.messages import CALL, DONE, ERROR, GET, INVALIDATE, SET, WRITE_MANY
 from dynacache.wire.requests import OPERATION_ID_AT, REQUESTS, TIMEOUT_AT, Retry, field_of, only_reads, position
 
 ResultT = TypeVar("ResultT", covariant=True)
@@ -178,4 +178,6 @@ def _payload_bytes(call: Call[Any]) -> int:
     if message[0] == CALL:
         given = message[_ARGUMENTS_AT]
         return sum([len(part) for each in given if type(each) is list for part in each if type(part) is bytes])
+    if message[0] == WRITE_MANY:
+        return sum(map(len, (field_of(message, "values") or ())[1::2]))
     return len(message[PAYLOAD_AT]) if message[0] == SET else 0

@@ -16,7 +16,7 @@ from dynacache.client.steps import Steps
 from dynacache.client.values import Key, encode_keys, listed
 from dynacache.errors import DynacacheError, InvalidRequest, ProtocolError
 from dynacache.types import Level
-from dynacache.wire.messages import GET, GET_HITS, HITS, HITS_LIMIT_KEYS, PAYLOAD_RAW, VALUE
+from dynacache.wire.messages import GET, GET_HITS, HIT_MISSED, HITS, HITS_LIMIT_KEYS, PAYLOAD_RAW, VALUE
 from dynacache.wire.requests import LEVEL_AT, TIMEOUT_AT, position
 
 Grouping = Callable[[list[bytes]], Iterable[list[bytes]]]
@@ -36,7 +36,7 @@ def read_many(
 ) -> Steps[dict[Key, Any]]:
     """Return the keys that exist with their values, in order.
 
-    One message for each node brings the plain hits, and ordinary reads bring the rest in what is left of the timeout.
+    One message for each node brings the plain hits and misses, and ordinary reads bring the rest in the time left.
     """
     encoded, asked = _ask_for_hits(requests, keys, options, group)
     if not asked:
@@ -49,7 +49,9 @@ def read_many(
         _take_hits(call, requests.codec.decode, hits)
     rest = [] if len(hits) == len(keys) else [key for key, name in zip(keys, encoded, strict=True) if name not in hits]
     if not rest:
-        return dict(zip(keys, map(hits.__getitem__, encoded), strict=True))
+        found = dict(zip(keys, map(hits.__getitem__, encoded), strict=True))
+        has_misses = any(HIT_MISSED in call.reply[2] for call in asked if call.reply and call.reply[0] == HITS)
+        return {key: value for key, value in found.items() if value is not _MISSING} if has_misses else found
     calls = get_calls(requests, rest, *options)
     silent = tuple({each.endpoint: None for each in asked if each.reply is None and each.endpoint})
     timeout_s = max(asked[0].deadline_s - clock(), _LEAST_TIMEOUT_S)
@@ -57,7 +59,8 @@ def read_many(
         call.timeout_s, call.tried = timeout_s, silent
     yield calls
     found, pairs = found_values(rest, calls), zip(keys, encoded, strict=True)
-    return {key: hits[name] if name in hits else found[key] for key, name in pairs if name in hits or key in found}
+    values = [(key, hits[name] if name in hits else found.get(key, _MISSING)) for key, name in pairs]
+    return {key: value for key, value in values if value is not _MISSING}
 
 
 def _ask_for_hits(
@@ -73,7 +76,7 @@ def _ask_for_hits(
     encoded, asked = encode_keys(keys, requests.head), list[Call[Any]]()
     for owned in group(encoded):
         for start in range(0, len(owned), HITS_LIMIT_KEYS):
-            message = [GET_HITS, 0, owned[start : start + HITS_LIMIT_KEYS], level, 0]
+            message = [GET_HITS, 0, owned[start : start + HITS_LIMIT_KEYS], level, 0, True]
             asked.append(
                 Call(message, _HITS_TIMEOUT_AT, owned[0], model.decode, True, False, model.timeout_s, once=True)
             )
@@ -89,6 +92,8 @@ def _take_hits(asked: Call[Any], decode: Decode, hits: dict[bytes, Any]) -> None
         for name, flags, payload in zip(asked.message[_KEYS_AT], reply[2], reply[3], strict=True):
             if payload is not None:
                 hits[name] = payload if flags == PAYLOAD_RAW else decode(flags, payload)
+            elif flags == HIT_MISSED:
+                hits[name] = _MISSING
     except (ProtocolError, AttributeError, IndexError, TypeError, ValueError):
         return
 
@@ -150,12 +155,12 @@ def found_values(keys: Sequence[Key], calls: Sequence[Call[Any]]) -> dict[Key, A
     return found
 
 
-def raise_failed(calls: Sequence[Call[Any]]) -> None:
-    """Raise the first uncertain error, or else the first error, with a note of how many calls failed."""
+def raise_failed(calls: Sequence[Call[Any]], count: int = 0) -> None:
+    """Raise the first uncertain error, or else the first error, with a note of how many of ``count`` keys failed."""
     failures: list[DynacacheError] = [call.error for call in calls if call.error is not None]
     if not failures:
         return
     error = next((failure for failure in failures if not failure.definite), failures[0])
-    if len(calls) > 1:
-        error.add_note(f"{len(failures)} of {len(calls)} keys failed; the others succeeded")
+    if (count := count or len(calls)) > 1:
+        error.add_note(f"{len(failures)} of {count} keys failed; the others succeeded")
     raise error

@@ -14,7 +14,7 @@ from dynacache.client.calls import Call
 from dynacache.client.near import Fill, NearStore
 from dynacache.client.spreading import Spreader, Trial
 from dynacache.wire.change_codes import EVERYTHING, epoch_code, key_code
-from dynacache.wire.messages import BATCH, INVALIDATE, PUBLISH
+from dynacache.wire.messages import BATCH, INVALIDATE, PUBLISH, WRITE_MANY
 from dynacache.wire.requests import field_of, keys_of
 
 
@@ -76,6 +76,8 @@ class Shortcuts:
                 continue
             if message[0] == BATCH:
                 keys += keys_of(message)
+            elif message[0] == WRITE_MANY:
+                keys += field_of(message, "keys")
             elif call.key is not None:
                 keys.append(call.key)
             elif message[0] == INVALIDATE:

@@ -79,6 +79,13 @@ class InFlight:
             self.attention.add(self.turn.now_s, slow_ms, request_id)
         return request_id
 
+    def add_many(self, request: Pending, count: int, timeout_ms: int) -> int:
+        """As ``add``, and register the request under the next ``count`` ids too. Return the first of those."""
+        first_id = self.add(request, timeout_ms) + 1
+        self._last_id += count
+        self.pending.update(dict.fromkeys(range(first_id, first_id + count), request))
+        return first_id
+
     def watch(self, timer: Pending, slow_ms: int) -> int:
         """Register a timer without a deadline, whose owner removes it. ``slow_ms`` is a timeout class."""
         self._last_id = request_id = self._last_id + 1

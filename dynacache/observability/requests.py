@@ -18,14 +18,17 @@ from dynacache.observability.latency import bucket_of, merged
 from dynacache.wire.messages import (
     BATCH,
     CALL,
+    DELETE,
     ERROR,
     GET,
     GET_HITS,
+    HIT_MISSED,
     HITS,
     MISS,
     SET,
     TRANSACT,
     VALUE,
+    WRITE_MANY,
 )
 from dynacache.wire.requests import REQUESTS, position
 
@@ -90,6 +93,10 @@ class RequestMeter:
                 counts[kind if kind != CALL else _kind_of(message)] += 1
             elif kind == GET_HITS:  # always followed, because only its reply tells how many gets it stands for
                 self._follow(connection, message, _OPERATIONS[GET], now_s)
+            elif kind == WRITE_MANY and len(message) > 3 and type(message[2]) is list:
+                single = DELETE if message[3] is None else SET
+                counts[single] += len(message[2])
+                self._follow(connection, message, _OPERATIONS[single], now_s, len(message[2]))
         if gets:
             counts[GET] += gets
         if sets:
@@ -110,7 +117,10 @@ class RequestMeter:
                     sample = samples.pop(reply[1])
                     if reply[0] == HITS:
                         sample = (*sample[:2], len(reply[3]) - reply[3].count(None), sample[3])
-                        self._counts[GET] += sample[2]
+                        missed = reply[2].count(HIT_MISSED)
+                        self._counts[GET] += sample[2] + missed
+                        if missed and sample[1] is not None:
+                            self.outcomes[sample[1], "miss"] += missed
                     found.append(sample)
                     if sample[1] is not None:
                         self.outcomes[sample[1], _OUTCOMES.get(reply[0], "ok")] += sample[2]
@@ -141,18 +151,20 @@ class RequestMeter:
             self._labelled.add(namespace)
         return namespace if namespace in self._labelled else OTHER_LABEL
 
-    def _follow(self, connection: ConnectionId, message: Message, operation: str | None, now_s: float) -> None:
+    def _follow(
+        self, connection: ConnectionId, message: Message, operation: str | None, now_s: float, weight: int = 0
+    ) -> None:
         if operation is None or len(message) < 3 or type(message[1]) is not int or not message[1]:
             return
         samples = self.followed.setdefault(connection, {})
         if len(samples) < FOLLOWED_LIMIT:
             label = self._label_of(message) if operation in KEY_OPERATIONS else None
-            samples[message[1]] = (operation, label, self._gap, now_s)
+            samples[message[1]] = (operation, label, weight or self._gap, now_s)
 
     def _label_of(self, message: Message) -> str | None:
         try:
             key = message[2][0][1] if message[0] == BATCH else message[2]
-            key = key[0] if message[0] in (GET_HITS, TRANSACT) else key
+            key = key[0] if message[0] in (GET_HITS, TRANSACT, WRITE_MANY) else key
             return self.label(split(key)[0]) if type(key) is bytes else None
         except (InvalidRequest, LookupError, TypeError):
             return None

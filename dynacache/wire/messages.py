@@ -150,6 +150,10 @@ CHANNEL_LIMIT_COUNT: Final = 4_096
 """Channels of one subscription, and its patterns."""
 GROUP_LIMIT_KEYS: Final = 4_096
 HITS_LIMIT_KEYS: Final = 256
+MANY_LIMIT_KEYS: Final = 256
+"""Keys of one WRITE_MANY."""
+HIT_MISSED: Final = -1
+"""In place of the payload flags in a HITS: the key is a miss."""
 HIT_LIMIT_BYTES: Final = 1_200
 """What a HITS may carry for each key that was asked for."""
 BATCH_LIMIT_COUNT: Final = 1_024
@@ -215,6 +219,7 @@ UNSUBSCRIBE: Final = 43
 LEASE: Final = 44
 GET_HITS: Final = 45
 TRANSACT: Final = 46
+WRITE_MANY: Final = 47
 REPORT: Final = 48
 PING: Final = 49
 COMMAND: Final = 50

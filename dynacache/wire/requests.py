@@ -147,10 +147,17 @@ _ROWS: Final = (
         dict(scope=..., namespace=b"", argument=b"", level=0, timeout_ms=0, strict=True),
         _WRITE, writes=True, metric="invalidate",
     ),
+    # Sets 1 to 256 keys, whose ``values`` are [payload_flags, payload, ...], or without values deletes them. It is not
+    # atomic. Answered by RESULT with [[position, error code, text], ...] of the keys that failed (version 3).
+    RequestType(
+        kinds.WRITE_MANY, "write_many",
+        dict(keys=..., values=None, level=0, timeout_ms=0, ttl_ms=0, operation_id=..., tags=None),
+        _WRITE, writes=True, carries_data=True,
+    ),
     # The values of 1 to 256 keys that this node can return alone at level one. Answered by HITS (version 2).
     RequestType(
         kinds.GET_HITS, "get_hits",
-        dict(keys=..., level=0, timeout_ms=0),
+        dict(keys=..., level=0, timeout_ms=0, tells_misses=False),
         _READ, reply=ReplySize.HITS,
     ),
     # Renews a loader's lease, or releases it with a time of 0. Flag 1 shares it with every client. Answered by DONE,
@@ -279,6 +286,23 @@ def keys_of(message: _Message) -> tuple[bytes, ...]:
     if message[0] == kinds.TRANSACT and isinstance(named, list | tuple):
         return tuple(dict.fromkeys(key for key in named if type(key) is bytes))
     return (named,) if type(named) is bytes and message[0] in KEYED else ()
+
+
+def single_writes(message: _Message, first_rid: int = 0) -> list[Any]:
+    """Return the SET or DELETE for each key of a WRITE_MANY, with rising rids. Each has its own operation id."""
+    keys, values, level, timeout_ms, ttl_ms, operation_id, tags = fields_of(message)
+    rids, ids = range(first_rid, first_rid + len(keys)), map(operation_id.__add__, _POSITIONS)
+    if values is None:
+        rows = zip(rids, keys, ids, strict=False)
+        return [[kinds.DELETE, rid, key, level, timeout_ms, 0, 0, None, own_id] for rid, key, own_id in rows]
+    kind, pairs = kinds.SET, zip(rids, keys, values[::2], values[1::2], ids, strict=False)
+    sets = [
+        [kind, r, key, flags, value, level, timeout_ms, ttl_ms, 0, 0, None, own] for r, key, flags, value, own in pairs
+    ]
+    return [[*each, tags] for each in sets] if tags else sets
+
+
+_POSITIONS: Final = [bytes([position]) for position in range(kinds.MANY_LIMIT_KEYS)]
 
 
 def only_reads(message: _Message) -> bool:

@@ -1,10 +1,13 @@
-"""Planted bugs in the rules that let a key's first owner answer alone."""
+"""Planted bugs in the rules that save hops: answers by the first owner, held acknowledgements and bulk writes."""
 
 from collections.abc import Callable
 from typing import Any
 
+from dynacache.coordinator.dispatch import many
 from dynacache.coordinator.read.reader import Reader
+from dynacache.coordinator.write.group import WriteGroup
 from dynacache.coordinator.write.quorum import Quorum
+from dynacache.wire.messages import DONE, WRITE_ACK
 
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
@@ -38,7 +41,52 @@ def _evicted_by_the_first() -> Scenario:
     return script.scenario()
 
 
+def _count_the_held(original: Callable[..., None]) -> Callable[..., None]:
+    def start(self: WriteGroup) -> None:
+        original(self)
+        for held in [each for each, node_id in self.waiting.items() if node_id not in self.prompt]:
+            self.replied(held, (WRITE_ACK, self.request_id, 0, None))
+
+    return start
+
+
+def _lost_on_the_way() -> Scenario:
+    """A busy coordinator's messages are delayed, and then it loses its memory."""
+    script = Script.of()
+    first, *others = script.owners()
+    script.set(0.5)
+    script.cut(1.0, 9.0, [first], others)
+    script.set(1.05)
+    script.fault(1.3, "crash", node=first, down_s=10.0)
+    return script.scenario(14.0)
+
+
+def _no_failures(original: Callable[..., bool]) -> Callable[..., bool]:
+    return lambda self, connection, message: original(self, connection, (DONE, message[1], True))
+
+
+def _bulk_without_a_quorum() -> Scenario:
+    """The coordinator reaches no other owner, and refuses the write."""
+    script = Script.of()
+    first, *_ = script.owners()
+    script.part(1.0, 9.0, [first])
+    script.disconnect(1.1, first)
+    script.set(1.5, many=True)
+    return script.scenario(11.0)
+
+
 BUGS = (
+    Bug(
+        "a held acknowledgement is taken for granted", "I1",
+        "a replica that may delay its acknowledgement is counted before it has answered",
+        (Patch(WriteGroup, "start", _count_the_held),), _lost_on_the_way,
+    ),
+    Bug(
+        "a bulk write hides its failures", "I21",
+        "the reply to a WRITE_MANY lists no key that failed",
+        (Patch(many._Replies, "replied", _no_failures),), _bulk_without_a_quorum,
+        lambda scenario: scenario.options.many_share > 0,
+    ),
     Bug(
         "an evicted key is missed alone", "I23",
         "a first owner answers a miss alone although it remembers evicting the key",

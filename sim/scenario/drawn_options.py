@@ -102,6 +102,7 @@ def _workload(draws: Draws) -> dict[str, Any]:
         "transactions_per_s": _stream(draws, "transactions_per_s").weighted([(0.0, 3), (4.0, 1)]),
         "loads_per_s": _stream(draws, "loads_per_s").weighted([(0.0, 5), (3.0, 1)]),
         "counter_ttls_per_s": _stream(draws, "counter_ttls_per_s").weighted([(0.0, 3), (3.0, 1)]),
+        "many_share": _stream(draws, "many_share").weighted([(0.0, 3), (0.5, 1)]),
         "stray_share": _stream(draws, "stray_share").weighted([(0.0, 2), (0.5, 1)]),
         "touch_races": _stream(draws, "touch_races").chance(0.1),
         "sessions": _stream(draws, "sessions").weighted([(0, 4), (1, 1), (4, 1)]),

@@ -55,7 +55,7 @@ class Operation:
     - ``level`` (0 for the namespace's default) and the number of the ``session``;
     - ``value``, ``ttl_s``, ``sliding``, ``tags`` and ``delta`` of a write, and ``think_s`` between the steps of a
       fill;
-    - the place of the ``owner`` to send it to, if not the first;
+    - the place of the ``owner`` to send it to, if not the first, and ``many`` to send it in a WRITE_MANY;
     - ``full`` for a read that requests all metadata;
     - ``tag`` or ``pattern`` of an invalidation, and ``settings`` of a namespace;
     - ``prefix``, ``pattern`` and page size ``count`` of a scan;
@@ -107,6 +107,8 @@ def draw(options: Options, draws: Draws) -> tuple[Operation, ...]:
     operations = [_operation(options, draws, number, step_s) for number in range(count)]
     if options.sessions:
         operations = [_in_session(options, draws.stream("session", each.number), each) for each in operations]
+    if options.many_share:
+        operations = [_in_bulk(options, draws.stream("many", each.number), each) for each in operations]
     if options.stray_share:
         operations = [_astray(options, draws.stream("stray", each.number), each) for each in operations]
     operations += [_subscription(options, draws, index) for index in range(options.subscribers)]
@@ -176,6 +178,14 @@ def _operation(options: Options, draws: Draws, number: int, step_s: float) -> Op
         if tags:
             arguments["tags"] = tags
     return Operation(number, at_s, client, kind, key, arguments)
+
+
+def _in_bulk(options: Options, stream: Stream, operation: Operation) -> Operation:
+    given = operation.arguments
+    is_plain = operation.kind is OperationKind.SET and "session" not in given and not given.get("sliding")
+    if not is_plain or not given.get("level") or not stream.chance(options.many_share):
+        return operation
+    return attrs.evolve(operation, arguments=given | {"many": True})
 
 
 def _astray(options: Options, stream: Stream, operation: Operation) -> Operation:

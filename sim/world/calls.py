@@ -8,16 +8,17 @@ from collections.abc import Mapping
 from typing import Any
 
 from dynacache.client.batches import batch_call
+from dynacache.client.bulk import pack
 from dynacache.client.calls import Call
 from dynacache.client.requests import Requests
 from dynacache.client.results import read_applied, read_report
 from dynacache.datatypes.operations import OPERATIONS
-from dynacache.errors import ProtocolError
+from dynacache.errors import InvalidRequest, Overloaded, ProtocolError
 from dynacache.namespaces.names import split
 from dynacache.types import WriteCondition
 from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG
-from dynacache.wire.messages import CALL, INVALIDATE, MISS, RESULT, SET
-from dynacache.wire.requests import TIMEOUT_AT
+from dynacache.wire.messages import CALL, DONE, ERROR, INVALIDATE, MISS, RESULT, SET
+from dynacache.wire.requests import TIMEOUT_AT, field_of, single_writes
 
 from ..recording.history import OperationKind
 from ..workload.batches import Write, writes_of
@@ -176,3 +177,20 @@ def _configure(requests: Requests, given: Mapping[str, Any]) -> Call[Any]:
 def _version_of(reply: Any, default: Any, wall_ms: int) -> int:
     version: int = read_report(reply, default, wall_ms)["version"]
     return version
+
+
+def in_bulk(call: Call[Any]) -> Call[Any] | None:
+    """Return the first attempt of a plain set as a WRITE_MANY, and make the call its retry."""
+    if call.attempts or not call.repeatable:
+        return None
+    key, payload = call.message[2], (call.message[3], call.message[4])
+    many = pack(call, [key], {key: payload}, field_of(call.message, "operation_id"))
+    (call.message,) = single_writes(many.message)
+    return many
+
+
+def out_of_bulk(reply: Any) -> Any:
+    """Return the reply to a WRITE_MANY as that to its only key. A client retries after a refusal of the whole."""
+    if reply[0] == ERROR:
+        return [ERROR, reply[1], Overloaded.code, reply[3]] if reply[2] == InvalidRequest.code else reply
+    return [ERROR, reply[1], *reply[2][0][1:]] if reply[2] else [DONE, reply[1], True]

@@ -36,7 +36,7 @@ from ..scenario.draws import Draws
 from ..workload.batches import records_of
 from ..workload.operations import Operation
 from ..workload.pipelines import steps_of
-from .calls import first_call, following
+from .calls import first_call, following, in_bulk, out_of_bulk
 from .clocks import WallClock
 from .counts import reads_collection
 from .heap import Heap
@@ -174,8 +174,10 @@ class SimClient:
         call.endpoint = endpoint
         link = self._links.get(endpoint) or self._open(endpoint)
         deadline_s = attempt_deadline_s(call, self.policy, now_s)
+        running.many = in_bulk(call) if running.operation.arguments.get("many") else None
+        sent = running.many or call
         try:
-            link.protocol.submit(call.message, call.timeout_position, now_s, deadline_s, running)
+            link.protocol.submit(sent.message, sent.timeout_position, now_s, deadline_s, running)
         except Overloaded as error:
             self._ended(running, error)
             return
@@ -292,7 +294,7 @@ class SimClient:
         for running, reply in answered:
             if reply[0] == MISS:
                 self.recorder.misses_heard[reply[2]] += 1
-            running.call.reply = reply
+            running.call.reply = reply if running.many is None else out_of_bulk(reply)
             self._ended(running, None)
         if protocol.topology is not None:
             self._learn(link)

@@ -49,6 +49,8 @@ class Running:
     scan: SimScan | None = None
     """Each call of a scan runs as a copy of this operation."""
     batch: "Batch | None" = None
+    many: Call[Any] | None = None
+    """The WRITE_MANY that carries this attempt."""
 
     def record(
         self, sequence: int | None, now_s: float | None, outcome: Outcome, result: Any, metadata: dict[str, Any]

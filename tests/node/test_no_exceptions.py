@@ -28,6 +28,7 @@ def requests(key):
         [m.GET, key, 2, 100, 1, None, None, None, [b"holder", 50, 0]],
         [m.GET, key, 1, 100, 0, None, None, [0, 1]],
         [m.GET_HITS, [key], 1, 100],
+        [m.WRITE_MANY, [key, b"other"], [0, b"\1", 1, b""], 2, 100, 900, b"id", [b"tag"]],
         [m.LEASE, key, [b"holder", 50, 0], 1, 100, 0],
         [m.SET, key, 64, b"\1", 2, 100, 900, 0, 0, None, b"id", [b"tag"], None, None],
         [m.DELETE, key, 3, 100, 0, 0, None, b"id", None],

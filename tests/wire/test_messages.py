@@ -61,6 +61,7 @@ KINDS = {
     "SCAN": 40,
     "LEASE": 44,
     "GET_HITS": 45,
+    "WRITE_MANY": 47,
     "HITS": 80,
     "SUBSCRIBE": 41,
     "EVENTS": 42,

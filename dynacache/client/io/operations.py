@@ -8,7 +8,7 @@ from typing import Any
 from dynacache.client.bindings import ModeT, stepwise
 from dynacache.client.calls import Call
 from dynacache.client.io.session import Session
-from dynacache.client.many import delete_calls, raise_failed, read_many, set_calls
+from dynacache.client.many import read_many
 from dynacache.client.near import NearCacheStatistics
 from dynacache.client.operations import ClientOperations
 from dynacache.client.options import Duration, checked_timeout_s
@@ -70,16 +70,16 @@ class SharedOperations(ClientOperations[ModeT]):
         timeout: Duration | None = None,
     ) -> Steps[None]:
         """Set several keys. This is not atomic: if one write fails, its error is raised and the others still apply."""
-        yield (calls := set_calls(self.requests, values, ttl, level, timeout, tags))
-        raise_failed(calls)
+        pool = self.carrier.pool
+        return pool.bulk.set_many(self.requests, partial(pool.group, ()), values, ttl, tags, level, timeout)
 
     @stepwise
     def delete_many(
         self, keys: Iterable[Key], *, level: LevelName | None = None, timeout: Duration | None = None
     ) -> Steps[None]:
         """Delete several keys. This is not atomic: if one fails, its error is raised and the others still apply."""
-        yield (calls := delete_calls(self.requests, keys, level, timeout))
-        raise_failed(calls)
+        pool = self.carrier.pool
+        return pool.bulk.delete_many(self.requests, partial(pool.group, ()), keys, level, timeout)
 
     def near_cache_statistics(self) -> NearCacheStatistics | None:
         """Return the hits, misses and size of the client's near cache, or None if it has none."""

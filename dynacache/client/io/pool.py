@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache.client.bulk import BulkWriter
 from dynacache.client.calls import Call, chunks
 from dynacache.client.endpoints import Endpoint
 from dynacache.client.io.link import Link
@@ -40,6 +41,7 @@ class Pool:
     closed: bool = attrs.field(default=False, init=False)
     runtime: Any = attrs.field(default=None, init=False)
     """The state of the caching patterns (`dynacache.client.io.patterns`), from their first use."""
+    bulk: BulkWriter = attrs.field(factory=lambda: BulkWriter(time.monotonic), init=False)
     _random: random.Random = attrs.field(factory=random.Random, init=False)
 
     def rounds(self, calls: Sequence[Call[Any]]) -> Rounds:

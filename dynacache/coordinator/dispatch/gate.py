@@ -21,6 +21,7 @@ from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.batches import Batcher
 from dynacache.coordinator.dispatch.forward import LOOPBACK, Forwarder
 from dynacache.coordinator.dispatch.key_order import FORWARDED, READING, WRITING, KeyOrder, Queued
+from dynacache.coordinator.dispatch.many import ManyWriter
 from dynacache.coordinator.dispatch.requests import (
     NOTHING_SLIDES,
     OPERATION_ID_LIMIT_BYTES,
@@ -75,6 +76,7 @@ from dynacache.wire.messages import (
     TIME,
     TRANSACT,
     USER_KEY_LIMIT_BYTES,
+    WRITE_MANY,
 )
 from dynacache.wire.requests import ACCUMULATING, KEYED, only_reads, positions
 
@@ -131,6 +133,8 @@ class Gate:
             self.strong,
         )  # fmt: skip
         self.coalescer = Coalescer(self.updater, self.forwarder, self._read_one)
+        many = ManyWriter(self.cluster, self.writer.in_flight, self.key_order, self.serve)
+        self.handlers = {**self.handlers, WRITE_MANY: many.serve}
 
     def serve(self, connection: ConnectionId, messages: list[Message], hops: int = 0) -> None:
         """Serve a batch of requests from one connection."""

@@ -1,8 +1,8 @@
 """Serves GET_HITS: the values of many keys in one reply, as far as this node can give them alone and at once.
 
 A key is answered only where a GET would be answered from the local replica in the same turn, and then with the same
-value. For any other key the reply has nil, which says nothing about the key: the client reads it with a GET. So misses,
-forwarding, quorums and errors all stay on the general path.
+value. For any other key the reply has nil, which says nothing about the key: the client reads it with a GET. So
+forwarding, quorums and errors all stay on the general path. Misses that need no other replica can be marked.
 """
 
 from collections.abc import Callable
@@ -21,7 +21,8 @@ from dynacache.namespaces.settings import DEFAULTS, NamespaceSettings
 from dynacache.types import Level
 from dynacache.versioning.attachments import ATTACHED, value_start
 from dynacache.versioning.packed import HEADER_BYTES, SLIDING
-from dynacache.wire.messages import HIT_LIMIT_BYTES, HITS, HITS_LIMIT_KEYS, PAYLOAD_FLAGS
+from dynacache.wire.messages import HIT_LIMIT_BYTES, HIT_MISSED, HITS, HITS_LIMIT_KEYS, PAYLOAD_FLAGS
+from dynacache.wire.requests import fields_of
 
 __all__ = ["Hits"]
 
@@ -39,7 +40,7 @@ class Hits:
 
     def serve(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Answer one request. Raises ``InvalidRequest`` or ``Overloaded``."""
-        _, rid, keys, level = (*message, 0)[:4]
+        rid, (keys, level, _, tells_misses) = message[1], fields_of(message, allows_more=True)
         if type(keys) is not list or len(keys) > HITS_LIMIT_KEYS or set(map(type, keys)) != {bytes} or b"" in keys:
             raise InvalidRequest(f"keys: expected a list of 1 to {HITS_LIMIT_KEYS} keys")
         turn, store, routes = self.reader.turn, self.reader.local.store, self.cluster.routes
@@ -65,6 +66,8 @@ class Hits:
         records = store.get_values(partitions, wanted, now_ms, HIT_LIMIT_BYTES * len(keys))
         for place, placed, record in zip(places, wanted, records, strict=True):
             if record is None:
+                if tells_misses and self._is_miss(placed):
+                    flags[place] = HIT_MISSED
                 continue
             offset = HEADER_BYTES + 16 * record[3]
             if record[2] & ATTACHED:
@@ -79,6 +82,16 @@ class Hits:
         self.reader.asker.earn(len(found))
         self.sample(found)
         turn.effects.send(connection, (HITS, rid, flags, payloads))
+
+    def _is_miss(self, key: bytes) -> bool:
+        """Return whether a GET would be a miss at once, and count it if so."""
+        reader, partition = self.reader, partition_of_key(key, self.cluster.partition_shift)
+        route = self.cluster.routes.route(partition)
+        if reader.local.store.peek(partition, key) is not None or not reader.misses_alone(route, partition, key):
+            return False
+        reader.turn.counters.reads += 1
+        reader.note_miss(key, partition, Level.ONE)
+        return True
 
     def _serves(self, namespace: NamespaceSettings, level: object) -> bool:
         """Return whether one replica may answer for a namespace."""

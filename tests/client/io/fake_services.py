@@ -32,19 +32,22 @@ from dynacache.wire.messages import (
     PONG,
     REPORT,
     REPORTED,
+    RESULT,
     SET,
     SUBSCRIBE,
     SUBSCRIBED,
     TOUCH,
     UNSUBSCRIBE,
     VALUE,
+    WRITE_MANY,
 )
+from dynacache.wire.requests import single_writes
 
 if TYPE_CHECKING:
     from tests.client.io.fake_node import FakeNode
 
 _LENGTHS = {GET: 7, SET: 12, DELETE: 9, TOUCH: 6, INCREMENT: 8, REPORT: 4, COMMAND: 4, PING: 2, SUBSCRIBE: 5, EVENTS: 5}
-_LENGTHS |= {UNSUBSCRIBE: 3, BATCH: 5, GET_HITS: 5}
+_LENGTHS |= {UNSUBSCRIBE: 3, BATCH: 5, GET_HITS: 6, WRITE_MANY: 9}
 
 
 def answer(node: "FakeNode", message: list[Any]) -> list[Any]:
@@ -91,6 +94,12 @@ def _get(node: "FakeNode", rid: int, key: bytes, _: int, __: int, flags: int, __
 def _hits(node: "FakeNode", rid: int, keys: list[bytes], *_: Any) -> list[Any]:
     entries = [node.cluster.data.get(key, (0, None)) for key in keys]
     return [HITS, rid, [entry[0] for entry in entries], [entry[1] for entry in entries]]
+
+
+def _write_many(node: "FakeNode", rid: int, *fields: Any) -> list[Any]:
+    for message in single_writes([WRITE_MANY, rid, *fields]):
+        answer(node, message[:12])
+    return [RESULT, rid, []]
 
 
 def _holds(node: "FakeNode", key: bytes, condition: int, context: object) -> bool:
@@ -176,6 +185,7 @@ _SERVICES: dict[int, Callable[..., list[Any]]] = {
     GET: _get,
     GET_HITS: _hits,
     SET: _set,
+    WRITE_MANY: _write_many,
     DELETE: _delete,
     TOUCH: _touch,
     INCREMENT: _increment,

@@ -51,6 +51,7 @@ FIELDS = {
     "SCAN": [b"", KEY.encode()],
     "TRANSACT": [[KEY.encode()], "resp", None],
     "UNSUBSCRIBE": [SUBSCRIPTION],
+    "WRITE_MANY": [[KEY.encode()], None, 0, 0, 0, b"id"],
 }
 """What follows the request id, where that is not the key."""
 

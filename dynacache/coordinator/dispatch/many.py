@@ -1,0 +1,74 @@
+"""Serves WRITE_MANY: sets or deletes of many keys in one request, with one reply that lists the keys that failed.
+
+It is not atomic. The node sends itself an ordinary request for each key, so every rule for those applies. Each one's
+operation id is the request's followed by the key's position, which lets a client retry any key by itself.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.dispatch.forward import LOOPBACK
+from dynacache.coordinator.dispatch.key_order import KeyOrder
+from dynacache.coordinator.in_flight import InFlight, Pending
+from dynacache.errors import InvalidRequest, Overloaded, TimedOut
+from dynacache.events import ConnectionId, Message
+from dynacache.wire.messages import ERROR, MANY_LIMIT_KEYS, RESULT
+from dynacache.wire.requests import fields_of, single_writes
+
+
+class _Replies(Pending):
+    """Stands in ``in_flight`` under the request id of each of its keys."""
+
+    __slots__ = ("connection", "count", "failed", "first_id", "in_flight", "left", "rid")
+
+    def __init__(self, in_flight: InFlight, connection: ConnectionId, rid: int, count: int) -> None:
+        self.in_flight = in_flight
+        self.connection = connection
+        self.rid = rid
+        self.count = self.left = count
+        self.failed: list[list[Any]] = []
+        self.first_id = in_flight.add_many(self, count, in_flight.settings.longest_timeout_ms)
+
+    def replied(self, connection: ConnectionId, message: Message) -> bool:
+        if message[0] == ERROR:
+            self.failed.append([message[1] - self.first_id, message[2], message[3]])
+        self.left -= 1
+        if not self.left:
+            del self.in_flight.pending[self.first_id - 1]
+            self.in_flight.turn.effects.send(self.connection, (RESULT, self.rid, self.failed))
+        return True
+
+    def overdue(self) -> None:
+        for request_id in range(self.first_id, self.first_id + self.count):
+            self.in_flight.pending.pop(request_id, None)
+        self.in_flight.turn.fail(self.connection, self.rid, TimedOut("the writes of some keys did not finish in time"))
+
+
+@dataclass(eq=False, slots=True)
+class ManyWriter:
+    """``serve_all`` is the gate's entry point."""
+
+    cluster: ClusterView
+    in_flight: InFlight
+    key_order: KeyOrder
+    serve_all: Callable[[ConnectionId, list[Message], int], None]
+
+    def serve(self, connection: ConnectionId, message: Message, hops: int) -> None:
+        """Start the writes. Raises ``InvalidRequest`` or ``Overloaded``, with nothing changed."""
+        keys, values, _, _, _, operation_id, _ = fields_of(message)
+        if self.cluster.version < 3:
+            raise InvalidRequest("write_many: upgrade every node to use it")
+        if type(keys) is not list or len(keys) > MANY_LIMIT_KEYS or set(map(type, keys)) != {bytes}:
+            raise InvalidRequest(f"keys: expected a list of 1 to {MANY_LIMIT_KEYS} keys")
+        if values is not None and (type(values) is not list or len(values) != 2 * len(keys)):
+            raise InvalidRequest("values: expected payload flags and a payload for each key, or nil to delete them")
+        if type(operation_id) is not bytes:
+            raise InvalidRequest("operation_id: expected bytes")
+        lanes = self.key_order.lanes.get(connection)
+        if lanes and not lanes.keys().isdisjoint(keys):
+            raise Overloaded("earlier requests on some of these keys have not finished; send the writes one by one")
+        self.in_flight.require_room()
+        replies = _Replies(self.in_flight, connection, message[1], len(keys))
+        self.serve_all(LOOPBACK, single_writes(message, replies.first_id), hops)

@@ -1,0 +1,145 @@
+"""WRITE_MANY, driven by the client's own steps against whole nodes."""
+
+import pytest
+from dynacache.client.bulk import LIMIT_BYTES, BulkWriter
+
+from dynacache.client.options import Options
+from dynacache.client.requests import Requests
+from dynacache.client.results import error_of
+from dynacache.client.steps import perform
+from dynacache.errors import ConnectionLost, InvalidRequest, UnavailableError, UncertainError
+from dynacache.types import Level
+from dynacache.wire.messages import DELETE, ERROR, GET, GET_HITS, HIT_MISSED, MISS, SET, WRITE_MANY
+from tests.fake_cluster import FakeCluster
+
+VALUES = {b"k%d" % number: b"v%d" % number for number in range(30)}
+
+
+class Rig:
+    def __init__(self, size=3):
+        self.cluster = FakeCluster(size)
+        self.cluster.run(2.0)
+        self.requests, self.bulk = Requests(Options(), b"c" * 8), BulkWriter(lambda: 0.0)
+        self.sent, self.tamper = [], lambda call: None
+
+    def group(self, keys):
+        return [[key for key in keys if self.cluster.owners(key)[0] == name] for name in self.cluster.nodes]
+
+    def run(self, calls):
+        for call in calls:
+            self.sent.append(call.message[0])
+            call.deadline_s = 5.0
+            call.reply = self.cluster.ask(self.cluster.owners(call.key)[0], [call.message[0], *call.message[2:]], 0.02)
+            call.error = error_of(call.reply)
+            self.tamper(call)
+            if call.error is not None and call.error.definite:
+                call.error = call.uncertain or call.error
+
+    def set_many(self, values, tags=(), ttl=None):
+        perform(self.bulk.set_many(self.requests, self.group, values, ttl, tags, None, None), self.run)
+
+    def read(self):
+        replies = self.cluster.ask_many("n1", [[GET, key, Level.ALL] for key in VALUES])
+        return {key: reply[3] for key, reply in zip(VALUES, replies, strict=True) if reply[0] != MISS}
+
+    def total(self, name):
+        return sum(getattr(node.counters, name) for node in self.cluster.nodes.values())
+
+
+def test_each_node_gets_one_request():
+    rig = Rig(4)
+    rig.set_many(VALUES)
+    assert rig.read() == VALUES
+    perform(rig.bulk.delete_many(rig.requests, rig.group, VALUES, None, None), rig.run)
+    assert rig.read() == {}
+    assert rig.sent == [WRITE_MANY] * 8
+    assert rig.total("writes") == 2 * len(VALUES)
+    assert not any(node.in_flight.pending for node in rig.cluster.nodes.values())
+
+
+def test_ttl_and_tags_apply_to_every_key():
+    rig = Rig()
+    rig.set_many(VALUES, ttl=1)
+    rig.cluster.run(1.1)
+    assert rig.read() == {}
+    rig.set_many(VALUES, tags=["t"])
+    kind, _, *fields = rig.requests.invalidate_tag("t").message
+    rig.cluster.ask("n1", [kind, *fields], 1.0)
+    assert rig.read() == {}
+
+
+def test_a_lost_reply_is_retried_key_by_key_without_second_versions():
+    rig = Rig()
+
+    def lose(call):
+        if call.message[0] == WRITE_MANY:
+            call.reply, call.error = None, ConnectionLost("lost")
+
+    rig.tamper = lose
+    rig.set_many(VALUES)
+    assert rig.sent.count(SET) == rig.total("retried_operations") == len(VALUES)
+    assert rig.read() == VALUES
+
+
+def test_a_refused_retry_does_not_hide_an_unknown_outcome():
+    rig = Rig()
+
+    def fail(call):
+        call.reply, call.error = None, (ConnectionLost if call.message[0] == WRITE_MANY else UnavailableError)("no")
+
+    rig.tamper = fail
+    with pytest.raises(UncertainError):
+        rig.set_many(VALUES)
+
+
+def test_only_the_key_that_fails_is_reported():
+    rig = Rig()
+    for node in rig.cluster.nodes.values():
+        node.turn.value_limit_bytes = 100
+    with pytest.raises(InvalidRequest, match="the value would take") as raised:
+        rig.set_many(VALUES | {b"large": bytes(200)})
+    assert raised.value.__notes__ == ["1 of 31 keys failed; the others succeeded"]
+    assert (rig.read(), rig.sent.count(SET)) == (VALUES, 1)
+
+
+def test_a_large_value_goes_alone_and_a_repeated_key_keeps_its_order():
+    rig = Rig()
+    rig.set_many(VALUES | {b"large": bytes(LIMIT_BYTES)})
+    assert sorted(rig.sent) == [SET, *[WRITE_MANY] * 3]
+    rig.set_many(VALUES | {"k1": b"last"})
+    assert (rig.sent.count(WRITE_MANY), rig.read()[b"k1"]) == (3, b"last")
+
+
+def test_an_older_cluster_is_asked_once():
+    rig = Rig()
+    for node in rig.cluster.nodes.values():
+        node.cluster.version = 2
+    rig.set_many(VALUES)
+    assert rig.read() == VALUES
+    perform(rig.bulk.delete_many(rig.requests, rig.group, VALUES, None, None), rig.run)
+    assert rig.sent == [*[WRITE_MANY] * 3, *[SET] * 30, *[DELETE] * 30]
+
+
+def test_a_node_forwards_the_keys_that_it_does_not_hold():
+    rig = Rig(5)
+    values = [field for value in VALUES.values() for field in (1, value)]
+    assert rig.cluster.ask("n1", [WRITE_MANY, list(VALUES), values, 0, 0, 0, b"id"])[2] == []
+    assert rig.read() == VALUES
+
+
+@pytest.mark.parametrize(
+    "fields", [[], [[]], [["k"]], [[b"k"], [1]], [[b"k"], None], [[b"k"] * 257, None, 0, 0, 0, b""]]
+)
+def test_a_malformed_request_is_refused(fields):
+    reply = Rig(1).cluster.ask("n1", [WRITE_MANY, *fields])
+    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
+
+
+def test_get_hits_marks_misses_on_request():
+    cluster = Rig().cluster
+    first, second, _ = cluster.owners(b"absent")
+    replies = [
+        cluster.ask(name, [GET_HITS, [b"absent"], 1, 0, tells]) for name, tells in ((first, 1), (first, 0), (second, 1))
+    ]
+    assert [reply[2] for reply in replies] == [[HIT_MISSED], [0], [0]]
+    assert (cluster.nodes[first].counters.misses, cluster.nodes[first].counters.hits) == (1, 0)
