@@ -221,6 +221,7 @@ class FakeCluster:
         assert isinstance(bootstrap.outcome, Founded)
         bootstrap.outcome = Joined(bootstrap.outcome.record, table, entry)
         node = Node(self.config, name, entry.generation, bootstrap, table, complete, Random(name), self.instant(name))
+        node.turn.raises_bugs = True
         if not self.repair:
             node.upkeep.cores.clear()
         self.nodes[name] = node

@@ -34,6 +34,9 @@ from dynacache.wire.messages import (
     WRITE_ACK,
 )
 
+_WRITE_DEFAULTS: Final = (False, False, 0, 0)
+"""The fields of a WRITE after its records."""
+
 HELD_LIMIT: Final = 8
 """Acknowledgements held for one connection. Their coordinator keeps the records until they arrive."""
 
@@ -56,33 +59,34 @@ class Replica:
     def write(self, connection: ConnectionId, message: Message) -> None:
         """Merge a group of records and acknowledge it. The caller has checked the table digest."""
         turn = self.turn
-        _, request_id, clock, _, _, hint_for, payload = message[:7]
+        fields = message if len(message) == 11 else (*message, *_WRITE_DEFAULTS[len(message) - 7 :])[:11]
+        _, request_id, clock, _, _, hint_for, payload, is_batch, must_win, confirmed_at, delay_ms = fields
         if not turn.clock_safe or not self._clock_accepted(clock):
             self._refuse_group(connection, request_id, ClockUnsafe)
             return
-        if (turn.clock.last >> 16) - (clock >> 16) > self.settings.max_message_age_ms:
+        if turn.clock.last - clock >> 16 > self.settings.max_message_age_ms:
             turn.counters.old_messages += 1
             return
-        if type(payload) is not list or len(payload) & 1:
+        if len(payload) & 1 or (confirmed_at and len(payload) != 2):
             self._refuse_group(connection, request_id, InvalidRequest)
             return
-        rivals: list[tuple[int, bytes]] | None = [] if len(message) > 8 and message[8] else None
-        if len(message) > 7 and message[7]:
+        rivals: list[tuple[int, bytes]] = []
+        if is_batch:
             exceptions = self._take_whole(hint_for, payload)
         elif hint_for is not None:
             exceptions = self._keep_hints(hint_for, payload)
-        elif len(message) > 9 and message[9]:
-            exceptions = self._restore(payload, message[9])
+        elif confirmed_at:
+            exceptions = self._restore(payload, confirmed_at)
         else:
-            exceptions = self._merge(payload, rivals)
+            exceptions = self._merge(payload, rivals if must_win else None)
             if self.local.store.stale:
                 exceptions = self._except_stale(payload, exceptions)
         if turn.disk_failed:
             exceptions = [[WHOLE_GROUP, DiskFailed.code]]
         turn.counters.replica_writes += len(payload) >> 1
         reply = (WRITE_ACK, request_id, turn.clock.last, exceptions)
-        if len(message) > 10 and message[10] and not (exceptions or rivals):
-            self._hold(connection, reply, message[10])
+        if delay_ms and not (exceptions or rivals):
+            self._hold(connection, reply, delay_ms)
         else:
             self._reply(connection, (*reply, rivals) if rivals else reply)
 
@@ -121,11 +125,11 @@ class Replica:
         _, request_id, clock, _, _, payload = message[:6]
         self._clock_accepted(clock)
         answers: list[Any] = []
-        if not turn.clock_safe and type(payload) is list:
+        if not turn.clock_safe:
             answers = [False] * (len(payload) >> 1)
             turn.effects.send(connection, (READ_REPLY, request_id, turn.clock.last, answers))
             return
-        if type(payload) is list and not len(payload) & 1:
+        if not len(payload) & 1:
             turn.counters.replica_reads += len(payload) >> 1
             answer = self._answer
             answers = [answer(payload[index], payload[index + 1]) for index in range(0, len(payload), 2)]
@@ -168,7 +172,7 @@ class Replica:
         """Store the one record of a confirmed read repair, and return the exceptions."""
         key, record = payload
         try:
-            if type(key) is not bytes or not 0 < len(key) <= KEY_LIMIT_BYTES or not packed.is_well_formed(record):
+            if not _is_entry(key, record):
                 raise InvalidRequest("malformed record of a read repair")
             is_taken = self.local.restore(self._numbered(key), key, record, confirmed_at)
         except DynacacheError as error:
@@ -180,13 +184,13 @@ class Replica:
         store = self.local.store
         records = list(zip(payload[::2], payload[1::2], strict=True))
         try:
-            if not all(type(key) is bytes and packed.is_well_formed(record) for key, record in records):
+            if not all(_is_entry(key, record) for key, record in records):
                 raise InvalidRequest("malformed record of a batch")
             partitions = {self._numbered(key) for key, _ in records}
             if len(partitions) != 1 or len(dict(records)) != len(records):
                 raise InvalidRequest("a batch of several partitions, or with a key that comes twice")
             if hint_for is not None:
-                if type(hint_for) is not str or not self.local.hints.admits(hint_for, records, self.turn.now_ms):
+                if not self.local.hints.admits(hint_for, records, self.turn.now_ms):
                     raise Overloaded("hint budget")
                 return self._keep_hints(hint_for, payload)
             (partition,) = partitions
@@ -204,8 +208,8 @@ class Replica:
                 if lacking:
                     return [[place, NeedsWhole.code] for place in lacking]
                 exceptions = self._merge(payload)
-        except (DynacacheError, IndexError) as error:
-            return [[WHOLE_GROUP, getattr(error, "code", InvalidRequest.code)]]
+        except DynacacheError as error:
+            return [[WHOLE_GROUP, error.code]]
         return self._except_stale(payload, exceptions) if store.stale else exceptions
 
     def _except_stale(self, payload: list[Any], refused: list[list[int]] | None) -> list[list[int]] | None:
@@ -236,7 +240,7 @@ class Replica:
         for index in range(0, len(payload), 2):
             key, record = payload[index], payload[index + 1]
             try:
-                if type(key) is not bytes or type(hint_for) is not str or not packed.is_well_formed(record):
+                if not _is_entry(key, record):
                     raise InvalidRequest("malformed hint")
                 partition = self._numbered(key)
                 if not self.local.hints.add(hint_for, partition, key, record, self.turn.now_ms, counted=True):
@@ -247,9 +251,9 @@ class Replica:
         return refused
 
     def _answer(self, key: Any, prefix: Any) -> Any:
-        if type(key) is not bytes:
+        if type(key) is not bytes or not key:
             return False
-        partition = key_hash(key) >> self.cluster.partition_shift if key and key[0] else self._numbered(key)
+        partition = key_hash(key) >> self.cluster.partition_shift if key[0] else self._numbered(key)
         route = self.cluster.routes.table[partition] or self.cluster.routes.route(partition)
         if not route.is_owner:
             hinted = self.local.hints.find(key, self.turn.now_ms)
@@ -276,9 +280,9 @@ class Replica:
             raise InvalidRequest(f"key {key!r:.80}: no such partition, {partition}")
         return partition
 
-    def _clock_accepted(self, clock: Any) -> bool:
-        """Merge the sender's clock; False for one too far ahead or malformed."""
-        if type(clock) is int and self.turn.clock.observe(clock, self.turn.wall_ms):
+    def _clock_accepted(self, clock: int) -> bool:
+        """Merge the sender's clock; False for one too far ahead."""
+        if self.turn.clock.observe(clock, self.turn.wall_ms):
             return True
         self.turn.counters.skewed_messages += 1
         return False
@@ -286,6 +290,10 @@ class Replica:
     def _refuse_group(self, connection: ConnectionId, request_id: int, error: type[DynacacheError]) -> None:
         exceptions = [[WHOLE_GROUP, error.code]]
         self.turn.effects.send(connection, (WRITE_ACK, request_id, self.turn.clock.last, exceptions))
+
+
+def _is_entry(key: Any, record: Any) -> bool:
+    return type(key) is bytes and 0 < len(key) <= KEY_LIMIT_BYTES and packed.is_well_formed(record)
 
 
 def _keep_to_a_frame(answers: list[Any]) -> None:

@@ -52,6 +52,8 @@ class Turn:
     """The largest value or collection that clients may write through this node."""
     endings: dict[Callable[[], None], None] = field(default_factory=dict)
     """What ``at_end`` was given, in order."""
+    raises_bugs: bool = False
+    """Let ``report_bug`` raise, as the simulator and tests want."""
     alarm_s: float = math.inf
     """The earliest time that ``call_at`` was given."""
     _alarms: dict[Callable[[], None], float] = field(default_factory=dict)
@@ -98,6 +100,16 @@ class Turn:
         if self.value_limit_bytes < VALUE_LIMIT_BYTES:
             text += "; to allow more, raise the node's --memory or memory.value_share"
         return InvalidRequest(text)
+
+    def report_bug(self, error: Exception, **fields: object) -> None:
+        """Log an exception that no valid or invalid message should cause, with where it was raised."""
+        if self.raises_bugs:
+            raise error
+        places, entry = [], error.__traceback__
+        while entry is not None:
+            places.append(f"{entry.tb_frame.f_code.co_filename.rpartition('/')[2]}:{entry.tb_lineno}")
+            entry = entry.tb_next
+        self.note("message.failed", "error", error=f"{error!r:.200}", at=" ".join(places), **fields)
 
     def note(self, event: str, level: str = "info", **fields: object) -> None:
         """Emit a log event."""

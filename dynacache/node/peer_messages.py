@@ -1,7 +1,8 @@
 """Dispatches the messages of peers by kind.
 
 A request from a peer with a different member table is answered with this node's table, and the peer sends it again.
-A malformed message closes its connection and is logged.
+A malformed message closes its connection and is logged. So does an exception that is a bug, as an error; the
+sender then takes its requests for lost.
 """
 
 from collections.abc import Callable
@@ -14,7 +15,7 @@ from dynacache.coordinator.dispatch.gate import Gate
 from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.replica import Replica
 from dynacache.coordinator.turn import Turn
-from dynacache.errors import DynacacheError, NotReady
+from dynacache.errors import DynacacheError, NotReady, ProtocolError
 from dynacache.events import Close, ConnectionId, Message
 from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.node.lag import LagWatch
@@ -55,6 +56,7 @@ from dynacache.wire.messages import (
     WRITE,
     WRITE_ACK,
 )
+from dynacache.wire.peer_shapes import are_messages, has_shape
 
 
 @dataclass(eq=False, slots=True)
@@ -118,17 +120,21 @@ class PeerMessages:
         for message in messages:
             handler = self.handlers.get(message[0])
             try:
-                if handler is None:
-                    raise ValueError(f"message kind {message[0]!r} from a peer")
+                if handler is None or not has_shape(message):
+                    raise ProtocolError(f"message {message[0]}: unknown kind, or fields of the wrong number or type")
                 passed = self.screen.filter(connection, peer.node_id, message) if is_screened else message
                 if passed is not None:
                     handler(connection, peer, passed, now)
-            except (DynacacheError, LookupError, TypeError, ValueError, ArithmeticError, AttributeError) as error:
+            except DynacacheError as error:
                 self.turn.counters.malformed_messages += 1
                 self.turn.note(
                     "message.malformed", "warning", peer=peer.node_id, kind=str(message[0]), reason=str(error)
                 )
                 self.turn.effects.others.append(Close(connection, "a malformed message"))
+                return
+            except Exception as error:
+                self.turn.report_bug(error, peer=peer.node_id, kind=str(message[0]))
+                self.turn.effects.others.append(Close(connection, "an internal error"))
                 return
 
     def _write(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
@@ -155,6 +161,7 @@ class PeerMessages:
 
     def _forward(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         _, clock, digest, hops, requests = message[:5]
+        _require_messages(requests)
         self.turn.clock.observe(clock, self.turn.wall_ms)
         if digest != self.cluster.digest:
             for request in requests:
@@ -172,6 +179,7 @@ class PeerMessages:
 
     def _forward_reply(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.turn.clock.observe(message[1], self.turn.wall_ms)
+        _require_messages(message[2])
         self.gate.forwarder.take_replies(connection, message[2])
 
     def _stale_table(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
@@ -210,3 +218,8 @@ class PeerMessages:
 
     def _catalogue(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.catalogue.serve(connection, peer.node_id, message)
+
+
+def _require_messages(items: list[Message]) -> None:
+    if not are_messages(items):
+        raise ProtocolError("a forwarded request or reply without a kind or a request id")

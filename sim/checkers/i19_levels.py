@@ -19,6 +19,8 @@ _LEVELS: Final = {"one": Level.ONE, "quorum": Level.QUORUM, "strict_quorum": Lev
 _UNCONFIGURED: Final = {True: Level.ONE, False: Level.QUORUM}
 """Of reads, and of writes."""
 _CATCH_UP_S = 10.0
+_LEAST_PATIENCE_S = 0.15
+"""A third of the shortest attempt of a client."""
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -50,8 +52,12 @@ def check(evidence: Evidence) -> list[Violation]:
 
 
 def _may_lag(evidence: Evidence, read: OperationRecord) -> bool:
-    """Return whether there was a fault shortly before a read, or a write that timed out and left a hint."""
+    """Return whether there was a fault shortly before a read, or a write that left a hint or gave up on a first owner."""
     begin_s, end_s = read.call_s - _CATCH_UP_S, read.return_s or evidence.end_s
+    patience_s = min(evidence.options.replica_timeout_ms / 1000, _LEAST_PATIENCE_S)
+    strays = (each for each in evidence.history if "owner" in each.arguments and begin_s <= each.call_s <= end_s)
+    if any((each.return_s or evidence.end_s) - each.call_s >= patience_s for each in strays):
+        return True
     return not Case.of(evidence).conditions.is_healthy(begin_s, end_s) or any(
         each.place and begin_s <= each.at_s <= end_s for each in evidence.store_events
     )

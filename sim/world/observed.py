@@ -17,6 +17,7 @@ from .recorder import Recorder
 def observe(node_id: str, node: Node, recorder: Recorder) -> Observer:
     """Observe a node from its start. Call ``lost`` of the result when the process exits."""
     observer = Observer(node_id, node, recorder)
+    node.turn.raises_bugs = True
     observe_engine(node.engine, observer)
     _observe_hints(node.hints, observer)
     node.catalogue.listeners.append(observer.catalogued)

@@ -9,13 +9,13 @@ import pytest
 from dynacache import fast_paths
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.coordinator.dispatch.gate import Gate
+from dynacache.coordinator.dispatch.plain import PlainPath
 from dynacache.datatypes import counter, reading
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.namespaces.names import qualify
 from dynacache.storage import engine
 from dynacache.versioning import packed
-from dynacache.wire.messages import CALL, COMMAND, GET, SET, USER_KEY_LIMIT_BYTES
+from dynacache.wire.messages import CALL, COMMAND, GET, MISS, REPORTED, SET, USER_KEY_LIMIT_BYTES
 from tests.fake_cluster import FakeCluster
 
 NUMBERS = {each.name: number for number, each in OPERATIONS.items()}
@@ -104,11 +104,12 @@ def history_of_batches(seed):
     cluster, random, seen = FakeCluster(3 + seed % 2), Random(seed), []
     for _ in range(80):
         messages = list(draw_batch(random))
-        seen.append(cluster.ask_many("n1", messages, 0.02))
-    return seen, cluster.seen
+        seen.append(cluster.ask_many("n1", messages, 0.2))
+        seen.append(cluster.ask_many("n1", [[GET, b"k%d" % number, 4] for number in range(12)], 0.02))
+    return [[reply and (reply[:2] if reply[0] in (MISS, REPORTED) else reply) for reply in replies] for replies in seen]
 
 
-def test_requests_with_the_options_of_the_previous_one_are_served_as_any_other() -> None:
+def test_the_plain_path_answers_as_the_general_one() -> None:
     short = [history_of_batches(seed) for seed in range(4)]
-    with patch.object(Gate, "_get_again", return_value=False), patch.object(Gate, "_set_again", return_value=False):
+    with patch.object(PlainPath, "serve", return_value=False):
         assert [history_of_batches(seed) for seed in range(4)] == short

@@ -1,11 +1,12 @@
 """The entry point of every client request, whether it comes from a client or is forwarded by a peer.
 
-Plain gets and sets are validated inline and go straight to the reader and the writer. Other requests are parsed into
+Plain gets and sets take a fast path to the reader and the writer (``plain``). Other requests are parsed into
 a ``Request`` first. A request waits for earlier ones on its key (``key_order``) and is forwarded if another node
 must coordinate it (``forward``).
 
 Every message gets exactly one reply. A malformed one gets an error, or closes the connection if it has no request
-id. A write is refused once its timeout has passed, because the client may have retried it elsewhere; any request is
+id. An exception that is a bug is logged, and answered as an unknown outcome.
+A write is refused once its timeout has passed, because the client may have retried it elsewhere; any request is
 refused after ``max_message_age_ms``.
 """
 
@@ -15,17 +16,16 @@ from functools import partial
 from typing import Final
 
 from dynacache.cluster.metadata.namespaces import Namespaces
-from dynacache.cluster.placement.partitions import factor_in, fingerprint, key_hash, layout_in, partition_of_key
+from dynacache.cluster.placement.partitions import factor_in, fingerprint, layout_in, partition_of_key
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.batches import Batcher
 from dynacache.coordinator.dispatch.forward import LOOPBACK, Forwarder
 from dynacache.coordinator.dispatch.key_order import FORWARDED, READING, WRITING, KeyOrder, Queued
 from dynacache.coordinator.dispatch.many import ManyWriter
+from dynacache.coordinator.dispatch.plain import PlainPath
 from dynacache.coordinator.dispatch.requests import (
     NOTHING_SLIDES,
-    OPERATION_ID_LIMIT_BYTES,
-    TTL_LIMIT_MS,
     Request,
     parse,
     timeout_of_write_ms,
@@ -42,7 +42,6 @@ from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.update.coalescing import Coalescer
 from dynacache.coordinator.update.read_policy import needs_first_owner
 from dynacache.coordinator.update.updater import Updater
-from dynacache.coordinator.write.group import BULK_BYTES
 from dynacache.coordinator.write.writer import Writer
 from dynacache.errors import (
     ClockUnsafe,
@@ -50,23 +49,21 @@ from dynacache.errors import (
     InvalidRequest,
     NotReady,
     Overloaded,
+    UncertainError,
     error_from_code,
 )
 from dynacache.events import Close, ConnectionId, Message
 from dynacache.namespaces.names import with_factor
-from dynacache.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
+from dynacache.namespaces.settings import DEFAULTS, NamespaceSettings
 from dynacache.types import Level
-from dynacache.versioning.attachments import attach_life, pack_tags
 from dynacache.versioning.context import Context, parse_context
-from dynacache.versioning.packed import COMPRESSED, RAW, SLIDING, TAGGED
+from dynacache.versioning.packed import SLIDING
 from dynacache.wire.codec import SKIPPED
 from dynacache.wire.messages import (
     BATCH,
     CALL,
     COMMAND,
     DENIED,
-    FLAG_METADATA,
-    FLAG_RETRY,
     GET,
     LEASE,
     PING,
@@ -75,28 +72,19 @@ from dynacache.wire.messages import (
     STAMP,
     TIME,
     TRANSACT,
-    USER_KEY_LIMIT_BYTES,
     WRITE_MANY,
 )
-from dynacache.wire.requests import ACCUMULATING, KEYED, only_reads, positions
+from dynacache.wire.requests import ACCUMULATING, KEYED, REQUESTS, only_reads, positions
 
 Handler = Callable[[ConnectionId, Message, int], None]
 """Serves one kind of request, given the connection, the message and how often it was forwarded."""
 
-_HIGHEST_LEVEL: Final = int(max(Level))
-_QUORUM: Final = int(Level.QUORUM)
-_PLAIN_FLAGS: Final = frozenset(
-    raw | packed | slides for raw in (0, RAW) for packed in (0, COMPRESSED) for slides in (0, SLIDING)
-)
-"""The payload flags of a plain set."""
-_LASTING_FLAGS: Final = frozenset(flags for flags in _PLAIN_FLAGS if not flags & SLIDING)
-_Terms = tuple[int, Message, int, int, int]
-"""Of a plain get or set in the default namespace: its kind, its options as sent, and the level, timeout and TTL that
-they came to. The next request of a batch usually has the same, and is not checked for them again."""
-_GET_TAIL, _SET_TAIL = (0, 0, 0), (0, 0, 0, 0, 0, None, None)
-"""What stands for the fields that a plain get or set leaves out."""
+_PLAIN: Final = frozenset({GET, SET})
+_LEAST_FIELDS: Final = {
+    kind: 1 + max([row.at[name] for name, default in row.fields.items() if default is ...], default=1)
+    for kind, row in REQUESTS.items()
+}
 _WITH_TTL: Final = frozenset(positions("ttl_ms"))
-_LARGE_BYTES: Final = BULK_BYTES // 2
 _AGE_SLACK_MS: Final = 250
 """A request this young is never late, because a client only estimates this node's time."""
 
@@ -121,9 +109,10 @@ class Gate:
     command: Callable[[ConnectionId, Message], None]
     """Runs an admin command."""
     strong: Callable[[ConnectionId, Message, int, bool, NamespaceSettings, Request | None], None]
-    """Serves a request on a key of a strong namespace. A plain set comes already parsed."""
+    """Serves a request on a key of a strong namespace."""
     batcher: Batcher = field(init=False)
     coalescer: Coalescer = field(init=False)
+    plain: PlainPath = field(init=False)
     is_pinned: Callable[[ConnectionId, bytes], bool] | None = field(default=None, init=False)
     """Says which requests go to the key's first owner, for clients that cannot route them there themselves."""
 
@@ -133,55 +122,57 @@ class Gate:
             self.strong,
         )  # fmt: skip
         self.coalescer = Coalescer(self.updater, self.forwarder, self._read_one)
+        self.plain = PlainPath(
+            self.cluster, self.namespaces, self.key_order, self.reader, self.writer, self._parsed, self._placed,
+            self._forward,
+        )  # fmt: skip
         many = ManyWriter(self.cluster, self.writer.in_flight, self.key_order, self.serve)
         self.handlers = {**self.handlers, WRITE_MANY: many.serve}
 
     def serve(self, connection: ConnectionId, messages: list[Message], hops: int = 0) -> None:
         """Serve a batch of requests from one connection."""
-        reads = writes = 0
-        order = self.key_order
-        lanes, gathered = order.lanes, self.coalescer.gathered
-        left = iter(messages)
-        terms: _Terms | None = None
+        turn, cluster, lanes, gathered = self.turn, self.cluster, self.key_order.lanes, self.coalescer.gathered
+        counters, left = turn.counters, iter(messages)
         for message in left:
+            kind = message[0]
             try:
-                kind = message[0]
-                if (
-                    gathered
-                    and (kind in ACCUMULATING or connection in lanes)
-                    and self.coalescer.offer(connection, message, hops)
-                ):
-                    continue
-                if (
-                    connection in lanes
-                    and (kind != GET or message[2] in lanes[connection])
-                    and order.enqueue(connection, message, hops, self.turn.now_s)
-                ):
-                    reads += kind == GET
-                    writes += kind == SET
-                elif kind == GET:
-                    reads += 1
-                    if terms is None or not self._get_again(connection, message, terms):
-                        terms = self._get(connection, message, hops)
+                if kind == GET:
+                    counters.reads += 1
                 elif kind == SET:
-                    writes += 1
-                    if terms is None or not self._set_again(connection, message, terms):
-                        terms = self._set(connection, message, hops)
+                    counters.writes += 1
                 elif kind == STAMP:
                     age_ms = self._age_ms(connection, message)
                     if age_ms > _AGE_SLACK_MS:
                         self.serve(connection, self._in_time(connection, age_ms, left), hops)
-                else:
-                    terms = None  # a command may change what they depend on
+                    continue
+                if (connection in lanes or (gathered and kind in ACCUMULATING)) and self._waits(
+                    connection, message, hops
+                ):
+                    continue
+                is_open = turn.clock_safe and not cluster.is_stopping
+                if not (is_open and kind in _PLAIN and self.plain.serve(connection, message, hops)):
                     self._serve_general(connection, message, hops)
-            except DynacacheError as error:
-                self.turn.fail(connection, message[1], error)
-            except (IndexError, TypeError, ValueError):
-                self._malformed(connection, message)
-        if reads:
-            self.turn.counters.reads += reads
-            self.reader.asker.earn(reads)
-        self.turn.counters.writes += writes
+            except Exception as error:
+                self._failed(connection, message, error)
+
+    def _waits(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+        """Join a request to earlier ones on its key, or queue it behind them. Return False if it may run now."""
+        if len(message) < 3 or type(message[1]) is not int:
+            return False
+        if self.coalescer.gathered and self.coalescer.offer(connection, message, hops):
+            return True
+        lanes = self.key_order.lanes.get(connection)
+        if lanes is None or (message[0] in _PLAIN and type(message[2]) is bytes and message[2] not in lanes):
+            return False
+        return self.key_order.enqueue(connection, message, hops, self.turn.now_s)
+
+    def _failed(self, connection: ConnectionId, message: Message, error: Exception) -> None:
+        if not isinstance(error, DynacacheError):
+            self.turn.report_bug(error, kind=str(message[0]))
+            error = UncertainError(
+                f"internal error, see the log of node {self.cluster.node_id}: {type(error).__name__}"
+            )
+        self.turn.fail(connection, message[1], error)
 
     def advance(self) -> bool:
         """Serve the requests that this turn has unblocked; return whether there were any."""
@@ -201,166 +192,11 @@ class Gate:
         try:
             if (self.turn.now_s - queued.arrived_s) * 1000 > self._patience_ms(message):
                 raise Overloaded("the request timed out behind earlier requests on its key and was not run")
-            if follows or message[0] not in (GET, SET):
+            is_plain = message[0] in _PLAIN and not follows and self.turn.clock_safe and not self.cluster.is_stopping
+            if not (is_plain and self.plain.serve(connection, message, hops)):
                 self._serve_general(connection, message, hops, follows)
-            elif message[0] == GET:
-                self._get(connection, message, hops)
-            else:
-                self._set(connection, message, hops)
-        except DynacacheError as error:
-            self.turn.fail(connection, message[1], error)
-        except (IndexError, TypeError, ValueError):
-            self._malformed(connection, message)
-
-    def _get(self, connection: ConnectionId, message: Message, hops: int) -> _Terms | None:
-        cluster = self.cluster
-        count = len(message)
-        _, rid, key, level, timeout_ms, flags = message if count == 6 else (*message, *_GET_TAIL[count - 3 :])[:6]
-        level, timeout_ms = level or self.settings.default_read_level, timeout_ms or self.settings.read_timeout_ms
-        if (
-            type(key) is not bytes
-            or not 0 < len(key) <= USER_KEY_LIMIT_BYTES
-            or type(rid) is not int
-            or type(level) is not int
-            or not 0 < level <= _HIGHEST_LEVEL
-            or type(timeout_ms) is not int
-            or not 0 < timeout_ms <= self.settings.longest_timeout_ms
-            or (flags and (type(flags) is not int or flags != FLAG_METADATA))
-            or count > 6
-            or cluster.is_stopping
-            or not self.turn.clock_safe
-        ):
-            self._serve_general(connection, message, hops)
-            return None
-        partition = key_hash(key) >> cluster.partition_shift
-        if not key[0] or self.namespaces.default is not None:
-            namespace = self.namespaces.of(key)
-            if namespace.is_strong:
-                self.strong(connection, message, hops, False, namespace, None)
-                return None
-            if namespace.read_level and not (count > 3 and message[3]):
-                level = namespace.read_level
-            if not key[0]:
-                if namespace.layout:
-                    key = self._placed(message, namespace, hops)[2]
-                partition = partition_of_key(key, cluster.partition_shift)
-        route = cluster.routes.table[partition] or cluster.routes.route(partition)
-        if cluster.is_lagging and level == Level.ONE:
-            level = Level.QUORUM
-        if not route.coordinates:
-            self._forward(connection, message, key, timeout_ms, hops)
-        elif (
-            self.reader.fetch(connection, rid, key, partition, route, level, timeout_ms)
-            if flags
-            else self.reader.get(connection, rid, key, partition, route, level, timeout_ms)
-        ):
-            self.key_order.begin(connection, rid, (message[2],), READING)
-        return (GET, message[3:], level, timeout_ms, 0) if key[0] and not flags else None
-
-    def _get_again(self, connection: ConnectionId, message: Message, terms: _Terms) -> bool:
-        """Serve a get that differs from the previous request only in its key. Return False for any other."""
-        kind, options, level, timeout_ms, _ = terms
-        rid, key, cluster = message[1], message[2], self.cluster
-        if kind != GET or message[3:] != options or type(rid) is not int or type(key) is not bytes:
-            return False
-        partition = key_hash(key) >> cluster.partition_shift
-        route = cluster.routes.table[partition]
-        if not (0 < len(key) <= USER_KEY_LIMIT_BYTES and key[0] and route is not None and route.coordinates):
-            return False
-        if self.reader.get(connection, rid, key, partition, route, level, timeout_ms):
-            self.key_order.begin(connection, rid, (key,), READING)
-        return True
-
-    def _set(self, connection: ConnectionId, message: Message, hops: int) -> _Terms | None:
-        cluster = self.cluster
-        count = len(message)
-        fields = message if count == 12 else (*message, *_SET_TAIL[count - 5 :])[:12]
-        _, rid, key, payload_flags, payload, level, timeout_ms, ttl_ms, flags, condition, context, operation_id = fields
-        level, timeout_ms = level or self.settings.default_write_level, timeout_ms or self.settings.write_timeout_ms
-        if (
-            type(key) is not bytes
-            or not 0 < len(key) <= USER_KEY_LIMIT_BYTES
-            or type(rid) is not int
-            or type(payload) is not bytes
-            or len(payload) > self.turn.value_limit_bytes
-            or payload_flags not in _PLAIN_FLAGS
-            or type(level) is not int
-            or not 0 < level <= _HIGHEST_LEVEL
-            or type(timeout_ms) is not int
-            or not 0 < timeout_ms <= self.settings.longest_timeout_ms
-            or type(ttl_ms) is not int
-            or not NEVER_MS <= ttl_ms <= TTL_LIMIT_MS
-            or (
-                operation_id is not None
-                and (type(operation_id) is not bytes or len(operation_id) > OPERATION_ID_LIMIT_BYTES)
-            )
-            or (flags and flags != FLAG_RETRY and (type(flags) is not int or flags != FLAG_METADATA))
-            or condition
-            or context is not None
-            or count > 13
-            or cluster.is_stopping
-            or not self.turn.clock_safe
-        ):
-            self._serve_general(connection, message, hops)
-            return None
-        partition = key_hash(key) >> cluster.partition_shift
-        if ttl_ms < 0 or not key[0] or self.namespaces.default is not None:
-            namespace = self.namespaces.of(key)
-            if namespace.is_strong:
-                checked = Request(SET, rid, key, level, timeout_ms, flags or 0, payload_flags, payload, ttl_ms)
-                checked.operation_id = operation_id
-                self.strong(connection, message, hops, False, namespace, checked if count < 13 else None)
-                return None
-            ttl_ms = namespace.lifetime_ms(ttl_ms)
-            if namespace.sliding:
-                payload_flags |= SLIDING
-            if namespace.write_level and not (count > 5 and message[5]):
-                level = namespace.write_level
-            if not key[0]:
-                if namespace.layout:
-                    key = self._placed(message, namespace, hops)[2]
-                partition = partition_of_key(key, cluster.partition_shift)
-        route = cluster.routes.table[partition] or cluster.routes.route(partition)
-        if level > _QUORUM:  # reads first
-            self._serve_general(connection, message, hops)
-        elif route.coordinates:
-            if count > 12 and message[12]:
-                payload_flags, payload = payload_flags | TAGGED, pack_tags(message[12]) + payload
-            if payload_flags & SLIDING:
-                if not ttl_ms and message[3] & SLIDING:
-                    raise InvalidRequest(NOTHING_SLIDES)
-                payload_flags, payload = attach_life(payload_flags, payload, ttl_ms)
-            self.writer.set(
-                connection, rid, key, partition, route, payload_flags, payload, level, timeout_ms, ttl_ms, operation_id,
-                flags == FLAG_METADATA,
-            )  # fmt: skip
-            if len(key) + len(payload) > _LARGE_BYTES:  # later requests could overtake it on the other connection
-                self.key_order.begin(connection, rid, (message[2],), WRITING)
-            if key[0] and count <= 12 and flags != FLAG_METADATA and not payload_flags & SLIDING:
-                return SET, message[5:11], level, timeout_ms, ttl_ms
-        else:
-            self._forward(connection, message, key, timeout_ms, hops)
-        return None
-
-    def _set_again(self, connection: ConnectionId, message: Message, terms: _Terms) -> bool:
-        """Serve a set that differs from the previous request only in key, value and id. Return False for any other."""
-        kind, options, level, timeout_ms, ttl_ms = terms
-        if kind != SET or len(message) > 12 or message[5:11] != options:
-            return False
-        rid, key, flags, payload = message[1:5]
-        op_id = message[11] if len(message) == 12 else None
-        if not (type(key) is type(payload) is bytes and type(rid) is type(flags) is int and flags in _LASTING_FLAGS):
-            return False
-        if op_id is not None and (type(op_id) is not bytes or len(op_id) > OPERATION_ID_LIMIT_BYTES):
-            return False
-        partition = key_hash(key) >> self.cluster.partition_shift
-        route = self.cluster.routes.table[partition]
-        if not (0 < len(key) <= USER_KEY_LIMIT_BYTES and key[0] and route is not None and route.coordinates):
-            return False
-        if len(payload) > self.turn.value_limit_bytes or len(key) + len(payload) > _LARGE_BYTES:
-            return False
-        self.writer.set(connection, rid, key, partition, route, flags, payload, level, timeout_ms, ttl_ms, op_id)
-        return True
+        except Exception as error:
+            self._failed(connection, message, error)
 
     def _forward(self, connection: ConnectionId, message: Message, key: bytes, timeout_ms: int, hops: int) -> None:
         """Forward a request under the key that nodes use."""
@@ -371,15 +207,17 @@ class Gate:
 
     def _serve_general(self, connection: ConnectionId, message: Message, hops: int, follows: bool = False) -> None:
         """Serve any request. ``follows``: the previous one on its key was forwarded, so this one is too."""
+        if len(message) < 2 or type(message[1]) is not int:
+            self.turn.counters.malformed_messages += 1
+            self.turn.effects.others.append(Close(connection, "a message without a request id"))
+            return
         kind, rid = message[0], message[1]
-        if type(rid) is not int:
-            raise TypeError("request id")
         if kind == PING:
             self.turn.effects.send(connection, (PONG, rid))
             return
-        if kind == SKIPPED:
-            raise self.turn.too_large("the request", int(message[2]))
-        if kind == DENIED:
+        if kind == SKIPPED and len(message) == 3 and type(message[2]) is int:
+            raise self.turn.too_large("the request", message[2])
+        if kind == DENIED and [*map(type, message[2:])] == [int, str]:
             raise error_from_code(message[2], message[3])
         if kind == COMMAND and connection > 0:  # commands are never forwarded
             self.command(connection, message)
@@ -393,6 +231,10 @@ class Gate:
             self.turn.counters.clock_refusals += 1
             raise ClockUnsafe("this node refuses requests until its clock agrees with its peers' clocks")
         if serve is not None:
+            if len(message) < _LEAST_FIELDS[kind]:
+                raise InvalidRequest(
+                    f"message {kind}: got {len(message)} fields, expected at least {_LEAST_FIELDS[kind]}"
+                )
             serve(connection, message, hops)
             return
         if kind not in KEYED:
@@ -539,12 +381,3 @@ class Gate:
         longest_ms = self.settings.max_message_age_ms
         timeout_ms = timeout_of_write_ms(message)
         return min(max(timeout_ms, _AGE_SLACK_MS), longest_ms) if timeout_ms > 0 else longest_ms
-
-    def _malformed(self, connection: ConnectionId, message: Message) -> None:
-        """Answer a malformed message, or close the connection if it has no request id."""
-        self.turn.counters.malformed_messages += 1
-        if len(message) > 1 and type(message[1]) is int:
-            error = InvalidRequest(f"message {message[0]!r}: got {len(message)} fields of the wrong number or type")
-            self.turn.fail(connection, message[1], error)
-        else:
-            self.turn.effects.others.append(Close(connection, "a message without a request id"))

@@ -143,7 +143,7 @@ class Channels(Subscriptions[Listener]):
 
     def _addressed(self, fields: list[Any], hops: int) -> dict[Listener, None]:
         channel, flags, payload, identity = fields
-        if type(channel) is not bytes or type(payload) is not bytes or flags & ~PAYLOAD_FLAGS or hops:
+        if not (type(channel) is type(payload) is bytes and type(flags) is int) or flags & ~PAYLOAD_FLAGS or hops:
             raise InvalidRequest("publish: expected a channel, payload flags and a payload")
         if identity is not None and (type(identity) is not bytes or len(identity) != _ID_BYTES):
             raise InvalidRequest(f"publish: id: got {identity!r:.80}, expected {_ID_BYTES} bytes")
@@ -155,7 +155,7 @@ class Channels(Subscriptions[Listener]):
     def listen(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Open a subscription, or replace its channels and patterns. Raises ``InvalidRequest`` or ``Overloaded``."""
         number, head, channels, patterns, only_changes = fields_of(message, allows_more=True)
-        if type(number) is not int or type(head) is not bytes or hops:
+        if type(number) is not int or type(head) is not bytes or len(head) == 1 or hops:
             raise InvalidRequest("listen: expected a subscription id and a namespace prefix")
         namespace = namespace_of(head) if head else ""
         if head != prefix(namespace):

@@ -245,6 +245,8 @@ class Asker:
     batches: dict[tuple[ConnectionId, int], ReadBatch] = field(default_factory=dict)
     rounds: int = 0
     hedges_left: float = HEDGES_LIMIT
+    _reads: int = 0
+    """The count of reads that have added their share to the budget."""
 
     def ask(self, target: Target, timeout_ms: int, key: bytes, prefix: bytes | None, item: Any) -> None:
         """Add a question for one peer to this turn's batch."""
@@ -262,16 +264,13 @@ class Asker:
 
     def may_hedge(self) -> bool:
         """Spend one hedged read of the budget, if there is one."""
+        reads, self._reads = self.turn.counters.reads - self._reads, self.turn.counters.reads
+        self.hedges_left = min(HEDGES_LIMIT, self.hedges_left + reads * self.settings.hedge_budget)
         if self.hedges_left < 1:
             return False
         self.hedges_left -= 1
         self.turn.counters.hedged_reads += 1
         return True
-
-    def earn(self, reads: int) -> None:
-        """Let ``reads`` reads add their share to the hedging budget."""
-        if self.hedges_left < HEDGES_LIMIT:
-            self.hedges_left = min(HEDGES_LIMIT, self.hedges_left + reads * self.settings.hedge_budget)
 
     def flush(self) -> None:
         """Send the batches that this turn filled."""

@@ -79,7 +79,6 @@ class Hits:
         turn.reply_bytes += sum(map(len, filter(None, records)))
         turn.counters.reads += len(found)
         turn.counters.hits += len(found)
-        self.reader.asker.earn(len(found))
         self.sample(found)
         turn.effects.send(connection, (HITS, rid, flags, payloads))
 

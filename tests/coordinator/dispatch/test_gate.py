@@ -5,7 +5,7 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.errors import ClockUnsafe, InvalidRequest, LevelNotAvailable, NotReady
+from dynacache.errors import ClockUnsafe, InvalidRequest, LevelNotAvailable, NotReady, UncertainError
 from dynacache.events import Close
 from dynacache.types import Level
 from dynacache.wire.messages import (
@@ -14,6 +14,7 @@ from dynacache.wire.messages import (
     DONE,
     ERROR,
     GET,
+    MISS,
     PING,
     PONG,
     REPORTED,
@@ -131,7 +132,7 @@ def test_old_requests_are_refused_until_the_next_stamp() -> None:
         [STAMP, 0, now_ms - 5_000, False],
         [SET, 4, b"in time", RAW, b"value"],
     )
-    assert [(reply[0], reply[1]) for reply in replies] == [(ERROR, 2), (ERROR, 3), (TIME, 0), (DONE, 1), (DONE, 4)]
+    assert [(reply[0], reply[1]) for reply in replies] == [(DONE, 1), (ERROR, 2), (ERROR, 3), (TIME, 0), (DONE, 4)]
     assert {reply[2] for reply in replies if reply[0] == ERROR} == {NotReady.code}
     assert cluster.holders(b"late") == []
     assert cluster.nodes["n1"].counters.late_requests == 2
@@ -199,3 +200,14 @@ def test_a_delayed_first_attempt_does_not_revive_a_retried_write() -> None:
     reply, _ = _send(cluster, stamp, message)
     assert (reply[0], reply[2]) == (ERROR, NotReady.code)
     assert cluster.ask("n3", [GET, b"key", Level.ALL])[3] == b"later"
+
+
+def test_a_bug_is_logged_and_answered_and_spares_the_other_requests(monkeypatch):
+    cluster = FakeCluster(1)
+    cluster.nodes["n1"].turn.raises_bugs = False
+    monkeypatch.setattr("dynacache.coordinator.write.writer.packed.write", lambda *_: len(5))
+    failed, served = cluster.ask_many("n1", [[SET, b"key", 1, b"value"], [GET, b"key"]])
+    assert (failed[0], failed[2], served[0]) == (ERROR, UncertainError.code, MISS)
+    (note,) = [note for _, note in cluster.notes if note.event == "message.failed"]
+    assert (note.level, "writer.py" in note.fields["at"]) == ("error", True)
+    assert cluster.nodes["n1"].counters.malformed_messages == 0

@@ -177,10 +177,11 @@ def from_many(cluster, name, requests):
 
 def test_writes_from_many_connections_are_replicated_as_one_change():
     cluster = FakeCluster()
-    first = cluster.owners(A)[0]
+    first, second, _ = cluster.owners(A)
     cluster.ask_many(first, [[INCREMENT, A, 1], call(B, "list.push_right", [b"x"])])
     requests = [[INCREMENT, A, 1], call(B, "list.push_right", [b"y"]), call(B, "list.pop_left", 1)] * 20
-    ((_, write),) = from_many(cluster, first, requests).shared
+    sends = from_many(cluster, first, requests).sends
+    (write,) = sends[cluster.nodes[first].links.link(second).connection]
     assert write[6][::2] == [A, B]
 
 
