@@ -68,14 +68,14 @@ class PlainPath:
         rid, key = message[1], message[2]
         if type(key) is not bytes or type(rid) is not int or not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
             return False
-        cluster, is_get = self.cluster, message[0] == GET
+        cluster = self.cluster
         if key[0]:
             head, namespace = b"", self.namespaces.default or DEFAULTS
         else:
             namespace = self.namespaces.of(key)
             head = key[: 2 + key[1]]
         options: tuple[object, ...]
-        if is_get:
+        if message[0] == GET:
             options = (head, *message[3:])
         else:
             if len(message) <= _ID:
@@ -87,8 +87,7 @@ class PlainPath:
             return False
         if plan is None or plan[3] is not namespace:
             plan = self._plan(options, message, namespace)
-        level, timeout_ms, is_described, _ = plan
-        if not level:
+        if not plan[0]:
             return False
         if key[0]:
             partition = key_hash(key) >> cluster.partition_shift
@@ -97,8 +96,9 @@ class PlainPath:
                 key = self.place(message, namespace, hops)[2]
             partition = partition_of_key(key, cluster.partition_shift)
         route = cluster.routes.table[partition] or cluster.routes.route(partition)
-        if not is_get:
+        if message[0] == SET:
             return self._set(connection, message, hops, key, partition, route, plan)
+        level, timeout_ms, is_described, _ = plan
         if cluster.is_lagging and level == _ONE:
             level = _QUORUM
         if not route.coordinates:

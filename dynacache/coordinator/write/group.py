@@ -7,6 +7,7 @@ A first owner that refuses or is slow is marked as lagging, and any quorum will 
 writes restart, so a quorum is always counted under one member table.
 """
 
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -17,6 +18,7 @@ from dynacache.coordinator.quorum.timeline import timeout_class_ms
 from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.watermarks import BELOW_WATERMARK
 from dynacache.coordinator.write.missed import Missed
+from dynacache.coordinator.write.quorum import Quorum
 from dynacache.coordinator.write.write import UNCOUNTED, Write
 from dynacache.errors import NeedsWhole, ProtocolError
 from dynacache.events import ConnectionId, Message
@@ -26,12 +28,14 @@ from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, GROUP_LIMIT_KEYS, TAKEN
 
 BULK_BYTES: Final = 256 * 1024
 """A record larger than this travels on the peer's bulk connection, so that it delays no acknowledgement."""
-SMALL_BYTES: Final = 32 * 1024
+SMALL_BYTES: Final = 48 * 1024
 """A larger group is acknowledged at once, because it is kept until then, and is encoded once for equal messages."""
 ACK_DELAY_SHARE: Final = 5
 """An acknowledgement may wait for this part of the replica timeout, or of the write's own if that is shorter."""
 RESEND_LIMIT: Final = 3
-_GROUP_LIMIT_BYTES: Final = 4 * 1024 * 1024
+GROUP_LIMIT_BYTES: Final = 2 * 1024 * 1024
+WRITE_BYTES: Final = GROUP_LIMIT_BYTES // GROUP_LIMIT_KEYS
+"""What a write counts besides its records, which also bounds the keys of a group."""
 _RESTARTED: Final = -1
 """As ``Write.covered``: another write has taken its place, and keeps the hints."""
 
@@ -75,7 +79,8 @@ class Outbox:
         group.parts.setdefault(node_id, []).append(write)
         group.prompt.add(node_id)
         self.groups[terms] = group
-        if group.grow(sum(map(len, write.payload))) or terms.is_batch:
+        group.size_bytes += sum(map(len, write.payload)) + WRITE_BYTES
+        if group.size_bytes > GROUP_LIMIT_BYTES or terms.is_batch:
             self.groups.pop(terms).start()
 
 
@@ -83,13 +88,15 @@ class WriteGroup(Pending):
     """The messages of one request id."""
 
     __slots__ = (
-        "count", "digest", "outbox", "parts", "prompt", "request_id", "resends", "size_bytes", "terms", "waiting",
+        "digest", "gathered", "outbox", "parts", "prompt", "request_id", "resends", "size_bytes", "terms", "waiting",
         "watch_id", "whole",
     )  # fmt: skip
 
     def __init__(self, outbox: Outbox, terms: Terms) -> None:
         self.outbox = outbox
         self.terms = terms
+        self.gathered: defaultdict[Quorum, list[Write]] = defaultdict(list)
+        """The writes for all their owners, until ``start``."""
         self.parts: dict[NodeId, list[Write]] = {}
         """The writes for each peer, until it has answered."""
         self.prompt: set[NodeId] = set()
@@ -97,13 +104,7 @@ class WriteGroup(Pending):
         self.waiting: dict[ConnectionId, NodeId] = {}
         self.whole: list[bytes] | None = None
         """What to send in place of the deltas of the only write."""
-        self.count = self.size_bytes = self.request_id = self.watch_id = self.resends = self.digest = 0
-
-    def grow(self, size_bytes: int) -> bool:
-        """Count one more write, and return whether the group is full."""
-        self.count += 1
-        self.size_bytes += size_bytes
-        return self.size_bytes > _GROUP_LIMIT_BYTES or self.count >= GROUP_LIMIT_KEYS
+        self.size_bytes = self.request_id = self.watch_id = self.resends = self.digest = 0
 
     def left_ms(self) -> int:
         """Return the remaining timeout, at least 1."""
@@ -116,9 +117,18 @@ class WriteGroup(Pending):
         slow_ms, timeout_ms = in_flight.settings.replica_timeout_ms, terms.timeout_ms
         if terms.began_s != outbox.turn.now_s:
             timeout_ms = self.left_ms()
+        parts, now_s = self.parts, outbox.turn.now_s
+        for quorum, writes in self.gathered.items():
+            for node_id in quorum.others:
+                parts[node_id] = parts[node_id] + writes if node_id in parts else writes
+            if now_s < quorum.ranked_until_s:
+                prompt.update(quorum.prompt)
+            else:  # these writes measure them all again
+                prompt.update(quorum.others)
+                quorum.rank(outbox.cluster, now_s)
         self.digest = outbox.cluster.digest
         self.request_id = in_flight.add(self, timeout_ms, slow_ms)
-        if self.size_bytes > SMALL_BYTES:
+        if self.size_bytes > SMALL_BYTES or outbox.turn.disk_failed:
             prompt.update(self.parts)
         latency_ms = 0.0
         for node_id in self.parts:

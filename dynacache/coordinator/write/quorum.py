@@ -22,7 +22,10 @@ _RANKING_S: Final = 1.0
 class Quorum:
     """The rule for the writes of one route at one level."""
 
-    __slots__ = ("bits", "first", "level", "needs", "others", "own", "prompt", "ranked_until_s", "route", "with_first")
+    __slots__ = (
+        "bits", "first", "level", "needs", "needs_nobody", "others", "own", "prompt", "ranked_until_s", "route",
+        "with_first",
+    )  # fmt: skip
 
     def __init__(self, cluster: ClusterView, route: Route, level: int) -> None:
         self.route = route
@@ -35,6 +38,7 @@ class Quorum:
         counts = (route.counts_self or level == Level.ONE) and (route.is_owner or level <= Level.QUORUM)
         self.own = self.bits.get(route.self_stands_for, 0) if counts else 0
         """What the coordinator's own copy counts for."""
+        self.needs_nobody = all(self.own & bits and count == 1 for bits, count in self.needs)
         self.first: Link | None = None
         """The first owner, if it is another node and writes wait for it."""
         self.with_first: Needs = self.needs

@@ -16,7 +16,7 @@ from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.read.reply import metadata_of
 from dynacache.coordinator.read.sessions import mark_of
 from dynacache.coordinator.turn import NOBODY, Turn
-from dynacache.coordinator.write.group import BULK_BYTES, Outbox, Terms, WriteGroup
+from dynacache.coordinator.write.group import BULK_BYTES, GROUP_LIMIT_BYTES, WRITE_BYTES, Outbox, Terms, WriteGroup
 from dynacache.coordinator.write.missed import Missed
 from dynacache.coordinator.write.operation_ids import OperationIds
 from dynacache.coordinator.write.quorum import Quorum
@@ -30,7 +30,6 @@ from dynacache.versioning import packed
 from dynacache.versioning.packed import MANY, TAGGED
 from dynacache.wire.messages import DONE
 
-_ONE: Final = int(Level.ONE)
 _QUORUM: Final = int(Level.QUORUM)
 _SPREAD_TIMEOUT_MS: Final = 1_000
 
@@ -203,12 +202,8 @@ class Writer:
         if self.local.hints.total_bytes and route.is_owner:
             for at in range(0, len(payload), 2):
                 self.local.hints.refresh(payload[at], payload[at + 1], turn.now_ms)
-        prompt = quorum.prompt
-        if turn.now_s >= quorum.ranked_until_s:  # this write measures them all again
-            quorum.rank(cluster, turn.now_s)
-            prompt = quorum.others
         if turn.disk_failed:
-            write.covered, write.refusals, prompt = 0, ((cluster.node_id, DiskFailed.code),), quorum.others
+            write.covered, write.refusals = 0, ((cluster.node_id, DiskFailed.code),)
         size_bytes, is_batch = sum(map(len, payload)), len(payload) > 2
         terms = (timeout_ms, turn.now_s, restarts, must_win, size_bytes > BULK_BYTES, is_batch, "")
         if route.absent:
@@ -217,16 +212,11 @@ class Writer:
             group = self.groups.get(terms)
             if group is None:
                 group = self.groups[terms] = WriteGroup(self.outbox, Terms(*terms))
-            parts = group.parts
-            for node_id in quorum.others:
-                if node_id in parts:
-                    parts[node_id].append(write)
-                else:
-                    parts[node_id] = [write]
-            group.prompt.update(prompt)
-            if group.grow(size_bytes) or is_batch:
+            group.gathered[quorum].append(write)
+            group.size_bytes += size_bytes + WRITE_BYTES
+            if group.size_bytes > GROUP_LIMIT_BYTES or is_batch:
                 self.groups.pop(terms).start()
-        if not write.unheard or level == _ONE or len(route.readers) == 1:
+        if quorum.needs_nobody or not write.unheard:
             write.conclude(turn)
 
     def _replace_absent(self, write: Write, terms: Terms) -> None:
