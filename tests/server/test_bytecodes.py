@@ -17,7 +17,7 @@ OPERATIONS = {  # the bytecodes of the client and all three nodes together, on P
     "get, miss": (2_994, lambda cache: cache.get("absent")),
     "set": (8_655, lambda cache: cache.set("key", VALUE)),
     "get_many of 100": (46_862, lambda cache: cache.get_many(KEYS)),
-    "set_many of 100": (234_850, lambda cache: cache.set_many(dict.fromkeys(KEYS, VALUE))),
+    "set_many of 100": (213_760, lambda cache: cache.set_many(dict.fromkeys(KEYS, VALUE))),
     "delete": (13_052, lambda cache: cache.delete("deleted")),
     "increment": (11_830, lambda cache: cache.increment("count")),
     "hash set": (18_528, lambda cache: cache.hash("hash").set("field0", VALUE)),

@@ -126,7 +126,7 @@ class Gate:
             self.cluster, self.namespaces, self.key_order, self.reader, self.writer, self._parsed, self._placed,
             self._forward,
         )  # fmt: skip
-        many = ManyWriter(self.cluster, self.writer.in_flight, self.key_order, self.serve)
+        many = ManyWriter(self.cluster, self.writer.in_flight, self.key_order, self.plain, self.serve)
         self.handlers = {**self.handlers, WRITE_MANY: many.serve}
 
     def serve(self, connection: ConnectionId, messages: list[Message], hops: int = 0) -> None:

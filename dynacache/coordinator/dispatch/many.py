@@ -11,6 +11,7 @@ from typing import Any
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.forward import LOOPBACK
 from dynacache.coordinator.dispatch.key_order import KeyOrder
+from dynacache.coordinator.dispatch.plain import PlainPath
 from dynacache.coordinator.in_flight import InFlight, Pending
 from dynacache.errors import InvalidRequest, Overloaded, TimedOut
 from dynacache.events import ConnectionId, Message
@@ -53,6 +54,7 @@ class ManyWriter:
     cluster: ClusterView
     in_flight: InFlight
     key_order: KeyOrder
+    plain: PlainPath
     serve_all: Callable[[ConnectionId, list[Message], int], None]
 
     def serve(self, connection: ConnectionId, message: Message, hops: int) -> None:
@@ -71,4 +73,5 @@ class ManyWriter:
             raise Overloaded("earlier requests on some of these keys have not finished; send the writes one by one")
         self.in_flight.require_room()
         replies = _Replies(self.in_flight, connection, message[1], len(keys))
-        self.serve_all(LOOPBACK, single_writes(message, replies.first_id), hops)
+        writes = single_writes(message, replies.first_id)
+        self.serve_all(LOOPBACK, writes[self.plain.set_alike(LOOPBACK, writes) :], hops)

@@ -25,7 +25,7 @@ from dynacache.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
 from dynacache.types import Level
 from dynacache.versioning.attachments import attach_life, pack_tags
 from dynacache.versioning.packed import SLIDING, TAGGED
-from dynacache.wire.messages import FLAG_METADATA, FLAG_RETRY, GET, SET, USER_KEY_LIMIT_BYTES
+from dynacache.wire.messages import FLAG_METADATA, FLAG_RETRY, GET, PAYLOAD_FLAGS, SET, USER_KEY_LIMIT_BYTES
 from dynacache.wire.requests import REQUESTS, position
 
 PLANS_LIMIT: Final = 1_024
@@ -154,6 +154,43 @@ class PlainPath:
         if len(payload) > _LARGE_BYTES:  # later requests could overtake it on the other connection
             self.key_order.begin(connection, message[1], (message[2],), WRITING)
         return True
+
+    def set_alike(self, connection: ConnectionId, messages: list[Message]) -> int:
+        """Serve the leading sets of a WRITE_MANY that need nothing but the writer, and return how many they are."""
+        first, cluster, writer = messages[0], self.cluster, self.writer
+        if first[0] != SET or len(first) > _TAGS or connection in self.key_order.lanes or not first[2]:
+            return 0
+        try:
+            namespace = self.namespaces.of(first[2])
+        except DynacacheError:
+            return 0
+        head, ttl_ms = b"" if first[2][0] else first[2][: 2 + first[2][1]], first[_TTL]
+        level, timeout_ms, _, _ = self._plan((), first, namespace)  # this checks all that they share
+        if not level or namespace.layout or namespace.sliding or type(ttl_ms) is not int:
+            return 0
+        ttl_ms, shift, routes = namespace.lifetime_ms(ttl_ms), cluster.partition_shift, cluster.routes
+        limit_bytes, count = min(_LARGE_BYTES, writer.turn.value_limit_bytes), 0
+        for _, rid, key, flags, payload, _, _, _, _, _, _, own_id in messages:
+            if (
+                type(payload) is not bytes
+                or len(payload) > limit_bytes
+                or type(flags) is not int
+                or flags & ~PAYLOAD_FLAGS
+            ):
+                break
+            if not len(head) < len(key) <= USER_KEY_LIMIT_BYTES or not (key.startswith(head) if head else key[0]):
+                break
+            partition = partition_of_key(key, shift) if head else key_hash(key) >> shift
+            route = routes.table[partition] or routes.route(partition)
+            if not route.coordinates:
+                break
+            try:
+                writer.set(connection, rid, key, partition, route, flags, payload, level, timeout_ms, ttl_ms, own_id)
+            except DynacacheError as error:
+                writer.turn.fail(connection, rid, error)
+            count += 1
+        writer.turn.counters.writes += count
+        return count
 
     def _plan(self, options: tuple[object, ...], message: Message, namespace: NamespaceSettings) -> Plan:
         """Decide whether requests with these options are plain. A request with an error decides nothing."""

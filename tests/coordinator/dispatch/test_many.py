@@ -1,15 +1,32 @@
 """WRITE_MANY, driven by the client's own steps against whole nodes."""
 
-import pytest
-from dynacache.client.bulk import LIMIT_BYTES, BulkWriter
+from random import Random
+from unittest.mock import patch
 
+import pytest
+
+from dynacache.client.bulk import LIMIT_BYTES, BulkWriter
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.results import error_of
 from dynacache.client.steps import perform
+from dynacache.coordinator.dispatch.plain import PlainPath
 from dynacache.errors import ConnectionLost, InvalidRequest, UnavailableError, UncertainError
+from dynacache.namespaces.names import qualify
 from dynacache.types import Level
-from dynacache.wire.messages import DELETE, ERROR, GET, GET_HITS, HIT_MISSED, MISS, SET, WRITE_MANY
+from dynacache.wire.messages import (
+    COMMAND,
+    DELETE,
+    ERROR,
+    FLAG_METADATA,
+    GET,
+    GET_HITS,
+    HIT_MISSED,
+    MISS,
+    SET,
+    VALUE,
+    WRITE_MANY,
+)
 from tests.fake_cluster import FakeCluster
 
 VALUES = {b"k%d" % number: b"v%d" % number for number in range(30)}
@@ -143,3 +160,27 @@ def test_get_hits_marks_misses_on_request():
     ]
     assert [reply[2] for reply in replies] == [[HIT_MISSED], [0], [0]]
     assert (cluster.nodes[first].counters.misses, cluster.nodes[first].counters.hits) == (1, 0)
+
+
+def test_the_loop_over_alike_sets_answers_and_stores_as_single_sets_do():
+    def history():
+        cluster, random, seen = FakeCluster(), Random(1), []
+        cluster.run(2.0)
+        cluster.ask("n1", [COMMAND, "namespace_set", {"name": "web", "options": {"default_ttl_ms": 60_000}}])
+        names = [qualify(space, name) for space in ("", "web") for name in (b"a", b"b", b"{tag}c", b"{tag}d")]
+        odd = [b"", b"\0", b"\0\3web", b"\0\xffx", bytes(1_100), 1, 64, 128, -1, None, "text"]
+        for _ in range(150):
+            start = random.randrange(len(names))
+            keys = names[start : start + 4]
+            values = [field for _ in keys for field in (1, random.randbytes(2))]
+            options = [0, 0, random.choice([0, -1, 90_000])]
+            changed = random.choice([keys, values, options, [0]])
+            changed[random.randrange(len(changed))] = random.choice(odd)
+            seen.append(cluster.ask("n1", [WRITE_MANY, keys, values, *options, random.randbytes(8)], 0.3))
+            stored = cluster.ask_many("n2", [[GET, key, Level.ALL, 0, FLAG_METADATA] for key in names], 0.02)
+            seen.append([[*reply[:4], reply[4]["e"]] if reply[0] == VALUE else reply[0] for reply in stored])
+        return seen
+
+    short = history()
+    with patch.object(PlainPath, "set_alike", return_value=0):
+        assert history() == short
