@@ -19,7 +19,7 @@ from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.watermarks import BELOW_WATERMARK, absence, refusal
-from dynacache.coordinator.write.rivals import find_rival
+from dynacache.coordinator.write.rivals import SEND_THE_REQUEST, find_rival
 from dynacache.errors import ClockUnsafe, DiskFailed, DynacacheError, InvalidRequest, NeedsWhole, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.types import NodeId
@@ -157,7 +157,7 @@ class Replica:
                 if not is_well_formed(record):
                     raise InvalidRequest("malformed record")
                 if rivals is not None and (rival := find_rival(self.local, partition, key, record)):
-                    rivals.append((index >> 1, rival))
+                    rivals.append((index >> 1, SEND_THE_REQUEST if self._decides(partition, key, record) else rival))
                 if not local.store.absence.doubts(partition, key, record):
                     merge(partition, key, record)
                 elif (code := refusal(self.cluster.version, record)) is not None:
@@ -167,6 +167,12 @@ class Replica:
         if local.hints.total_bytes:
             self._refresh_hints(payload, refused)
         return refused
+
+    def _decides(self, partition: int, key: bytes, record: bytes) -> bool:
+        """Return whether this is the key's first owner, and holds something later than a write."""
+        held, cluster = self.local.store.peek(partition, key), self.cluster
+        is_first = cluster.version >= 3 and cluster.routes.route(partition).leads
+        return is_first and held is not None and packed.time_of(held) > packed.time_of(record)
 
     def _restore(self, payload: list[Any], confirmed_at: int) -> list[list[int]] | None:
         """Store the one record of a confirmed read repair, and return the exceptions."""

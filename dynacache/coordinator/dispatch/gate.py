@@ -53,7 +53,7 @@ from dynacache.errors import (
     error_from_code,
 )
 from dynacache.events import Close, ConnectionId, Message
-from dynacache.namespaces.names import with_factor
+from dynacache.namespaces.names import with_factor, without_factor
 from dynacache.namespaces.settings import DEFAULTS, NamespaceSettings
 from dynacache.types import Level
 from dynacache.versioning.context import Context, parse_context
@@ -126,6 +126,7 @@ class Gate:
             self.cluster, self.namespaces, self.key_order, self.reader, self.writer, self._parsed, self._placed,
             self._forward,
         )  # fmt: skip
+        self.writer.forward_again = self._forward_again
         many = ManyWriter(self.cluster, self.writer.in_flight, self.key_order, self.plain, self.serve)
         self.handlers = {**self.handlers, WRITE_MANY: many.serve}
 
@@ -204,6 +205,11 @@ class Gate:
         self.key_order.begin(connection, message[1], (message[2],), FORWARDED)
         if message[0] in ACCUMULATING:
             self.coalescer.note_forward(message[2], forwarded)
+
+    def _forward_again(self, connection: ConnectionId, message: Message, timeout_ms: int) -> None:
+        """Forward a write that lost at its first owner. Later requests on its key follow it."""
+        self.forwarder.forward(connection, message, timeout_ms, 0).uncertain = True
+        self.key_order.begin(connection, message[1], (without_factor(message[2]),), FORWARDED)
 
     def _serve_general(self, connection: ConnectionId, message: Message, hops: int, follows: bool = False) -> None:
         """Serve any request. ``follows``: the previous one on its key was forwarded, so this one is too."""

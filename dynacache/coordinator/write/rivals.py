@@ -3,13 +3,26 @@
 Such a write does not read first. A missed version is a *rival* if readers would see it instead of the write: it has a
 later timestamp (clock skew), it outlives the write's TTL or tags, or it is a counter or collection that merges with it.
 A replica reports a rival with its acknowledgement, and the coordinator writes again above it before it answers.
+
+If the write is older than what the key's first owner holds, that owner may be changing the key faster than a round
+trip, and a second attempt would lose too. It asks for the request instead, and applies it between its own writes.
 """
+
+from typing import Final
 
 from dynacache.cluster.placement.partitions import fingerprint
 from dynacache.coordinator.local_store import LocalStore
+from dynacache.events import Message
+from dynacache.namespaces.settings import NEVER_MS
 from dynacache.versioning import kernel, packed
+from dynacache.versioning.attachments import sliding_ms_of, tags_of, value_start
 from dynacache.versioning.context import Context, make_context, parse_context
 from dynacache.versioning.layout import decode
+from dynacache.wire.messages import DELETE, PAYLOAD_FLAGS, SET
+from dynacache.wire.requests import build
+
+SEND_THE_REQUEST: Final = b""
+"""In place of a rival's context (protocol 3)."""
 
 
 def find_rival(local: LocalStore, partition: int, key: bytes, record: bytes) -> bytes | None:
@@ -50,6 +63,28 @@ def write_above(
         return packed.delete(held, local.issuer, time, local.turn.now_ms, seen, blind=True)
     fields = (version.expire_ms, version.flags, version.payload)
     return packed.write(held, local.issuer, time, *fields, local.turn.now_ms, seen, history_unknown=True)
+
+
+def is_overwritten(held: bytes, written: bytes) -> bool:
+    """Return whether the coordinator of a write has made a later one on its key."""
+    actor, number = packed.live_dot(written)
+    return kernel.covers(decode(held), (actor, number + 1))
+
+
+def request_for(rid: int, key: bytes, written: bytes, **fields: int) -> Message:
+    """Return the set or delete that made a record."""
+    version = decode(written).dots[packed.live_dot(written)]
+    if version.kind == kernel.TOMBSTONE:
+        return [DELETE, rid, *build(DELETE, key=key, **fields)[2:]]
+    flags, payload = version.flags, version.payload
+    ttl_ms = max(1, version.expire_ms - (version.time >> 16)) if version.expire_ms else NEVER_MS
+    value = {
+        "payload_flags": flags & (PAYLOAD_FLAGS | kernel.SLIDING),
+        "payload": payload[value_start(flags, payload, 0) :],
+        "ttl_ms": sliding_ms_of(flags, payload) if flags & kernel.SLIDING else ttl_ms,
+        "tags": list(tags_of(flags, payload)),
+    }
+    return [SET, rid, *build(SET, key=key, **value, **fields)[2:]]
 
 
 def _has_seen(record: bytes, held: bytes) -> bool:

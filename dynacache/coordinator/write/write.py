@@ -23,7 +23,9 @@ UNCOUNTED: Final = {
 class Write:
     """The client is answered once: at its quorum, when all replicas have answered, or at the deadline."""
 
-    __slots__ = ("answer", "covered", "needs", "partition", "payload", "quorum", "refusals", "retries", "unheard")
+    __slots__ = (
+        "answer", "covered", "earlier", "needs", "partition", "payload", "quorum", "refusals", "retries", "unheard",
+    )  # fmt: skip
 
     def __init__(self, quorum: Quorum, partition: int, payload: list[bytes], answer: Answer) -> None:
         self.quorum = quorum
@@ -37,6 +39,8 @@ class Write:
         """The bits of the owners that have acknowledged, or for which a fallback node has."""
         self.unheard = len(quorum.others)
         """Nodes that were asked and may still answer. Not kept after the client's answer."""
+        self.earlier = b""
+        """The record of the first attempt, if the write was repeated above a rival."""
         self.refusals: tuple[tuple[NodeId, int], ...] = ()
         """The code of each replica whose answer did not count."""
         self.retries: tuple[NodeId, ...] = ()

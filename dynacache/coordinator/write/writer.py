@@ -5,6 +5,7 @@ to the other owners, and ``flush`` sends them. A version is created only when en
 reachable and there is room for it, so an ``UnavailableError`` always means that nothing was changed.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -20,15 +21,15 @@ from dynacache.coordinator.write.group import BULK_BYTES, GROUP_LIMIT_BYTES, WRI
 from dynacache.coordinator.write.missed import Missed
 from dynacache.coordinator.write.operation_ids import OperationIds
 from dynacache.coordinator.write.quorum import Quorum
-from dynacache.coordinator.write.rivals import write_above
+from dynacache.coordinator.write.rivals import SEND_THE_REQUEST, is_overwritten, request_for, write_above
 from dynacache.coordinator.write.write import Answer, Write
 from dynacache.datatypes.reading import read
 from dynacache.errors import DiskFailed, DynacacheError, NotEnoughReplicas, Unconfirmed
-from dynacache.events import ConnectionId
+from dynacache.events import ConnectionId, Message
 from dynacache.types import KeyChange, Level
 from dynacache.versioning import packed
 from dynacache.versioning.packed import MANY, TAGGED
-from dynacache.wire.messages import DONE
+from dynacache.wire.messages import DONE, FLAG_METADATA, FLAG_RECEIPT
 
 _QUORUM: Final = int(Level.QUORUM)
 _SPREAD_TIMEOUT_MS: Final = 1_000
@@ -44,6 +45,8 @@ class Writer:
     in_flight: InFlight
     key_events: KeyEvents
     operations: OperationIds
+    forward_again: Callable[[ConnectionId, Message, int], None] | None = None
+    """Forwards a write that has been applied here already, given its timeout in ms."""
     outbox: Outbox = field(init=False)
     groups: dict[tuple[object, ...], WriteGroup] = field(init=False)
 
@@ -128,7 +131,8 @@ class Writer:
         assert answer is not None
         route, terms = self.cluster.routes.route(write.partition), group.terms
         level, left_ms = write.quorum.level, group.left_ms()
-        self._start(route, write.partition, write.payload, level, left_ms, answer, terms.must_win, terms.restarts + 1)
+        fields = (level, left_ms, answer, terms.must_win, terms.restarts + 1)
+        self._start(route, write.partition, write.payload, *fields).earlier = write.earlier
 
     def _rewrite(self, group: WriteGroup, write: Write, rival: bytes) -> None:
         """Write a key again above a rival, unless a later write has replaced it."""
@@ -137,6 +141,9 @@ class Writer:
         route = self.cluster.routes.route(partition)
         held = self.local.store.peek(partition, key) if route.is_owner and self.turn.clock_safe else None
         try:
+            if rival == SEND_THE_REQUEST:
+                self._hand_over(write, held or written, group.left_ms())
+                return
             records = (
                 None if held is None else write_above(self.local, key, held, written, rival, self.turn.timestamp())
             )
@@ -152,8 +159,19 @@ class Writer:
         if len(reply) > 3:
             fresh = {**metadata_of(record, read(record, self.turn.now_ms), key), "v": mark_of(self.turn, record)}
             reply = (*reply[:3], {name: fresh.get(name, value) for name, value in reply[3].items()})
-        restarts = group.terms.restarts + 1
-        self._start(route, partition, [key, record], _QUORUM, group.left_ms(), (connection, reply), True, restarts)
+        fields = (_QUORUM, group.left_ms(), (connection, reply), True, group.terms.restarts + 1)
+        self._start(route, partition, [key, record], *fields).earlier = write.earlier or written
+
+    def _hand_over(self, write: Write, held: bytes, timeout_ms: int) -> None:
+        """Let the first owner repeat a write and answer its client."""
+        assert write.answer is not None
+        (key, written), (connection, reply) = write.payload, write.answer
+        described = reply[3] if len(reply) > 3 else {}
+        flags = (FLAG_METADATA if described else 0) | (FLAG_RECEIPT if "r" in described else 0)
+        fields = {"level": _QUORUM, "timeout_ms": timeout_ms, "flags": flags}
+        if self.forward_again is not None and not is_overwritten(held, written):
+            self.forward_again(connection, request_for(reply[1], key, write.earlier or written, **fields), timeout_ms)
+            write.answer = None
 
     def replicate(
         self,
@@ -191,7 +209,7 @@ class Writer:
         answer: Answer,
         must_win: bool,
         restarts: int,
-    ) -> None:
+    ) -> Write:
         turn, cluster = self.turn, self.cluster
         quorum: Quorum | None = route.quorums.get(level)
         if quorum is None:
@@ -218,6 +236,7 @@ class Writer:
                 self.groups.pop(terms).start()
         if quorum.needs_nobody or not write.unheard:
             write.conclude(turn)
+        return write
 
     def _replace_absent(self, write: Write, terms: Terms) -> None:
         """Send a write to a fallback node for each unreachable owner, or else keep a hint here."""

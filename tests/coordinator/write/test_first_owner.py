@@ -4,7 +4,7 @@ import pytest
 
 from dynacache.config import Config, StorageSettings
 from dynacache.types import Level
-from dynacache.wire.messages import DELETE, DONE, GET, MISS, SET
+from dynacache.wire.messages import DELETE, DONE, FLAG_METADATA, FLAG_PREVIOUS, GET, MISS, SET
 from tests.fake_cluster import FakeCluster
 
 
@@ -84,3 +84,28 @@ def test_a_write_wins_over_one_that_the_first_owner_made_without_seeing_it(write
     for name in (first, second, third):
         reply = cluster.ask(name, [GET, b"key", Level.ONE])
         assert reply[3] == b"plain" if write[0] == SET else reply[0] == MISS
+
+
+@pytest.mark.parametrize("options", [[], [900], [900, FLAG_METADATA, 0, None, b"id", [b"tag"]]])
+def test_a_write_is_seen_although_the_first_owner_changes_the_key_faster_than_a_round_trip(options):
+    cluster, first, second, _ = _settled()
+    for step in range(16):
+        cluster.ask(first, [*_set(b"swapped"), 0, FLAG_PREVIOUS], 0.0005)
+        if step == 3:
+            rid = cluster.next_rid
+            cluster.ask(second, [*_set(b"plain"), *options], 0.0)
+        cluster.run(0.0005)
+    cluster.run(0.2)
+    ((reply,), others) = cluster.replies.pop(rid), cluster.replies.values()
+    assert (reply[0], len(reply) > 3 and reply[3]["g"]) == (DONE, len(options) > 1 and [b"tag"])
+    assert sum("plain" in repr(each) for each in others) == 1
+
+
+def test_a_write_that_the_first_owner_repeats_does_not_undo_the_next_one_of_its_connection():
+    cluster, first, second, _ = _settled()
+    for gap_s in (0.0, 0.001, 0.002, 0.003):
+        cluster.ask(second, _set(b"earlier"), 0.0)
+        cluster.now_s += 0.001
+        cluster.ask(first, _set(b"rival"), gap_s)
+        cluster.ask(second, _set(b"later"))
+        assert cluster.ask(first, [GET, b"key", Level.ALL])[3] in (b"later", b"rival")
