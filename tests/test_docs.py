@@ -161,7 +161,7 @@ def test_every_collection_method_is_listed() -> None:
 
 
 def test_every_message_kind_is_described_once() -> None:
-    others = ("FLAG_", "PAYLOAD_", "PROTOCOL_", "PEER_MESSAGES", "WHOLE_GROUP", "TAKEN_")
+    others = ("FLAG_", "PAYLOAD_", "PROTOCOL_", "PEER_MESSAGES", "WHOLE_GROUP", "TAKEN_", "HIT_")
     kinds = {
         name for name in vars(messages) if name.isupper() and not name.startswith(others) and "_LIMIT_" not in name
     }

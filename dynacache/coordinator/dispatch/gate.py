@@ -203,13 +203,14 @@ class Gate:
         """Forward a request under the key that nodes use."""
         forwarded = self.forwarder.forward(connection, (*message[:2], key, *message[3:]), timeout_ms, hops)
         self.key_order.begin(connection, message[1], (message[2],), FORWARDED)
-        if message[0] in ACCUMULATING:
+        if message[0] in ACCUMULATING and forwarded.connection != LOOPBACK:  # or it would follow itself
             self.coalescer.note_forward(message[2], forwarded)
 
     def _forward_again(self, connection: ConnectionId, message: Message, timeout_ms: int) -> None:
         """Forward a write that lost at its first owner. Later requests on its key follow it."""
         self.forwarder.forward(connection, message, timeout_ms, 0).uncertain = True
-        self.key_order.begin(connection, message[1], (without_factor(message[2]),), FORWARDED)
+        if connection != LOOPBACK:  # where it may come back to
+            self.key_order.begin(connection, message[1], (without_factor(message[2]),), FORWARDED)
 
     def _serve_general(self, connection: ConnectionId, message: Message, hops: int, follows: bool = False) -> None:
         """Serve any request. ``follows``: the previous one on its key was forwarded, so this one is too."""

@@ -1,7 +1,8 @@
 """Serves WRITE_MANY: sets or deletes of many keys in one request, with one reply that lists the keys that failed.
 
-It is not atomic. The node sends itself an ordinary request for each key, so every rule for those applies. Each one's
-operation id is the request's followed by the key's position, which lets a client retry any key by itself.
+It is not atomic. The node sends itself an ordinary request for each key, so every rule for those applies, except
+that a key held elsewhere is refused and not forwarded. Each one's operation id is the request's followed by the key's
+position, which lets a client retry any key by itself.
 """
 
 from collections.abc import Callable
@@ -15,6 +16,7 @@ from dynacache.coordinator.dispatch.plain import PlainPath
 from dynacache.coordinator.in_flight import InFlight, Pending
 from dynacache.errors import InvalidRequest, Overloaded, TimedOut
 from dynacache.events import ConnectionId, Message
+from dynacache.namespaces.names import without_factor
 from dynacache.wire.messages import ERROR, MANY_LIMIT_KEYS, RESULT
 from dynacache.wire.requests import fields_of, single_writes
 
@@ -64,6 +66,8 @@ class ManyWriter:
             raise InvalidRequest("write_many: upgrade every node to use it")
         if type(keys) is not list or len(keys) > MANY_LIMIT_KEYS or set(map(type, keys)) != {bytes}:
             raise InvalidRequest(f"keys: expected a list of 1 to {MANY_LIMIT_KEYS} keys")
+        if min(keys) < b"\1" and any(key != without_factor(key) for key in keys):
+            raise InvalidRequest("keys: expected names of namespaces without a replication factor")
         if values is not None and (type(values) is not list or len(values) != 2 * len(keys)):
             raise InvalidRequest("values: expected payload flags and a payload for each key, or nil to delete them")
         if type(operation_id) is not bytes:
@@ -74,4 +78,4 @@ class ManyWriter:
         self.in_flight.require_room()
         replies = _Replies(self.in_flight, connection, message[1], len(keys))
         writes = single_writes(message, replies.first_id)
-        self.serve_all(LOOPBACK, writes[self.plain.set_alike(LOOPBACK, writes) :], hops)
+        self.serve_all(LOOPBACK, writes[self.plain.set_alike(LOOPBACK, writes) :], self.in_flight.settings.forward_hops)

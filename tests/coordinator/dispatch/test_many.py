@@ -137,11 +137,12 @@ def test_an_older_cluster_is_asked_once():
     assert rig.sent == [*[WRITE_MANY] * 3, *[SET] * 30, *[DELETE] * 30]
 
 
-def test_a_node_forwards_the_keys_that_it_does_not_hold():
+def test_keys_that_reach_the_wrong_node_are_retried_at_their_owners():
     rig = Rig(5)
-    values = [field for value in VALUES.values() for field in (1, value)]
-    assert rig.cluster.ask("n1", [WRITE_MANY, list(VALUES), values, 0, 0, 0, b"id"])[2] == []
+    rig.group = lambda keys: [keys]
+    rig.set_many(VALUES)
     assert rig.read() == VALUES
+    assert 0 < rig.sent.count(SET) < len(VALUES)
 
 
 @pytest.mark.parametrize(
