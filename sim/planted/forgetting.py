@@ -49,7 +49,7 @@ def _cut_off_during_touches(is_overwritten: bool) -> Scenario:
     for index, key in enumerate(script.keys_of(owners, _TOUCHED_KEYS)):
         about: dict[str, Any] = {"key": key, "client": index, "level": 3}
         script.set(1.0, ttl_s=1.5, **about)
-        script.at(2.0 - (index + 1) * script.options.delay_mean_s / 2, OperationKind.TOUCH, ttl_s=600.0, **about)
+        script.at(2.0 - (index + 1) * script.options.delay_mean_s / 3, OperationKind.TOUCH, ttl_s=600.0, **about)
         if is_overwritten:
             script.set(8.0, ttl_s=2.0, **about)
         else:
