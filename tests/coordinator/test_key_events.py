@@ -368,7 +368,7 @@ def test_namespace_settings_override_the_default() -> None:
         ([SUBSCRIBE, b"", 16], "changes: got 16"),
         ([SUBSCRIBE, b"", 15, b"1"], "subscription: got b'1'"),
         ([UNSUBSCRIBE, b""], "expected a subscription id"),
-        ([UNSUBSCRIBE], "fields of the wrong number"),
+        ([UNSUBSCRIBE], "expected a subscription id"),
         ([EVENTS, b"", 0], "expected a subscription id"),
         ([EVENTS, 1, 0, 60_000], "wait_ms: got 60000"),
         ([EVENTS, 1], "expected a subscription id"),

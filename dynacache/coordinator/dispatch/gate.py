@@ -238,11 +238,8 @@ class Gate:
             self.turn.counters.clock_refusals += 1
             raise ClockUnsafe("this node refuses requests until its clock agrees with its peers' clocks")
         if serve is not None:
-            if len(message) < _LEAST_FIELDS[kind]:
-                raise InvalidRequest(
-                    f"message {kind}: got {len(message)} fields, expected at least {_LEAST_FIELDS[kind]}"
-                )
-            serve(connection, message, hops)
+            missing = _LEAST_FIELDS[kind] - len(message)  # its handler names a required field that is nil
+            serve(connection, [*message, *[None] * missing] if missing > 0 else message, hops)
             return
         if kind not in KEYED:
             self.batcher.serve(connection, message, hops, follows)

@@ -137,7 +137,7 @@ def test_a_large_message_is_stored_once_and_sent_over_several_turns(cluster):
         ([PUBLISH, b"c", 1, b"x", b"short"], "16 bytes"),
         ([PUBLISH, b"c", 1, bytes(PUBLISH_LIMIT_BYTES + 1)], "at most 1048576 bytes"),
         ([LISTEN, 1, b"x", [b"c"], []], "namespace prefix"),
-        ([LISTEN, 1, b"\x00", [b"c"], []], "wrong number or type"),
+        ([LISTEN, 1, b"\x00", [b"c"], []], "a namespace prefix"),
         ([LISTEN, 1, b"", b"c", []], "a list of at most"),
         ([LISTEN, 1, b"", [], [b""]], "pattern: got b''"),
         ([LISTEN, 1, b"", [], [bytes([byte]) * 1000 for byte in range(9)]], "8192 bytes"),
