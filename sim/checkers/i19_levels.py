@@ -52,7 +52,7 @@ def check(evidence: Evidence) -> list[Violation]:
 
 
 def _may_lag(evidence: Evidence, read: OperationRecord) -> bool:
-    """Return whether there was a fault shortly before a read, or a write that left a hint or gave up on a first owner."""
+    """Return whether a read came soon after a fault, or after a write that left a hint or gave up on a first owner."""
     begin_s, end_s = read.call_s - _CATCH_UP_S, read.return_s or evidence.end_s
     patience_s = min(evidence.options.replica_timeout_ms / 1000, _LEAST_PATIENCE_S)
     strays = (each for each in evidence.history if "owner" in each.arguments and begin_s <= each.call_s <= end_s)
