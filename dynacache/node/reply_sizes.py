@@ -40,6 +40,7 @@ Estimate = tuple[list[int], list[int], int]
 
 _WHOLE_NAMES: Final = ("set.members", "hash.get_all", "hash.fields", "hash.values", "bitmap.chunks")
 _WHOLE: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _WHOLE_NAMES)
+_RANGES: Final = frozenset(number for number, each in OPERATIONS.items() if each.name.endswith(".range"))
 _RETURN_MEMBERS: Final = frozenset(
     number for number, each in OPERATIONS.items() if is_read(number) or ".pop" in each.name
 )
@@ -107,7 +108,7 @@ class ReplySizes:
         if message[_CALL_AT] not in _RETURN_MEMBERS:
             return 0
         size = self._record_bytes(message[2])
-        return size if size is not None and (size < guess_bytes or message[_CALL_AT] in _WHOLE) else None
+        return size if size is not None and (size < guess_bytes or _reads_all(message)) else None
 
     def _batch_bytes(self, message: Message, guess_bytes: int) -> int | None:
         total = 0
@@ -129,6 +130,11 @@ class ReplySizes:
             return record_size(record)
         route = self.cluster.routes.route(partition)
         return 0 if route.complete and (route.is_alone or self.store.absence.missing(partition, key) is None) else None
+
+
+def _reads_all(message: Message) -> bool:
+    call = message[_CALL_AT]
+    return call in _WHOLE or (call in _RANGES and list(message[_CALL_AT + 1][:2]) in ([], [0, None]))
 
 
 def _announced_bytes(sizes: ReplySizes, message: Message, guess_bytes: int) -> int | None:

@@ -134,9 +134,12 @@ class Scope:
             self._ending = self._ending or error
         except Exception as error:
             self._ending = self._ending or InvalidRequest(f"the program has failed: {error!r:.200}")
-        if self._ending is not None:
+        if self._ending is None:
+            return result
+        try:
             raise self._ending
-        return result
+        finally:  # its traceback would keep the attempt's data alive in a cycle
+            self._ending = Interrupted()
 
     def publish(self) -> None:
         """Deliver the messages."""

@@ -13,7 +13,14 @@ from dynacache.coordinator.update.programs import Program, Scope
 from dynacache.coordinator.update.reads import is_read, reply_to
 from dynacache.coordinator.update.transaction import Interrupted, Site, Transaction
 from dynacache.datatypes.members import NotYet
-from dynacache.errors import CrossPartition, DynacacheError, InvalidRequest, RequestError, TransactionTooLarge
+from dynacache.errors import (
+    CrossPartition,
+    DynacacheError,
+    InvalidRequest,
+    Overloaded,
+    RequestError,
+    TransactionTooLarge,
+)
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import without_factor
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, BATCHED, GET, RESULT
@@ -179,6 +186,8 @@ class _Copies(Scope):
             raise Interrupted
 
     def wait_a_turn(self) -> None:
+        if 0 < self.transaction.until_s <= self.transaction.site.turn.now_s:
+            raise Overloaded("the transaction timed out behind other large ones and was not run")
         raise NotYet
 
     def forget_writes(self) -> None:

@@ -233,7 +233,7 @@ class Transaction:
 
     def _wait(self) -> None:
         """Read the wanted keys. If there are none, a sorted view is not ready, so try again in a later turn."""
-        site, wanted = self.site, self.wanted
+        site, wanted, self.copies = self.site, self.wanted, {}
         try:
             if not wanted:
                 self.until_s = site.in_flight.retry_deadline_s(self.until_s, self.timeout_ms)

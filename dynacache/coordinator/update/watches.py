@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.update.operations import Operations, Update
+from dynacache.datatypes import sorted_sets
 from dynacache.datatypes.collections import inspect
 from dynacache.datatypes.members import Call, Members, Operate, Outcome
 from dynacache.datatypes.operations import OPERATIONS
@@ -23,7 +24,7 @@ from dynacache.wire.messages import CALL, DELETE
 
 _LIMIT_COUNT: Final = 1_024
 _LIFETIME_S: Final = 60.0
-_RESTATING_NAMES: Final = ("set.add", "sorted_set.add", "bitmap.set", "hyperloglog.add")
+_RESTATING_NAMES: Final = ("set.add", "sorted_set.add", "sorted_set.increment", "bitmap.set", "hyperloglog.add")
 _RESTATING: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _RESTATING_NAMES)
 
 
@@ -85,5 +86,7 @@ class Watches:
 
 def _restates(operate: Operate, members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return whether an operation writes only what the members hold already."""
-    changes = operate(members, arguments, call).changes
+    result, changes, _ = operate(members, arguments, call)
+    if operate is sorted_sets.increment:
+        return Outcome(sorted_sets.scores(members, [arguments[:1]], call).result == [result])
     return Outcome(all({cell.payload for cell in members.cells(each.member)} == {each.payload} for each in changes))

@@ -250,7 +250,8 @@ class RespConnection:
             transport.watch(connection)
 
     def _release(self, sent_bytes: int) -> None:
-        if not self.session.holds_replies:
+        flow = self.owner.loop.admission.flows.get(self.connection.number)
+        if not self.session.holds_replies([] if flow is None else flow.backlog):
             replies, self._withheld = self._withheld, []
             self.owner.loop.admission.sent(self.connection, replies, sent_bytes)
 

@@ -65,8 +65,18 @@ _ADDITIONS: Final = {
 }
 _ESCAPED: Final = frozenset(b"\0{")
 """The first bytes of the keys that the default namespace escapes."""
+_MEMBER_BYTES: Final = 12
 _RETRY_LIMIT: Final = 3
+_NEXT_TURN_S: Final = 1e-6
+"""The shortest sleep. One of no time would end in the same turn, and its timer would look like the one just used."""
 _OUTAGES: Final = (b"-UNCERTAIN ", b"-TRYAGAIN ", b"-CLUSTERDOWN ")
+
+
+def _reply_bytes(reply: Message) -> int:
+    """Return about what a native reply takes in a Redis reply."""
+    if reply[0] == VALUE:
+        return size_of(reply) + added_bytes(reply[2], reply[3])
+    return size_of(reply) + (_MEMBER_BYTES * len(reply[2]) if type(reply[2]) is list else 0)
 
 
 @dataclass(eq=False, slots=True)
@@ -128,7 +138,6 @@ class Session:
     """The slot of the script that has started."""
     _sleep: Sleep | None = field(default=None, init=False)
     _is_woken: bool = field(default=False, init=False)
-    _script_bytes: int = field(default=0, init=False)
     _fallible: int = field(default=0, init=False)
     """Jobs in flight that may turn into scripts. Only commands of the same name start behind them."""
     _fallible_name: bytes = field(default=b"", init=False)
@@ -156,10 +165,13 @@ class Session:
         """Whether a blocking pop is waiting."""
         return self._sleep is not None and self._sleep.is_blocking
 
-    @property
-    def holds_replies(self) -> bool:
-        """Whether replies wait behind one that needs no further request."""
-        return bool(self._early) and not self._scripts and not self._unsent
+    def holds_replies(self, backlog: Sequence[Message]) -> bool:
+        """Return whether replies wait behind one that needs no further request, nor one of the ``backlog``."""
+        if not self._early or self._scripts or self._unsent:
+            return False
+        jobs = self._jobs
+        slots = [jobs[each[1]][0].slot if each[1] in jobs else each[1] for each in (*backlog, *self.requests)]
+        return self._due_slot not in slots
 
     @property
     def waiting_bytes(self) -> int:
@@ -391,7 +403,7 @@ class Session:
                 refusal = translated(error)
                 ask = Ask([[PING, 0]], lambda _: refusal)
         count = len(ask.requests)
-        job = _Job(slot, ask, [None] * count, count, self._script_bytes if self.client.is_executing else 0)
+        job = _Job(slot, ask, [None] * count, count)
         self._unsent += [(job, position) for position in range(count)]
         return job
 
@@ -428,8 +440,8 @@ class Session:
             self._unsent.append((job, position))
             return
         if only_reads(request):
-            if len(ask.requests) > 1 or self.client.is_executing:
-                job.size_bytes += size_of(reply) + (added_bytes(reply[2], reply[3]) if reply[0] == VALUE else 0)
+            if len(ask.requests) > 1:
+                job.size_bytes += _reply_bytes(reply)
                 if job.size_bytes > shared.reply_limit_bytes:
                     text = f"the reply would be larger than {shared.reply_limit_bytes} bytes; ask for less at once"
                     reply = (ERROR, 0, InvalidRequest.code, text)
@@ -451,7 +463,6 @@ class Session:
     def _finish(self, job: _Job, outcome: Any) -> None:
         ask = job.ask
         if job.slot == self._running:
-            self._script_bytes = job.size_bytes
             self._step(outcome)
             return
         self._fallible -= job.is_fallible
@@ -468,10 +479,10 @@ class Session:
             self._sleep, self.due_s, self._is_woken = None, math.inf, False
             self._step(None)
         while not self._running and self._due_slot in self._scripts:
-            self._running, self._script_bytes = self._due_slot, 0
+            self._running = self._due_slot
             self._step(None)
         if self._sleep is not None and self.due_s == math.inf:
-            self.due_s = now_s + (0 if self._is_woken else self._sleep.seconds)
+            self.due_s = now_s + (0 if self._is_woken else max(self._sleep.seconds, _NEXT_TURN_S))
 
     def _step(self, outcome: Any) -> None:
         """Run the current script until it waits or ends."""

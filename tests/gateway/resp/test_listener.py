@@ -95,6 +95,16 @@ def test_a_pipeline_that_is_sent_before_any_reply_is_read_does_not_deadlock(link
     assert link.pipeline([["SET", "a", value], "GET a"] * 200) == [OK, value] * 200
 
 
+def test_a_reply_that_is_ready_early_does_not_hold_up_large_reads_before_it(link):
+    value = bytes(5_000_000)
+    assert link("SET", "a", value) == OK
+    assert link.pipeline(["GET a", "GETRANGE a 0 0", "STRLEN a", "ECHO b"]) == [value, b"\0", len(value), b"b"]
+
+
+def test_a_command_that_pauses_several_times_goes_on(link):
+    assert len(link.pipeline(["MULTI", *["COMMAND"] * 100, "EXEC"])[-1]) == 100
+
+
 def test_commands_are_finished_after_the_client_stops_sending(link):
     link.socket.sendall(b"RPUSH a 1 2\r\nLMOVE a b LEFT LEFT\r\nLRANGE b 0 -1\r\n")
     link.socket.shutdown(socket.SHUT_WR)
