@@ -57,10 +57,10 @@ def encode_member(member: Any, depth: int = 0) -> bytes:
 
 def decode_member(encoded: bytes) -> Any:
     """Return the member. Raises ProtocolError for malformed bytes."""
-    kind, rest = encoded[:1], encoded[1:]
     try:
-        if kind == _TEXT:
-            return rest.decode()
+        if encoded[:1] == _TEXT:
+            return encoded[1:].decode()
+        kind, rest = encoded[:1], encoded[1:]
         if kind == _BYTES:
             return rest
         if kind == _NUMBER and len(rest) <= _NUMBER_BYTES:

@@ -140,9 +140,6 @@ class Requests:
         """Return a builder for the same client in another namespace. Raises InvalidRequest for a bad name."""
         return attrs.evolve(self, namespace=name)
 
-    def _key(self, key: Key) -> bytes:
-        return encode_key(key, self.head)
-
     def _write(self, call: Call[Any]) -> Call[Any]:
         return exactly_once(call, self.next_id) if self.namespace in self.strong else call
 
@@ -150,7 +147,7 @@ class Requests:
         self, kind: int, key: Key, decode: Decoder, level: LevelName | None, timeout: Duration | None, **fields: Any
     ) -> Call[Any]:
         """Return the call of a write to one key."""
-        encoded = self._key(key)
+        encoded = encode_key(key, self.head)
         message = build(kind, key=encoded, level=self.options.write(level), timeout_ms=0, **fields)
         return self._write(call_of(message, encoded, decode, optional_timeout_s(timeout)))
 
@@ -268,7 +265,8 @@ class Requests:
         payload_flags, payload = self.codec.encode(value)
         if self.namespace in self.compressions:
             payload_flags, payload = compress(payload_flags, payload)
-        payload_flags |= PAYLOAD_SLIDING if sliding else 0
+        if sliding:
+            payload_flags |= PAYLOAD_SLIDING
         ttl_ms = 0 if ttl is None else ttl_ms_of(ttl)
         write_level = self.options.write(level)
         if only_if_absent or only_if_present or version is not None or previous:
@@ -309,7 +307,7 @@ class Requests:
         With ``version``, delete only if the key still has that version, as in `set`. An unconditional delete is retried
         automatically, and may then return false although its first attempt deleted a value.
         """
-        encoded = self._key(key)
+        encoded = encode_key(key, self.head)
         condition = condition_of(False, False, version)
         flags = FLAG_PREVIOUS if previous else 0
         if receipt or condition:
@@ -361,7 +359,7 @@ class Requests:
         Concurrent increments all count. One whose outcome is unknown is never retried and raises an UncertainError.
         Raises WrongType if the key does not hold a number.
         """
-        encoded = self._key(key)
+        encoded = encode_key(key, self.head)
         message = [INCREMENT, 0, encoded, _checked_delta(delta), self.options.write(level), 0, ttl_ms_of(ttl)]
         timeout_s = optional_timeout_s(timeout)
         call: Call[Any] = Call(message, _INCREMENT_TIMEOUT, encoded, results.read_sum, False, True, timeout_s)
@@ -369,7 +367,7 @@ class Requests:
             if ttl is None:
                 raise InvalidRequest("ttl_on_create: needs a ttl")
             call.put("ttl_on_create", True)
-        return self._write(call)
+        return self._write(call) if self.strong else call
 
     def add(
         self,
@@ -586,7 +584,7 @@ class Requests:
 
     def owners(self, key: Key, *, timeout: Duration | None = None) -> Call[Any]:
         """Return a dict that describes the nodes that own a key."""
-        encoded = self._key(key)
+        encoded = encode_key(key, self.head)
         message = build(REPORT, topic="owners", argument=encoded)
         return call_of(message, encoded, results.read_report, optional_timeout_s(timeout))
 

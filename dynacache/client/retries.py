@@ -60,8 +60,10 @@ def attempt_deadline_s(call: Call[Any], policy: RetryPolicy, now_s: float) -> fl
     """Return when an attempt that starts now times out, in monotonic seconds."""
     if not call.repeatable or call.patient or call.attempts + 1 >= policy.attempts_limit:
         return call.deadline_s
-    mebibytes = len(call.message[PAYLOAD_AT]) >> 20 if call.message[0] == SET else 0
-    return now_s + min(policy.attempt_timeout_s * (1 + mebibytes), (call.deadline_s - now_s) / 2)
+    limit_s, half_s = policy.attempt_timeout_s, (call.deadline_s - now_s) / 2
+    if call.message[0] == SET:
+        limit_s *= 1 + (len(call.message[PAYLOAD_AT]) >> 20)
+    return now_s + (min(half_s, limit_s))
 
 
 def settle(call: Call[Any], policy: RetryPolicy, now_s: float, random_source: random.Random) -> float | None:

@@ -13,7 +13,7 @@ cluster the client uses. That is how a client survives the restart of every node
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final
 
 import attrs
@@ -125,7 +125,7 @@ class Router:
             groups[first].append(call)
         return groups
 
-    def group(self, keys: list[bytes], hot: Container[int]) -> list[list[bytes]]:
+    def group(self, keys: list[bytes], hot: Collection[int]) -> list[list[bytes]]:
         """Group keys by their first owner. Leave out those whose hash is in ``hot`` or whose owner has failed."""
         partitions, shift = self._partitions, self._shift
         groups: dict[Endpoint, list[bytes]] = defaultdict(list)

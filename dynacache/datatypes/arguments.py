@@ -39,13 +39,17 @@ class Parameter:
 
 def checked(operation: str, parameters: Sequence[Parameter], arguments: Sequence[Any]) -> list[Any]:
     """Return the checked arguments with defaults filled in. Raises InvalidRequest."""
-    if len(arguments) > len(parameters):
-        raise InvalidRequest(f"{operation} takes at most {len(parameters)} arguments, got {len(arguments)}")
-    values = [parameter.check(parameter.name, value) for parameter, value in zip(parameters, arguments, strict=False)]
-    for parameter in parameters[len(values) :]:
-        if parameter.default is REQUIRED:
+    count = len(arguments)
+    if count > len(parameters):
+        raise InvalidRequest(f"{operation} takes at most {len(parameters)} arguments, got {count}")
+    values: list[Any] = []
+    for at, parameter in enumerate(parameters):
+        if at < count:
+            values.append(parameter.check(parameter.name, arguments[at]))
+        elif parameter.default is REQUIRED:
             raise InvalidRequest(f"{operation} requires the argument {parameter.name}")
-        values.append(parameter.default)
+        else:
+            values.append(parameter.default)
     return values
 
 

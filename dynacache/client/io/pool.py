@@ -3,7 +3,7 @@
 import random
 import threading
 import time
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -120,7 +120,7 @@ class Pool:
         with self.lock:
             return self.router.nodes
 
-    def group(self, hot: Container[int], keys: list[bytes]) -> list[list[bytes]]:
+    def group(self, hot: Collection[int], keys: list[bytes]) -> list[list[bytes]]:
         """Return the keys for which each node is the first to ask, apart from the hot ones."""
         with self.lock:
             return self.router.group(keys, hot)

@@ -7,7 +7,7 @@ the others run once and then sends for all of them, so fifty tasks that were wok
 import math
 import time
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any
+from typing import Any, Final
 
 import anyio
 import anyio.abc
@@ -19,15 +19,19 @@ from dynacache.client.endpoints import Endpoint
 from dynacache.client.io.asynchronous.background import Background
 from dynacache.client.io.asynchronous.cancellation import move_on_after
 from dynacache.client.io.asynchronous.link import AsyncLink
-from dynacache.client.io.asynchronous.waiting import EventWaiter, TrioWaiter, waiter_type
+from dynacache.client.io.asynchronous.waiting import EventWaiter, TrioWaiter, Waiter, waiter_type
 from dynacache.client.io.pool import CLOSED, Pool
 from dynacache.client.requests import Requests
+from dynacache.client.steps import Sleep
 from dynacache.errors import ConnectionLost, UnavailableError
+from dynacache.wire.messages import ERROR
 
 TICK_S = 0.02
 """Deadlines are acted on at most this late."""
 KEEP_ALIVE_S = 60.0
 """A link that is idle for this long is pinged, because nodes close silent connections."""
+_FLUSH_AT_ONCE: Final = 8
+"""A batch of this size is sent without waiting for other tasks to join it."""
 
 
 @attrs.define(eq=False, repr=False, on_setattr=attrs.setters.NO_OP)
@@ -47,13 +51,40 @@ class AsyncPool(Pool):
     callers: int = attrs.field(default=0, init=False)
     """Tasks that have calls in flight."""
     is_gathering: bool = attrs.field(default=False, init=False)
-    """A task is in `flush_soon`, and will send what others queue."""
+    """A task lets the others run once, and will send what others queue."""
     _wakes_s: float = attrs.field(default=math.inf, init=False)
     _wake: anyio.Event = attrs.field(factory=anyio.Event, init=False)
 
     def __attrs_post_init__(self) -> None:
         """Start the timer."""
         self.background = Background(self._watch)
+
+    async def run(self, calls: Sequence[Call[Any]]) -> None:
+        """Run calls until each has a reply or an error. The first attempt of a lone call takes a short path."""
+        if len(calls) != 1 or self.closed:
+            rounds = self.rounds(calls)
+        else:
+            call, now_s = calls[0], time.monotonic()
+            call.deadline_s = now_s + (call.timeout_s or self.settings.options.timeout_s)
+            call.waiter = self.waiter(1)
+            with self.lock:
+                call.endpoint = endpoint = self.router.choose_for(call, now_s)
+            self.submit(self.link_to(endpoint), calls, now_s)
+            await self._exchange(call.waiter)
+            if call.reply is not None and call.reply[0] != ERROR:
+                return
+            rounds = self.retries(calls)
+        for todo in rounds:
+            if isinstance(todo, Sleep):
+                with move_on_after(todo.seconds):
+                    await self.background.finished.wait()
+                continue
+            now_s, waiter = time.monotonic(), self.waiter(len(todo))
+            for call in todo:
+                call.waiter = waiter
+            for endpoint, group in self.route(todo, now_s).items():
+                self.submit(self.link_to(endpoint), group, now_s)
+            await self._exchange(waiter)
 
     def link_to(self, endpoint: Endpoint) -> AsyncLink:
         """Return the least loaded link to an endpoint, or a new one if all are busy and the limit allows it."""
@@ -72,16 +103,22 @@ class AsyncPool(Pool):
         if link.next_deadline() < self._wakes_s:
             self._wake.set()
 
-    async def flush_soon(self) -> None:
-        """Let the other ready tasks queue their calls, then send everything."""
-        if self.is_gathering:
-            return
-        self.is_gathering = True
+    async def _exchange(self, waiter: Waiter) -> None:
+        """Send what is queued, after the other ready tasks have added their calls, and wait for the caller's own."""
+        self.callers += 1
         try:
-            await checkpoint()
+            if self.callers == 1 or waiter.waiting >= _FLUSH_AT_ONCE:
+                self.flush()
+            elif not self.is_gathering:
+                self.is_gathering = True
+                try:
+                    await checkpoint()
+                finally:
+                    self.is_gathering = False
+                    self.flush()
+            await waiter.wait()
         finally:
-            self.is_gathering = False
-            self.flush()
+            self.callers -= 1
 
     def flush(self) -> None:
         """Send what was queued."""

@@ -1,25 +1,21 @@
-"""Runs the asynchronous client's calls in the caller's task, in rounds: route, send, wait, settle."""
+"""Runs the asynchronous client's calls in the caller's task."""
 
 import threading
-import time
 from collections.abc import Sequence
 from typing import Any, Final, Self
 
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.io.asynchronous.cancellation import move_on_after, uninterrupted
+from dynacache.client.io.asynchronous.cancellation import uninterrupted
 from dynacache.client.io.asynchronous.driver import perform_in_task
 from dynacache.client.io.asynchronous.pool import AsyncPool
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.session import Session
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
-from dynacache.client.steps import Sleep
 from dynacache.errors import InvalidRequest, UnavailableError
 
-_FLUSH_AT_ONCE: Final = 8
-"""A batch of this size is sent without waiting for other tasks to join it."""
 _BLOCKING_CONNECTIONS: Final = 16
 _NOT_OPEN: Final = "the client is not open, or was closed: use `async with` or `await client.open()`"
 
@@ -111,37 +107,14 @@ class AsyncSession(Session):
         pool, shortcuts = self.pool, self.shortcuts
         is_plain = not shortcuts.is_active and not (calls and calls[0].staleness_s)
         if is_plain:
-            await _send(pool, calls)
+            await pool.run(calls)
             if shortcuts.is_active:  # a key became hot meanwhile
                 shortcuts.wrote(calls)
             return
         plan = shortcuts.begin(calls)
         try:
             while plan.todo:
-                await _send(pool, plan.todo)
+                await pool.run(plan.todo)
                 shortcuts.advance(plan)
         finally:
             shortcuts.end(plan)
-
-
-async def _send(pool: AsyncPool, calls: Sequence[Call[Any]]) -> None:
-    """Run calls on the network."""
-    for todo in pool.rounds(calls):
-        if isinstance(todo, Sleep):
-            with move_on_after(todo.seconds):
-                await pool.background.finished.wait()
-            continue
-        now_s, waiter = time.monotonic(), pool.waiter(len(todo))
-        for call in todo:
-            call.waiter = waiter
-        for endpoint, group in pool.route(todo, now_s).items():
-            pool.submit(pool.link_to(endpoint), group, now_s)
-        pool.callers += 1
-        try:
-            if pool.callers == 1 or len(todo) >= _FLUSH_AT_ONCE:
-                pool.flush()
-            elif not pool.is_gathering:
-                await pool.flush_soon()
-            await waiter.wait()
-        finally:
-            pool.callers -= 1

@@ -76,7 +76,7 @@ class BlockingPool(Pool):
 
     def run(self, calls: Sequence[Call[Any]]) -> None:
         """Run calls until each has a reply or an error. A lone call that finds an idle link takes a short path."""
-        if len(calls) != 1 or self.closed:
+        if len(calls) != 1:
             self._take_rounds(self.rounds(calls))
             return
         call, now_s, lease = calls[0], time.monotonic(), Lease()
