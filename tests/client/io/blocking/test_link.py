@@ -1,0 +1,60 @@
+"""The short path of a lone call sends the same bytes, and ends in the same way, as the general path."""
+
+import math
+import socket
+import threading
+import time
+
+import pytest
+
+from dynacache import Client
+from dynacache.client.io.blocking.link import BlockingLink, exchange
+from dynacache.wire.codec import frame_of_messages
+from dynacache.wire.messages import ERROR, PONG, TIME
+from tests.client.fake_peer import FakePeer
+
+REPLY, PUSH = frame_of_messages([[PONG, 1]]), frame_of_messages([[TIME, 0, 9_000_000]])
+STREAMS = {  # what was read before the call, and what arrives after it
+    "reply": (b"", REPLY),
+    "push first": (b"", PUSH + REPLY),
+    "push in the same frame": (b"", frame_of_messages([[PONG, 1], [TIME, 0, 9_000_000]])),
+    "half a push before": (PUSH[:6], PUSH[6:] + REPLY),
+    "reply inside another frame": (frame_of_messages([[PONG, 7, REPLY]])[: -len(REPLY)], REPLY),
+    "large reply": (b"", frame_of_messages([[PONG, 1, bytes(100_000)]])),
+    "other id": (b"", frame_of_messages([[PONG, 7]])),
+    "no id": (b"", frame_of_messages([[PONG]])),
+    "refusal": (b"", frame_of_messages([[ERROR, 0, 1, "no"]])),
+    "malformed": (b"", b"\0\0\0\1\xc1"),
+    "cut off": (b"", REPLY[:-1]),
+    "closed": (b"", b""),
+}
+
+
+def outcome(build, before, after, is_short):
+    peer, (near, far) = FakePeer.greeted(), socket.socketpair()
+    with near, far, Client("127.0.0.1:1", lazy=True) as client:
+        peer.now_s = 100.0
+        peer.answer((TIME, 0, 5_000_000))
+        peer.protocol.receive(before, 100.0)
+        router, call = client.pool.router, build(client.requests)
+        link = BlockingLink(router.seeds[0], client.pool.settings, router, threading.RLock())
+        link.protocol, link.sock, link.ready, link.advance_s = peer.protocol, near, True, math.inf
+        link.changed()
+        near.setblocking(False)
+        far.sendall(after)
+        far.shutdown(socket.SHUT_WR)
+        call.deadline_s = time.monotonic() + 5
+        if is_short:
+            link.ask(call, time.monotonic())
+        else:
+            link.submit((call,), time.monotonic())
+        exchange((link,))
+        return far.recv(1000), call.reply, repr(call.error), repr(link.failure), peer.protocol.node_ahead_ms
+
+
+@pytest.mark.parametrize("stream", STREAMS)
+@pytest.mark.parametrize("now_s", [101.0, 200.0], ids=["clock known", "clock due"])
+def test_a_lone_call_equals_a_submitted_one(stream, now_s, monkeypatch):
+    monkeypatch.setattr(time, "monotonic", lambda: now_s)
+    for build in (lambda r: r.get("k"), lambda r: r.increment("k"), lambda r: r.ping()):
+        assert outcome(build, *STREAMS[stream], True) == outcome(build, *STREAMS[stream], False)
