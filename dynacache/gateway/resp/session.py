@@ -217,7 +217,7 @@ class Session:
                 self.is_plain = False
                 self._answer_other(reply)
                 continue
-            if slot == self._due_slot and not early:
+            if slot == self._due_slot and not early and kind != ERROR:
                 output.append(text)
                 self._due_slot = slot + 1
             else:
