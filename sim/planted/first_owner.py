@@ -23,7 +23,7 @@ def _any_quorum(original: Callable[..., None]) -> Callable[..., None]:
 
 def _through_the_second() -> Scenario:
     """The second owner coordinates a write, and the third answers sooner than the first."""
-    script = Script.of()
+    script = Script.of(stray_share=0.5)
     script.fault(12.0, "delay", node=script.owners()[0], extra_s=0.04, duration_s=2.0)
     script.set(13.0, owner=1)
     return script.scenario()

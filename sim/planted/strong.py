@@ -77,6 +77,7 @@ def _minority_write() -> Scenario:
 def _late_answers(action: str) -> Scenario:
     """A write is accepted, but n1 hears of that only after it has given up on the round."""
     story = _Story()
+    story.do(2.5, "get")  # gives the late write an even number: odd increments are sent as transactions
     story.do(3.0, action)
     story.script.cut(4.0, 5.5, ["n2", "n3"], ["n1"])
     story.do(4.1, action)
