@@ -4,12 +4,15 @@ A blocked client polls the key's size, which is a local read, and a write throug
 when every client ahead of it has begun to. Any other command that could take or see an element of the key joins the
 line too, and runs when those ahead have been served or the key is empty. So, as in Redis, a pushed element belongs to
 the client that has waited longest.
+
+If a key gets another type, its clients go on polling, but outside its line so that they delay nobody.
 """
 
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any, Final, TypeVar
 
+from dynacache.errors import WrongType
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.client import Caller, Client
 from dynacache.gateway.resp.plans import Ask, Plan, Script, Sleep, converted, each, run
@@ -74,14 +77,17 @@ def _in_line(
 ) -> Script[T | None]:
     blocked, pause_s, until_ms = client.shared.blocked, _POLL_FIRST_S, client.now_ms() + timeout_ms
     awaited: Client | None = None
-    since_ms = 0
+    since_ms, has_blocked = 0, False
     try:
         while True:
-            ahead = None
+            ahead, mistyped = None, []
             sizes: list[Any] = yield each([size(key) for key in keys])
             for position, key in enumerate(keys):
                 if type(sizes[position]) is CommandError:
-                    raise sizes[position]
+                    if not (has_blocked and isinstance(sizes[position].cause, WrongType)):
+                        raise sizes[position]
+                    mistyped.append(key)
+                    continue
                 if not sizes[position]:
                     continue
                 if (ahead := _ahead(client, blocked.get(key, {}), sizes[position], not timeout_ms)) is not None:
@@ -96,9 +102,12 @@ def _in_line(
                 awaited, since_ms = ahead, now_ms
             elif ahead is not None and now_ms - since_ms > PATIENCE_MS:
                 _leave(ahead, keys)
+            _leave(client, mistyped)
             for key in keys:
-                blocked.setdefault(key, {})[client] = True
-            is_first = any(next(iter(blocked[key])) is client for key in keys)
+                if key not in mistyped:
+                    blocked.setdefault(key, {})[client] = True
+            is_first = bool(mistyped) or any(next(iter(blocked[key])) is client for key in keys)
+            has_blocked = has_blocked or ahead is None
             wait_s = min((until_ms - now_ms) / 1000, pause_s if is_first else _POLL_BEHIND_S)
             yield Sleep(wait_s if ahead is None else _POLL_LONGEST_S, is_blocking=bool(timeout_ms))
             pause_s = min(2 * pause_s, _POLL_LONGEST_S)

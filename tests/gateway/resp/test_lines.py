@@ -78,3 +78,28 @@ def test_a_blocked_client_that_cannot_pop_holds_up_the_others_only_briefly(local
     local.send(session := local.open(), "RPUSH q job", "LPOP q")
     assert local.settle(session, PATIENCE_MS // 2) == b":1\r\n"
     assert local.settle(session, PATIENCE_MS) == b"$3\r\njob\r\n"
+
+
+@pytest.mark.parametrize(
+    ("waiter", "other", "push"),
+    [
+        *((each, "SET q 1", "RPUSH q job") for each in ("BLPOP q 0", "BLMPOP 0 1 q LEFT", "BRPOPLPUSH q d 0")),
+        *((each, "RPUSH q 1", "ZADD q 1 job") for each in ("BZPOPMIN q 0", "BZMPOP 0 1 q MAX")),
+        ("BRPOP none q 0", "SADD q 1", "RPUSH q job"),
+    ],
+)
+def test_a_blocked_client_outwaits_a_key_of_another_type(local, waiter, other, push):
+    (waiting,), writer = blocked(local, waiter), local.open()
+    local.ask(writer, other)
+    assert local.settle(waiting, 100) == b""
+    assert b"q" not in local.shared.blocked
+    assert local.ask(writer, waiter).startswith(b"-WRONGTYPE")
+    local.ask(writer, "DEL q", push)
+    assert b"job" in local.settle(waiting, 100)
+
+
+def test_a_blocked_move_fails_for_a_target_of_another_type(local):
+    (waiting,), writer = blocked(local, "BLMOVE q d LEFT LEFT 0"), local.open()
+    local.ask(writer, "SET d 1", "RPUSH q job")
+    assert local.settle(waiting, 100).startswith(b"-WRONGTYPE")
+    assert local.ask(writer, "LLEN q") == b":1\r\n"

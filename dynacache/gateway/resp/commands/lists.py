@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, Final
 
-from dynacache.errors import InvalidRequest
+from dynacache.errors import InvalidRequest, WrongType
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import (
     at_least,
@@ -163,10 +163,13 @@ def _lmpop(client: Caller, blocks: bool, *arguments: bytes) -> Script[Any]:
 
 def _source_length(lengths: list[Any]) -> Any:
     """A target of another type is an error only if there is something to move."""
-    for outcome in lengths if lengths[0] else ():
-        if type(outcome) is CommandError:
-            raise outcome
-    return lengths[0]
+    source, target = lengths
+    if type(source) is CommandError:
+        raise source
+    if source and type(target) is CommandError:
+        # A blocked client ignores the cause `WrongType`, which it takes to be about the source.
+        raise CommandError(target.text) if isinstance(target.cause, WrongType) else target
+    return source
 
 
 @command("BLMOVE", 6, f"{WRITE} blocking", keys=TWO_KEYS, note=f"{_MOVED} {POLLED}")
