@@ -42,7 +42,8 @@ _PREFIXES: Final[tuple[tuple[type[DynacacheError], str], ...]] = (
     (NotEnoughReplicas, "CLUSTERDOWN"),
     (UnavailableError, "TRYAGAIN"),
 )
-_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udc7f\udd00-\udfff]")
+"""Control characters, and the surrogates that do not stand for a byte of a script's text."""
 
 
 class CommandError(Exception):
@@ -135,7 +136,7 @@ def encode(value: Any, protocol: int) -> bytes:
     if kind is int or kind is bool:
         return b":%d\r\n" % value
     if kind is str:
-        return b"+%b\r\n" % value.encode()
+        return b"+%b\r\n" % value.encode("utf-8", "surrogateescape")
     is_new = protocol == 3
     if value is None or value is NULL_ARRAY:
         return b"_\r\n" if is_new else b"$-1\r\n" if value is None else b"*-1\r\n"
@@ -143,12 +144,12 @@ def encode(value: Any, protocol: int) -> bytes:
         score = score_text(value)
         return b",%b\r\n" % score if is_new else b"$%d\r\n%b\r\n" % (len(score), score)
     if kind is CommandError:
-        return b"-%b\r\n" % _CONTROL.sub(" ", value.text).encode(errors="replace")
+        return b"-%b\r\n" % _CONTROL.sub(" ", value.text).encode(errors="surrogateescape")
     if kind is Encoded:
         data: bytes = value.data
         return data
     if kind is Text:
-        text = value.text.encode()
+        text = value.text.encode(errors="surrogateescape")
         return b"=%d\r\ntxt:%b\r\n" % (len(text) + 4, text) if is_new else encode(text, 2)
     if kind is dict or (kind is Pairs and not is_new):
         head = b"%%%d\r\n" % len(value) if is_new else b"*%d\r\n" % (2 * len(value))

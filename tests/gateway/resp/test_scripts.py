@@ -95,3 +95,25 @@ def test_a_script_has_its_callers_permissions_and_limited_time(nodes):
         slow = "local a = string.rep('a', 1e6) local b = a .. 'b' while a < b do end"
         assert "CPU time" in error_of(writer("EVAL", slow, 1, "mine:a"))
         assert writer("SCRIPT FLUSH") == OK
+
+
+@pytest.mark.parametrize(
+    ("length", "head"), [(31, b"\xbf"), (32, b"\xd9 "), (255, b"\xd9\xff"), (256, b"\xda\x01\x00")]
+)
+def test_a_string_is_packed_in_its_shortest_form(ask, length, head):
+    assert ask(["EVAL", f"return cmsgpack.pack(('x'):rep({length}))", 0]).split(b"\r\n")[1] == head + b"x" * length
+
+
+@pytest.mark.parametrize("keys", [[], ["k"]])
+@pytest.mark.parametrize(
+    ("script", "start"),
+    [
+        ("return {ok = '\\255'}", b"+\xff\r\n"),
+        ("return {err = '\\255'}", b"-\xff\r\n"),
+        ("return {{err = '\\255'}}", b"*1\r\n-\xff\r\n"),
+        ("error('\\255')", b"-ERR user_script:1: \xff script: "),
+    ],
+)
+def test_a_status_or_error_keeps_bytes_that_are_not_utf8(ask, keys, script, start):
+    assert ask(["EVAL", script, len(keys), *keys]).startswith(start)
+    assert b"\xff" in ask("MULTI", ["EVAL", script, len(keys), *keys], "GET k", "EXEC")

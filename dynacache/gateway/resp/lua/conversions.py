@@ -53,11 +53,11 @@ def to_reply(tables: Tables, value: Any, protocol: int, depth: int = 0) -> Any:
     if type_of(fields.get(b"double")) == "number":
         return float(fields[b"double"])
     if type(fields.get(b"big_number")) is bytes:
-        return line_of(fields[b"big_number"]).encode()
+        return line_of(fields[b"big_number"]).encode(errors="surrogateescape")
     if type_of(fields.get(b"verbatim_string")) == "table":
         text = dict(tables.items(fields[b"verbatim_string"], depth + 1)).get(b"string")
         if type(text) is bytes:
-            return Text(text.decode(errors="replace"))
+            return Text(text.decode(errors="surrogateescape"))
 
     def convert(each: Any) -> Any:
         return to_reply(tables, each, protocol, depth + 1)
@@ -76,4 +76,4 @@ def to_reply(tables: Tables, value: Any, protocol: int, depth: int = 0) -> Any:
 
 def line_of(text: bytes) -> str:
     """Return a script's text for a reply that is one line."""
-    return text.partition(b"\0")[0].replace(b"\r", b" ").replace(b"\n", b" ").decode(errors="replace")
+    return text.partition(b"\0")[0].replace(b"\r", b" ").replace(b"\n", b" ").decode(errors="surrogateescape")

@@ -119,6 +119,8 @@ def _packed(tables: Tables, packer: Any, value: Any, depth: int) -> bytes:
         else:
             head, parts = packer.pack_map_header(len(items)), [part for item in items for part in item]
         return b"".join([head, *[_packed(tables, packer, part, depth + 1) for part in parts]])
+    if kind == "string" and 32 <= len(value) < 256:  # the packer has "str 8" only for text
+        return b"\xd9%c%b" % (len(value), value)
     if kind == "number" and whole(value) == value:
         value = whole(value)
     elif kind == "number" and (math.isinf(value) or abs(value) <= _FLOAT_MOST):
