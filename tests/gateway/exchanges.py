@@ -160,7 +160,6 @@ CLOSING = [
     request("GET /cache/missing", host=None, version="1.0"),
     request("GET /cache/missing", host=None),
     request("GET /cache/missing", None, "host: localhost"),
-    request("GET /cache/\xff"),
     request("GET /cache/a b"),
     request("GET /cache/missing", None, "no colon"),
     request("GET /cache/missing", None, "name : value"),

@@ -192,3 +192,30 @@ def test_a_node_serves_although_its_advertised_address_does_not_lead_back(nodes)
     assert web("GET", "/cache/missing").status == 404
     assert web("GET", "/cache/stats").json["unanswered"] == {}
     assert web("HEAD", "/api/v1/listen?channel=a").status == 200
+
+
+def test_a_put_in_http_1_0_needs_a_length(port):
+    assert statuses(port, b"PUT /cache/unframed HTTP/1.0\r\n\r\nhello") == [411]
+    assert exchange(port, request("GET /cache/unframed"))[0] == 404
+    assert statuses(port, request("PUT /cache/unframed", b"", version="1.0")) == [200]
+
+
+def test_the_limit_of_a_head_is_exact(port):
+    room = 64 * 1024 - len(request("GET /healthz", None, "long: "))
+    for excess, status in ((0, 200), (1, 431)):
+        assert statuses(port, request("GET /healthz", None, "long: " + "x" * (room + excess))) == [status]
+    assert statuses(port, request("PUT /cache/long", bytes(30_000), "long: " + "x" * (room - 99))) == [200]
+
+
+def test_the_head_of_a_stream_is_sent_after_the_input_ends(port):
+    with socket.create_connection((HOST, port), 30) as connection:
+        connection.sendall(request("HEAD /api/v1/listen?channel=c"))
+        connection.shutdown(socket.SHUT_WR)
+        assert connection.recv(1000).startswith(b"HTTP/1.1 200")
+
+
+@pytest.mark.parametrize("key", ["\xff", "é".encode().decode("latin-1")])
+def test_a_url_that_is_not_ascii_is_refused_with_the_remedy(port, key):
+    ((status, _, body),) = responses_in(converse(port, [request(f"GET /cache/{key}") * 2]), ["GET"] * 2)
+    assert status == 400
+    assert b"percent-encode" in body

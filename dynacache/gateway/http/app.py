@@ -63,8 +63,8 @@ def _malformed(request: Request) -> int:
         return 400
     if (host is None and request.version == "1.1") or (host is not None and ", " in host):
         return 400
-    if coding is None:
-        return 0
+    if coding is None:  # an HTTP/1.0 client may mean the rest of its input as the value
+        return 411 if request.version == "1.0" and request.method == b"PUT" and request.length < 0 else 0
     return 501 if coding.lower() != "chunked" else 400 if request.version == "1.0" else 0
 
 

@@ -181,7 +181,8 @@ class HttpConnection:
     def hang_up(self) -> None:
         """Finish the requests that have arrived. A second call means that the socket has failed."""
         is_done = self._state == _IDLE and not (self._has_work() or self.connection.output_bytes)
-        if is_done or self._has_hung_up or self._state == _STREAMING or not self.connection.open:
+        is_endless = self._state == _STREAMING and self._request is not None and self._request.method != b"HEAD"
+        if is_done or self._has_hung_up or is_endless or not self.connection.open:
             self._transport.lose(self.connection)
         else:
             self._has_hung_up = True
@@ -302,6 +303,9 @@ class HttpConnection:
                 self.close()
             elif parser.requests:
                 self._begin(parser.requests.popleft(), now_s)
+            elif parser.has_bad_url:
+                detail = "the URL is not valid; percent-encode characters outside ASCII, as in /cache/caf%C3%A9"
+                self._respond(Problem(400, "InvalidRequest", detail).response())
             elif parser.failure:
                 self._respond(bare_response(parser.failure))
             elif self._has_hung_up and not self._unread:

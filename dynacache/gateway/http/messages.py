@@ -33,7 +33,7 @@ class Request:
         self.fields = fields
         """The headers that matter, each as ``name:value`` and a newline."""
         self.length = length
-        """The ``Content-Length``, or 0."""
+        """The ``Content-Length``, or -1."""
         self.keeps_alive = keeps
         self.body = bytearray()
         self.is_complete = False

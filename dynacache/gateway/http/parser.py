@@ -3,7 +3,7 @@
 from collections import deque
 from typing import Final
 
-from httptools import HttpParserError, HttpParserUpgrade, HttpRequestParser
+from httptools import HttpParserError, HttpParserInvalidURLError, HttpParserUpgrade, HttpRequestParser
 
 from dynacache.gateway.http.messages import Request
 
@@ -26,9 +26,10 @@ class Parser:
         self.requests: deque[Request] = deque()
         self.failure = 0
         """The status for input that is not HTTP. The requests before it are good."""
+        self.has_bad_url = False
         self._target = b""
         self._fields = b""
-        self._length = 0
+        self._length = -1
         self._is_first_head = True
         self._follows_cr = False
         self._unproductive_bytes = 0
@@ -39,6 +40,9 @@ class Parser:
     def feed(self, data: bytes | memoryview) -> None:
         """Parse at most `SLICE_BYTES`. Do not call it after a failure."""
         self._unproductive_bytes += len(data)
+        if self._unproductive_bytes > HEAD_LIMIT_BYTES:
+            self._feed_across_limit(data)
+            return
         if self._is_first_head:
             data = self._feed_first_head(bytes(data))
         while data:
@@ -48,11 +52,20 @@ class Parser:
             except HttpParserUpgrade as upgrade:
                 data = data[upgrade.args[0] :]
                 self._ignore_upgrade()
-            except HttpParserError:
-                self.failure = 400
+            except HttpParserError as error:
+                self.failure, self.has_bad_url = 400, isinstance(error, HttpParserInvalidURLError)
                 return
-        if self._unproductive_bytes > HEAD_LIMIT_BYTES:
+
+    def _feed_across_limit(self, data: bytes | memoryview) -> None:
+        """Parse up to the limit, and go on only if the head has ended by then."""
+        self._unproductive_bytes -= len(data)
+        room = HEAD_LIMIT_BYTES - self._unproductive_bytes
+        if not room:
             self.failure = 431
+            return
+        self.feed(data[:room])
+        if not self.failure:
+            self.feed(data[room:])
 
     def _feed_first_head(self, data: bytes) -> bytes:
         """Let its lines end in a bare LF, as from a script or a terminal, and return what follows it.
@@ -69,8 +82,8 @@ class Parser:
                     break
         except HttpParserUpgrade:
             self._ignore_upgrade()
-        except HttpParserError:
-            self.failure = 400
+        except HttpParserError as error:
+            self.failure, self.has_bad_url = 400, isinstance(error, HttpParserInvalidURLError)
             return b""
         self._follows_cr = data.endswith(b"\r") if data else self._follows_cr
         return data[at:]
@@ -80,7 +93,7 @@ class Parser:
         request = self._request
         request.is_complete, self._is_resuming, self._llhttp = False, True, HttpRequestParser(self)
         is_chunked = b"\ntransfer-encoding:" in b"\n" + request.fields
-        framing = b"transfer-encoding: chunked" if is_chunked else b"content-length: %d" % request.length
+        framing = b"transfer-encoding: chunked" if is_chunked else b"content-length: %d" % max(request.length, 0)
         self._llhttp.feed_data(b"PUT / HTTP/1.1\r\n%b\r\n\r\n" % framing)
 
     def on_url(self, part: bytes) -> None:
@@ -116,4 +129,4 @@ class Parser:
         """End a request."""
         self._request.is_complete = True
         self._target = self._fields = b""
-        self._length = self._unproductive_bytes = 0
+        self._length, self._unproductive_bytes = -1, 0
