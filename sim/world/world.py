@@ -6,6 +6,7 @@ can choose their own.
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import count
 from typing import Any, TypeVar
 
 import attrs
@@ -161,14 +162,23 @@ class World:
         self.heap.after(GAUGE_INTERVAL_S, self._look)
 
     def choose_factor(self) -> Callable[[], bool]:
-        """Set the first namespace's replication factor and colocation. Return a test that every founder knows them."""
+        """Set the first namespace's replication factor and colocation. Return a test that every founder knows them.
+
+        Colocation needs every member, so the test asks again after an attempt that a startup fault has defeated.
+        """
         factor, colocated = factor_of(self.options, FIRST_NAMESPACE), self.options.first_colocated
-        if factor or colocated:
-            about = {"level": Level.ALL.value, "namespace": FIRST_NAMESPACE.encode()}
-            about["settings"] = {"replication_factor": factor} | ({"colocated": True} if colocated else {})
-            self.clients[0].start(Operation(_FACTOR_OPERATION, 0.0, 0, OperationKind.CONFIGURE, b"", about))
-        nodes = [machine.node for machine in self.machines.values() if machine.node is not None]
-        return lambda: all(node.namespaces.layout(FIRST_NAMESPACE) == factor + COLOCATED * colocated for node in nodes)
+        about = {"level": Level.ALL.value, "namespace": FIRST_NAMESPACE.encode()}
+        about["settings"] = {"replication_factor": factor} | ({"colocated": True} if colocated else {})
+        numbers, layout = count(_FACTOR_OPERATION, -1), factor + COLOCATED * colocated
+
+        def is_known() -> bool:
+            nodes = [machine.node for machine in self.machines.values() if machine.node is not None]
+            knowing = [node.namespaces.layout(FIRST_NAMESPACE) == layout for node in nodes]
+            if layout and not any(knowing) and not self.clients[0].running:
+                self.clients[0].start(Operation(next(numbers), 0.0, 0, OperationKind.CONFIGURE, b"", about))
+            return all(knowing)
+
+        return is_known
 
     def begin_safety(self, operations: Sequence[Operation], faults: Sequence[Fault]) -> None:
         """Put the workload and the faults on the heap, from now on."""
