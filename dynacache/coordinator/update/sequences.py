@@ -176,7 +176,7 @@ class _Copies(Scope):
     def version_of(self, key: bytes) -> bytes:
         site, update = self.transaction.site, self.transaction.load(self._parsed((GET, 0, key)), only_reads=True)
         site.operations.look(update)
-        return site.watches.watch(update.request.key, update.record)
+        return site.watches.watch(update, site.operations)
 
     def read_declared(self) -> None:
         transaction = self.transaction

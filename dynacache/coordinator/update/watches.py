@@ -3,6 +3,9 @@
 Adding a member that is there, or deleting a key that is not, must not change such a version. It is still written,
 because it must win over a change that this replica has missed. So the coordinator remembers, for keys whose version
 was asked for lately, that the new record stands for the old one. Forgetting that costs only a needless retry.
+
+A value that expires may leave no record. A missing key therefore has the version that expired last while it was
+watched, so that setting it counts as a change even after the value has expired.
 """
 
 from collections import OrderedDict
@@ -35,14 +38,19 @@ class Watches:
     turn: Turn
     keys: OrderedDict[bytes, tuple[float, bytes, bytes]] = field(default_factory=OrderedDict)
     """When each key was last asked for, one of its versions, and the version which that one stands for."""
+    expired: dict[bytes, bytes] = field(default_factory=dict)
+    """The version of each while it has no record. The store's expirer updates it."""
 
-    def watch(self, key: bytes, record: bytes | None) -> bytes:
-        """Return a key's version."""
+    def watch(self, update: Update, operations: Operations) -> bytes:
+        """Return the version of a key that has been read."""
+        key = update.request.key
+        operations.local.store.expirer.watched = self.expired
+        self.expired.setdefault(key, b"")
         _, actual, shown = self.keys.pop(key, (0.0, b"", b""))
         self.keys[key] = self.turn.now_s, actual, shown
         if len(self.keys) > _LIMIT_COUNT:
-            self.keys.popitem(last=False)
-        return self._shown(key, record)
+            self._forget_oldest()
+        return self._shown(update, update.record, operations)
 
     def note(self, update: Update, operations: Operations) -> None:
         """Judge a write before it changes the working copy."""
@@ -50,7 +58,7 @@ class Watches:
         if key not in self.keys or not self._changes_nothing(update, operations):
             update.unchanged = None
         elif update.stored is None:
-            update.unchanged = self._shown(key, update.held)
+            update.unchanged = self._shown(update, update.held, operations)
 
     def stored(self, copies: Mapping[bytes, Update]) -> None:
         """Remember the committed writes that changed nothing, and forget old keys."""
@@ -59,10 +67,18 @@ class Watches:
             if update.unchanged is not None and key in keys:
                 keys[key] = keys[key][0], self._actual(update.stored), update.unchanged
         while keys and next(iter(keys.values()))[0] + _LIFETIME_S < self.turn.now_s:
-            keys.popitem(last=False)
+            self._forget_oldest()
 
-    def _shown(self, key: bytes, record: bytes | None) -> bytes:
-        version = self._actual(record)
+    def _forget_oldest(self) -> None:
+        del self.expired[self.keys.popitem(last=False)[0]]
+
+    def _shown(self, update: Update, record: bytes | None, operations: Operations) -> bytes:
+        key = update.request.key
+        if record is None:
+            held = operations.local.store.peek(update.partition, key)
+            if held is not None and not read(held, self.turn.now_ms).found:  # the expirer has not come to it yet
+                self.expired[key] = self._actual(held)
+        version = self.expired[key] if record is None else self._actual(record)
         _, actual, shown = self.keys[key]
         return shown if version == actual else version
 

@@ -4,7 +4,7 @@ A plain value that needs no tombstone is removed in the second of its expiry. Th
 so their Merkle trees stay equal. Any other record is replaced by what ``packed.clean`` leaves of it.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from dynacache.storage.changes import Cause
@@ -14,6 +14,7 @@ from dynacache.storage.records import HEAD, due_of, is_tombstone
 from dynacache.storage.store import Store
 from dynacache.types import MissReason
 from dynacache.versioning import packed
+from dynacache.versioning.context import make_context
 
 _TRIM_LOOKS: Final = 8
 """Tombstones that may be examined for each expired record, to make room for those that expiry leaves."""
@@ -26,6 +27,8 @@ class Expirer:
     _store: Store
     _tombstones: TombstoneCollector
     expired: int = 0
+    watched: dict[bytes, bytes] = field(default_factory=dict)
+    """For the keys that transactions put here, the version that expired last and left no record."""
 
     def expire(self, shard: int, key: bytes, record: bytes, now_ms: int) -> bytes | None:
         """Replace a live record by what is left of it at ``now_ms``, and return that."""
@@ -35,6 +38,8 @@ class Expirer:
         self.expired += 1
         if left is None or is_tombstone(left):
             self._store.gone_keys.add(key, MissReason.EXPIRED)
+        if left is None and key in self.watched:
+            self.watched[key] = make_context(record, 0, False)
         is_early = due_of(record) * 1000 > now_ms
         self._store.reduce(shard, key, left, Cause.EXPIRE, marked=left is not None or is_early)
         return left
@@ -60,6 +65,10 @@ class Expirer:
             else:
                 left = self.expire(entry[2], entry[3], record, now_ms)
                 assert left is not record, "a timer is due only when its record has expired"
+        if watched := self.watched:
+            for entry, record in zip(plain, records, strict=True):
+                if entry[3] in watched:
+                    watched[entry[3]] = make_context(record, 0, False)
         if plain:
             store.remove_plain(plain, records, Cause.EXPIRE)
             store.gone_keys.add_many([entry[3] for entry in plain], MissReason.EXPIRED)

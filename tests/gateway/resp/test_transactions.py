@@ -154,3 +154,20 @@ def test_a_transaction_that_is_too_large_runs_in_order_unless_it_watches():
 def test_a_program_that_no_connection_would_send_is_refused(local, program):
     reply = local.native([TRANSACT, 1, [b"a"], LANGUAGE, program])
     assert (reply[0], reply[2], "has failed" in reply[3]) == (ERROR, InvalidRequest.code, False)
+
+
+@pytest.mark.parametrize("later_s", [0.03, 5])
+@pytest.mark.parametrize("then", ["GET k", "DEL k"])
+@pytest.mark.parametrize("write", ["SET k 1 PX 20", "INCR k;PEXPIRE k 20", "RPUSH k a;PEXPIRE k 20"])
+def test_a_value_that_came_and_expired_aborts_only_an_earlier_watch(local, write, then, later_s):
+    early, late, other = local.open(), local.open(), local.open()
+    for _ in range(2):
+        local.ask(early, "WATCH k")
+        local.ask(other, *write.split(";"))
+        local.turn(later_s)
+        local.ask(late, "WATCH k")
+        local.ask(other, then)
+        for _ in range(3):
+            local.turn(1)
+        assert local.ask(early, "MULTI", "EXISTS k", "EXEC").endswith(ABORTED)
+        assert local.ask(late, "MULTI", "EXISTS k", "EXEC").endswith(b"*1\r\n:0\r\n")
