@@ -57,7 +57,7 @@ class SharedRead:
 
     turn: int = 0
     """When it began."""
-    terms: object = None
+    terms: Any = None
     """What another read must have in common with it."""
     result: Any = None
     is_current: bool = False
