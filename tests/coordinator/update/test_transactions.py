@@ -32,6 +32,7 @@ from dynacache.wire.messages import (
     EVENTS,
     FLAG_APPEND,
     FLAG_LENGTH,
+    FORWARD,
     GET,
     INCREMENT,
     INVALIDATE,
@@ -420,3 +421,18 @@ def test_a_program_on_one_key_of_a_strong_namespace():
     assert transact(cluster, [key, qualify("s", b"other")])[2] == CrossPartition.code
     assert transact(teach(cluster), [key], [put(key, b"lost"), [GET, A]])[2] == CrossPartition.code
     assert value(cluster, key) == b"256"
+
+
+@pytest.mark.timeout(10)
+def test_a_write_that_a_node_forwards_to_itself_does_not_follow_itself():
+    """The increment follows a forwarded write, but has no hop left."""
+    cluster = FakeCluster()
+    _, second, third = cluster.owners(A)
+    node = cluster.nodes[second]
+    frames = [
+        [FORWARD, node.turn.clock.last, node.cluster.digest, hops, [request]]
+        for hops, request in ((1, [TOUCH, -1, A, 60_000]), (node.gate.settings.forward_hops, [INCREMENT, -2, A, 5]))
+    ]
+    cluster.perform(second, node.handle(cluster.instant(second), [(cluster.inbound(second, third), frames)]))
+    cluster.run(0.2)
+    assert cluster.ask(second, [INCREMENT, A, 1])[2] == 6
