@@ -35,7 +35,7 @@ _NO_RUNS: Final = 12346
 _NO_RUNS_BYTES: Final = _NO_RUNS.to_bytes(4, "little")
 _HEADER: Final = struct.Struct("<IIHHI")
 """The header of a bitmap with one container: no runs, 1 container, its key, its cardinality minus one, its offset."""
-_CONTENT: Final = slice(_HEADER.size, _HEADER.size + _CHUNK_BYTES)
+_CONTENT_AT: Final = _HEADER.size
 
 _COMBINATIONS: dict[str, Callable[[BitMap, BitMap], BitMap]] = {"and": and_, "or": or_, "xor": xor, "difference": sub}
 
@@ -56,7 +56,7 @@ def pack_bits(bits: BitMap) -> bytes:
         return _listed(bits)
     if len(bits) >= CHUNK_BITS - _LISTED_LIMIT:
         return b"\0" + _listed(_FULL - bits)
-    return (bits | _BEYOND).serialize()[_CONTENT]
+    return (bits | _BEYOND).serialize()[_CONTENT_AT : _CONTENT_AT + _CHUNK_BYTES]
 
 
 def unpack_bits(payload: bytes) -> BitMap:
@@ -72,7 +72,7 @@ def unpack_bits(payload: bytes) -> BitMap:
 
 def plain_bits(payload: bytes) -> bytes:
     """Return all bits of a chunk, little-endian."""
-    return payload if len(payload) == _CHUNK_BYTES else (unpack_bits(payload) | _BEYOND).serialize()[_CONTENT]
+    return payload if len(payload) == _CHUNK_BYTES else pack_bits(unpack_bits(payload))
 
 
 def inverted(bits: BitMap) -> BitMap:

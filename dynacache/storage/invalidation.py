@@ -21,7 +21,7 @@ from dynacache.storage.changes import Cause
 from dynacache.storage.epochs import Epochs
 from dynacache.storage.merkle.contributions import CONTRIBUTION_MASK, PLAIN_HEADS
 from dynacache.storage.purges import Purge, Purges
-from dynacache.storage.records import HEAD, due_of, is_tombstone, read_times
+from dynacache.storage.records import HEAD_END, due_of, is_tombstone, read_times
 from dynacache.storage.segments import WORK_BYTES_LOG, Entry
 from dynacache.storage.store import Store
 from dynacache.storage.tables import BATCH_COUNT, Table
@@ -250,7 +250,7 @@ class Invalidation:
             key, record = entry[3], table.record(entry)
             left = left_of(key, record)
             done += (entry[4] >> WORK_BYTES_LOG) + REMOVAL_COST * (left is not record)
-            if left is None and record[HEAD] in PLAIN_HEADS and key not in pending:
+            if left is None and record[1:HEAD_END] in PLAIN_HEADS and key not in pending:
                 plain.append(entry)
                 records.append(record)
             elif left is not record:

@@ -10,10 +10,11 @@ from dynacache.versioning.layout import ENTRY_BYTES, HEADER_BYTES, MANY, TOMBSTO
 from dynacache.versioning.packed import clean
 from dynacache.versioning.successors import plain_counter
 
-HEAD: Final = slice(1, 4)
-"""The bytes of a record that hold its kind, flags and clock length."""
+HEAD_END: Final = 4
+"""From byte 1 to here, a record has its kind, flags and clock length."""
 
-EXPIRY: Final = slice(13, 21)
+EXPIRY_AT: Final = 13
+EXPIRY_END: Final = 21
 """The bytes of a record that hold its expiry."""
 
 NEVER: Final = bytes(8)

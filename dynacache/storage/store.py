@@ -34,8 +34,8 @@ from dynacache.storage.memory.census import Census
 from dynacache.storage.merkle.contributions import (
     CONTRIBUTION_MASK,
     DELETED,
+    PLAIN_END,
     PLAIN_HEADS,
-    PLAIN_PREFIX,
     PREFIX_BITS,
     PREFIX_MASK,
     REST_BITS,
@@ -46,7 +46,7 @@ from dynacache.storage.merkle.contributions import (
 )
 from dynacache.storage.merkle.index import PENDING_BYTES, PENDING_LIMIT_COUNT, MerkleIndex
 from dynacache.storage.merkle.trees import SHARD_TREE_BYTES, Trees
-from dynacache.storage.records import HEAD, deleted_s, due_of, is_tombstone, read_times
+from dynacache.storage.records import HEAD_END, deleted_s, due_of, is_tombstone, read_times
 from dynacache.storage.segments import Entry, Log, Queue, Segment, segment_bytes_for
 from dynacache.storage.tables import PREFIX_END, Table
 from dynacache.types import MissReason
@@ -269,8 +269,8 @@ class Store:
             room.admit(shard, key, record, size)
         hashed, trees, growth, returned = key_hash(key), self.trees, size, 0
         prefix = hashed >> trees.prefix_shift & PREFIX_MASK
-        if record[HEAD] in PLAIN_HEADS:
-            difference = digest(record[PLAIN_PREFIX], hashed ^ self.index.hash_seed) & CONTRIBUTION_MASK
+        if record[1:HEAD_END] in PLAIN_HEADS:
+            difference = digest(record[1:PLAIN_END], hashed ^ self.index.hash_seed) & CONTRIBUTION_MASK
         else:
             difference = contribution(record, hashed ^ self.index.hash_seed)
         if buried:
@@ -428,7 +428,7 @@ class Store:
             hashed = key_hash(key)
             head, time, expire_ms = _read_head(record)
             if head in PLAIN_HEADS:
-                added = digest(record[PLAIN_PREFIX], hashed ^ seed) & CONTRIBUTION_MASK
+                added = digest(record[1:PLAIN_END], hashed ^ seed) & CONTRIBUTION_MASK
             else:
                 added = contribution(record, hashed ^ seed)
             second = 0

@@ -15,7 +15,7 @@ from dynacache.storage.buckets import FULL_BYTES, SLOT, SLOT_BYTES, SPLIT_COUNT,
 from dynacache.storage.expiry.wheel import ExpiryWheel
 from dynacache.storage.memory.accounting import ENTRY_BYTES
 from dynacache.storage.merkle.contributions import PREFIX_BITS, key_hash
-from dynacache.storage.records import EXPIRY, NEVER
+from dynacache.storage.records import EXPIRY_AT, EXPIRY_END, NEVER
 from dynacache.storage.segments import HEADER, HEADER_BYTES, WORK_BYTES_LOG, Entry, Log, Queue, Segment
 from dynacache.versioning.collected import record_size
 from dynacache.versioning.layout import VALUE
@@ -149,7 +149,7 @@ class Table:
         if key is not self._key or old is not self._record or record_size(record) != size or type(record) is not bytes:
             return False
         segment.data[start : start + size] = self._record = record
-        if old[EXPIRY] != record[EXPIRY] and self.wheel is not None:
+        if old[EXPIRY_AT:EXPIRY_END] != record[EXPIRY_AT:EXPIRY_END] and self.wheel is not None:
             self.wheel.change(segment, offset, old, record)
         return True
 
@@ -212,7 +212,7 @@ class Table:
         self.size_bytes -= size
         if not length:
             del self._heap[shard, key]
-        if record[EXPIRY] != NEVER and self.wheel is not None:
+        if record[EXPIRY_AT:EXPIRY_END] != NEVER and self.wheel is not None:
             self.wheel.count -= 1
         self._key = None
         self.log.kill(segment, offset, HEADER_BYTES + len(key) + length)
@@ -253,7 +253,7 @@ class Table:
         hashed = key_hash(key)
         slot = self._append(shard, key, hashed, record, queue)
         self.shards[shard].swap(hashed, key, _pack_slot(hashed, segment.number, offset), slot)
-        if old[EXPIRY] != NEVER and self.wheel is not None:
+        if old[EXPIRY_AT:EXPIRY_END] != NEVER and self.wheel is not None:
             self.wheel.count -= 1
         self._key = None
         self.log.kill(segment, offset, HEADER_BYTES + len(key) + length)
@@ -274,7 +274,7 @@ class Table:
         data.write(stored)
         if queue.sampled:
             segment.offsets.append(offset)
-        if record[EXPIRY] != NEVER and self.wheel is not None:
+        if record[EXPIRY_AT:EXPIRY_END] != NEVER and self.wheel is not None:
             self.wheel.add(segment, offset, record)
         return _pack_slot(hashed, segment.number, offset)
 

@@ -12,7 +12,7 @@ from dynacache.versioning.layout import ENTRY_BYTES, FLOOR_MARK, HEADER_BYTES, h
 FAST_ENTRY_LIMIT: Final = 24
 """Longer clocks take the general path."""
 
-_FLOOR: Final = slice(HEADER_BYTES, HEADER_BYTES + ENTRY_BYTES)
+_FLOOR_END: Final = HEADER_BYTES + ENTRY_BYTES
 
 # For each clock length, a reader that returns a flat tuple: actor as bytes, n, actor, n, ...
 _CLOCK_READERS: Final = tuple(
@@ -29,7 +29,11 @@ def dominating(first: bytes, second: bytes) -> bytes | None:
     if first_count > FAST_ENTRY_LIMIT or second_count > FAST_ENTRY_LIMIT:
         return None
     is_pruned = first.startswith(FLOOR_MARK, HEADER_BYTES) or second.startswith(FLOOR_MARK, HEADER_BYTES)
-    if is_pruned and (first[_FLOOR] != second[_FLOOR] or has_dots_below_floor(first) or has_dots_below_floor(second)):
+    if is_pruned and (
+        first[HEADER_BYTES:_FLOOR_END] != second[HEADER_BYTES:_FLOOR_END]
+        or has_dots_below_floor(first)
+        or has_dots_below_floor(second)
+    ):
         return None
     first_clock = _CLOCK_READERS[first_count](first)
     second_clock = _CLOCK_READERS[second_count](second)

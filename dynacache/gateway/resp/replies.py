@@ -46,6 +46,7 @@ _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udc7f\udd00-\udfff]")
 """Control characters, and the surrogates that do not stand for a byte of a script's text."""
 
 
+@mypyc_attr(native_class=False)
 class CommandError(Exception):
     """An error reply. Its text begins with the prefix, such as ``ERR``."""
 

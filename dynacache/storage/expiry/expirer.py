@@ -10,7 +10,7 @@ from typing import Final
 from dynacache.storage.changes import Cause
 from dynacache.storage.expiry.tombstones import TombstoneCollector
 from dynacache.storage.merkle.contributions import PLAIN_HEADS
-from dynacache.storage.records import HEAD, due_of, is_tombstone
+from dynacache.storage.records import HEAD_END, due_of, is_tombstone
 from dynacache.storage.store import Store
 from dynacache.types import MissReason
 from dynacache.versioning import packed
@@ -59,7 +59,7 @@ class Expirer:
         plain, records, pending = [], [], store.index.pending
         for entry in entries:
             record = store.live.record(entry)
-            if record[HEAD] in PLAIN_HEADS and entry[3] not in pending:
+            if record[1:HEAD_END] in PLAIN_HEADS and entry[3] not in pending:
                 plain.append(entry)
                 records.append(record)
             else:

@@ -34,13 +34,13 @@ LEAVES_TOMBSTONE: Final = 2
 
 CONTRIBUTION_MASK: Final = 2**64 - 4
 
-PLAIN_PREFIX: Final = slice(1, packed.HEADER_BYTES + 16)
-"""The version prefix of a record whose clock has one actor."""
+PLAIN_END: Final = packed.HEADER_BYTES + 16
+"""The end of the version prefix of a record whose clock has one actor."""
 
 PLAIN_HEADS: Final = frozenset(
     bytes((packed.VALUE, flags, 1)) for flags in range(256) if not flags & packed.MAY_BE_OUTLIVED
 )
-"""Bytes 1 to 3 of the records whose contribution is ``digest(record[PLAIN_PREFIX], seed) & CONTRIBUTION_MASK``."""
+"""Bytes 1 to 3 of the records whose contribution is ``digest(record[1:PLAIN_END], seed) & CONTRIBUTION_MASK``."""
 
 key_hash: Callable[[bytes], int] = mmh3.mmh3_32_uintdigest
 

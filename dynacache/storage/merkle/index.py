@@ -16,8 +16,8 @@ from dynacache.storage.memory.accounting import Budget
 from dynacache.storage.merkle.contributions import (
     CONTRIBUTION_MASK,
     DELETED,
+    PLAIN_END,
     PLAIN_HEADS,
-    PLAIN_PREFIX,
     PREFIX_BITS,
     PREFIX_MASK,
     REST_BITS,
@@ -27,7 +27,7 @@ from dynacache.storage.merkle.contributions import (
     key_hash,
 )
 from dynacache.storage.merkle.trees import Trees
-from dynacache.storage.records import HEAD
+from dynacache.storage.records import HEAD_END
 from dynacache.storage.tables import Table
 from dynacache.versioning.packed import MANY, version_prefix
 
@@ -88,21 +88,21 @@ class MerkleIndex:
         """Remove plain records that have no deferred update, without marking their leaves."""
         seed = self.hash_seed
         seeds = [hashed ^ seed for hashed in hashes] if seed else hashes
-        digests = map(digest, [record[PLAIN_PREFIX] for record in records], seeds)
+        digests = map(digest, [record[1:PLAIN_END] for record in records], seeds)
         self.trees.leave(shards, hashes, [number & CONTRIBUTION_MASK for number in digests])
 
     def replace(self, shard: int, key: bytes, old: bytes, record: bytes) -> None:
         """Account for an overwritten key that is not in ``pending``: later if possible, otherwise now."""
-        head = old[HEAD]
+        head = old[1:HEAD_END]
         is_plain = head in PLAIN_HEADS
         if (is_plain or (old[1] == MANY and fast_paths.enabled)) and len(self.pending) < self.pending_limit:
-            self.pending[key] = (old[PLAIN_PREFIX] if is_plain else version_prefix(old)) + shard.to_bytes(_SHARD_BYTES)
+            self.pending[key] = (old[1:PLAIN_END] if is_plain else version_prefix(old)) + shard.to_bytes(_SHARD_BYTES)
             self.budget.used_bytes += PENDING_BYTES
             return
         hashed, trees = key_hash(key), self.trees
         seed = hashed ^ self.hash_seed
-        if is_plain and record[HEAD] == head:
-            difference = (digest(old[PLAIN_PREFIX], seed) ^ digest(record[PLAIN_PREFIX], seed)) & CONTRIBUTION_MASK
+        if is_plain and record[1:HEAD_END] == head:
+            difference = (digest(old[1:PLAIN_END], seed) ^ digest(record[1:PLAIN_END], seed)) & CONTRIBUTION_MASK
         else:
             difference = contribution(old, seed) ^ contribution(record, seed)
         if difference:

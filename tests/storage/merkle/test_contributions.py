@@ -8,8 +8,8 @@ from dynacache.storage.merkle.contributions import (
     CONTRIBUTION_MASK,
     DELETED,
     LEAVES_TOMBSTONE,
+    PLAIN_END,
     PLAIN_HEADS,
-    PLAIN_PREFIX,
     PREFIX_BITS,
     contribution,
     digest,
@@ -74,7 +74,7 @@ def test_the_short_way_for_plain_records_gives_the_same(follows: int, ttl_ms: in
     is_plain = record[1:4] in PLAIN_HEADS
     assert is_plain == (not many)
     if is_plain:
-        assert digest(record[PLAIN_PREFIX], SEED) & CONTRIBUTION_MASK == contribution(record, SEED)
+        assert digest(record[1:PLAIN_END], SEED) & CONTRIBUTION_MASK == contribution(record, SEED)
 
 
 def test_a_fingerprint_begins_with_the_prefix() -> None:
