@@ -56,6 +56,10 @@ def pack_bits(bits: BitMap) -> bytes:
         return _listed(bits)
     if len(bits) >= CHUNK_BITS - _LISTED_LIMIT:
         return b"\0" + _listed(_FULL - bits)
+    return _in_full(bits)
+
+
+def _in_full(bits: BitMap) -> bytes:
     return (bits | _BEYOND).serialize()[_CONTENT_AT : _CONTENT_AT + _CHUNK_BYTES]
 
 
@@ -72,7 +76,7 @@ def unpack_bits(payload: bytes) -> BitMap:
 
 def plain_bits(payload: bytes) -> bytes:
     """Return all bits of a chunk, little-endian."""
-    return payload if len(payload) == _CHUNK_BYTES else pack_bits(unpack_bits(payload))
+    return payload if len(payload) == _CHUNK_BYTES else _in_full(unpack_bits(payload))
 
 
 def inverted(bits: BitMap) -> BitMap:
