@@ -112,7 +112,7 @@ async def serve(
     await server.run()
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, repr=False)
 class Server:
     """One node in this process."""
 
@@ -140,6 +140,10 @@ class Server:
     _stopped: trio.Event = attrs.field(factory=trio.Event, init=False)
     _discarded_writes: int = attrs.field(default=0, init=False)
     _failure: DynacacheError | None = attrs.field(default=None, init=False)
+
+    def __repr__(self) -> str:
+        """Leave out the parts: they refer to each other, so listing them would take minutes."""
+        return f"Server({self.address!r}, {self.config!r})"
 
     @classmethod
     def bound(cls, config: Config, log: LogWriter, *, owns_process: bool = False) -> "Server":

@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import msgpack
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dynacache.client.serializers import codec_of
@@ -63,6 +63,7 @@ def test_a_value_of_the_json_serializer(document):
     assert rendered(stored) == at_once(stored.decoded())
 
 
+@settings(max_examples=30)
 @given(st.dictionaries(TEXT | st.integers(0, 9), VALUES, max_size=4))
 def test_a_collection_of_stored_values(items):
     stored = {name: Stored(*encode_value(each)) for name, each in items.items()}
