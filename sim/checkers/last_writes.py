@@ -4,8 +4,6 @@ The later timestamp wins, then the higher dot, and any write wins over a fill. O
 Settings take time to spread, so it is enough that any node held the mode.
 """
 
-from functools import cache
-
 import attrs
 
 from dynacache.versioning.actors import Dot
@@ -18,6 +16,8 @@ from ..recording.ledger import Ledger, Seen, covered
 from .held_settings import Span, settings_of
 from .invalidations import namespace_of
 
+_Contest = tuple[set[Dot], list[tuple[bool, int, Dot]]]
+
 
 @attrs.define(eq=False)
 class LastWrites:
@@ -29,6 +29,7 @@ class LastWrites:
     events: dict[bytes, list[StoreEvent]]
     """By key, if there is any such namespace."""
     _winners: dict[bytes, dict[Dot, tuple[Dot, ...]]] = attrs.field(factory=dict)
+    _contests: dict[tuple[bytes, bytes], _Contest] = attrs.field(factory=dict)
 
     @classmethod
     def of(cls, evidence: Evidence, ledger: Ledger) -> "LastWrites":
@@ -57,13 +58,8 @@ class LastWrites:
     def _find_winners(self, key: bytes) -> dict[Dot, tuple[Dot, ...]]:
         """Examine each version only at the events that drop it: every later record of a hot key covers it too."""
 
-        @cache
         def dropped(record: bytes | None) -> set[Dot]:
-            if record is None:
-                return set()
-            state = decode(record)
-            seen = Seen(state.context, state.cloud)
-            return {dot for dot in self.ledger.dots(key) if covered(seen, dot) and dot not in state.dots}
+            return set() if record is None else self._contest(key, record)[0]
 
         found: dict[Dot, set[Dot]] = {}
         examined: dict[bytes | None, set[Dot]] = {}
@@ -93,15 +89,22 @@ class LastWrites:
             return ()
         if event.cause not in (StoreCause.PUT, StoreCause.MERGE) or event.after is None:
             return ()
-        state = decode(event.after)
-        seen, order = Seen(state.context, state.cloud), _order(dot, mint.version)
-        if dot in state.dots or not covered(seen, dot):
-            return ()
-        rivals = {each: self.ledger.mints[key, each].version for each in self.ledger.dots(key) if covered(seen, each)}
-        for each, left in state.dots.items():  # what an ended collection or fill leaves competes like a delete
-            if each in rivals and (not is_rival(rivals[each]) or rivals[each].flags & FILL):
-                rivals[each] = left
-        return tuple(each for each, version in rivals.items() if is_rival(version) and _order(each, version) > order)
+        dropped, rivals = self._contest(key, event.after)
+        order = _order(dot, mint.version)
+        return tuple([each[2] for each in rivals if each > order]) if dot in dropped else ()
+
+    def _contest(self, key: bytes, record: bytes) -> _Contest:
+        """Return the versions that a record has seen and dropped, and the order of each competing one it has seen."""
+        if (key, record) not in self._contests:
+            state = decode(record)
+            seen, mints = Seen(state.context, state.cloud), self.ledger.mints
+            versions = {each: mints[key, each].version for each in self.ledger.dots(key) if covered(seen, each)}
+            for each, left in state.dots.items():  # what an ended collection or fill leaves competes like a delete
+                if each in versions and (not is_rival(versions[each]) or versions[each].flags & FILL):
+                    versions[each] = left
+            rivals = [_order(each, version) for each, version in versions.items() if is_rival(version)]
+            self._contests[key, record] = versions.keys() - state.dots.keys(), rivals
+        return self._contests[key, record]
 
     def _ruled(self, key: bytes, begin: int, end: int) -> bool:
         """Return whether some node held so at some time between two moments."""
