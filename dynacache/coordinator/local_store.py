@@ -128,7 +128,7 @@ class LocalStore:
             store.merge(partition, key, record, now_ms)  # the very version that was evicted, even a fill
         else:
             self.merge(partition, key, record)
-        store.get(partition, key, now_ms)  # the hit counts as a use, or the entry would be the next one evicted
+        store.groups.readmit(partition, key)  # or it would be evicted again before the next digest of reads
         return True
 
     def not_superseded(self, partition: int, key: bytes, record: bytes) -> bytes | None:

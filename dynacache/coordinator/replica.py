@@ -266,7 +266,7 @@ class Replica:
             if hinted is not None and packed.is_partial(hinted):
                 return [packed.wire(hinted)]
             return False if hinted is None else packed.wire(hinted)
-        record = self.local.store.get(partition, key, self.turn.now_ms)
+        record = self.local.store.get(partition, key, self.turn.now_ms, False)
         if not route.complete:
             return False if record is None else self.local.incomplete_answer(partition, record)
         if record is not None:

@@ -92,8 +92,11 @@ class Engine:
 
     # Reading.
 
-    def get(self, partition: int, key: bytes, now_ms: int) -> bytes | None:
-        """Return a key's live record or tombstone, or None. A hit counts as a use."""
+    def get(self, partition: int, key: bytes, now_ms: int, for_client: bool = True) -> bytes | None:
+        """Return a key's live record or tombstone, or None. A hit counts as a use.
+
+        Only a hit ``for_client`` can enter ``sampled_keys``: repair reads keys that nobody uses.
+        """
         if self._purging:
             self.purges.check(partition, key)
         record = self._live.get(partition, key)
@@ -116,7 +119,7 @@ class Engine:
         cells[slot] = policy.steps[cell]
         if hits >= self._next_sample:
             policy.reads.append(partition << 32 | hashed)
-            self._sample(partition, key, hits)
+            self._sample(partition, key, hits, for_client)
         elif policy.news[cell]:
             policy.reads.append(partition << 32 | hashed)
         return record
@@ -143,16 +146,17 @@ class Engine:
             policy.cells[slot] = policy.steps[cell]
             if hits >= next_sample:
                 policy.reads.append(partitions[len(found)] << 32 | hashed)
-                next_sample = self._sample(partitions[len(found)], keys[len(found)], hits)
+                next_sample = self._sample(partitions[len(found)], keys[len(found)], hits, True)
             elif policy.news[cell]:
                 policy.reads.append(partitions[len(found)] << 32 | hashed)
             found.append(record)
         self.hits = hits
         return found
 
-    def _sample(self, partition: int, key: bytes, hits: int) -> int:
-        """Keep a key as a sample; return the number of the hit that is sampled next."""
-        self.sampled_keys.append((partition, key))
+    def _sample(self, partition: int, key: bytes, hits: int, for_client: bool) -> int:
+        """Keep a client's key as a sample; return the number of the hit that is sampled next."""
+        if for_client:
+            self.sampled_keys.append((partition, key))
         self._next_sample = hits + 1 + int(self.store.random.random() * READ_SAMPLE_SPAN)
         return self._next_sample
 

@@ -31,6 +31,9 @@ CHECKS_LIMIT: Final = 32
 REST_S: Final = 5.0
 """A key is checked at most once in each such period, and not this soon after a write, which went to all owners."""
 
+SHORT_REST_S: Final = 1.0
+"""The period while few keys are in use. A full store can evict a restored key again within seconds."""
+
 _EARNED: Final = 8
 """Further reads for each one that found a missing copy."""
 
@@ -51,7 +54,7 @@ class KeysInUse:
     checked: int = 0
     _budget: float = 0.0
     _ticked_s: float = 0.0
-    _rest_until_s: float = 0.0
+    _rest_began_s: float = 0.0
     _resting: set[bytes] = field(default_factory=set)
 
     def tick(self) -> None:
@@ -63,8 +66,8 @@ class KeysInUse:
             return
         self._budget = min(CHECKS_LIMIT, self._budget + (now_s - self._ticked_s) * CHECKS_PER_S)
         self._ticked_s = now_s
-        if now_s >= self._rest_until_s:
-            self._rest_until_s, self._resting = now_s + REST_S, set()
+        if now_s >= self._rest_began_s + self._rest_s():
+            self._rest_began_s, self._resting = now_s, set()
         while self.sampled and self._budget >= 1:
             self._check(*self.sampled.popleft())
 
@@ -79,11 +82,14 @@ class KeysInUse:
         """Return counters."""
         return {"checked": self.checked}
 
+    def _rest_s(self) -> float:
+        return SHORT_REST_S if len(self._resting) < CHECKS_PER_S else REST_S
+
     def _check(self, partition: int, key: bytes) -> None:
         route, held = self.cluster.routes.route(partition), self.reader.local.store.peek(partition, key)
         if held is None or key in self._resting or not (route.complete and route.sources):
             return
-        if self.turn.now_ms - (packed.time_of(held) >> 16) < REST_S * 1000:
+        if self.turn.now_ms - (packed.time_of(held) >> 16) < self._rest_s() * 1000:
             return
         self._resting.add(key)
         self._budget -= 1

@@ -228,7 +228,7 @@ class ReadOperation:
             if hinted is not None and (self.level in STRICT_LEVELS or packed.is_partial(hinted)):
                 return [packed.strip_local(hinted)]  # a fallback node's data does not count
             return hinted or False
-        record = local.store.get(self.partition, self.key, self.turn.now_ms)
+        record = local.store.get(self.partition, self.key, self.turn.now_ms, self._is_for_client())
         if not route.complete:
             return False if record is None else local.incomplete_answer(self.partition, record)
         return record if record is not None else absence(local.store, self.partition, self.key)
@@ -435,10 +435,13 @@ class ReadOperation:
 
     def _is_confirmed_hit(self, record: bytes) -> bool:
         """Exports and anti-entropy read keys that nobody uses, and must not undo their eviction."""
-        is_used = self.flags & FLAG_IN_USE or (self.connection != NOBODY and not self.flags & FLAG_RECORD)
+        is_used = self.flags & FLAG_IN_USE or self._is_for_client()
         if not is_used or self.cluster.version < CONFIRMED_REPAIR_VERSION or packed.is_partial(record):
             return False
         return self._has_majority(packed.time_of(record)) and read(record, self.turn.now_ms).found
+
+    def _is_for_client(self) -> bool:
+        return self.connection != NOBODY and not self.flags & FLAG_RECORD
 
     def _fill(self, unfilled: list[Target]) -> None:
         """Send the merged record to owners without waiting for them."""

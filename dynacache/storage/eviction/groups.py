@@ -27,6 +27,7 @@ from dynacache.storage.walks import advance
 
 _LEAST_REST: Final = 0.05
 _GROUP_CELLS_PART: Final = 16
+_READMITTED_USES: Final = 3
 _MOVE_COST: Final = 3
 
 
@@ -218,6 +219,13 @@ class Groups:
     def touch(self, prefix: bytes, hashes: Iterable[int]) -> None:
         """Count a use of a group's keys that were read on another replica."""
         self._named.get(prefix, self._default).policy.touch(hashes)
+
+    def readmit(self, shard: int, key: bytes) -> None:
+        """Treat an entry as one that has returned after its eviction and is popular, even if it left no ghost."""
+        policy, entry, hashed = self.policy_of(key), self.live.find(shard, key), key_hash(key)
+        if entry is not None and entry[0].queue is policy.small:
+            self.live.move(entry, policy.main)
+        policy.touch([hashed] * _READMITTED_USES)
 
     @property
     def is_moving(self) -> bool:

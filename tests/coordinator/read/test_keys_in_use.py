@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.coordinator.read.keys_in_use import CHECKS_LIMIT, CHECKS_PER_S, REST_S
+from dynacache.coordinator.read.keys_in_use import CHECKS_LIMIT, CHECKS_PER_S, SHORT_REST_S
 from dynacache.coordinator.watermarks import BELOW_WATERMARK
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
@@ -90,8 +90,17 @@ def test_background_reads_are_few_while_nothing_is_missing_and_none_before_any_e
 def test_one_key_is_checked_once_in_a_while():
     cluster = without_copies()
     cluster.nodes["n1"].cluster.is_evicting = True
-    read_at_one(cluster, [KEY] * 20, REST_S - 1)
+    read_at_one(cluster, [KEY] * 20, SHORT_REST_S * 0.8)
     assert 1 <= cluster.nodes["n1"].statistics()["in_use_checked"] <= 2
+
+
+def test_a_key_in_use_that_is_evicted_again_is_back_within_two_seconds():
+    cluster = without_copies()
+    cluster.nodes["n1"].cluster.is_evicting = True
+    for _ in range(3):
+        assert cluster.nodes["n3"].engine.evictor.evict_one()
+        read_at_one(cluster, [KEY] * 20, 1.5)
+        assert cluster.holders(KEY) == ["n1", "n2", "n3"]
 
 
 def test_an_export_restores_nothing():
@@ -154,3 +163,14 @@ def test_a_replica_that_all_other_owners_abstain_on_is_evicted():
     cluster = without_copies("n2", "n3")
     assert cluster.ask("n1", [GET, KEY, Level.QUORUM])[0] == MISS
     assert cluster.holders(KEY) == []
+
+
+def test_exports_and_the_reads_of_peers_do_not_make_a_key_count_as_in_use():
+    cluster = without_copies("n3")
+    for node in cluster.nodes.values():
+        node.cluster.is_evicting = True
+    for _ in range(20):
+        cluster.ask("n1", [GET, KEY, Level.ALL, 0, FLAG_RECORD])
+    cluster.run(1.0)
+    assert [node.statistics()["in_use_checked"] for node in cluster.nodes.values()] == [0, 0, 0]
+    assert cluster.holders(KEY) == ["n1", "n2"]
