@@ -239,7 +239,7 @@ class Table:
         queue, done = segment.queue, 0
         if queue.head is segment:
             self.log.seal(queue)
-        while done < budget and self._segments[segment.number] is segment:
+        while done < budget and self.log.segments[segment.number] is segment:
             entry = segment.first()
             self.move(entry, queue)
             done += 1 + (entry[4] >> WORK_BYTES_LOG)
