@@ -7,6 +7,7 @@ neither and ignores both. Passing the cluster version on lets a node restart whi
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from dynacache.errors import ProtocolError
 from dynacache.types import NodeId
 from dynacache.wire.messages import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 
@@ -22,7 +23,7 @@ class PeerVersions:
     def announced(self, peer: NodeId, supported: int = 1, cluster: int = 1) -> None:
         """Record a peer's announcement."""
         if type(supported) is not int or type(cluster) is not int:
-            raise TypeError("protocol versions are whole numbers")
+            raise ProtocolError("protocol versions are whole numbers")
         self._supported[peer] = supported
         self._assumed = max(self._assumed, cluster)
 

@@ -31,7 +31,7 @@ def _through_the_second() -> Scenario:
 
 def _evicted_by_the_first() -> Scenario:
     """The first owner of some hot keys is short of memory for a moment, and the others keep them."""
-    script = Script.of(storage_limit_bytes=2_000_000, partition_count=16)
+    script = Script.of(storage_limit_bytes=2_000_000, partition_count=16, hot_keys=12)
     owners = script.owners()
     for index, key in enumerate(script.keys_of(owners, 12)):
         script.set(0.2 + index / 20, key=key, size=40_000)
@@ -67,7 +67,7 @@ def _no_failures(original: Callable[..., bool]) -> Callable[..., bool]:
 
 def _bulk_without_a_quorum() -> Scenario:
     """The coordinator reaches no other owner, and refuses the write."""
-    script = Script.of()
+    script = Script.of(many_share=0.5)
     first, *_ = script.owners()
     script.part(1.0, 9.0, [first])
     script.disconnect(1.1, first)

@@ -62,7 +62,8 @@ class VirtualClient(Client):
         def nodes():
             return [endpoint(name) for name in self.fake.nodes]
 
-        return SimpleNamespace(owners_of=owners_of, nodes=nodes, router=self._pool.router, group=self._pool.group)
+        pool = self._pool
+        return SimpleNamespace(owners_of=owners_of, nodes=nodes, router=pool.router, group=pool.group, bulk=pool.bulk)
 
     def run(self, calls):
         fake, rids = self.fake, {}

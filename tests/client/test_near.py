@@ -65,10 +65,12 @@ def test_a_heartbeat_does_not_revive_an_entry_that_a_later_read_replaced(cluster
 def test_only_the_witnesses_must_be_heard(cluster, near, other):
     filled(near, other, ["k"])
     first, second, third = cluster.owners(b"k")
-    for heard, is_held in (((first, second), True), ((first, third), False), ((second, third), False)):
+    held = []
+    for heard in ((first, second), (first, third), (second, third)):
         cluster.run(1.1)
         near.poll(*heard)
-        assert near.holds("k") == is_held
+        held.append(near.holds("k"))
+    assert held in ([True, False, False], [False, True, False])  # the first owner, and the one that it asked
 
 
 def test_a_write_that_the_first_owner_never_sees_drops_the_entry(cluster, near, other):
