@@ -15,7 +15,7 @@ from dynacache.coordinator.dispatch.gate import Gate
 from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.replica import Replica
 from dynacache.coordinator.turn import Turn
-from dynacache.errors import DynacacheError, NotReady, ProtocolError
+from dynacache.errors import NotReady, ProtocolError
 from dynacache.events import Close, ConnectionId, Message
 from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.node.lag import LagWatch
@@ -56,7 +56,7 @@ from dynacache.wire.messages import (
     WRITE,
     WRITE_ACK,
 )
-from dynacache.wire.peer_shapes import are_messages, has_shape
+from dynacache.wire.peer_shapes import are_messages, has_shape, is_malformed
 
 
 @dataclass(eq=False, slots=True)
@@ -125,16 +125,16 @@ class PeerMessages:
                 passed = self.screen.filter(connection, peer.node_id, message) if is_screened else message
                 if passed is not None:
                     handler(connection, peer, passed, now)
-            except DynacacheError as error:
+            except Exception as error:
+                if not is_malformed(message[0], error):
+                    self.turn.report_bug(error, peer=peer.node_id, kind=str(message[0]))
+                    self.turn.effects.others.append(Close(connection, "an internal error"))
+                    return
                 self.turn.counters.malformed_messages += 1
                 self.turn.note(
                     "message.malformed", "warning", peer=peer.node_id, kind=str(message[0]), reason=str(error)
                 )
                 self.turn.effects.others.append(Close(connection, "a malformed message"))
-                return
-            except Exception as error:
-                self.turn.report_bug(error, peer=peer.node_id, kind=str(message[0]))
-                self.turn.effects.others.append(Close(connection, "an internal error"))
                 return
 
     def _write(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:

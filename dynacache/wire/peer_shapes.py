@@ -7,6 +7,7 @@ the handler, so that a later release can append some.
 from types import NoneType
 from typing import Any, Final
 
+from dynacache.errors import DynacacheError
 from dynacache.wire import messages as kinds
 
 _HEAD: Final = (int, int)
@@ -33,6 +34,14 @@ _ROWS: Final[dict[int, tuple[int, tuple[Any, ...]]]] = {
     kinds.TOUCHED: (4, (*_REQUEST, list)),
 }
 _OTHER: Final[tuple[int, tuple[Any, ...]]] = (2, _HEAD)
+_CHECKED_IN_FULL: Final = frozenset({kinds.WRITE, kinds.READ, kinds.FORWARD})
+"""The handlers of other kinds find a wrong nested field only by failing to unpack it."""
+
+
+def is_malformed(kind: Any, error: Exception) -> bool:
+    """Return whether an error in handling a peer's message is taken for a fault of the message, not for a bug."""
+    unpacking = (LookupError, TypeError, ValueError, ArithmeticError, AttributeError)
+    return isinstance(error, DynacacheError) or (kind not in _CHECKED_IN_FULL and isinstance(error, unpacking))
 
 
 def has_shape(message: Any) -> bool:

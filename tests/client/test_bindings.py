@@ -63,7 +63,7 @@ def threads(cache: dynacache.Client, users: dynacache.BackedCache[int, str]) -> 
     assert_type(users.get(7), str | None)
     users.set(7, 7)  # type: ignore[arg-type]
     cache.get("k", ttl=1)  # type: ignore[call-arg]
-    cache.atomic().get("k")  # type: ignore[attr-defined]
+    cache.atomic().scan("k")  # type: ignore[attr-defined]
 
 async def tasks(cache: dynacache.AsyncClient, users: dynacache.AsyncBackedCache[int, str]) -> None:
     assert_type(await cache.set("k", 1), dynacache.Written)

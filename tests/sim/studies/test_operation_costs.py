@@ -46,7 +46,8 @@ def test_a_batch_shares_turns_and_messages() -> None:
 @pytest.mark.parametrize("nodes", [4, 12])
 def test_an_operation_concerns_its_owners_alone(nodes: int) -> None:
     other, five = costs(nodes=nodes).write, costs(nodes=5).write  # only held acknowledgements group differently
-    assert (other.turns, other.messages) == pytest.approx((five.turns, five.messages), abs=0.25)
+    assert other.turns == pytest.approx(five.turns, abs=0.25)
+    assert 3.0 <= other.messages <= 4.0  # two writes, one prompt acknowledgement, and at most one more
     assert other.peer_bytes == pytest.approx(five.peer_bytes, rel=0.01)
 
 
