@@ -271,7 +271,7 @@ class Ghosts:
         self._toggle(shard, ghost, later is not None)
         if later is not None:
             self.note_forgotten(shard, later, now_s)
-        if later is not ghost and not ghost[2] & DELETED:  # by now it would have expired, had there been room for it
+        if later != ghost and not ghost[2] & DELETED:  # by now it would have expired, had there been room for it
             self.gone_keys.add_numbers([ghost[0]], MissReason.EXPIRED)
 
     def _forget_oldest(self, shard: int, part: int, held: GhostShard, now_s: int) -> int:
