@@ -9,7 +9,7 @@ from dynacache.backup.archive import Archive
 from dynacache.backup.cluster import Cluster
 from dynacache.backup.format import Manifest
 from dynacache.backup.loader import Loader
-from dynacache.errors import InvalidRequest, RequestError
+from dynacache.errors import InvalidRequest, Overloaded, RequestError
 from dynacache.formatting import format_timestamp
 from dynacache.namespaces.settings import DEFAULTS
 
@@ -98,8 +98,18 @@ class Restore:
             else:
                 wanted["colocated"] = True
         try:
-            namespace.configure(wanted, version=current["version"])
+            self._set(name, wanted, current["version"])
         except RequestError as error:
             raise type(error)(f"{shown}: cannot restore its settings, so no key was restored: {error}") from error
         self.configured.append(name)
         return not current["is_set"]
+
+    def _set(self, name: str, settings: dict[str, Any], version: int) -> None:
+        """Write settings. Some must wait until the nodes have removed the keys of a dropped namespace."""
+        while True:
+            try:
+                self.cluster.client.namespace(name).configure(settings, version=version)
+            except Overloaded as error:
+                self.cluster.failed(error)
+            else:
+                return self.cluster.succeeded()

@@ -4,16 +4,20 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas
+from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import LAYOUTS, prefix
 from dynacache.node.members import Members
 from dynacache.node.questions import Questions
 from dynacache.storage.engine import Engine
+from dynacache.wire.epoch_names import FLUSH
 from dynacache.wire.messages import HOLDS, PAXOS_REPLY
 
 TIMEOUT_MS: Final = 800
 """Less than a client's first attempt, so that it gets the reason for a failure."""
+
+_SWEEPING: Final = 2
+"""The answer of a node whose keys may all have been flushed, but are not removed yet. The others are booleans."""
 
 _Finished = Callable[[DynacacheError | None], None]
 
@@ -29,7 +33,13 @@ class _Survey:
     error: DynacacheError | None = None
 
     def answered(self, message: Message) -> None:
-        self.count(self.refusal if message[3] else None)
+        self.take(message[3])
+
+    def take(self, holds: int) -> None:
+        if holds == _SWEEPING:
+            self.count(Overloaded(f"{self.subject} needs an empty namespace; flushed keys are still being removed"))
+        else:
+            self.count(self.refusal if holds else None)
 
     def failed(self) -> None:
         self.count(NotEnoughReplicas(f"{self.subject} needs every member to be up, but one did not answer"))
@@ -70,14 +80,18 @@ class Emptiness:
         for peer in peers:
             self.questions.ask(peer, HOLDS, (name,), survey, TIMEOUT_MS)
         also(survey.count)
-        survey.count(refusal if self._holds(name) else None)
+        survey.take(self._holds(name))
 
     def serve(self, connection: ConnectionId, message: Message) -> None:
         """Answer a peer."""
         turn = self.members.turn
         turn.effects.send(connection, (PAXOS_REPLY, message[1], turn.clock.last, self._holds(message[3])))
 
-    def _holds(self, name: str) -> bool:
-        census = self.engine.store.census
+    def _holds(self, name: str) -> int:
+        census, invalidation = self.engine.store.census, self.engine.invalidation
         tenants = [tenant for layout in LAYOUTS | {0} if (tenant := census.tenants.get(prefix(name, layout)))]
-        return any(tenant.entries for tenant in tenants or [census.other])
+        holds = any(tenant.entries for tenant in tenants or [census.other])
+        if holds and invalidation.unswept and invalidation.epochs.get(FLUSH, name.encode()):
+            invalidation.hurry()
+            return _SWEEPING
+        return holds

@@ -195,5 +195,5 @@ class Strong:
 def _holds_data(name: str) -> InvalidRequest:
     return InvalidRequest(
         f"mode: namespace {name} holds data, so its mode cannot be changed to or from strong; use a new namespace, or"
-        " drop this one and wait until `namespaces show` reports no entries"
+        " drop this one"
     )

@@ -6,7 +6,7 @@ from dynacache.client.endpoints import Endpoint
 from dynacache.client.routing import Router
 from dynacache.client.scanning import ScanWalk, selection
 from dynacache.cluster.placement import partitions
-from dynacache.errors import InvalidRequest, NotEnoughReplicas
+from dynacache.errors import InvalidRequest, NotEnoughReplicas, Overloaded
 from dynacache.namespaces import names
 from dynacache.namespaces.names import prefix, qualify
 from dynacache.node import cluster_version
@@ -116,6 +116,17 @@ def test_the_setting_changes_only_while_the_namespace_is_empty():
         assert found(cluster) == []
         cluster.run(11.0)
         assert configure(cluster, colocated=colocated)[2]["settings"]["colocated"] is colocated
+
+
+@pytest.mark.parametrize("change", [{"colocated": True}, {"mode": "strong"}])
+def test_flushed_keys_only_delay_the_change(change):
+    cluster = started()
+    for _ in range(2):  # the sweep rests after the first flush
+        write(cluster)
+        assert cluster.ask("n2", [INVALIDATE, ord("f"), b"1", b"", 0, 0], 0.5)[0] == DONE
+    refusal = configure(cluster, **change)
+    assert (refusal[2], "still being removed" in refusal[3]) == (Overloaded.code, True)
+    assert configure(cluster, **change)[0] == REPORTED
 
 
 def test_refusals_name_their_cause():

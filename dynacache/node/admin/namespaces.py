@@ -97,7 +97,7 @@ class NamespaceAdmin:
     def _before_colocating(self, name: str, finished: Callable[[DynacacheError | None], None]) -> None:
         refusal = InvalidRequest(
             f"colocated: namespace {name} holds data, and this setting changes only while it is empty; use a new"
-            " namespace, or flush this one and wait until `namespaces show` reports no entries"
+            " namespace, or flush this one"
         )
         self.strong.emptiness.check(name, "colocated: this setting", _COLOCATION_VERSION, refusal, finished)
 
