@@ -10,7 +10,7 @@ process ends with code 0, or with a DynacacheError's code and message. A traceba
 import resource
 import signal
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from typing import Final, Protocol
@@ -129,6 +129,8 @@ class Server:
     services: list[Service] = attrs.field(factory=list, init=False)
     is_pinned: Callable[[int, bytes], bool] | None = attrs.field(default=None, init=False)
     """Set by the Redis listener, for the node's gate."""
+    unrouted: Container[int] = attrs.field(default=frozenset(), init=False)
+    """The connections of the HTTP listener, likewise."""
     monitor: Monitor = attrs.field(init=False)
     _reloader: Reloader = attrs.field(init=False)
     disk: Disk | None = attrs.field(default=None, init=False)
@@ -299,7 +301,7 @@ class Server:
         self.access.apply()
         hello = _Hello(self.bootstrap, self.access)
         self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random())
-        node.gate.is_pinned = self.is_pinned
+        node.gate.is_pinned, node.gate.plain.unrouted = self.is_pinned, self.unrouted
         self.loop.replace_core(disk or node)
         self.monitor.watch(node)
         self.loop.admission.estimate = ReplySizes(node.cluster, node.engine, node.namespaces).estimate

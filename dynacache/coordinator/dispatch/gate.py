@@ -124,7 +124,7 @@ class Gate:
         self.coalescer = Coalescer(self.updater, self.forwarder, self._read_one)
         self.plain = PlainPath(
             self.cluster, self.namespaces, self.key_order, self.reader, self.writer, self._parsed, self._placed,
-            self._forward,
+            self._forward, self.forwarder.earlier_owners,
         )  # fmt: skip
         self.writer.forward_again = self._forward_again
         many = ManyWriter(self.cluster, self.writer.in_flight, self.key_order, self.plain, self.serve)
@@ -253,7 +253,7 @@ class Gate:
         request = self._parsed(placed, reading, namespace)
         partition = partition_of_key(request.key, self.cluster.partition_shift)
         route = self.cluster.routes.route(partition)
-        is_exclusive = not reading and needs_first_owner(request)
+        is_exclusive = (not reading and needs_first_owner(request)) or connection in self.plain.unrouted
         is_exclusive = is_exclusive or (self.is_pinned is not None and self.is_pinned(connection, message[2]))
         if request.lease is not None and route.coordinates:
             request, is_elsewhere = self._with_lease(request, partition, hops)

@@ -5,7 +5,7 @@ kept. Only the fields that differ from request to request are checked here, and 
 general path, which names the error.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Final
@@ -59,6 +59,9 @@ class PlainPath:
     parse: Callable[[Message, bool, NamespaceSettings], Request]
     place: Callable[[Message, NamespaceSettings, int], Message]
     forward: Callable[[ConnectionId, Message, bytes, int, int], None]
+    earlier_owners: Callable[[int, int], list[ConnectionId]]
+    unrouted: Container[ConnectionId] = frozenset()
+    """Connections whose requests go to the key's first owner, so that they see writes made through any node."""
     _plans: dict[tuple[object, ...], Plan] = field(default_factory=dict)
 
     def serve(self, connection: ConnectionId, message: Message, hops: int) -> bool:
@@ -101,7 +104,7 @@ class PlainPath:
         level, timeout_ms, is_described, _ = plan
         if cluster.is_lagging and level == _ONE:
             level = _QUORUM
-        if not route.coordinates:
+        if not route.coordinates or (connection in self.unrouted and self.earlier_owners(partition, hops)):
             self.forward(connection, message, key, timeout_ms, hops)
         elif (
             self.reader.fetch(connection, rid, key, partition, route, level, timeout_ms)
@@ -140,7 +143,11 @@ class PlainPath:
             ttl_ms = namespace.lifetime_ms(ttl_ms)
         if flags & SLIDING and not ttl_ms:
             return False
-        if not route.coordinates:
+        if not route.coordinates or (
+            connection in self.unrouted
+            and (level == _ONE or self.cluster.version < 3)  # otherwise it waits for the first owner
+            and self.earlier_owners(partition, hops)
+        ):
             self.forward(connection, message, key, timeout_ms, hops)
             return True
         if count > _TAGS and message[_TAGS]:

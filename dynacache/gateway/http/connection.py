@@ -21,12 +21,10 @@ from dynacache.gateway.http.messages import Request, Response, bare_response, pi
 from dynacache.gateway.http.parser import HEAD_LIMIT_BYTES, SLICE_BYTES, Parser
 from dynacache.gateway.http.problems import Problem, problem_of
 from dynacache.gateway.http.shortcuts import Started, usual_response
-from dynacache.gateway.resp.routing import LARGE_BYTES, Pins
 from dynacache.security.tls.session import HANDSHAKE_BYTE
 from dynacache.server.connections import Connection
 from dynacache.server.tls_stream import HANDSHAKE_LIMIT_BYTES
-from dynacache.wire.messages import MISS, SET
-from dynacache.wire.requests import field_of
+from dynacache.wire.messages import MISS
 
 _IDLE: Final = 0
 _BODY: Final = 1
@@ -47,7 +45,6 @@ class Owner(Protocol):
     """What connections share."""
 
     gateway: Gateway
-    pins: Pins
     strangers: dict["HttpConnection", None]
     """Those that have not sent a credential yet, oldest first."""
 
@@ -360,10 +357,8 @@ class HttpConnection:
         if request.is_complete and request.keeps_alive and self._takes_shortcuts:
             started = self._gateway.shortcuts.start(request)
             if started is not None:
-                message, pins = started[2], self._owner.pins
+                message = started[2]
                 message[1] = self._last_id = self._last_id + 1
-                if pins.last_until_s > now_s or (request.body and len(message[4]) > LARGE_BYTES):
-                    self._pin(message, now_s)
                 self._started, self._started_s, self._state = started, now_s, _REPLIES
                 self._outgoing.append(message)
                 if self._is_screened:
@@ -379,14 +374,6 @@ class HttpConnection:
 
     def _trust(self) -> None:
         self._owner.strangers.pop(self, None)
-
-    def _pin(self, message: list[Any], now_s: float) -> None:
-        """Let a client read its own writes. This node applies an unconditional set itself, unless the key is pinned."""
-        pins = self._owner.pins
-        pins.now_s = now_s
-        is_local = message[0] == SET and not field_of(message, "condition") and len(message[4]) <= LARGE_BYTES
-        if not is_local or pins.has(message[2]):
-            pins.route(message)
 
     def _fall_back(self, started: Started, reply: Message) -> None:
         request = self._request
@@ -435,11 +422,10 @@ class HttpConnection:
         self._server.log.write(Note("http.failed", {"traceback": "".join(traceback.format_exception(error))}, "error"))
 
     def _submit(self, calls: list[Call[Any]]) -> None:
-        self._state, now_s = _REPLIES, monotonic_now()
+        self._state = _REPLIES
         for call in calls:
             call.message[1] = self._last_id = self._last_id + 1
             self._calls[self._last_id] = call
-            self._pin(call.message, now_s)
             self._outgoing.append(call.message)
 
     def _release(self) -> None:

@@ -15,7 +15,6 @@ from dynacache.gateway.http.connection import HttpConnection
 from dynacache.gateway.http.endpoints import BUFFERED_BODIES, Buffers, Gateway
 from dynacache.gateway.http.problems import Problem
 from dynacache.gateway.http.shortcuts import Shortcuts
-from dynacache.gateway.resp.routing import Pins
 from dynacache.gateway.security import local_client
 from dynacache.parsing import format_address
 from dynacache.server.listener import Listener, bind_stream
@@ -42,16 +41,12 @@ class HttpService:
         client.requests.codec = CODEC
         buffers = Buffers(BUFFERED_BODIES * config.http.body_limit_bytes)
         self.gateway = Gateway(server, client, buffers, Shortcuts(server))
-        self.pins = Pins()
         self.strangers: dict[HttpConnection, None] = {}
         self._connections: dict[int, HttpConnection] = {}
         self._ready: dict[HttpConnection, None] = {}
         self._date, self._date_until_s = b"", 0.0
         self._nursery: trio.Nursery | None = None
-        is_pinned = server.is_pinned or (lambda *_: False)
-        server.is_pinned = lambda number, key: (
-            self.pins.has(key) if number in self._connections else is_pinned(number, key)
-        )
+        server.unrouted = self._connections
         scheme = "http" if server.access.tls is None else "https"
         server.log.write(Note("http.listening", {"url": f"{scheme}://{format_address(*self.address)}/"}))
 

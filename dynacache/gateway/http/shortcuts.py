@@ -104,8 +104,6 @@ class Shortcuts:
         if len(repr(request.shape)) <= _SHAPE_LIMIT_BYTES:
             if len(self._by_shape) >= SHAPES_LIMIT:
                 self._by_shape.clear()
-            while message[-1] is None:  # the long form of a pinned key
-                message.pop()
             if message[0] == SET:
                 message[3:5] = message[3] & PAYLOAD_SLIDING, b""
             settings, content_type = self._settings(requests), request.headers.get("content-type", "")
