@@ -41,11 +41,13 @@ class Exemption(enum.StrEnum):
     SECOND_LOADER = "second loader"
     SHARED_LEASE = "shared lease"
     HIDDEN_DELETE = "hidden delete"
+    RECENT_START = "recent start"
     UNREACHABLE_MEMBER = "unreachable member"
     SLOW_DETECTOR = "slow detector"
     LOWERED_LIMIT = "lowered limit"
     NEW_SHARE = "new share"
     TOUCH = "touch"
+    ABSENT_KEY = "absent key"
     NEW_CLUSTER = "new cluster"
     EVENTS_OFF = "events off"
 

@@ -20,7 +20,9 @@ from .exemptions import Exemption, exempt
 from .ordering import named
 
 _DOUBT_S = 1.0
-"""After its clock jumps, a node that no peer answers expires nothing for this long."""
+"""After its clock jumps, a node that has links to peers waits this long for their answers."""
+_SILENCE_S = 2.0
+"""A node that reaches a peer gets its time within this."""
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -107,7 +109,8 @@ def _too_early(case: Case) -> list[Violation]:
 def _believed_unanswered(evidence: Evidence, event: StoreEvent, ahead_s: float) -> bool:
     """Return whether the clock of an event's node had jumped ahead by so much, and no peer had answered it since.
 
-    A process that starts after the jump cannot notice it, so it believes the clock until most peers answer.
+    A node that can reach no peer believes the clock at once. A process that starts after the jump cannot notice it, so
+    it believes the clock until most peers answer.
     """
     answers = evidence.clock_answers.get(event.node_id, ())
     jumped_s, doubt_s, needed = None, 0.0, 1
@@ -118,9 +121,13 @@ def _believed_unanswered(evidence: Evidence, event: StoreEvent, ahead_s: float) 
             jumped_s, doubt_s, needed = machine.at_s, 0.0, (evidence.options.nodes - 1) // 2 + 1
         elif machine.kind == "clock" and machine.detail["offset_ms"] >= ahead_s * 1000:
             jumped_s, doubt_s, needed = machine.at_s, _DOUBT_S, 1
-    if jumped_s is None or event.at_s < jumped_s + doubt_s:
+    if jumped_s is None:
         return False
-    return sum(jumped_s <= answer_s <= event.at_s for answer_s in answers) < needed
+    since_s = [answer_s - jumped_s for answer_s in answers]
+    is_linked = any(-_SILENCE_S <= each < 0 for each in since_s) and any(0 <= each <= doubt_s for each in since_s)
+    if is_linked and event.at_s < jumped_s + doubt_s:
+        return False
+    return sum(0 <= each <= event.at_s - jumped_s for each in since_s) < needed
 
 
 def _reads(case: Case) -> list[Violation]:

@@ -17,6 +17,9 @@ from .exemptions import Exemption, exempt
 QUIET_S = 45.0
 """After this long without any fault a verdict rests on nothing but the protocol."""
 
+_BIRTH_S = 1.0
+"""A founder that serves this soon after the first one has answered every probe."""
+
 _HARMLESS_TO_OTHERS = frozenset(
     {"crash", "stop", "join", "memory", "leave", "remove", "wipe", "repair_now", "disk_damage"}
 )
@@ -90,31 +93,34 @@ def _is_up(up: dict[str, list[_Span]], node_id: str, begin_s: float, end_s: floa
     return any(span.begin_s <= begin_s and end_s <= span.end_s for span in up.get(node_id, []))
 
 
+def _is_false(up: dict[str, list[_Span]], trouble: list[_Span], node_id: str, begin_s: float, at_s: float) -> bool:
+    """Return whether a verdict on a node is wrong, and nothing since ``begin_s`` explains it."""
+    if not _is_up(up, node_id, at_s, at_s):
+        return False
+    born_s = min(spans[0].begin_s for spans in up.values()) + _BIRTH_S
+    was_down = not _is_up(up, node_id, max(begin_s, born_s), at_s)
+    return not (
+        exempt("I8", Exemption.RECENT_START, was_down) or _excused(Exemption.UNREACHABLE_MEMBER, trouble, begin_s, at_s)
+    )
+
+
 def _removed(evidence: Evidence, up: dict[str, list[_Span]], trouble: list[_Span]) -> list[Violation]:
     """A member that was cut off or stood still is rightly removed in the end, though its process is up."""
-    found = []
     window_s = QUIET_S + evidence.options.auto_remove_after_s
-    for event in evidence.tables:
-        begin_s = event.at_s - window_s
-        for node_id, state, _, _ in event.members:
-            is_wrong = state == MemberState.REMOVED and _is_up(up, node_id, begin_s, event.at_s)
-            if is_wrong and not _excused(Exemption.UNREACHABLE_MEMBER, trouble, begin_s, event.at_s):
-                text = f"{event.node_id} took {node_id} for removed, which was up and well"
-                found.append(Violation("I8", None, text, (event.sequence,)))
-    return found
+    return [
+        Violation("I8", None, f"{event.node_id} took {node_id} for removed, which was up and well", (event.sequence,))
+        for event in evidence.tables
+        for node_id, state, _, _ in event.members
+        if state == MemberState.REMOVED and _is_false(up, trouble, node_id, event.at_s - window_s, event.at_s)
+    ]
 
 
 def _false_verdicts(evidence: Evidence, up: dict[str, list[_Span]], trouble: list[_Span]) -> list[Violation]:
-    found = []
-    for event in evidence.membership:
-        if event.state != "dead":
-            continue
-        begin_s = event.at_s - QUIET_S
-        well = _is_up(up, event.subject, begin_s, event.at_s) and _is_up(up, event.observer, begin_s, event.at_s)
-        if well and not _excused(Exemption.UNREACHABLE_MEMBER, trouble, begin_s, event.at_s):
-            text = f"{event.observer} held {event.subject} dead, which had been well for {QUIET_S:.0f} s"
-            found.append(Violation("I8", None, text, (event.sequence,)))
-    return found
+    return [
+        Violation("I8", None, f"{event.observer} held {event.subject} dead, which was up and well", (event.sequence,))
+        for event in evidence.membership
+        if event.state == "dead" and _is_false(up, trouble, event.subject, event.at_s - QUIET_S, event.at_s)
+    ]
 
 
 def _unnoticed(evidence: Evidence, up: dict[str, list[_Span]], trouble: list[_Span]) -> list[Violation]:

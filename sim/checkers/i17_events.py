@@ -1,7 +1,8 @@
 """I17: a subscriber receives each event once and in order, or a notice of its loss.
 
 Every event of a node stands for a version that it minted, or an entry that it dropped, at that moment. While the node
-has subscribers, every set and every delete of a value makes one. On a calm cluster only one node reports an expiry.
+has subscribers, every set and every delete of a value makes one, also if a later write of its transaction replaces it.
+On a calm cluster only one node reports an expiry.
 
 What a subscriber receives from a node is what happened there since it subscribed, apart from the losses that it was
 told of. The check tracks the positions at which the subscriber may stand in the node's events. An event advances each
@@ -30,6 +31,7 @@ from .ordering import may_be_late
 _Moment = tuple[str, bytes, float]
 """A node, a key, a virtual second."""
 _FOREVER = 1 << 62
+_WRITES = (KeyChange.SET, KeyChange.DELETE)
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -63,19 +65,19 @@ def _out_of_order(evidence: Evidence) -> list[Violation]:
 def _made_up(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
     """Yield each event without a cause."""
     causes: dict[int, Counter[_Moment]] = {change: Counter() for change in KeyChange}
+    unstored: Counter[_Moment] = Counter()
     for mint in case.ledger.mints.values():
         change = KeyChange.DELETE if mint.version.kind == TOMBSTONE else KeyChange.SET
         causes[change][_moment(mint.event)] += 1
-        for either in (KeyChange.SET, KeyChange.DELETE):
-            causes[either][_moment(mint.event)] += _unstored(mint)
+        unstored[_moment(mint.event)] += _unstored(mint)
     for event in case.evidence.store_events:
         if not event.place and (event.cause is StoreCause.EXPIRE or _replaces_expired(event)):
             causes[KeyChange.EXPIRE][_moment(event)] += 1
         elif not event.place and event.cause is StoreCause.EVICT:
             causes[KeyChange.EVICT][_moment(event)] += 1
     for each in happened:
-        left = causes[each.change]
         moment = (each.node_id, each.key, each.at_s)
+        left = unstored if each.change in _WRITES and not causes[each.change][moment] else causes[each.change]
         left[moment] -= 1
         if left[moment] < 0:
             text = f"{each.node_id} had an event ({_name(each.change)}) at {each.at_s:.3f} s for nothing that happened"
@@ -98,21 +100,24 @@ def _replaces_expired(event: StoreEvent) -> bool:
 
 
 def _untold(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
-    """Yield each version that was minted while its node had subscribers, and that made no event."""
+    """Yield each version that was minted while its node had subscribers, and lacks the event of one of its writes."""
     told = Counter((each.node_id, each.key, each.at_s, each.change) for each in happened)
     listening = _listening(case.evidence)
     for mint in case.ledger.mints.values():
         event = mint.event
         spans = listening.get((event.node_id, event.incarnation), [])
-        if not any(begin < event.sequence < end for begin, end in spans):
+        if mint.is_rewrite or not any(begin < event.sequence < end for begin, end in spans):
             continue
         change = KeyChange.DELETE if mint.version.kind == TOMBSTONE else KeyChange.SET
-        if told[(*_moment(event), change)] or (change is KeyChange.DELETE and not _found(case, mint)):
+        if told[(*_moment(event), change)]:
+            writes = 1 + (_unstored(mint) if event.before is not None and mint.superseded else 0)
+            if sum(told[(*_moment(event), each)] for each in _WRITES) >= writes:
+                continue
+        elif exempt("I17", Exemption.ABSENT_KEY, change is KeyChange.DELETE and not _found(case, mint)):
             continue
-        if mint.is_rewrite or exempt("I17", Exemption.TOUCH, _touched(case, mint)):
-            continue
-        text = f"{event.node_id} minted {mint.dot} ({_name(change)}) and had no event for its subscribers"
-        yield Violation("I17", event.key, text, (event.sequence,))
+        if not exempt("I17", Exemption.TOUCH, _touched(case, mint)):
+            text = f"{event.node_id} minted {mint.dot} ({_name(change)}) and had no event for one of its writes"
+            yield Violation("I17", event.key, text, (event.sequence,))
 
 
 def _listening(evidence: Evidence) -> dict[tuple[str, int], list[tuple[int, int]]]:
@@ -150,7 +155,7 @@ def _found(case: Case, mint: Mint) -> bool:
         arrivals = case.ledger.arrivals.get((event.key, dot), [])
         here = [change.event.sequence for change in arrivals if change.event.node_id == event.node_id]
         version = versions[dot]
-        if version.kind in (REGISTER, COUNTER) and not version.expire_ms and here and here[-1] < min(called):
+        if version.kind in (REGISTER, COUNTER) and here and here[-1] < min(called):
             return True
     return False
 

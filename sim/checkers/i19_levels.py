@@ -21,6 +21,8 @@ _UNCONFIGURED: Final = {True: Level.ONE, False: Level.QUORUM}
 _CATCH_UP_S = 10.0
 _LEAST_PATIENCE_S = 0.15
 """A third of the shortest attempt of a client."""
+_QUICK_SHARE = 0.1
+"""A mean delay below this share of a coordinator's patience makes no replica time out."""
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -41,7 +43,7 @@ def check(evidence: Evidence) -> list[Violation]:
         is_raised = reads and Level.ONE in expected and receipt["level"] == Level.QUORUM
         if receipt["level"] in expected:
             continue
-        if not exempt("I19", Exemption.LAGGING_NODE, is_raised and _may_lag(evidence, operation)):
+        if not exempt("I19", Exemption.LAGGING_NODE, is_raised and _lags(evidence, coordinator, operation)):
             names = " or ".join(sorted(level.name.lower() for level in expected))
             text = (
                 f"operation {operation.number} ({operation.kind.value}) named no level and was served by {coordinator} "
@@ -51,13 +53,16 @@ def check(evidence: Evidence) -> list[Violation]:
     return found
 
 
-def _may_lag(evidence: Evidence, read: OperationRecord) -> bool:
-    """Return whether a read came soon after a fault, or after a write that left a hint or gave up on a first owner."""
-    begin_s, end_s = read.call_s - _CATCH_UP_S, read.return_s or evidence.end_s
-    patience_s = min(evidence.options.replica_timeout_ms / 1000, _LEAST_PATIENCE_S)
-    strays = (each for each in evidence.history if "owner" in each.arguments and begin_s <= each.call_s <= end_s)
-    if any((each.return_s or evidence.end_s) - each.call_s >= patience_s for each in strays):
+def _lags(evidence: Evidence, node_id: str, read: OperationRecord) -> bool:
+    """Return whether a node took itself for lagging during a read, after a fault or where replicas can time out."""
+    end_s, options = read.return_s or evidence.end_s, evidence.options
+    changes = [(at_s, lags) for at_s, node, lags in evidence.lag_changes if node == node_id and at_s <= end_s]
+    earlier = sum(at_s < read.call_s for at_s, _ in changes)
+    if not any(lags for _, lags in changes[max(0, earlier - 1) :]):
+        return False
+    if options.delay_mean_s > _QUICK_SHARE * min(options.replica_timeout_ms / 1000, _LEAST_PATIENCE_S):
         return True
+    begin_s = read.call_s - _CATCH_UP_S
     return not Case.of(evidence).conditions.is_healthy(begin_s, end_s) or any(
         each.place and begin_s <= each.at_s <= end_s for each in evidence.store_events
     )

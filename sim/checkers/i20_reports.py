@@ -40,8 +40,8 @@ def _unheard(evidence: Evidence) -> Iterator[str]:
         beyond += counted[reason] - heard
         if counted[reason] < heard:
             yield f"clients were told of {heard} misses as {name}, nodes counted {counted[reason]}"
-    if beyond > evidence.reads_unheard:
-        yield f"nodes counted {beyond} misses that no client heard of, {evidence.reads_unheard} answers did not arrive"
+    if beyond > (lost := evidence.reads_unheard + sum(report.abandoned for report in evidence.reports)):
+        yield f"nodes counted {beyond} misses that no client heard of, {lost} answers did not arrive"
 
 
 def _misses(evidence: Evidence, report: NodeReport) -> Iterator[str]:

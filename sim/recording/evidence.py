@@ -212,6 +212,8 @@ class NodeReport:
     """All requests that clients sent there."""
     window_s: float
     """The period that ``read`` covers."""
+    abandoned: int = 0
+    """Forwarded requests whose answer it did not wait for, but asked another node."""
 
 
 @attrs.frozen
@@ -342,6 +344,8 @@ class Evidence:
     """(at_s, node id, event, fields) of every ``Note``."""
     clock_answers: dict[str, tuple[float, ...]] = attrs.field(factory=dict)
     """When each node received a peer's reply to a clock query."""
+    lag_changes: tuple[tuple[float, str, bool], ...] = attrs.field(default=(), kw_only=True)
+    """(at_s, node id, whether it takes itself for lagging from then on)."""
     start_s: float = 0.0
     calm_sequence: int = 0
     """From here on all nodes are connected and nothing is written. 0 if that never happened."""

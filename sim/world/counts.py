@@ -70,6 +70,7 @@ class Counts:
             reads=self.reads,
             requests=self.requests,
             window_s=self.window_s + node.turn.now_s - self.halved_s,
+            abandoned=node.forwarder.abandoned,
         )
 
 

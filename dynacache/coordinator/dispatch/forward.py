@@ -84,6 +84,7 @@ class Forwarded(Pending):
         forwarder, request_id = self.forwarder, self.request_id
         if forwarder.key_order.runs_alone(self.client, self.rid) and forwarder.elsewhere(self):
             del forwarder.in_flight.pending[request_id]
+            forwarder.abandoned += 1
 
     def overdue(self) -> None:
         links = self.forwarder.cluster.links
@@ -113,6 +114,8 @@ class Forwarder:
     loopback: list[Message] = field(default_factory=list)
     """Requests sent on ``LOOPBACK``, for the gate to serve."""
     batches: dict[tuple[ConnectionId, int], list[Message]] = field(default_factory=dict)
+    abandoned: int = 0
+    """Requests that were sent again without an answer, which the earlier node may have served too."""
 
     def forward(
         self, client: ConnectionId, message: Message, timeout_ms: int, hops: int, slow_ms: int | None = None
@@ -172,6 +175,7 @@ class Forwarder:
             self.turn.fail(forwarded.client, forwarded.rid, error)
             return
         forwarded.uncertain = not is_read
+        self.abandoned += 1
         mark_retry(message)
         try:
             self._send(forwarded)

@@ -121,10 +121,14 @@ def test_a_value_expires_early_only_by_a_clock_that_jumped_ahead_unanswered() ->
     assert texts(story, machines=(jumped,), clock_answers={"a": (3.9,), "b": (4.5,)}) == []
     started = MachineEvent(jumped.sequence, 4.5, "a", "started")
     assert texts(story, machines=(jumped, started), clock_answers={"a": (4.2, 5.0)}) == []
-    others = ({"node_id": "b"}, {"detail": {"offset_ms": 1_000}}, {"at_s": 4.9}, {"sequence": 99})
+    recent = (attrs.evolve(jumped, at_s=4.9),)
+    for cut_off in ((), (4.5,), (5.8,)):
+        assert texts(story, machines=recent, clock_answers={"a": cut_off}) == []
+    others = ({"node_id": "b"}, {"detail": {"offset_ms": 1_000}}, {"sequence": 99})
     for breach in (
         texts(story),
         texts(story, machines=(jumped,), clock_answers={"a": (4.5,)}),
+        texts(story, machines=recent, clock_answers={"a": (4.5, 5.8)}),
         texts(story, machines=(started,)),
         texts(story, machines=(jumped, started), clock_answers={"a": (4.8, 4.9, 5.0)}),
         *(texts(story, machines=(attrs.evolve(jumped, **other),)) for other in others),

@@ -62,9 +62,12 @@ def test_a_false_death_during_faults_is_excused() -> None:
     assert check(evidence(membership=events, faults=(pause,))) == []
 
 
-def test_a_false_death_soon_after_startup_is_excused() -> None:
-    events = (verdict(40, "a", "b"), verdict(50, "a", "b", "alive"))
-    assert check(evidence(membership=events)) == []
+def test_a_false_death_is_excused_only_by_a_recent_start_of_its_subject() -> None:
+    def found(at_s: float, restarted: str) -> int:
+        machines = (MachineEvent(10, 100.0, restarted, "stopped"), MachineEvent(11, 110.0, restarted, "serving"))
+        return len(check(evidence(machines=machines, membership=(verdict(at_s, "a", "b"),))))
+
+    assert [found(120, "b"), found(160, "b"), found(120, "a"), found(40, "c")] == [0, 1, 1, 1]
 
 
 def test_a_view_that_stayed_wrong_is_found() -> None:

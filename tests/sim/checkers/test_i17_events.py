@@ -168,6 +168,19 @@ def test_a_version_without_an_event_is_a_violation() -> None:
     assert len(followed.texts()) == 1, "nobody listens any more"
 
 
+@pytest.mark.parametrize(("events", "found"), [(2, "no event"), (3, ""), (4, "for nothing")])
+def test_each_write_of_a_transaction_has_one_event(events: int, found: str) -> None:
+    followed = Followed()
+    followed.sets(1)
+    story = followed.story
+    for value in (b"x", b"y", b"z"):
+        story.mint("a", value)
+    story.events[-3:] = [attrs.evolve(story.events[-1], before=story.events[-3].before)]
+    for _ in range(events):
+        followed.had(SET)
+    assert [found in text for text in followed.texts()] == ([True] if found else [])
+
+
 def test_a_touch_may_mint_without_an_event() -> None:
     followed = Followed()
     begun = followed.story.step()

@@ -28,6 +28,7 @@ def texts(misses: dict[str, Any] | None = None, hot: dict[str, Any] | None = Non
         "a", 1, MISSES | (misses or {}), HOT | (hot or {}),
         missed={(b"a:1", 0): 3, (b"a:2", deleted): 1, (b"k", 0): 2, (b"b:1", 0): 1},
         read={b"a:1": 5, b"k": 1, b"b:1": 2}, reads=8, requests=9, window_s=10.0,
+        abandoned=evidence.pop("abandoned", 0),
     )  # fmt: skip
     heard = {"misses_heard": {0: 6, deleted: 1}} | evidence
     return [violation.text for violation in check(attrs.evolve(Evidence(OPTIONS), reports=(report,), **heard))]
@@ -36,6 +37,11 @@ def texts(misses: dict[str, Any] | None = None, hot: dict[str, Any] | None = Non
 def test_reports_within_their_error_bounds_hold() -> None:
     assert texts() == []
     assert texts(misses_heard={0: 5, int(MissReason.DELETED): 1}, reads_unheard=1) == []
+
+
+def test_a_read_that_was_forwarded_again_may_miss_at_both_nodes() -> None:
+    assert texts(misses_heard={0: 5, int(MissReason.DELETED): 1}, abandoned=1) == []
+    assert "counted 2 misses" in texts(misses_heard={0: 4, int(MissReason.DELETED): 1}, abandoned=1)[0]
 
 
 @pytest.mark.parametrize(
