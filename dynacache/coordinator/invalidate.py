@@ -148,8 +148,8 @@ class Invalidator:
             self._require_room(request)  # other requests may have taken it meanwhile
             entries = self.epochs.entries_for(epoch_name(request.kind, request.namespace, request.argument), stamp)
             self.peers.announce([*request.entries, *entries], request.level, request.timeout_ms, silent, announced)
-        except DynacacheError as error:
-            finished(error)
+        except DynacacheError as refusal:
+            finished(refusal)
 
     def _reply(self, connection: ConnectionId, rid: int, error: DynacacheError | None) -> None:
         if error is None:

@@ -300,7 +300,10 @@ class DataLoop:
                 continue
             target = buffer
             if connection.is_client:
-                target = buffer[: admission.read_limit(connection)] if admission.is_input_full else portion
+                target = portion
+                if admission.is_input_full:
+                    limit = admission.read_limit(connection)
+                    target = buffer[:limit]
             try:
                 count = connection.receive_into(target)
             except BlockingIOError:

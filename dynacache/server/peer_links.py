@@ -105,8 +105,8 @@ class PeerLinks:
                 stream = await dial(link.address)
         except trio.TooSlowError:
             return self._failed(link, ConnectionLost(f"no connection within {CONNECT_TIMEOUT_S:g} s"))
-        except DynacacheError as error:
-            return self._failed(link, error)
+        except DynacacheError as failure:
+            return self._failed(link, failure)
         descriptor = stream.socket.detach()
         connected = socket.socket(fileno=descriptor)
         prepare_stream(connected, int(SILENCE_LIMIT_S * 1000))

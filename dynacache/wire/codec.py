@@ -216,7 +216,8 @@ class BodyDecoder:
         return messages
 
     def _skip(self, data: bytes | memoryview) -> list[Message]:
-        rest = data[self._sizer.feed(data) :]
+        used = self._sizer.feed(data)
+        rest = data[used:]
         self._start_at(self._length - self.missing_bytes - len(rest))
         if not self._sizer.is_complete:
             return []

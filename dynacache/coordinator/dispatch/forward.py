@@ -171,8 +171,8 @@ class Forwarder:
         is_read = message[0] == SCAN or only_reads(message)
         repeatable = is_read or (message[0] in OPERATION_ID_AT and field_of(message, "operation_id") is not None)
         if not repeatable or not self.key_order.runs_alone(forwarded.client, forwarded.rid):
-            error = ConnectionLost("the connection to the key's coordinator closed; the write may have been applied")
-            self.turn.fail(forwarded.client, forwarded.rid, error)
+            lost = ConnectionLost("the connection to the key's coordinator closed; the write may have been applied")
+            self.turn.fail(forwarded.client, forwarded.rid, lost)
             return
         forwarded.uncertain = not is_read
         self.abandoned += 1

@@ -78,4 +78,5 @@ class ManyWriter:
         self.in_flight.require_room()
         replies = _Replies(self.in_flight, connection, message[1], len(keys))
         writes = single_writes(message, replies.first_id)
-        self.serve_all(LOOPBACK, writes[self.plain.set_alike(LOOPBACK, writes) :], self.in_flight.settings.forward_hops)
+        done = self.plain.set_alike(LOOPBACK, writes)
+        self.serve_all(LOOPBACK, writes[done:], self.in_flight.settings.forward_hops)

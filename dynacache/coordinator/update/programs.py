@@ -135,8 +135,8 @@ class Scope:
             result = self.program.interpreter(self, self.program.description)
         except (Interrupted, DynacacheError) as error:
             self._ending = self._ending or error
-        except Exception as error:
-            self._ending = self._ending or InvalidRequest(f"the program has failed: {error!r:.200}")
+        except Exception as fault:
+            self._ending = self._ending or InvalidRequest(f"the program has failed: {fault!r:.200}")
         if self._ending is None:
             return result
         try:

@@ -494,8 +494,8 @@ class Session:
                 step = script.send(step.finish())
         except StopIteration as stop:
             reply = stop.value
-        except CommandError as error:
-            reply = error
+        except CommandError as refusal:
+            reply = refusal
         except DynacacheError as error:
             reply = translated(error)
         else:
