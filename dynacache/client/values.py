@@ -92,12 +92,17 @@ def encode_value(value: object) -> tuple[int, bytes]:
     """Return (payload flags, payload). Raises InvalidRequest for a value that cannot be stored."""
     if type(value) is bytes:
         return PAYLOAD_RAW, checked_size(value)
+    if type(value) not in _SCALARS and isinstance(value, _BYTES_LIKE):
+        return encode_value(bytes(value))
+    return PAYLOAD_MSGPACK, encode_item(value, 0)
+
+
+def encode_item(value: object, depth: int, *, is_sorted: bool = False) -> bytes:
+    """Return the MessagePack of something that lies ``depth`` containers deep in a value. Raises InvalidRequest."""
     if type(value) not in _SCALARS:
-        if isinstance(value, _BYTES_LIKE):
-            return encode_value(bytes(value))
-        _check(value, 0)
+        _check(value, depth)
     try:
-        return PAYLOAD_MSGPACK, checked_size(_pack(value))
+        return checked_size(_pack(_in_order(value) if is_sorted else value))
     except OverflowError as error:
         raise InvalidRequest(f"an integer must be between {INTEGER_MIN} and {INTEGER_MAX}") from error
     except (TypeError, ValueError) as error:
@@ -121,10 +126,9 @@ def encode_element(value: object) -> bytes:
 
     Nodes find elements by their bytes, so dict keys are sorted to make equal values encode alike.
     """
-    flags, payload = encode_value(value)
-    if flags == PAYLOAD_RAW:
-        return _pack(payload)
-    return payload if type(value) in _SCALARS else _pack(_in_order(value))
+    if isinstance(value, _BYTES_LIKE):
+        return _pack(checked_size(bytes(value)))
+    return encode_item(value, 0, is_sorted=type(value) not in _SCALARS)
 
 
 def decode_value(

@@ -38,3 +38,18 @@ def test_requests_stay_within_their_budgets():
                 assert connection.recv(10_000).startswith(b"HTTP/1.1 200")
             print(f"{name}: {min(counts)}")  # noqa: T201
             assert 0 < min(counts) <= budget * SLACK
+
+
+def test_reads_go_to_the_first_owner():
+    with (
+        patch.object(lockstep, "serve", serve_with_http),
+        lockstep.lockstep() as (cluster, _),
+    ):
+        before = sum(server.node.turn.counters.forwarded for server in cluster.servers)
+        for server in cluster.servers:
+            with socket.create_connection(server.services[0].address, 30) as connection:
+                cluster.settle()
+                connection.sendall(REQUESTS["get"][1])
+                cluster.settle()
+                assert connection.recv(10_000).startswith(b"HTTP/1.1 404")
+        assert sum(server.node.turn.counters.forwarded for server in cluster.servers) == before + 2

@@ -2,6 +2,7 @@
 
 import json
 import tracemalloc
+from itertools import count
 from unittest.mock import patch
 
 import msgpack
@@ -12,8 +13,8 @@ from hypothesis import strategies as st
 from dynacache.client.serializers import codec_of
 from dynacache.client.values import encode_value
 from dynacache.errors import InvalidRequest
-from dynacache.gateway.http.api import rendering, values
-from dynacache.gateway.http.api.values import Stored, check_elements, to_json
+from dynacache.gateway.http.api import bodies, rendering, values
+from dynacache.gateway.http.api.values import Stored, to_json
 from dynacache.gateway.http.messages import json_bytes, pieces_of
 
 TEXT = st.text(max_size=60) | st.sampled_from(["$bytes", "$map"])
@@ -99,8 +100,64 @@ def test_memory_does_not_grow_with_the_elements(serializer):
 @given(st.lists(st.text('\\",[a', max_size=12), min_size=3), st.sampled_from(["utf-8", "utf-16"]))
 def test_elements_are_counted_outside_strings_only(strings, encoding):
     body = bytearray(json.dumps(strings), encoding)
-    with patch.object(values, "_SLICE_BYTES", 5):
-        with patch.object(values, "ELEMENTS_LIMIT", len(strings)):
-            list(check_elements(body))
-        with patch.object(values, "ELEMENTS_LIMIT", len(strings) - 1), pytest.raises(InvalidRequest):
-            list(check_elements(body))
+    with patch.multiple(bodies, _SLICE_BYTES=5, AT_ONCE_BYTES=0):
+        with patch.object(bodies, "ELEMENTS_LIMIT", len(strings)):
+            assert finished(bodies.parsed(body)) == strings
+        with patch.object(bodies, "ELEMENTS_LIMIT", len(strings) - 1), pytest.raises(InvalidRequest):
+            finished(bodies.parsed(body))
+
+
+def outcome(convert):
+    try:
+        return convert()
+    except InvalidRequest as error:
+        return str(error)
+
+
+def in_pieces(body, window_bytes=12):
+    with patch.multiple(bodies, WINDOW_BYTES=window_bytes, AT_ONCE_BYTES=0):
+        return finished(bodies.parsed(body))
+
+
+@settings(max_examples=60)
+@patch.object(bodies, "_RUN_COUNT", 3)
+@given(
+    VALUES | st.tuples(DOCUMENTS, st.sampled_from([2**70, "\ud800"])), st.integers(1, 200), st.sampled_from([None, 1])
+)
+def test_a_large_body_is_stored_as_a_small_one_would_be(value, window_bytes, indent):
+    body = bytearray(json.dumps(values.to_extended(value), indent=indent).encode())
+    whole = values.from_extended(values.parse_json(body))
+    large = finished(bodies.extended(in_pieces(body, window_bytes)))
+    assert outcome(lambda: values.CODEC.encode(finished(bodies.prepared(large)))) == outcome(
+        lambda: values.CODEC.encode(whole)
+    )
+    assert outcome(lambda: values.CODEC.encode_element(*finished(bodies.each_prepared([large])))) == outcome(
+        lambda: values.CODEC.encode_element(whole)
+    )
+
+
+@settings(max_examples=60)
+@given(DOCUMENTS, st.data())
+def test_a_large_body_is_refused_as_a_small_one_would_be(document, data):
+    text = json.dumps(document)
+    at = data.draw(st.integers(0, len(text)))
+    damage = data.draw(st.sampled_from(["", ",", ":", "]", "}", '"', " ", "1e999", "[" * 70]))
+    body = bytearray((text[:at] + damage + text[at + data.draw(st.integers(0, 1)) :]).encode())
+    large, small = outcome(lambda: in_pieces(body)), outcome(lambda: values.parse_json(body))
+    assert large == small or (large == values.TOO_DEEP and small.startswith("the body is not valid JSON"))
+
+
+@pytest.mark.parametrize("depth", [64, 65])
+@pytest.mark.parametrize("window_bytes", [1, 100])
+def test_a_large_value_has_the_same_depth_limit(depth, window_bytes):
+    body = bytearray(b"[" * depth + b"]" * depth)
+    with patch.multiple(bodies, WINDOW_BYTES=window_bytes, AT_ONCE_BYTES=0):
+        document = finished(bodies.parsed(body, values.ENVELOPE_DEPTH))
+    assert (outcome(lambda: finished(bodies.prepared(document))) == values.TOO_DEEP) == (depth == 65)
+
+
+def test_a_large_body_lets_other_connections_run():
+    body = bytearray(json.dumps([{"id": number} for number in range(5_000)]).encode())
+    with patch.object(bodies, "monotonic_now", count(step=0.0001).__next__):
+        assert sum(1 for _ in bodies.parsed(body)) > 200
+        assert sum(1 for _ in bodies.prepared(finished(bodies.parsed(body)))) > 200

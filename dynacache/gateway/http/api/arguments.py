@@ -3,6 +3,7 @@
 import difflib
 import math
 from collections.abc import Callable, Collection, Mapping
+from itertools import chain
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote_to_bytes
 
@@ -11,7 +12,9 @@ import attrs
 from dynacache.client.options import level_of, ttl_ms_of
 from dynacache.client.tags import pattern_bytes, tag_bytes
 from dynacache.errors import InvalidRequest
+from dynacache.gateway.http.api import bodies
 from dynacache.gateway.http.api.values import ENVELOPE_DEPTH, EXTENDED, from_extended, hashable, parse_json, shown
+from dynacache.gateway.http.endpoints import Steps
 from dynacache.gateway.http.messages import Request
 from dynacache.namespaces.names import check_name
 from dynacache.parsing import parse_bool, parse_duration
@@ -33,6 +36,8 @@ class Field:
     parse: Callable[[Any, str], Any]
     holds_values: bool = False
     """The request's ``encoding`` applies to it."""
+    prepare: Callable[[Any], Steps[Any]] | None = None
+    """Encodes what ``parse`` has returned from a large body."""
 
 
 def _invalid(name: str, given: object, expected: str) -> InvalidRequest:
@@ -120,7 +125,8 @@ def list_of(item: Field, limit: int) -> Field:
             raise InvalidRequest(f"{name}: got {len(items)} items, expected at most {limit}")
         return [item.parse(each, name) for each in items]
 
-    return Field({"type": "array", "items": item.schema, "maxItems": limit}, parse, item.holds_values)
+    schema = {"type": "array", "items": item.schema, "maxItems": limit}
+    return Field(schema, parse, item.holds_values, item.prepare and bodies.each_prepared)
 
 
 def map_of(item: Field) -> Field:
@@ -131,7 +137,7 @@ def map_of(item: Field) -> Field:
             raise _invalid(name, given, "an object")
         return {key: item.parse(each, name) for key, each in given.items()}
 
-    return Field({"type": "object", "additionalProperties": item.schema}, parse, True)
+    return Field({"type": "object", "additionalProperties": item.schema}, parse, True, bodies.each_prepared)
 
 
 _BASE64: Final = {
@@ -153,7 +159,7 @@ KEY: Final = Field({**_TEXT, "description": "1 to 1,024 bytes."}, _text)
 KEYS: Final = list_of(KEY, KEYS_LIMIT)
 TAGS: Final = list_of(Field(_TEXT, lambda given, name: tag_bytes(_text(given, name))), TAGS_LIMIT)
 PATTERN: Final = Field({**_TEXT, "description": "A glob."}, lambda given, name: pattern_bytes(_text(given, name)))
-VALUE: Final = Field({"description": "Any JSON value."}, lambda given, _: given, True)
+VALUE: Final = Field({"description": "Any JSON value."}, lambda given, _: given, True, bodies.prepared)
 MEMBER: Final = Field({"type": ["string", "number", "null", "array"]}, _member, True)
 TTL: Final = Field(
     {
@@ -178,11 +184,11 @@ COMMON: Final = {
 """The arguments of every route."""
 
 
-def read_arguments(request: Request, fields: Mapping[str, Field], required: Collection[str]) -> dict[str, Any]:
+def read_arguments(request: Request, fields: Mapping[str, Field], required: Collection[str]) -> Steps[dict[str, Any]]:
     """Parse the path, the query and a POST's body. Null stands for a missing argument, except where it is a value."""
     given: dict[str, Any] = {} if request.path_key is None else {"key": unquote_to_bytes(request.path_key)}
     spelling: dict[str, str] = {}
-    for written, value in (*_of_query(request).items(), *_of_body(request).items()):
+    for written, value in chain(_of_query(request).items(), (yield from _of_body(request)).items()):
         name = _ALIASES.get(written, written)
         if name not in fields:
             close = difflib.get_close_matches(name[:80], fields, n=1)
@@ -196,12 +202,14 @@ def read_arguments(request: Request, fields: Mapping[str, Field], required: Coll
         if name not in given:
             raise InvalidRequest(f"{name}: required")
     is_extended = "encoding" in given and _encoding(given["encoding"], "encoding")
-    return {
-        name: fields[name].parse(
-            from_extended(value) if is_extended and fields[name].holds_values else value, spelling.get(name, name)
-        )
-        for name, value in given.items()
-    }
+    for name, value in given.items():
+        field = fields[name]
+        if is_extended and field.holds_values:
+            value = yield from bodies.extended(value)
+        given[name] = field.parse(value, spelling.get(name, name))
+        if field.prepare and len(request.body) > bodies.AT_ONCE_BYTES:
+            given[name] = yield from field.prepare(given[name])
+    return given
 
 
 def _of_query(request: Request) -> dict[str, Any]:
@@ -218,9 +226,11 @@ def _of_query(request: Request) -> dict[str, Any]:
     return {name: values if len(values) > 1 else values[0] for name, values in found.items()}
 
 
-def _of_body(request: Request) -> dict[str, Any]:
+def _of_body(request: Request) -> Steps[dict[str, Any]]:
     """The content type is ignored, because ``curl -d`` calls everything a form."""
-    document = parse_json(request.body, ENVELOPE_DEPTH) if request.body and request.method == b"POST" else {}
+    if not request.body or request.method != b"POST":
+        return {}
+    document = yield from bodies.parsed(request.body, ENVELOPE_DEPTH)
     if not isinstance(document, dict):
         raise _invalid("body", document, "a JSON object")
     return document

@@ -22,6 +22,7 @@ from dynacache.errors import (
     LevelNotAvailable,
 )
 from dynacache.events import Message
+from dynacache.gateway.http.api import bodies
 from dynacache.gateway.http.api.arguments import BOOLEAN, ENCODING, INTEGER, KEY, KEYS, PATTERN, TAGS, TTL, VALUE
 from dynacache.gateway.http.api.conditions import etag, is_modified, write_condition
 from dynacache.gateway.http.api.operations import (
@@ -33,7 +34,7 @@ from dynacache.gateway.http.api.operations import (
     success_schema,
 )
 from dynacache.gateway.http.api.rendering import KEPT_BYTES, WINDOW_BYTES, bytes_of, with_value
-from dynacache.gateway.http.api.values import Stored, check_elements, key_to_json, media_type_of, to_json, value_of_body
+from dynacache.gateway.http.api.values import Stored, key_to_json, media_type_of, to_json, value_of_body
 from dynacache.gateway.http.endpoints import Endpoint, Steps
 from dynacache.gateway.http.messages import BINARY, JSON, Part, Request, Response, json_bytes
 from dynacache.gateway.http.problems import Problem, problem_of
@@ -175,8 +176,9 @@ def _answer_set(call: Invocation, _: bytes, write: Call[Written]) -> Steps[Respo
 def _put(call: Invocation) -> Steps[Response]:
     body, content_type = call.request.body, call.request.headers.get("content-type", "")
     if media_type_of(content_type)[0] == JSON:
-        yield from check_elements(body)
-    call.arguments["value"] = value_of_body(body, content_type)
+        call.arguments["value"] = yield from bodies.prepared((yield from bodies.parsed(body)))
+    else:
+        call.arguments["value"] = value_of_body(body, content_type)
     return (yield from _set(call))
 
 

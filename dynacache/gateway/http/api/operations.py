@@ -15,7 +15,6 @@ from dynacache.entropy import draw_random, monotonic_now, wall_ms_now
 from dynacache.gateway.http.api.arguments import COMMON, ENCODING, Field, read_arguments
 from dynacache.gateway.http.api.conditions import CONDITIONS, check_conditions
 from dynacache.gateway.http.api.rendering import with_value
-from dynacache.gateway.http.api.values import check_elements
 from dynacache.gateway.http.endpoints import Endpoint, Gateway, Steps
 from dynacache.gateway.http.messages import JSON, Request, Response, json_response
 from dynacache.security.rules import NO_KEYS, READ, Rule
@@ -129,9 +128,7 @@ def endpoint(
 
     def handle(gateway: Gateway, request: Request) -> Steps[Response]:
         check_conditions(request.headers, is_conditional=is_conditional)
-        if method == "POST":
-            yield from check_elements(request.body)
-        arguments = read_arguments(request, fields, required)
+        arguments = yield from read_arguments(request, fields, required)
         settings = gateway.node.namespaces.named(name := arguments.pop("namespace", ""))
         requests = _requests(gateway.root.requests, name, settings.compression, settings.is_strong)
         options = {"level": arguments.pop("consistency_level", None), "timeout": arguments.pop("timeout", None)}

@@ -10,12 +10,13 @@ import codecs
 import contextlib
 import json
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from email.message import Message
 from functools import lru_cache
+from itertools import islice
 from typing import Any, Final, NoReturn
 from uuid import UUID
 
@@ -30,17 +31,14 @@ from dynacache.gateway.http.messages import BINARY
 from dynacache.gateway.http.problems import Problem
 from dynacache.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK
 
-ELEMENTS_LIMIT: Final = 100_000
-"""Array items and object members in one body. Each costs the event loop far more time and memory than its text."""
 ENVELOPE_DEPTH: Final = 2
 """How deep a value can lie in the body of a POST."""
 EXTENDED: Final = "extended"
 _PLAIN: Final = frozenset({str, int, bool, type(None)})
 _CONTAINERS: Final = frozenset({list, dict})
-_SLICE_BYTES: Final = 64 * 1024
 _NO_CHARSETS: Final = frozenset({"charmap", "idna", "punycode", "raw-unicode-escape", "undefined", "unicode-escape"})
 """Python's text codecs that are not character sets."""
-_TOO_DEEP: Final = f"a value can be nested at most {DEPTH_LIMIT} deep"
+TOO_DEEP: Final = f"a value can be nested at most {DEPTH_LIMIT} deep"
 _MICROSECOND: Final = timedelta(microseconds=1)
 _SCALARS: Final[dict[str, tuple[type, Callable[[Any], str], Callable[[str], Any]]]] = {
     "$bytes": (bytes, lambda value: base64.b64encode(value).decode(), lambda text: base64.b64decode(text, None, True)),
@@ -67,15 +65,21 @@ class Opaque:
     reason: str
 
 
-def _as_json(value: Any, error: InvalidRequest) -> bytes:
+def needs_json(error: InvalidRequest) -> bool:
     """MessagePack cannot hold integers beyond 64 bits or lone surrogates. Every client also reads JSON payloads."""
-    if not isinstance(error.__cause__, OverflowError | UnicodeError) or not is_plain(value):
+    return isinstance(error.__cause__, OverflowError | UnicodeError)
+
+
+def _as_json(value: Any, error: InvalidRequest) -> bytes:
+    if not needs_json(error) or not is_plain(value):
         raise error
     return checked_size(msgpack.packb(msgpack.ExtType(JSON, json.dumps(value, separators=(",", ":")).encode())))
 
 
 def _encode(value: Any) -> tuple[int, bytes]:
-    if type(value) in _CONTAINERS and _is_within(value, DEPTH_LIMIT):
+    if type(value) is Stored:
+        return value.flags, value.payload
+    if type(value) in _CONTAINERS and is_within(value, DEPTH_LIMIT):
         # Strict packing refuses whatever needs the client's check of each element, which takes far longer.
         with contextlib.suppress(OverflowError, TypeError, ValueError):
             return PAYLOAD_MSGPACK, checked_size(msgpack.Packer(buf_size=1024, strict_types=True).pack(value))
@@ -86,6 +90,8 @@ def _encode(value: Any) -> tuple[int, bytes]:
 
 
 def _encode_element(value: Any) -> bytes:
+    if type(value) is Stored:
+        return value.payload
     try:
         return encode_element(value)
     except InvalidRequest as error:
@@ -94,7 +100,7 @@ def _encode_element(value: Any) -> bytes:
 
 @dataclass(eq=False, slots=True)
 class Stored:
-    """A value that has not been decoded yet, because it may be large; see `rendering`."""
+    """An encoded value, which may be large; see `rendering` and `bodies`."""
 
     flags: int
     payload: bytes
@@ -123,26 +129,7 @@ CODEC: Final = Codec(_encode, _encode_element, Stored)
 
 def shown(value: object) -> str:
     """Quote the start of a JSON value for an error message."""
-    return json.dumps(value, ensure_ascii=False, default=repr)[:80]
-
-
-def check_elements(body: bytearray) -> Iterator[None]:
-    """Raise InvalidRequest if a body has too many elements to parse in one turn. Yields to let others run."""
-    if len(body) <= _SLICE_BYTES:
-        return
-    yield None
-    if not (encoding := json.detect_encoding(body)).startswith("utf-8"):
-        body = bytearray(body.decode(encoding, "replace"), "utf-8")
-    count, in_string, at = 0, 0, 0
-    while at < len(body):
-        text = bytes(body[at : at + _SLICE_BYTES]).replace(b"\\\\", b"").replace(b'\\"', b"")
-        at += _SLICE_BYTES + text.endswith(b"\\")  # an escaped character does not count
-        parts = text.split(b'"')
-        count += sum(map(b"".join(parts[in_string::2]).count, b",[{"))
-        in_string = (in_string + len(parts) - 1) % 2
-        if count > ELEMENTS_LIMIT:
-            raise InvalidRequest(f"the body has more than {ELEMENTS_LIMIT} JSON elements; store it as bytes with PUT")
-        yield None
+    return "".join(islice(json.JSONEncoder(ensure_ascii=False, default=repr).iterencode(value), 80))[:80]
 
 
 @lru_cache(64)
@@ -169,24 +156,33 @@ def value_of_body(body: bytearray, content_type: str) -> Any:
 
 
 def parse_json(body: bytes | bytearray, envelope_depth: int = 0) -> Any:
-    """Parse a body that has passed `check_elements`. Raises InvalidRequest."""
+    """Parse a small body; `bodies` parses any. Raises InvalidRequest."""
     try:
-        text = body.decode("utf-8" if body.startswith(b'{"') else json.detect_encoding(body), "surrogatepass")
-        document = _DECODE(text)
-    except json.JSONDecodeError as error:
-        raise InvalidRequest(f"the body is not valid JSON: {error}") from error
-    except UnicodeError as error:
-        raise InvalidRequest("the body is not valid JSON: it is not UTF-8") from error
-    except ValueError as error:
-        raise InvalidRequest("an integer can have at most 4,300 digits") from error
-    except RecursionError:
-        raise InvalidRequest(_TOO_DEEP) from None
-    if text.count("[") + text.count("{") > DEPTH_LIMIT and not _is_within(document, DEPTH_LIMIT + envelope_depth):
-        raise InvalidRequest(_TOO_DEEP)
+        text = text_of(body)
+        document = DECODER.decode(text)
+    except (RecursionError, ValueError) as error:
+        raise not_json(error) from None
+    if text.count("[") + text.count("{") > DEPTH_LIMIT and not is_within(document, DEPTH_LIMIT + envelope_depth):
+        raise InvalidRequest(TOO_DEEP)
     return document
 
 
-def _is_within(document: Any, depth: int) -> bool:
+def text_of(body: bytes | bytearray) -> str:
+    """Decode a JSON body. Raises UnicodeError."""
+    return body.decode("utf-8" if body.startswith(b'{"') else json.detect_encoding(body), "surrogatepass")
+
+
+def not_json(error: RecursionError | ValueError) -> InvalidRequest:
+    """Explain an error of `text_of` or `DECODER`."""
+    if isinstance(error, InvalidRequest):
+        return error
+    if isinstance(error, json.JSONDecodeError | UnicodeError):
+        reason = "it is not UTF-8" if isinstance(error, UnicodeError) else error
+        return InvalidRequest(f"the body is not valid JSON: {reason}")
+    return InvalidRequest(TOO_DEEP if isinstance(error, RecursionError) else "an integer can have at most 4,300 digits")
+
+
+def is_within(document: Any, depth: int) -> bool:
     """Return whether lists and dicts are nested at most this deep."""
     level = [document]
     for _ in range(depth + 1):
@@ -211,7 +207,7 @@ def _finite(text: str) -> float:
     return number
 
 
-_DECODE: Final = json.JSONDecoder(parse_constant=_refuse_constant, parse_float=_finite).decode
+DECODER: Final = json.JSONDecoder(parse_constant=_refuse_constant, parse_float=_finite)
 
 
 def to_json(name: str, value: Any) -> dict[str, Any]:
@@ -242,7 +238,7 @@ def is_plain(value: Any) -> bool:
 def to_extended(value: Any) -> Any:
     """Return a value's document in the extended encoding."""
     if isinstance(value, dict):
-        if {str}.issuperset(map(type, value)) and _tag_of(value) is None:
+        if {str}.issuperset(map(type, value)) and tag_of(value) is None:
             return {key: to_extended(each) for key, each in value.items()}
         return {"$map": [to_extended(pair) for pair in value.items()]}
     if isinstance(value, list | tuple):
@@ -257,7 +253,8 @@ def to_extended(value: Any) -> Any:
     return {"$opaque": value.reason if isinstance(value, Opaque) else "an unknown type"}
 
 
-def _tag_of(value: dict[str, Any]) -> str | None:
+def tag_of(value: dict[str, Any]) -> str | None:
+    """Return the tag of an object that stands for another type in the extended encoding."""
     return next(iter(value)) if len(value) == 1 and TAGS.issuperset(value) else None
 
 
@@ -267,7 +264,7 @@ def from_extended(document: Any) -> Any:
         return [from_extended(each) for each in document]
     if not isinstance(document, dict):
         return document
-    tag = _tag_of(document)
+    tag = tag_of(document)
     if tag is None:
         return {key: from_extended(each) for key, each in document.items()}
     content = document[tag]
@@ -276,7 +273,7 @@ def from_extended(document: Any) -> Any:
             return _SCALARS[tag][2](content)
         if tag == "$set" and isinstance(content, list):
             return set(map(hashable, from_extended(content)))
-        if tag == "$map" and isinstance(content, list) and {list}.issuperset(map(type, content)):
+        if tag == "$map" and isinstance(content, list) and all(isinstance(each, list) for each in content):
             return {hashable(key): each for key, each in from_extended(content)}
     except (ValueError, TypeError, ArithmeticError):
         pass

@@ -5,7 +5,7 @@ from typing import Final
 from dynacache.gateway.http.api.arguments import COMMON, KEY, read_arguments
 from dynacache.gateway.http.api.operations import json_content, object_schema
 from dynacache.gateway.http.api.values import key_to_json
-from dynacache.gateway.http.endpoints import Endpoint, Gateway
+from dynacache.gateway.http.endpoints import Endpoint, Gateway, Steps
 from dynacache.gateway.http.members import ask_members, present_members
 from dynacache.gateway.http.messages import Request, Response, json_response
 from dynacache.namespaces.names import qualify
@@ -15,9 +15,13 @@ from dynacache.security.rules import NO_KEYS, READ, Rule
 _FIELDS: Final = {"key": KEY, "namespace": COMMON["namespace"]}
 
 
-async def _explain(gateway: Gateway, request: Request) -> Response:
-    arguments = read_arguments(request, _FIELDS, ["key"])
-    key, namespace = arguments["key"], arguments.get("namespace", "")
+def _explain(gateway: Gateway, request: Request) -> Steps[Response]:
+    arguments = yield from read_arguments(request, _FIELDS, ["key"])
+    response: Response = yield _explained(gateway, arguments["key"], arguments.get("namespace", ""))
+    return response
+
+
+async def _explained(gateway: Gateway, key: bytes, namespace: str) -> Response:
     members = present_members(gateway.node.reports.status())
     placement = await gateway.client.namespace(namespace).owners(key)
     reports, errors = await ask_members(gateway, members, "explain", qualify(namespace, key))
