@@ -29,7 +29,7 @@ class Conditions:
     changes_s: Sequence[float]
     """When a node's member table changed, or a node started or finished a state transfer."""
     disturbances: Mapping[str, Sequence[tuple[float, float]]]
-    """By node, the disjoint intervals in which packet loss held up one of its streams or made it look unreachable."""
+    """By node, the disjoint intervals in which packet loss held up one of its streams, or it looked unreachable."""
     owners: Mapping[bytes, Sequence[str]]
     """By key, every node that has owned it."""
     skew_s: float
@@ -84,6 +84,8 @@ def _disturbances(evidence: Evidence) -> dict[str, list[tuple[float, float]]]:
     for stall in evidence.stalls:
         for host in (stall.source, stall.target):
             spans.setdefault(host, []).append((stall.begin_s, stall.end_s + _AFTER_STALL_S))
+    for node_id, begin_s, end_s in evidence.avoided:
+        spans.setdefault(node_id, []).append((begin_s, end_s))
     if evidence.options.loss_rate or evidence.options.corrupt_rate:
         # Requests avoid a node that is suspected or has timed out, and it then has to catch up.
         suspected = [(each.subject, each.at_s) for each in evidence.membership if each.state != "alive"]

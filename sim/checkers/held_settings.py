@@ -34,6 +34,7 @@ def settings_of(evidence: Evidence) -> dict[bytes, list[Span]]:
     spans: dict[bytes, list[Span]] = {}
 
     def close(event: CatalogueEvent, end: float, end_s: float) -> None:
+        end, end_s = min((end, end_s), event.discarded or (end, end_s))
         settings = msgpack.unpackb(event.value) if event.value else {}
         span = Span(event.node_id, settings, event.sequence, end, event.at_s, end_s)
         spans.setdefault(event.name[len(SETTINGS_KIND) :], []).append(span)

@@ -215,6 +215,8 @@ def _in_vain(case: Case) -> Iterator[Violation]:
             known = (event.node_id, event.incarnation) == process and event.sequence < mint.event.sequence
             is_over = known and event.stamp >= mint.version.time
             if is_over and applies(parse_epoch_name(event.name), key, case.invalidations.tags_of(value)):
+                if exempt("I3", Exemption.WRONG_CLOCK, event.discarded and event.discarded[0] < mint.event.sequence):
+                    continue
                 text = f"{dot} was minted at {process[0]}, which knew an epoch that covers it"
                 yield Violation("I3", key, text, (event.sequence, mint.event.sequence))
                 break

@@ -37,7 +37,7 @@ class Invalidations:
     epochs: dict[tuple[int, bytes, bytes], int]
     """(kind, namespace, tag or pattern) -> the latest epoch that any node knew."""
     kept: dict[tuple[int, bytes, bytes], int]
-    """The latest epoch that reached a process which ran to the end."""
+    """The latest epoch that reached a process which ran to the end, and was not discarded for a wrong date."""
     operations: tuple[OperationRecord, ...]
     """Those that may have had an effect, in order of their call."""
     tags: dict[bytes, tuple[bytes, ...]]
@@ -55,7 +55,7 @@ class Invalidations:
             if event.name[:1] == EPOCH_PREFIX:
                 name = parse_epoch_name(event.name)
                 epochs[name] = max(event.stamp, epochs.get(name, 0))
-                if (event.node_id, event.incarnation) not in ended:
+                if (event.node_id, event.incarnation) not in ended and not event.discarded:
                     kept[name] = max(event.stamp, kept.get(name, 0))
         operations = tuple(record for record in evidence.history if record.kind in INVALIDATORS)
         tags = {

@@ -107,6 +107,7 @@ def named(operation: OperationRecord) -> str:
 def _sloppy_s(evidence: Evidence, conditions: Conditions) -> dict[bytes, list[tuple[float, float]]]:
     """Return, by key, when a fallback node stored it, or an owner was suspected or had a link that timed out."""
     away = [(each.subject, each.at_s, each.at_s + RECOVERY_S) for each in evidence.membership if each.state != "alive"]
+    away += evidence.avoided
     for stall in evidence.stalls:
         if stall.end_s - stall.begin_s >= evidence.options.read_timeout_ms / 1000:
             away += [(host, stall.begin_s, stall.end_s) for host in (stall.source, stall.target)]

@@ -115,6 +115,8 @@ class CatalogueEvent:
     name: bytes
     stamp: int
     value: bytes
+    discarded: tuple[int, float] | None = None
+    """The sequence number and time at which the node dropped it, while it was still dated in the future."""
 
 
 @attrs.frozen
@@ -346,6 +348,8 @@ class Evidence:
     """When each node received a peer's reply to a clock query."""
     lag_changes: tuple[tuple[float, str, bool], ...] = attrs.field(default=(), kw_only=True)
     """(at_s, node id, whether it takes itself for lagging from then on)."""
+    avoided: tuple[tuple[str, float, float], ...] = attrs.field(default=(), kw_only=True)
+    """(node id, begin_s, end_s): a peer sent it no requests, because several had timed out."""
     start_s: float = 0.0
     calm_sequence: int = 0
     """From here on all nodes are connected and nothing is written. 0 if that never happened."""

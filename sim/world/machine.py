@@ -312,9 +312,8 @@ class Machine:
         if node.cluster.digest != process.digest:
             process.digest = node.cluster.digest
             self.table_changed(self, node)
-        if node.cluster.is_lagging is not process.is_lagging:
-            process.is_lagging = node.cluster.is_lagging
-            self.recorder.lag_changes.append((now_s, self.name, process.is_lagging))
+        if process.observer is not None:
+            process.observer.turned(now_s)
         process.due_s = due_s = node.next_deadline()
         if due_s < process.wake_s or process.wake_s <= now_s:
             process.wake_s = due_s

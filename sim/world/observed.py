@@ -21,6 +21,7 @@ def observe(node_id: str, node: Node, recorder: Recorder) -> Observer:
     observe_engine(node.engine, observer)
     _observe_hints(node.hints, observer)
     node.catalogue.listeners.append(observer.catalogued)
+    node.catalogue.dropped.append(observer.uncatalogued)
     node.observed.key_events.on_event = observer.happened
     node.observed.key_events.on_subscriptions = lambda has_any: observer.happened(has_any, b"")
     node.peer_messages.around_write = observer.writing

@@ -37,6 +37,19 @@ class Observer:
     """Keys whose merge the store refused for lack of room, and that have not changed since."""
     witnessed: set[int] = attrs.field(factory=set)
     """The fingerprints among them that this store was asked to remember."""
+    _is_lagging: bool | None = None
+    _links_epoch: int = 0
+
+    def turned(self, now_s: float) -> None:
+        """Record whether the node lags, and which peers it avoids, if a turn has changed that."""
+        cluster = self.node.cluster
+        if cluster.is_lagging is not self._is_lagging:
+            self._is_lagging = cluster.is_lagging
+            self.recorder.lag_changes.append((now_s, self.node_id, cluster.is_lagging))
+        if cluster.links.epoch != self._links_epoch:
+            self._links_epoch = cluster.links.epoch
+            avoided = [link for link in cluster.links.by_node.values() if link.avoid_until_s]
+            self.recorder.avoided += [(link.node_id, now_s, link.avoid_until_s) for link in avoided]
 
     def changed(self, place: str, key: bytes, after: bytes | None, cause: StoreCause) -> None:
         """Record a change, unless the record is the same as before."""
@@ -149,6 +162,14 @@ class Observer:
         incarnation = self.node.local.issuer.incarnation
         event = CatalogueEvent(sequence, at_s, self.node_id, incarnation, name, stamp, value)
         self.recorder.catalogue.append(event)
+
+    def uncatalogued(self, name: bytes) -> None:
+        """Record that the node dropped an entry which a wrong clock had dated."""
+        events, turn = self.recorder.catalogue, self.node.turn
+        own = [place for place, each in enumerate(events) if (each.node_id, each.name) == (self.node_id, name)]
+        for place in own:
+            if events[place].stamp >> 16 > turn.wall_ms + turn.clock.max_skew_ms and not events[place].discarded:
+                events[place] = attrs.evolve(events[place], discarded=self.recorder.stamp())
 
     def happened(self, change: int, key: bytes) -> None:
         """Record a key event, or with an empty key whether there are subscribers."""

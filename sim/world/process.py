@@ -82,7 +82,6 @@ class Process:
     bootstrap_wake_s: float = float("-inf")
     stopping: bool = False
     digest: int = 0
-    is_lagging: bool | None = None
 
     def begin(self, node: Node, recorder: Recorder) -> None:
         """Install the node, with its observer and counts."""

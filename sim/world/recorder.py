@@ -59,6 +59,7 @@ class Recorder:
     clock_answers: dict[str, list[float]] = attrs.field(factory=dict)
     """When each node took a peer's time."""
     lag_changes: list[tuple[float, str, bool]] = attrs.field(factory=list)
+    avoided: list[tuple[str, float, float]] = attrs.field(factory=list)
     """As in ``Evidence``."""
     witnessed: dict[int, set[int]] = attrs.field(factory=dict)
     """Fingerprints of keys that repair asked a full store to remember, and the hybrid times of the versions."""

@@ -391,6 +391,7 @@ class World:
             notes=tuple(recorder.notes),
             clock_answers={name: tuple(answers) for name, answers in recorder.clock_answers.items()},
             lag_changes=tuple(recorder.lag_changes),
+            avoided=tuple(recorder.avoided),
             start_s=self.safety_began_s,
             faults_end_s=self.faults_end_s,
             end_s=self.heap.now_s,

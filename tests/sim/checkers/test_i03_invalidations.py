@@ -42,6 +42,16 @@ def test_earlier_reads_and_later_writes_are_no_violation() -> None:
     assert check(story.evidence()) == []
 
 
+@pytest.mark.parametrize(("discarded", "count"), [(None, 2), ((0, 0.0), 0)])
+def test_an_epoch_that_was_discarded_for_its_date_covers_nothing(discarded, count) -> None:
+    story = Story(names=("a",))
+    stamp, incarnation = story.now_ms() + 50_000 << 16, story.issuers["a"].incarnation
+    epoch = CatalogueEvent(0, 0.0, "a", incarnation, epoch_name(FLUSH, b""), stamp, b"", discarded)
+    story.mint("a", b"1:")
+    story.call(OperationKind.SET_IF_ABSENT, value=b"1:")
+    assert len(check(story.evidence(catalogue=(epoch,)))) == count
+
+
 def test_an_invalidated_value_that_is_read_is_found() -> None:
     story = Story()
     tagged(story)

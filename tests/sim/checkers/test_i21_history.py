@@ -135,6 +135,15 @@ def test_a_quorum_read_is_excused_only_by_a_stall_that_makes_an_owner_unreachabl
     assert (not findings(*history, stalls=(Stall(29.9, 29.9 + stall_s, "a", "e"),), **placed)) is holds
 
 
+@pytest.mark.parametrize(
+    ("avoided", "holds"), [(("a", 29.9, 60.0), True), (("e", 29.9, 60.0), False), (("a", 0.1, 0.2), False)]
+)
+def test_a_quorum_read_is_excused_while_an_owner_is_avoided_after_timeouts(avoided, holds):
+    history = [attrs.evolve(each, level=Level.QUORUM) for each in (OLD, NEW, op("get", b"old"))]
+    placed = {"partitions": {b"k": 0}, "tables": (TableEvent(0, 0.0, "a", 1, (), (("a", "b", "c"),)),)}
+    assert (not findings(*history, avoided=(avoided,), **placed)) is holds
+
+
 @pytest.mark.parametrize(("level", "holds"), [(Level.ONE, True), (Level.STRICT_QUORUM, False)])
 def test_a_value_that_a_quorum_saw_expire_does_not_return(level, holds):
     story = Story()
