@@ -207,6 +207,8 @@ class PeerMessages:
         self.lag.asked(connection, peer.node_id, message)
 
     def _lag_reply(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
+        if message[1]:  # an answer, which is asked for as soon as an avoided peer may be tried again
+            self.cluster.links.heard_from(peer.node_id)
         self.lag.answered(peer.node_id, message)
 
     def _clock(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:

@@ -6,9 +6,10 @@ from typing import Any
 
 from dynacache.coordinator.dispatch.batches import Batcher
 from dynacache.coordinator.update import coalescing
+from dynacache.repair.anti_entropy.core import Exchange
 
 from ..runner.run import Scenario
-from ..workload.transactions import CALM_GROUP, VOLLEY, operation
+from ..workload.transactions import CALM_GROUP, VOLLEY, key_of, operation
 from .bug import Bug, Patch, Script
 
 
@@ -32,6 +33,18 @@ def _overlapping() -> Scenario:
     return script.scenario()
 
 
+def _no_exchange(original: Callable[..., None]) -> Callable[..., None]:
+    return lambda *_: None
+
+
+def _missed_by_one() -> Scenario:
+    """An owner misses a transfer and a volley, and there is room for only one hint."""
+    script = Script.of(transactions_per_s=1.0, hint_target_limit_count=1, hint_settle_s=1.0, drain_limit_s=10.0)
+    script.part(1.0, 6.0, [script.owners(key_of(0, "a"))[2]])
+    script.operations += [operation(100, 2.0, 0, "transfer", 0), operation(110, 2.5, 1, "volley", 0)]
+    return script.scenario(7.0)
+
+
 def _has_transactions(scenario: Scenario) -> bool:
     return bool(scenario.options.transactions_per_s)
 
@@ -47,5 +60,10 @@ BUGS = (
         "every increment of a turn is answered with the total after the last one",
         (Patch(coalescing._Coalesced, "_sum", _all_the_total),), _overlapping, _has_transactions,
     ),
+    Bug(
+        "a missed transaction is not repaired", "I2",
+        "an owner that missed a transaction, and got no hint of it, never compares its keys",
+        (Patch(Exchange, "_begin", _no_exchange),), _missed_by_one, _has_transactions,
+    ),
 )  # fmt: skip
-"""Bugs in the isolation of transactions."""
+"""Bugs in the isolation and convergence of transactions."""

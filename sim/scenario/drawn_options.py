@@ -142,6 +142,9 @@ def _hot_keys(draws: Draws) -> dict[str, Any]:
         "duration_s": 40.0,
         "operations_per_s": 2.0,
         "churn_keys_per_s": 0.0,
+        "transactions_per_s": 0.0,  # their lists, like other collections, grow until the keys in use no longer fit
+        "collection_types": (),
+        "collections": 0,
         "invalidate_share": 0.0,
         "configure_share": 0.0,
         "last_write_wins": False,

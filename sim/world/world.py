@@ -256,7 +256,7 @@ class World:
         return (machine.name[0] == "n" or machine.lives > 0) and machine.name not in self.trouble.gone
 
     def is_linked(self) -> bool:
-        """Return whether all running nodes are connected and see each other as alive.
+        """Return whether all running nodes are connected, and see each other as alive and responsive.
 
         No stream may be waiting for the rest of a frame, because only its deadline reveals a corrupt length.
         """
@@ -266,7 +266,11 @@ class World:
             return False
         return all(
             entry.node_id == node.node_id
-            or (node.links.usable(entry.node_id) and node.members.states()[entry.node_id] == 0)
+            or (
+                node.links.usable(entry.node_id)
+                and not node.links.link(entry.node_id).avoid_s
+                and node.members.states()[entry.node_id] == 0
+            )
             for node in nodes
             for entry in node.members.table.entries.values()
             if entry.node_id in self.machines and self.machines[entry.node_id].node is not None
