@@ -22,7 +22,7 @@ def test_a_replica_that_missed_a_write_does_not_answer(level, flags):
     assert cluster.ask(second, [SET, b"key", RAW, b"newer", level])[0] == DONE
     partition = cluster.partition(b"key")
     node.engine.store.remove(partition, b"key")
-    node.engine.store.insert(partition, b"key", old)
+    node.gate.local.store.insert(partition, b"key", old)
     get = [GET, b"key", Level.ONE, 0, flags]
     reply = cluster.ask(third, list(get))
     assert (reply[0], reply[2:]) == (VALUE, cluster.ask(first, list(get))[2:])
