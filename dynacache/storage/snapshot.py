@@ -33,7 +33,7 @@ def pack_ghosts(ghosts: list[Ghost]) -> bytes:
     return b"".join([_GHOST.pack(*ghost) for ghost in ghosts])
 
 
-def unpack_ghosts(content: bytes) -> list[Ghost]:
+def unpack_ghosts(content: object) -> list[Ghost]:
     """Return the ghosts of a page. Raises ValueError unless ``content`` is a whole number of them."""
     if type(content) is not bytes or len(content) % PACKED_GHOST_BYTES:
         raise ValueError(f"ghosts: got {content!r:.60}, expected bytes in multiples of {PACKED_GHOST_BYTES}")

@@ -52,7 +52,7 @@ def make_context(record: bytes | None, fingerprint: int, found: bool = True) -> 
     return _PREFIX.pack(_OF_A_VALUE if found else _OF_A_MISS, fingerprint) + entries
 
 
-def parse_context(token: bytes, fingerprint: int) -> Context:
+def parse_context(token: object, fingerprint: int) -> Context:
     """Parse a token. Raises InvalidContext if it is malformed or belongs to another key."""
     if not isinstance(token, bytes):
         raise InvalidContext(f"invalid version: got {type(token).__name__}, expected bytes")

@@ -24,7 +24,7 @@ def pack_cursor(partition: int, after: bytes = b"") -> bytes:
     return _HEAD.pack(_FORM, partition) + after
 
 
-def unpack_cursor(cursor: bytes) -> tuple[int, bytes]:
+def unpack_cursor(cursor: object) -> tuple[int, bytes]:
     """Return (partition, key). Raises InvalidRequest for a malformed cursor."""
     if cursor == b"":
         return 0, b""

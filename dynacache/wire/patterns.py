@@ -29,7 +29,7 @@ _Segment = list[int]
 """The bytes accepted at each position, as a bit set."""
 
 
-def compile_pattern(pattern: bytes) -> Callable[[bytes], object]:
+def compile_pattern(pattern: object) -> Callable[[bytes], object]:
     """Return a function that tests a key. Raises InvalidRequest if the pattern is too long or not bytes."""
     if type(pattern) is not bytes or not 0 < len(pattern) <= PATTERN_LIMIT_BYTES:
         raise InvalidRequest(f"pattern: got {_shown(pattern)}, expected 1 to {PATTERN_LIMIT_BYTES} bytes")

@@ -41,7 +41,7 @@ key_hash: Callable[[bytes], int] = mmh3_32_uintdigest
 """Return the 32-bit unsigned hash of a qualified key."""
 
 
-def partition_shift(partition_count: int) -> int:
+def partition_shift(partition_count: object) -> int:
     """Return the right shift that turns a hash into its partition.
 
     Raises ``WireValueError`` unless the count is a power of two between 16 and 65,536.

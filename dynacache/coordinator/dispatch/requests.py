@@ -229,7 +229,7 @@ def _payload_flags(name: str, value: Any) -> None:
 
 
 _CHECKS: dict[str, Any] = {
-    "level": _whole(0, max(Level)),
+    "level": _whole(0, int(max(Level))),
     "timeout_ms": _whole(0, 2**31),
     "ttl_ms": _whole(NEVER_MS, TTL_LIMIT_MS),
     "flags": _whole(0, 255),
