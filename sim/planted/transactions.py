@@ -40,7 +40,9 @@ def _no_exchange(original: Callable[..., None]) -> Callable[..., None]:
 def _missed_by_one() -> Scenario:
     """An owner misses a transfer and a volley, and there is room for only one hint."""
     script = Script.of(transactions_per_s=1.0, hint_target_limit_count=1, hint_settle_s=1.0, drain_limit_s=10.0)
-    script.part(1.0, 6.0, [script.owners(key_of(0, "a"))[2]])
+    away = script.owners(key_of(0, "a"))[2]
+    script.part(1.0, 6.0, [away])
+    script.disconnect(1.1, away)
     script.operations += [operation(100, 2.0, 0, "transfer", 0), operation(110, 2.5, 1, "volley", 0)]
     return script.scenario(7.0)
 
