@@ -77,7 +77,7 @@ def test_classes_with_interpreted_subclasses_allow_them():
         for node in (node for node in body if isinstance(node, ast.ClassDef)):
             if file not in compiled:
                 bases |= {origins.get(ast.unparse(base)) for base in node.bases}
-            elif not any("allow_interpreted_subclasses=True" in ast.unparse(each) for each in node.decorator_list):
+            elif "mypyc_attr(allow_interpreted_subclasses=True)" not in map(ast.unparse, node.decorator_list):
                 closed.add((file, node.name))
     assert ("dynacache/coordinator/in_flight.py", "Pending") in bases
     assert bases & closed == set()

@@ -46,7 +46,7 @@ _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udc7f\udd00-\udfff]")
 """Control characters, and the surrogates that do not stand for a byte of a script's text."""
 
 
-@mypyc_attr(native_class=False, allow_interpreted_subclasses=True)
+@mypyc_attr(allow_interpreted_subclasses=True)
 class CommandError(Exception):
     """An error reply. Its text begins with the prefix, such as ``ERR``."""
 
