@@ -60,7 +60,8 @@ def _lags(evidence: Evidence, node_id: str, read: OperationRecord) -> bool:
     earlier = sum(at_s < read.call_s for at_s, _ in changes)
     if not any(lags for _, lags in changes[max(0, earlier - 1) :]):
         return False
-    if options.delay_mean_s > _QUICK_SHARE * min(options.replica_timeout_ms / 1000, _LEAST_PATIENCE_S):
+    is_slow = options.delay_mean_s > _QUICK_SHARE * min(options.replica_timeout_ms / 1000, _LEAST_PATIENCE_S)
+    if is_slow or options.fsync == "always":  # an acknowledgement waits for several syncs
         return True
     begin_s = read.call_s - _CATCH_UP_S
     return not Case.of(evidence).conditions.is_healthy(begin_s, end_s) or any(

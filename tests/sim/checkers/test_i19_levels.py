@@ -49,17 +49,18 @@ def test_explicit_levels_and_unanswered_requests_are_not_checked() -> None:
 
 
 @pytest.mark.parametrize(
-    ("delay_mean_s", "changes", "is_right"),
+    ("speed", "changes", "is_right"),
     [
-        (0.02, [(0.0, "a", True)], True),
-        (0.02, [(0.0, "a", False), (1.015, "a", True), (1.016, "a", False)], True),
-        (0.02, [(0.0, "a", True), (0.5, "a", False), (2.0, "a", True)], False),
-        (0.02, [(0.0, "b", True)], False),
-        (0.002, [(0.0, "a", True)], False),
+        ({"delay_mean_s": 0.02}, [(0.0, "a", True)], True),
+        ({"delay_mean_s": 0.02}, [(0.0, "a", False), (1.015, "a", True), (1.016, "a", False)], True),
+        ({"delay_mean_s": 0.02}, [(0.0, "a", True), (0.5, "a", False), (2.0, "a", True)], False),
+        ({"delay_mean_s": 0.02}, [(0.0, "b", True)], False),
+        ({"fsync": "always"}, [(0.0, "a", True)], True),
+        ({"delay_mean_s": 0.002}, [(0.0, "a", True)], False),
     ],
 )
-def test_a_read_is_raised_only_by_a_node_that_lags_for_a_reason(delay_mean_s, changes, is_right) -> None:
-    story = Story(Options(delay_mean_s=delay_mean_s, replica_timeout_ms=100), now_s=1.0)
+def test_a_read_is_raised_only_by_a_node_that_lags_for_a_reason(speed, changes, is_right) -> None:
+    story = Story(Options(**speed, replica_timeout_ms=100), now_s=1.0)
     told = {"unnamed": True, "receipt": {"level": QUORUM, "coordinator": "a"}}
     story.history[-1] = attrs.evolve(story.call(OperationKind.GET), metadata=told)
     assert (check(story.evidence(lag_changes=tuple(changes), faults=())) == []) == is_right
