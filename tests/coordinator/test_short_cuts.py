@@ -10,12 +10,14 @@ from dynacache import fast_paths
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.coordinator.dispatch.plain import PlainPath
+from dynacache.coordinator.replica import Replica
 from dynacache.datatypes import counter, reading
 from dynacache.datatypes.operations import OPERATIONS
+from dynacache.errors import OutOfMemory
 from dynacache.namespaces.names import qualify
 from dynacache.storage import engine
 from dynacache.versioning import packed
-from dynacache.wire.messages import CALL, COMMAND, GET, MISS, REPORTED, SET, USER_KEY_LIMIT_BYTES
+from dynacache.wire.messages import CALL, COMMAND, DONE, ERROR, GET, MISS, REPORTED, SET, USER_KEY_LIMIT_BYTES
 from tests.fake_cluster import FakeCluster
 
 NUMBERS = {each.name: number for number, each in OPERATIONS.items()}
@@ -111,5 +113,41 @@ def history_of_batches(seed):
 
 def test_the_plain_path_answers_as_the_general_one() -> None:
     short = [history_of_batches(seed) for seed in range(4)]
-    with patch.object(PlainPath, "serve", return_value=False):
+    with patch.object(PlainPath, "get", return_value=False), patch.object(PlainPath, "set", return_value=False):
         assert [history_of_batches(seed) for seed in range(4)] == short
+
+
+def history_of_faults(seed):
+    """Return the replies and hints after batches of sets that meet silent, lost and refusing replicas."""
+    cluster, random, seen = FakeCluster(3 + seed % 3), Random(seed), []
+    keys, others = [b"k%d" % number for number in range(30)], sorted(set(cluster.nodes) - {"n1"})
+    merge = Replica._merge
+    for _ in range(8):
+        cluster.run(2.0)
+        level, refusing = random.choice([1, 2, 2, 3]), random.sample(others, random.randrange(3))
+
+        def refuse_some(self, payload, rivals=None, refusing=refusing):
+            merge(self, payload, rivals)
+            is_refusing = self.cluster.node_id in refusing
+            return [[at, OutOfMemory.code] for at, key in enumerate(payload[::2]) if is_refusing and key in keys[::3]]
+
+        cluster.paused, first = set(random.sample(others, random.randrange(3))), cluster.next_rid
+        with patch.object(Replica, "_merge", refuse_some):
+            cluster.ask_many("n1", [[SET, key, 1, b"value", level, 300] for key in keys], 0.002)
+            if random.random() < 0.3:
+                cluster.cut_link("n1", random.choice(others))
+            cluster.run(0.6)
+        seen.append([cluster.replies[rid] for rid in range(first, cluster.next_rid)])
+        seen.append([node.hints.counts() for node in cluster.nodes.values()])
+        cluster.paused = set()
+        cluster.heal()
+    return seen
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_writes_that_share_a_tally_end_as_they_would_alone(seed) -> None:
+    shared = history_of_faults(seed)
+    assert {len(replies) for batch in shared[::2] for replies in batch} == {1}
+    assert {replies[0][0] for batch in shared[::2] for replies in batch} == {DONE, ERROR}
+    with patch.object(fast_paths, "enabled", False):
+        assert history_of_faults(seed) == shared

@@ -69,6 +69,8 @@ class Outbox:
     """Writes again above a rival and takes the answer over, unless that is needless."""
     groups: dict[tuple[object, ...], "WriteGroup"] = field(default_factory=dict)
     """By their terms."""
+    leaders: dict[tuple[object, ...], tuple["WriteGroup", Write]] = field(default_factory=dict)
+    """The latest unsent write that others may follow, by route, level, timeout and ``must_win``."""
 
     def send_to_fallback(self, write: Write, terms: Terms, node_id: NodeId, owner: NodeId) -> None:
         """Ask a node to keep a write for an owner."""
@@ -96,7 +98,7 @@ class WriteGroup(Pending):
         self.outbox = outbox
         self.terms = terms
         self.gathered: defaultdict[Quorum, list[Write]] = defaultdict(list)
-        """The writes for all their owners, until ``start``."""
+        """The writes for all their owners, until ``_split``."""
         self.parts: dict[NodeId, list[Write]] = {}
         """The writes for each peer, until it has answered."""
         self.prompt: set[NodeId] = set()
@@ -118,6 +120,7 @@ class WriteGroup(Pending):
         if terms.began_s != outbox.turn.now_s:
             timeout_ms = self.left_ms()
         parts, now_s = self.parts, outbox.turn.now_s
+        outbox.leaders.clear()
         for quorum, writes in self.gathered.items():
             for node_id in quorum.others:
                 parts[node_id] = parts[node_id] + writes if node_id in parts else writes
@@ -148,6 +151,7 @@ class WriteGroup(Pending):
 
     def _drop_unreachable(self) -> None:
         """A connection has closed since the writes were gathered."""
+        self._split()
         del self.waiting[0]
         for node_id in [node_id for node_id in self.parts if node_id not in self.waiting.values()]:
             self._give_up_on(node_id, self._take(node_id))
@@ -192,10 +196,12 @@ class WriteGroup(Pending):
         turn, links = outbox.turn, outbox.cluster.links
         link = links.by_node[node_id]
         is_timed = node_id in self.prompt and not self.terms.hint_for and self.whole is None
-        links.succeeded(link, (turn.now_s - self.terms.began_s) * 1000 if is_timed else link.latency_ms)
+        if is_timed or link.failures or link.avoid_s:
+            links.succeeded(link, (turn.now_s - self.terms.began_s) * 1000 if is_timed else link.latency_ms)
         if len(message) > 4 or (len(message) > 3 and message[3]):
             codes, rivals = _exceptions(message, is_batch=self.terms.is_batch)
             del self.waiting[connection]
+            self._split()
             self._excepted(node_id, self._take(node_id), codes, rivals)
             return not self.waiting
         del self.waiting[connection]
@@ -206,6 +212,14 @@ class WriteGroup(Pending):
                 write.unheard -= 1
                 write.conclude(turn)
         return not self.waiting
+
+    def _split(self) -> None:
+        """Give each write its own tally. Everything but a plain acknowledgement needs that."""
+        if self.gathered:
+            singles = {write: write.split() for writes in self.gathered.values() for write in writes}
+            self.gathered.clear()
+            for node_id, writes in self.parts.items():
+                self.parts[node_id] = [single for write in writes for single in singles[write]]
 
     def _take(self, node_id: NodeId) -> list[Write]:
         """Return the writes of a peer that is no longer waited for."""
@@ -261,6 +275,7 @@ class WriteGroup(Pending):
 
     def refused(self, connection: ConnectionId) -> bool:
         """Resend after the member tables were merged. If this node's table changed, restart under the new owners."""
+        self._split()
         if self.digest != self.outbox.cluster.digest:
             for write in dict.fromkeys([write for writes in self.parts.values() for write in writes]):
                 if write.answer is not None and self.terms.restarts < RESEND_LIMIT:
@@ -282,6 +297,7 @@ class WriteGroup(Pending):
         """Ask fallback nodes instead, or keep hints here."""
         node_id = self.waiting.pop(connection, None)
         if node_id is not None:
+            self._split()
             self._give_up_on(node_id, self._take(node_id))
             self.hurry()
         return not self.waiting
@@ -329,6 +345,7 @@ class WriteGroup(Pending):
             self._watch(wait_ms)
 
     def _stop_awaiting(self) -> None:
+        self._split()
         for node_id, writes in self.parts.items():
             for write in writes:
                 if write.answer is not None and write.stop_awaiting(node_id):
@@ -351,6 +368,7 @@ class WriteGroup(Pending):
     def overdue(self) -> None:
         """Keep hints for the owners that did not acknowledge, and fail the writes that are still unanswered."""
         self.waiting.clear()
+        self._split()
         for node_id in list(self.parts):
             for write in self._take(node_id):
                 if write.covered != _RESTARTED:

@@ -29,6 +29,8 @@ class OperationIds:
     _young: int = 0
     _old: int = 0
     _turned_at_s: float = 0.0
+    _place: int = 0
+    _digest: bytes = b""
 
     def __post_init__(self) -> None:
         self._count = self.limit // _IDS_PER_BUCKET + 1
@@ -36,14 +38,21 @@ class OperationIds:
 
     def remember(self, operation_id: bytes, key: bytes) -> None:
         """Record that an operation was applied to ``key``."""
-        if self._young >= self.limit // 2:
-            self._turn()
-        self._young += 1
-        self._buckets[_hash(operation_id) % self._count] += _digest(operation_id + key, len(key))
+        self.recall(operation_id, key)
+        self.remember_recalled()
 
     def recall(self, operation_id: bytes, key: bytes) -> bool:
         """Return whether the operation is known to have been applied to ``key`` here."""
-        return self._buckets[_hash(operation_id) % self._count].find(_digest(operation_id + key, len(key))) >= 0
+        self._place = place = _hash(operation_id) % self._count
+        self._digest = digest = _digest(operation_id + key, len(key))
+        return self._buckets[place].find(digest) >= 0
+
+    def remember_recalled(self) -> None:
+        """Record that the operation of the latest ``recall`` was applied."""
+        if self._young >= self.limit // 2:
+            self._turn()
+        self._young += 1
+        self._buckets[self._place] += self._digest
 
     def forget(self) -> None:
         """Forget every operation, so that retries are applied again."""

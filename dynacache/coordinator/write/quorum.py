@@ -58,4 +58,5 @@ class Quorum:
             self.prompt = self.others
         else:
             ranked = sorted([(node != route.first, links.link(node).latency_ms, node) for node in self.others])
-            self.prompt = tuple([each[2] for each in ranked[: self.needs[0][1] - 1]])
+            self.others = tuple([each[2] for each in ranked])  # a client waits for the first that is sent to
+            self.prompt = self.others[: self.needs[0][1] - 1]

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
+from dynacache import fast_paths
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.key_events import KeyEvents
@@ -76,8 +77,8 @@ class Writer:
             self.check(route, level)
         if (
             operation_id is not None
-            and not is_described  # the local record may no longer be its version
             and self.operations.recall(operation_id, key)
+            and not is_described  # the local record may no longer be its version
             and self.repeat(connection, rid, key, partition, route, level, timeout_ms)
         ):
             return
@@ -102,11 +103,11 @@ class Writer:
                 local.count_resolved(old)
             store.replace(partition, key, old, new)
         if operation_id is not None:
-            self.operations.remember(operation_id, key)
+            self.operations.remember_recalled()
         if self.key_events.subscriptions:
             self.key_events.happened(KeyChange.SET, key)
         reply = (DONE, rid, True, metadata_of(new, read(new, now_ms), key)) if is_described else (DONE, rid, True)
-        self._start(route, partition, [key, replica], level, timeout_ms, (connection, reply), level == _QUORUM, 0)
+        self.replicate(route, partition, key, replica, level, timeout_ms, (connection, reply), True)
 
     def repeat(
         self, connection: ConnectionId, rid: int, key: bytes, partition: int, route: Route, level: int, timeout_ms: int
@@ -188,7 +189,21 @@ class Writer:
 
         ``must_win``: at ``quorum``, replicas report versions that would beat it (``rivals``).
         """
-        self._start(route, partition, [key, record], level, timeout_ms, reply, must_win and level == _QUORUM, 0)
+        must_win = must_win and level == _QUORUM
+        leaders = self.outbox.leaders
+        if leaders and (leader := leaders.get((route, level, timeout_ms, must_win))) is not None:
+            group, write = leader
+            size_bytes = len(key) + len(record)
+            if size_bytes <= BULK_BYTES and not self.local.hints.total_bytes:
+                write.payload += (key, record)
+                write.followers.append((partition, reply))
+                if write.answer is None:
+                    self.turn.effects.send(reply[0], reply[1])
+                group.size_bytes += size_bytes + WRITE_BYTES
+                if group.size_bytes > GROUP_LIMIT_BYTES:
+                    self.groups.pop(group.terms).start()
+                return
+        self._start(route, partition, [key, record], level, timeout_ms, reply, must_win, 0)
 
     def replicate_batch(
         self, route: Route, partition: int, records: list[bytes], level: int, timeout_ms: int, reply: Answer
@@ -222,7 +237,8 @@ class Writer:
                 self.local.hints.refresh(payload[at], payload[at + 1], turn.now_ms)
         if turn.disk_failed:
             write.covered, write.refusals = 0, ((cluster.node_id, DiskFailed.code),)
-        size_bytes, is_batch = sum(map(len, payload)), len(payload) > 2
+        is_batch = len(payload) > 2
+        size_bytes = sum(map(len, payload)) if is_batch else len(payload[0]) + len(payload[1])
         terms = (timeout_ms, turn.now_s, restarts, must_win, size_bytes > BULK_BYTES, is_batch, "")
         if route.absent:
             self._replace_absent(write, Terms(*terms))
@@ -234,6 +250,8 @@ class Writer:
             group.size_bytes += size_bytes + WRITE_BYTES
             if group.size_bytes > GROUP_LIMIT_BYTES or is_batch:
                 self.groups.pop(terms).start()
+            elif not (restarts or route.absent or turn.disk_failed or size_bytes > BULK_BYTES) and fast_paths.enabled:
+                self.outbox.leaders[route, level, timeout_ms, must_win] = group, write
         if quorum.needs_nobody or not write.unheard:
             write.conclude(turn)
         return write
