@@ -149,7 +149,7 @@ class Replica:
         for index in range(0, len(payload), 2):
             key, record = payload[index], payload[index + 1]
             try:
-                if type(key) is not bytes or not 0 < len(key) <= KEY_LIMIT_BYTES:
+                if type(key) is not bytes or not key or len(key) > KEY_LIMIT_BYTES:
                     raise InvalidRequest("malformed key")
                 partition = key_hash(key) >> shift if key[0] else self._numbered(key)
                 if merge_newer(partition, key, record, now_ms):

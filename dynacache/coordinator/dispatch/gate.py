@@ -133,28 +133,36 @@ class Gate:
     def serve(self, connection: ConnectionId, messages: list[Message], hops: int = 0) -> None:
         """Serve a batch of requests from one connection."""
         turn, cluster, lanes, gathered = self.turn, self.cluster, self.key_order.lanes, self.coalescer.gathered
-        counters, left = turn.counters, iter(messages)
+        counters, plain, left = turn.counters, self.plain, iter(messages)
+        is_open = turn.clock_safe and not cluster.is_stopping
         for message in left:
             kind = message[0]
             try:
                 if kind == GET:
                     counters.reads += 1
+                    if connection in lanes and self._waits(connection, message, hops):
+                        continue
+                    if is_open and plain.get(connection, message, hops):
+                        continue
                 elif kind == SET:
                     counters.writes += 1
+                    if connection in lanes and self._waits(connection, message, hops):
+                        continue
+                    if is_open and plain.set(connection, message, hops):
+                        continue
                 elif kind == STAMP:
                     age_ms = self._age_ms(connection, message)
                     if age_ms > _AGE_SLACK_MS:
                         self.serve(connection, self._in_time(connection, age_ms, left), hops)
                     continue
-                if (connection in lanes or (gathered and kind in ACCUMULATING)) and self._waits(
+                elif (connection in lanes or (gathered and kind in ACCUMULATING)) and self._waits(
                     connection, message, hops
                 ):
                     continue
-                is_open = turn.clock_safe and not cluster.is_stopping
-                if not (is_open and kind in _PLAIN and self.plain.serve(connection, message, hops)):
-                    self._serve_general(connection, message, hops)
+                self._serve_general(connection, message, hops)
             except Exception as error:
                 self._failed(connection, message, error)
+            is_open = turn.clock_safe and not cluster.is_stopping
 
     def _waits(self, connection: ConnectionId, message: Message, hops: int) -> bool:
         """Join a request to earlier ones on its key, or queue it behind them. Return False if it may run now."""
@@ -194,7 +202,7 @@ class Gate:
             if (self.turn.now_s - queued.arrived_s) * 1000 > self._patience_ms(message):
                 raise Overloaded("the request timed out behind earlier requests on its key and was not run")
             is_plain = message[0] in _PLAIN and not follows and self.turn.clock_safe and not self.cluster.is_stopping
-            if not (is_plain and self.plain.serve(connection, message, hops)):
+            if not (is_plain and (self.plain.get if message[0] == GET else self.plain.set)(connection, message, hops)):
                 self._serve_general(connection, message, hops, follows)
         except Exception as error:
             self._failed(connection, message, error)

@@ -7,15 +7,13 @@ general path, which names the error.
 
 from collections.abc import Callable, Container
 from dataclasses import dataclass, field
-from operator import itemgetter
-from typing import Final
+from typing import Any, Final
 
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.key_order import READING, WRITING, KeyOrder
 from dynacache.coordinator.dispatch.requests import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS, Request
-from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.write.group import BULK_BYTES
 from dynacache.coordinator.write.writer import Writer
@@ -33,18 +31,16 @@ PLANS_LIMIT: Final = 1_024
 _ONE: Final = int(Level.ONE)
 _QUORUM: Final = int(Level.QUORUM)
 _LARGE_BYTES: Final = BULK_BYTES // 2
-_PAYLOAD: Final = position(SET, "payload")
 _TTL: Final = position(SET, "ttl_ms")
-_ID: Final = position(SET, "operation_id")
 _TAGS: Final = position(SET, "tags")
 _LAST: Final = {GET: position(GET, "flags"), SET: _TAGS}
 """The last field that a plain request may have."""
-_SET_DEFAULTS: Final = (SET, 0, *[None if each is ... else each for each in REQUESTS[SET].fields.values()])[: _ID + 1]
-_SET_OPTIONS: Final = itemgetter(*[at for at in range(3, _ID) if at not in (_PAYLOAD, _TTL)])
+_SET_DEFAULTS: Final = (SET, 0, *[None if each is ... else each for each in REQUESTS[SET].fields.values()])[: _TAGS + 1]
 
 Plan = tuple[int, int, bool, NamespaceSettings]
 """The level (0 if the request is not plain), the timeout in ms, whether the reply has metadata, and the namespace
 settings that these follow from."""
+_Plans = dict[tuple[object, ...], Plan]
 
 
 @dataclass(eq=False, slots=True)
@@ -62,46 +58,32 @@ class PlainPath:
     earlier_owners: Callable[[int, int], list[ConnectionId]]
     unrouted: Container[ConnectionId] = frozenset()
     """Connections whose requests go to the key's first owner, so that they see writes made through any node."""
-    _plans: dict[tuple[object, ...], Plan] = field(default_factory=dict)
+    _gets: _Plans = field(default_factory=dict)
+    _sets: _Plans = field(default_factory=dict)
 
-    def serve(self, connection: ConnectionId, message: Message, hops: int) -> bool:
-        """Serve a GET or SET on a node that takes requests. Return False, with nothing done, unless it is plain."""
+    def get(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+        """Serve a GET on a node that takes requests. Return False, with nothing done, unless it is plain."""
         if len(message) < 3:
             return False
-        rid, key = message[1], message[2]
-        if type(key) is not bytes or type(rid) is not int or not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
+        rid, key, cluster = message[1], message[2], self.cluster
+        if type(key) is not bytes or type(rid) is not int or not key or len(key) > USER_KEY_LIMIT_BYTES:
             return False
-        cluster = self.cluster
         if key[0]:
             head, namespace = b"", self.namespaces.default or DEFAULTS
+            partition = key_hash(key) >> cluster.partition_shift
         else:
-            namespace = self.namespaces.of(key)
-            head = key[: 2 + key[1]]
-        options: tuple[object, ...]
-        if message[0] == GET:
-            options = (head, *message[3:])
-        else:
-            if len(message) <= _ID:
-                message = (*message, *_SET_DEFAULTS[len(message) :])
-            options = (SET, head, _SET_OPTIONS(message))
+            head, namespace, partition, key = self._locate(message, hops)
+        options = (head, *message[3:])
         try:
-            plan = self._plans.get(options)
+            plan = self._gets.get(options)
         except TypeError:  # an option is a list or a map
             return False
         if plan is None or plan[3] is not namespace:
-            plan = self._plan(options, message, namespace)
-        if not plan[0]:
-            return False
-        if key[0]:
-            partition = key_hash(key) >> cluster.partition_shift
-        else:
-            if namespace.layout:
-                key = self.place(message, namespace, hops)[2]
-            partition = partition_of_key(key, cluster.partition_shift)
-        route = cluster.routes.table[partition] or cluster.routes.route(partition)
-        if message[0] == SET:
-            return self._set(connection, message, hops, key, partition, route, plan)
+            plan = self._plan(self._gets, options, message, namespace)
         level, timeout_ms, is_described, _ = plan
+        if not level:
+            return False
+        route = cluster.routes.table[partition] or cluster.routes.route(partition)
         if cluster.is_lagging and level == _ONE:
             level = _QUORUM
         if not route.coordinates or (connection in self.unrouted and self.earlier_owners(partition, hops)):
@@ -114,53 +96,67 @@ class PlainPath:
             self.key_order.begin(connection, rid, (message[2],), READING)
         return True
 
-    def _set(
-        self,
-        connection: ConnectionId,
-        message: Message,
-        hops: int,
-        key: bytes,
-        partition: int,
-        route: Route,
-        plan: Plan,
-    ) -> bool:
-        level, timeout_ms, is_described, namespace = plan
-        count, writer = len(message), self.writer
-        flags, payload, ttl_ms, operation_id = message[3], message[_PAYLOAD], message[_TTL], message[_ID]
+    def set(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+        """As ``get``, for a SET."""
+        fields: Any = message
+        tags, cluster, writer = None, self.cluster, self.writer
+        if len(message) != _TAGS:
+            if len(message) > _TAGS + 1:
+                return False
+            fields = [*message, *_SET_DEFAULTS[len(message) :]]
+            tags = fields.pop()
+        _, rid, key, flags, payload, its_level, its_ms, ttl_ms, condition, asked, context, own_id = fields
         if (
-            type(payload) is not bytes
+            not (type(key) is type(payload) is bytes and type(rid) is type(flags) is type(ttl_ms) is int)
+            or not key
+            or len(key) > USER_KEY_LIMIT_BYTES
             or len(payload) > writer.turn.value_limit_bytes
-            or type(flags) is not int
-            or type(ttl_ms) is not int
-            or not NEVER_MS <= ttl_ms <= TTL_LIMIT_MS
-            or count > _TAGS + 1
-            or not (
-                operation_id is None or (type(operation_id) is bytes and len(operation_id) <= OPERATION_ID_LIMIT_BYTES)
-            )
+            or (ttl_ms and not NEVER_MS <= ttl_ms <= TTL_LIMIT_MS)
+            or (own_id is not None and (type(own_id) is not bytes or len(own_id) > OPERATION_ID_LIMIT_BYTES))
         ):
             return False
+        if key[0]:
+            head, namespace = b"", self.namespaces.default or DEFAULTS
+            partition = key_hash(key) >> cluster.partition_shift
+        else:
+            head, namespace, partition, key = self._locate(message, hops)
+        options = (head, flags, its_level, its_ms, condition, asked, context)
+        try:
+            plan = self._sets.get(options)
+        except TypeError:
+            return False
+        if plan is None or plan[3] is not namespace:
+            plan = self._plan(self._sets, options, message, namespace)
+        level, timeout_ms, is_described, _ = plan
         if ttl_ms < 0 or namespace is not DEFAULTS:
             ttl_ms = namespace.lifetime_ms(ttl_ms)
-        if flags & SLIDING and not ttl_ms:
+        if not level or (flags & SLIDING and not ttl_ms):
             return False
+        route = cluster.routes.table[partition] or cluster.routes.route(partition)
         if not route.coordinates or (
             connection in self.unrouted
-            and (level == _ONE or self.cluster.version < 3)  # otherwise it waits for the first owner
+            and (level == _ONE or cluster.version < 3)  # otherwise it waits for the first owner
             and self.earlier_owners(partition, hops)
         ):
             self.forward(connection, message, key, timeout_ms, hops)
             return True
-        if count > _TAGS and message[_TAGS]:
-            flags, payload = flags | TAGGED, pack_tags(message[_TAGS]) + payload
+        if tags:
+            flags, payload = flags | TAGGED, pack_tags(tags) + payload
         if flags & SLIDING or namespace.sliding:
             flags, payload = attach_life(flags | SLIDING, payload, ttl_ms)
         writer.set(
-            connection, message[1], key, partition, route, flags, payload, level, timeout_ms, ttl_ms, operation_id,
-            is_described,
-        )  # fmt: skip
+            connection, rid, key, partition, route, flags, payload, level, timeout_ms, ttl_ms, own_id, is_described
+        )
         if len(payload) > _LARGE_BYTES:  # later requests could overtake it on the other connection
-            self.key_order.begin(connection, message[1], (message[2],), WRITING)
+            self.key_order.begin(connection, rid, (message[2],), WRITING)
         return True
+
+    def _locate(self, message: Message, hops: int) -> tuple[bytes, NamespaceSettings, int, bytes]:
+        """Return the prefix, settings and partition of a request's qualified key, and the key that nodes use."""
+        key: bytes = message[2]
+        namespace = self.namespaces.of(key)
+        placed: bytes = self.place(message, namespace, hops)[2] if namespace.layout and not namespace.is_strong else key
+        return key[: 2 + key[1]], namespace, partition_of_key(placed, self.cluster.partition_shift), placed
 
     def set_alike(self, connection: ConnectionId, messages: list[Message]) -> int:
         """Serve the leading sets of a WRITE_MANY that need nothing but the writer, and return how many they are."""
@@ -172,7 +168,7 @@ class PlainPath:
         except DynacacheError:
             return 0
         head, ttl_ms = b"" if first[2][0] else first[2][: 2 + first[2][1]], first[_TTL]
-        level, timeout_ms, _, _ = self._plan((), first, namespace)  # this checks all that they share
+        level, timeout_ms, _, _ = self._plan({}, (), first, namespace)  # this checks all that they share
         if not level or namespace.layout or namespace.sliding or type(ttl_ms) is not int:
             return 0
         ttl_ms, shift, routes = namespace.lifetime_ms(ttl_ms), cluster.partition_shift, cluster.routes
@@ -199,7 +195,7 @@ class PlainPath:
         writer.turn.counters.writes += count
         return count
 
-    def _plan(self, options: tuple[object, ...], message: Message, namespace: NamespaceSettings) -> Plan:
+    def _plan(self, plans: _Plans, options: tuple[object, ...], message: Message, namespace: NamespaceSettings) -> Plan:
         """Decide whether requests with these options are plain. A request with an error decides nothing."""
         kind = message[0]
         if namespace.is_strong or len(message) > _LAST[kind] + 1:
@@ -213,8 +209,8 @@ class PlainPath:
         if kind == SET:  # above quorum, a write reads first
             reads_first = request.condition or request.context is not None or request.level > _QUORUM
             is_plain = (is_plain or request.flags == FLAG_RETRY) and not reads_first
-        if len(self._plans) >= PLANS_LIMIT:
-            self._plans.clear()
+        if len(plans) >= PLANS_LIMIT:
+            plans.clear()
         level = int(request.level) if is_plain else 0
-        plan = self._plans[options] = (level, request.timeout_ms, is_described, namespace)
+        plan = plans[options] = (level, request.timeout_ms, is_described, namespace)
         return plan

@@ -24,7 +24,8 @@ from dynacache.versioning.packed import HEADER_BYTES, SLIDING
 from dynacache.wire.messages import HIT_LIMIT_BYTES, HIT_MISSED, HITS, HITS_LIMIT_KEYS, PAYLOAD_FLAGS
 from dynacache.wire.requests import fields_of
 
-__all__ = ["Hits"]
+_Local = tuple[list[int], list[int], list[bytes]]
+"""The positions of some keys in a request, their partitions, and the keys as nodes store them."""
 
 
 @dataclass(eq=False, slots=True)
@@ -43,44 +44,48 @@ class Hits:
         rid, (keys, level, _, tells_misses) = message[1], fields_of(message, allows_more=True)
         if type(keys) is not list or len(keys) > HITS_LIMIT_KEYS or set(map(type, keys)) != {bytes} or b"" in keys:
             raise InvalidRequest(f"keys: expected a list of 1 to {HITS_LIMIT_KEYS} keys")
-        turn, store, routes = self.reader.turn, self.reader.local.store, self.cluster.routes
+        turn, store = self.reader.turn, self.reader.local.store
         if turn.reply_bytes > self.settings.turn_reply_limit_bytes:
             self.reader.refuse()
+        places, partitions, wanted = self._local(connection, keys, level)
+        records = store.get_values(partitions, wanted, turn.now_ms, HIT_LIMIT_BYTES * len(keys))
         flags: list[int] = [0] * len(keys)
         payloads: list[bytes | None] = [None] * len(keys)
-        places: list[int] = []
-        partitions: list[int] = []
-        wanted: list[bytes] = []
-        busy, shift, now_ms = self.key_order.lanes.get(connection, ()), self.cluster.partition_shift, turn.now_ms
-        serves_default = self._serves(self.namespaces.default or DEFAULTS, level)
-        for place, key in enumerate(keys):
-            placed = key if key[0] and serves_default else self._placed(key, level)
-            if placed is None or key in busy:
-                continue
-            partition = key_hash(key) >> shift if key[0] else partition_of_key(placed, shift)
-            route = routes.table[partition] or routes.route(partition)
-            if route.coordinates and route.complete:
-                places.append(place)
-                partitions.append(partition)
-                wanted.append(placed)
-        records = store.get_values(partitions, wanted, now_ms, HIT_LIMIT_BYTES * len(keys))
         for place, placed, record in zip(places, wanted, records, strict=True):
             if record is None:
                 if tells_misses and self._is_miss(placed):
                     flags[place] = HIT_MISSED
                 continue
-            offset = HEADER_BYTES + 16 * record[3]
-            if record[2] & ATTACHED:
-                offset = value_start(record[2], record, offset)
-                if record[2] & SLIDING:
+            given = record[2]
+            if given & ATTACHED:
+                payloads[place] = record[value_start(given, record, HEADER_BYTES + 16 * record[3]) :]
+                if given & SLIDING:
                     turn.sliding[placed] = record
-            flags[place], payloads[place] = record[2] & PAYLOAD_FLAGS, record[offset:]
-        found = [keys[place] for place in compress(places, records)]
+            else:
+                payloads[place] = record[HEADER_BYTES + 16 * record[3] :]
+            flags[place] = given & PAYLOAD_FLAGS
+        found = list(map(keys.__getitem__, compress(places, records)))
         turn.reply_bytes += sum(map(len, filter(None, records)))
         turn.counters.reads += len(found)
         turn.counters.hits += len(found)
         self.sample(found)
         turn.effects.send(connection, (HITS, rid, flags, payloads))
+
+    def _local(self, connection: ConnectionId, keys: list[bytes], level: object) -> _Local:
+        """Return the keys that this replica may answer for."""
+        routes, shift = self.cluster.routes, self.cluster.partition_shift
+        busy = self.key_order.lanes.get(connection, ())
+        if not busy and min(keys)[0] and self._serves(self.namespaces.default or DEFAULTS, level):
+            places, wanted = list(range(len(keys))), keys
+            partitions = [hashed >> shift for hashed in map(key_hash, keys)]
+        else:
+            placed = [None if key in busy else self._placed(key, level) for key in keys]
+            places, wanted = list(compress(range(len(keys)), placed)), list(filter(None, placed))
+            partitions = [partition_of_key(key, shift) for key in wanted]
+        if all(route is not None and route.complete for route in set(map(routes.table.__getitem__, partitions))):
+            return places, partitions, wanted
+        here = [routes.route(partition).complete for partition in partitions]
+        return list(compress(places, here)), list(compress(partitions, here)), list(compress(wanted, here))
 
     def _is_miss(self, key: bytes) -> bool:
         """Return whether a GET would be a miss at once, and count it if so."""
