@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from itertools import repeat
 from random import Random
 from typing import Any, Final
 
@@ -67,7 +68,7 @@ class Observed:
 
     def sample_hits(self, keys: list[bytes]) -> None:
         """Sample the keys that a GET_HITS has answered."""
-        self.sample([(GET, 0, key) for key in keys])
+        self.sample(list(zip(repeat(GET), repeat(0), keys)))
 
     def end_turn(self) -> None:
         """Count the turn's misses."""

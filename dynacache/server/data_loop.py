@@ -271,17 +271,27 @@ class DataLoop:
         for dialect in self.dialects:
             if dialect.due_s < due_s:
                 due_s = max(dialect.due_s, monotonic_now())
-        self._due_s = min(self._sweep_due_s, due_s)
+        self._due_s = due_s if due_s < self._sweep_due_s else self._sweep_due_s  # noqa: FURB136 - hot path
 
     def deliver(self, effects: Effects) -> None:
         """Perform the effects of this turn, or of an earlier one that waited for the disk."""
         meter = self.meter
-        if meter is not None and meter.followed:
-            answered = meter.answered(effects.sends)
-            self._send_all(effects)
+        answered = meter.answered(effects.sends) if meter is not None and meter.followed else None
+        if effects.shared:
+            self._send_shared(effects)
+        if effects.sends:
+            self._send_own(effects.sends)
+        if answered and meter is not None:
             meter.sent(answered, monotonic_now())
-        else:
-            self._send_all(effects)
+        if effects.datagrams and self.gossip is not None:
+            self.gossip.send(effects.datagrams)
+        for other in effects.others:
+            if isinstance(other, Close):
+                connection = self.transport.by_number.get(other.connection)
+                if connection is not None:
+                    self.transport.close(connection, ProtocolError(other.reason))
+            else:
+                self.perform(other)
 
     def _receive_all(self, events: Sequence[tuple[int, int]], now_s: float) -> list[Received]:
         received: list[tuple[ConnectionId, list[Message]]] = []
@@ -334,21 +344,6 @@ class DataLoop:
         self.transport.flush(connection)
         if messages := self.admission.writable(connection):
             received.append((connection.number, messages))
-
-    def _send_all(self, effects: Effects) -> None:
-        if effects.shared:
-            self._send_shared(effects)
-        if effects.sends:
-            self._send_own(effects.sends)
-        if effects.datagrams and self.gossip is not None:
-            self.gossip.send(effects.datagrams)
-        for other in effects.others:
-            if isinstance(other, Close):
-                connection = self.transport.by_number.get(other.connection)
-                if connection is not None:
-                    self.transport.close(connection, ProtocolError(other.reason))
-            else:
-                self.perform(other)
 
     def _send_own(self, sends: dict[ConnectionId, list[Message]]) -> None:
         transport = self.transport

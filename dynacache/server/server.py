@@ -131,6 +131,8 @@ class Server:
     """Set by the Redis listener, for the node's gate."""
     unrouted: Container[int] = attrs.field(default=frozenset(), init=False)
     """The connections of the HTTP listener, likewise."""
+    unrepeated: Container[int] = attrs.field(default=frozenset(), init=False)
+    """Those of the Redis listener, which sends no write twice."""
     monitor: Monitor = attrs.field(init=False)
     _reloader: Reloader = attrs.field(init=False)
     disk: Disk | None = attrs.field(default=None, init=False)
@@ -302,6 +304,7 @@ class Server:
         hello = _Hello(self.bootstrap, self.access)
         self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random())
         node.gate.is_pinned, node.gate.plain.unrouted = self.is_pinned, self.unrouted
+        node.gate.plain.unrepeated = self.unrepeated
         self.loop.replace_core(disk or node)
         self.monitor.watch(node)
         self.loop.admission.estimate = ReplySizes(node.cluster, node.engine, node.namespaces).estimate

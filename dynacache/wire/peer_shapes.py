@@ -16,8 +16,8 @@ _REQUEST: Final = (int, int, int)
 """The same, and the digest of a member table."""
 
 _ROWS: Final[dict[int, tuple[int, tuple[Any, ...]]]] = {
-    kinds.WRITE: (6, (*_REQUEST, int, (str, NoneType), list, object, object, int, int)),
-    kinds.WRITE_ACK: (2, (*_HEAD, (list, NoneType), list)),
+    kinds.WRITE: (6, (*_REQUEST, int, (NoneType, str), list, object, object, int, int)),
+    kinds.WRITE_ACK: (2, (*_HEAD, (NoneType, list), list)),
     kinds.READ: (5, (*_REQUEST, int, list)),
     kinds.READ_REPLY: (3, (*_HEAD, list, int)),
     kinds.FORWARD: (4, (int, int, int, list)),

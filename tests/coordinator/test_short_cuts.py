@@ -15,10 +15,11 @@ from dynacache.datatypes import counter, reading
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import OutOfMemory
 from dynacache.namespaces.names import qualify
+from dynacache.node.reply_sizes import ReplySizes
 from dynacache.storage import engine
 from dynacache.versioning import packed
 from dynacache.wire.messages import CALL, COMMAND, DONE, ERROR, GET, MISS, REPORTED, SET, USER_KEY_LIMIT_BYTES
-from tests.fake_cluster import FakeCluster
+from tests.fake_cluster import CLIENT, FakeCluster
 
 NUMBERS = {each.name: number for number, each in OPERATIONS.items()}
 KEYS = [b"count", b"fields", b"value"]
@@ -151,3 +152,30 @@ def test_writes_that_share_a_tally_end_as_they_would_alone(seed) -> None:
     assert {replies[0][0] for batch in shared[::2] for replies in batch} == {DONE, ERROR}
     with patch.object(fast_paths, "enabled", False):
         assert history_of_faults(seed) == shared
+
+
+def test_gets_are_estimated_in_bulk_as_one_by_one() -> None:
+    cluster, random = FakeCluster(4), Random(1)
+    keys = [b"k%d" % number for number in range(40)]
+    cluster.ask_many("n1", [[SET, key, 1, bytes(random.randrange(3_000))] for key in keys[:30]])
+    node, odd = cluster.nodes["n1"], [None, b"", b"\0", qualify("web", b"k"), "text", 1, 2]
+    estimate = ReplySizes(node.cluster, node.engine, node.namespaces).estimate
+    for _ in range(300):
+        length = random.choice([3, 6])
+        gets = [[GET, 1, key, 0, 0, 0][:length] for key in random.sample(keys, 12)]
+        if random.random() < 0.4:
+            at = random.randint(1, length)
+            random.choice(gets)[at:] = random.choice([[], [random.choice(odd)]])
+        terms = gets, random.choice([0, 500, 8_000, 100_000]), 4_096, 20
+        with patch.object(fast_paths, "enabled", False):
+            expected = estimate(*terms)
+        assert estimate(*terms) == expected
+
+
+def test_no_operation_id_is_kept_for_a_connection_that_repeats_no_write() -> None:
+    cluster = FakeCluster()
+    node = cluster.nodes["n1"]
+    for unrepeated, count in (({CLIENT}, 0), (set(), 1)):
+        node.gate.plain.unrepeated = unrepeated
+        assert cluster.ask("n1", [SET, b"key", 1, b"value", 0, 0, 0, 0, 0, None, b"id"])[0] == DONE
+        assert len(node.operations) == count

@@ -58,6 +58,8 @@ class PlainPath:
     earlier_owners: Callable[[int, int], list[ConnectionId]]
     unrouted: Container[ConnectionId] = frozenset()
     """Connections whose requests go to the key's first owner, so that they see writes made through any node."""
+    unrepeated: Container[ConnectionId] = frozenset()
+    """Connections that send no write twice. Their operation ids matter only to a write that is forwarded."""
     _gets: _Plans = field(default_factory=dict)
     _sets: _Plans = field(default_factory=dict)
 
@@ -140,6 +142,8 @@ class PlainPath:
         ):
             self.forward(connection, message, key, timeout_ms, hops)
             return True
+        if connection in self.unrepeated:
+            own_id = None
         if tags:
             flags, payload = flags | TAGGED, pack_tags(tags) + payload
         if flags & SLIDING or namespace.sliding:
