@@ -67,6 +67,10 @@ demo *arguments:
 bench *arguments:
     {{python}} -m dynacache bench {{arguments}}
 
+# Measure the manual's tables on an idle machine, with the wheel of `just wheel` and a folder of traces.
+measure traces *arguments:
+    {{python}} -m docs.measure dist/dynacache-*.whl {{traces}} {{arguments}}
+
 # Build docs/_build/html, warnings as errors.
 docs:
     {{python}} -m sphinx -W --keep-going -q -b html -d docs/_build/doctrees docs docs/_build/html

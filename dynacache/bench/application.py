@@ -1,49 +1,42 @@
 """`dynacache bench --application`: what a Python program gets, one call at a time, beside redis-py.
 
-dynacache runs three nodes at the default levels. Redis runs a primary with two replicas, and each write is followed by
-``WAIT 1`` in the same round trip, so both have two copies when a write returns. Neither client caches anything.
+dynacache runs three nodes at the default levels. Redis and Valkey run a primary with two replicas, and each write is
+followed by ``WAIT 1`` in the same round trip, so all have two copies when a write returns.
 """
 
 import asyncio
+import contextlib
 import importlib
 import importlib.util
 import itertools
+import operator
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.redis_servers import RedisServers, start_redis
-from dynacache.bench.report import Record, describe, table
-from dynacache.bench.rounds import Calls, compare, measure_calls, median_of, ratio_of
+from dynacache.bench.report import describe
+from dynacache.bench.rounds import comparison, run_rounds
+from dynacache.bench.running import using_build, worker
+from dynacache.bench.systems import clusters, rivals
 from dynacache.cli.output import Result
 from dynacache.client.io.asynchronous.client import connect
 from dynacache.client.io.blocking.client import Client
-from dynacache.harness.local_cluster import running_cluster
+from dynacache.client.near import NearCache
 
 KEYS: Final = [f"user:{number}" for number in range(2000)]
 _FIELDS: Final = {f"f{number}": "x" * 20 for number in range(20)}
 _TASKS: Final = 50
 _ASYNCIO: Final = f"asyncio get, {_TASKS} tasks"
 
-TARGETS: Final = {
-    "get": 1.0,
-    "get, miss": 0.5,
-    "set": 0.8,
-    "get_many of 100": 0.5,
-    "set_many of 100": 0.4,
-    "increment": 0.7,
-    "hash set": 0.5,
-    "hash get_all": 0.6,
-    "sorted set increment": 0.5,
-    _ASYNCIO: 2.0,
-}
-"""The ratio to Redis that each row aims for."""
+_NEAR: Final = "get, near-cache hit"
+_COLLECTIONS: Final = ("hash set", "hash get_all", "sorted set increment")
+CALLS: Final = ("get", "get, miss", "set", "get_many of 100", "set_many of 100", "increment", *_COLLECTIONS, _ASYNCIO)
 
 _Calls = dict[str, Callable[[], object]]
-_Run = Callable[[float], tuple[int, float]]
-"""Makes calls for some seconds, and returns their number and the seconds that they took."""
+_Rate = Callable[[str, float], float]
+"""Makes the call of a row for some seconds, and returns the calls per second."""
 
 
 def our_calls(cache: Client, value: bytes) -> _Calls:
@@ -86,23 +79,38 @@ def _redis_calls(redis: Any, value: bytes) -> _Calls:
 
 
 def measure_application(options: BenchOptions) -> Result:
-    """Run the benchmark. Raises ValueError without redis-py."""
-    redis, value, rows = require("--application", "redis"), b"v" * options.value_size(), []
-    with running_cluster(options.nodes, "1GiB") as cluster, cluster.connect() as cache:
-        servers = start_redis(cluster.group)
-        with redis.Redis("127.0.0.1", servers.ports[0]) as client:
-            ours = _runs(our_calls(cache, value), partial(connect, cluster.addresses))
-            asynchronous = require("--application", "redis.asyncio").Redis
-            theirs = _runs(_redis_calls(client, value), partial(asynchronous, host="127.0.0.1", port=servers.ports[0]))
-            for name in TARGETS:
-                sides = {
-                    "dynacache": partial(measure_calls, partial(ours[name], options.seconds or 0.3), cluster.children),
-                    "redis": partial(measure_calls, partial(theirs[name], options.seconds or 0.3), servers.children),
-                }
-                rows.append(_row(name, *compare(name, sides, options.rounds or 7).values()))
-    versions = redis_versions(servers)
-    title = describe(versions | {"redis-py": redis.__version__})
-    return Result({"application": rows, **versions}, tables=(table(title, rows),))
+    """Measure every call."""
+    return _measure(options, "application", CALLS)
+
+
+def measure_types(options: BenchOptions) -> Result:
+    """Measure the calls on collections."""
+    return _measure(options, "types", _COLLECTIONS)
+
+
+def measure_near_cache(options: BenchOptions) -> Result:
+    """Measure a hit in the near cache, beside a ``get`` from the other servers."""
+    return _measure(options, "near_cache", (_NEAR,))
+
+
+def _measure(options: BenchOptions, name: str, calls: Sequence[str]) -> Result:
+    """Each system has its own client process, which uses the same build as the nodes. Raises ValueError."""
+    redis, value = require(f"--{name.replace('_', '-')}", "redis"), b"v" * options.value_size()
+    with clusters(options) as ours, rivals() as theirs, contextlib.ExitStack() as stack:
+        clients = {}
+        for system, (folder, cluster) in ours.items():
+            with using_build(folder):
+                clients[system] = stack.enter_context(worker(_our_client, cluster.addresses, value, _NEAR in calls))
+        for system, servers in theirs.items():
+            clients[system] = stack.enter_context(worker(_redis_client, servers.ports[0], value))
+        for client in clients.values():
+            client(calls[0], 0.0)  # waits until it has written its data
+        seconds = options.seconds or 0.3
+        cases = {call: {side: partial(each, call, seconds) for side, each in clients.items()} for call in calls}
+        found = run_rounds(cases, options.rounds or 7, operator.call)
+    versions = {system: servers.version for system, servers in theirs.items()}
+    versions |= {"redis-py": redis.__version__, "hiredis": str(importlib.util.find_spec("hiredis") is not None)}
+    return comparison(name, f"calls per second; {describe(versions)}", found)
 
 
 def require(flag: str, module: str) -> Any:
@@ -113,26 +121,33 @@ def require(flag: str, module: str) -> Any:
         raise ValueError(f"{flag} needs the package {error.name}: pip install 'dynacache[bench]'") from error
 
 
-def redis_versions(servers: RedisServers) -> Record:
-    """Return the server's version, and whether redis-py has its fast parser."""
-    return {"redis": servers.version, "hiredis": importlib.util.find_spec("hiredis") is not None}
+@contextlib.contextmanager
+def _our_client(addresses: Sequence[str], value: bytes, is_near: bool) -> Iterator[_Rate]:
+    with Client(addresses, near_cache=NearCache() if is_near else None) as cache:
+        yield partial(_rate, our_calls(cache, value), partial(connect, addresses))
 
 
-def _runs(calls: _Calls, opened: Callable[[], Any]) -> dict[str, _Run]:
-    runs: dict[str, _Run] = {name: partial(_repeat, call) for name, call in calls.items()}
-    runs[_ASYNCIO] = lambda seconds: asyncio.run(_in_tasks(opened(), seconds))
-    return runs
+@contextlib.contextmanager
+def _redis_client(port: int, value: bytes) -> Iterator[_Rate]:
+    with importlib.import_module("redis").Redis("127.0.0.1", port) as client:
+        asynchronous = partial(importlib.import_module("redis.asyncio").Redis, host="127.0.0.1", port=port)
+        yield partial(_rate, _redis_calls(client, value), asynchronous)
 
 
-def _repeat(call: Callable[[], object], seconds: float) -> tuple[int, float]:
+def _rate(calls: _Calls, asynchronous: Callable[[], Any], name: str, seconds: float) -> float:
+    if name == _ASYNCIO:
+        return asyncio.run(_in_tasks(asynchronous(), seconds))
+    call = calls["get" if name == _NEAR else name]
+    for _ in KEYS if name == _NEAR else ():  # fills the near cache
+        call()
     count, began_s = 0, time.perf_counter()
     while (spent_s := time.perf_counter() - began_s) < seconds or not count:
         call()
         count += 1
-    return count, spent_s
+    return count / spent_s
 
 
-async def _in_tasks(opened: Any, seconds: float) -> tuple[int, float]:
+async def _in_tasks(opened: Any, seconds: float) -> float:
     key = itertools.cycle(KEYS).__next__
 
     async def work() -> int:
@@ -145,16 +160,4 @@ async def _in_tasks(opened: Any, seconds: float) -> tuple[int, float]:
     async with opened as client:
         await asyncio.gather(*(client.get(key()) for _ in range(_TASKS)))
         began_s = time.perf_counter()
-        return sum(await asyncio.gather(*(work() for _ in range(_TASKS)))), time.perf_counter() - began_s
-
-
-def _row(name: str, ours: list[Calls], theirs: list[Calls]) -> Record:
-    return {
-        "call": name,
-        "calls_per_s": round(median_of(ours, "rate")),
-        "redis_calls_per_s": round(median_of(theirs, "rate")),
-        "ratio": round(ratio_of(ours, theirs).median, 2),
-        "target": TARGETS[name],
-        "client_cpu_us": round(median_of(ours, "client_cpu_us")),
-        "server_cpu_us": round(median_of(ours, "server_cpu_us")),
-    }
+        return sum(await asyncio.gather(*(work() for _ in range(_TASKS)))) / (time.perf_counter() - began_s)

@@ -41,13 +41,15 @@ _GHOSTS_PER_ENTRY = 0.27
 _VALUES_BYTES = 32 << 20
 
 
-def measure_hit_ratio(options: BenchOptions) -> Result:
+def measure_hit_ratio(
+    options: BenchOptions, shares: Sequence[float] = _SHARES, names: Sequence[str] = POLICIES
+) -> Result:
     """Measure every trace. The exit code is 1 if a policy falls too far behind exact LRU or the best library."""
     measured, verdicts, rows, errors = [], [], [], []
-    for case, requests in _cases(options.hit_ratio):
+    for case, requests in _cases(options.hit_ratio, shares):
         name, libraries = "{trace} by {unit} at {share:.0%}".format(**case), _libraries(case["unit"])
         log(f"{name}, {len(requests):,} requests")
-        policies = {policy: partial(play_engine, policy=policy) for policy in POLICIES}
+        policies = {policy: partial(play_engine, policy=policy) for policy in names}
         systems: dict[str, _Play] = {"optimum": optimum, "exact lru": exact_lru, **policies, **libraries}
         percent = {}
         for system, play in systems.items():
@@ -56,7 +58,7 @@ def measure_hit_ratio(options: BenchOptions) -> Result:
             each_ns = round((time.perf_counter_ns() - began_ns) / len(requests), 1)
             measured.append(case | {"system": system, "hit_ratio": ratio, "ns_per_access": each_ns})
             percent[system] = 100 * ratio
-        behind_exact, best = percent["exact lru"] - percent["lru"], max(percent[each] for each in POLICIES)
+        behind_exact, best = percent["exact lru"] - percent["lru"], max(percent[each] for each in names)
         behind_best = max((percent[each] - best for each in libraries), default=None)
         verdicts.append({"case": name, "best_behind_library": behind_best, "lru_behind_exact": behind_exact})
         rows.append({"case": name, "capacity": case["capacity"], **percent, **verdicts[-1]})
@@ -72,14 +74,14 @@ def measure_hit_ratio(options: BenchOptions) -> Result:
     return with_errors({"measured": measured, "verdicts": verdicts}, tables, errors)
 
 
-def _cases(paths: Sequence[Path]) -> Iterator[tuple[Record, list[Request]]]:
+def _cases(paths: Sequence[Path], shares: Sequence[float]) -> Iterator[tuple[Record, list[Request]]]:
     for path in paths:
         sized, trace = list(read_sized_trace(path)), path.name.split(".")[0]
         by_unit = {"entries": [(key, 1) for key, _ in sized]}
         if any(size is not None for _, size in sized):
             by_unit["bytes"] = [(key, max(1, size or 0)) for key, size in sized]
         for unit, requests in by_unit.items():
-            for share in _SHARES:
+            for share in shares:
                 capacity = max(1, int(sum(dict(requests).values()) * share))
                 yield {"trace": trace, "unit": unit, "share": share, "capacity": capacity}, requests
 

@@ -3,14 +3,18 @@
 import itertools
 import json
 import math
+import operator
 import shutil
-from pathlib import Path
+import statistics
+from functools import partial
 
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.report import Record, log, table
+from dynacache.bench.report import Record, table
+from dynacache.bench.rounds import run_rounds
 from dynacache.bench.running import run_tool
-from dynacache.cli.output import Result
-from dynacache.harness.local_cluster import running_cluster
+from dynacache.bench.systems import clusters
+from dynacache.cli.output import Result, plural
+from dynacache.harness.local_cluster import LocalCluster
 
 _TIMEOUT_S = 30
 _SCRIPT = """
@@ -46,23 +50,32 @@ def measure_http(options: BenchOptions) -> Result:
         "set": [f"POST /api/v1/cache {body}\n" for body in bodies],
         "get": [f"GET /api/v1/cache/{key}?consistency_level={options.read_level} \n" for key in keys],
     }
-    rows, settings = [], [f"http.connection_limit={2 * options.connections + 2}"]
-    with running_cluster(options.nodes, "1GiB", settings, http=True) as cluster:
-        with cluster.connect() as client:
-            client.set_many(dict.fromkeys(keys, value), level="all")
-        for operation, connections in itertools.product(requests, sorted({1, options.connections})):
-            log(f"{operation}, connections: {connections}")
-            figures = _wrk(cluster.url, cluster.group.folder, requests[operation], connections, options.seconds or 3)
-            rows.append({"operation": operation, "connections": connections, **figures})
+    settings, seconds = [f"http.connection_limit={2 * options.connections + 2}"], options.seconds or 3
+    with clusters(options, settings, http=True) as ours:
+        for _, cluster in ours.values():
+            with cluster.connect() as client:
+                client.set_many(dict.fromkeys(keys, value), level="all")
+        cases = {
+            f"{name}, {plural(count, 'connection')}": {
+                side: partial(_wrk, cluster, lines, count, seconds) for side, (_, cluster) in ours.items()
+            }
+            for (name, lines), count in itertools.product(requests.items(), sorted({1, options.connections}))
+        }
+        found = run_rounds(cases, options.rounds or 1, operator.call)
+    rows = [
+        {"case": case, "system": side} | {name: statistics.median(one[name] for one in rounds) for name in rounds[0]}
+        for case, sides in found.items()
+        for side, rounds in sides.items()
+    ]
     return Result({"http": rows}, tables=(table("HTTP API of one node", rows),))
 
 
-def _wrk(url: str, folder: Path, requests: list[str], connections: int, seconds: float) -> Record:
-    script, lines = folder / "wrk.lua", folder / "requests.txt"
+def _wrk(cluster: LocalCluster, requests: list[str], connections: int, seconds: float) -> Record:
+    script, lines = cluster.group.folder / "wrk.lua", cluster.group.folder / "requests.txt"
     script.write_text(_SCRIPT)
     lines.write_text("".join(requests))
     load = ("--threads", 1, "--connections", connections, "--duration", math.ceil(seconds), "--timeout", _TIMEOUT_S)
-    output = run_tool("wrk", *load, "--script", script, url, "--", lines, timeout_s=seconds + 2 * _TIMEOUT_S)
+    output = run_tool("wrk", *load, "--script", script, cluster.url, "--", lines, timeout_s=seconds + 2 * _TIMEOUT_S)
     failed, count, duration_us, p50_us, p99_us = map(float, output.splitlines()[-1].split())
     if failed or not count:
         raise ValueError(f"{failed:.0f} HTTP requests failed, and {count:.0f} were answered")

@@ -30,7 +30,7 @@ class BenchOptions:
     tls_ca: Annotated[Path | None, Parameter(env_var="DYNACACHE_TLS_CA")] = None
     """Measure the running cluster's throughput over TLS, and trust the certificate authorities in this file."""
     nodes: int = 3
-    """Number of nodes to start, for throughput, --http, --types and --rest."""
+    """Number of nodes to start."""
     memory: _Benchmark = False
     """Memory overhead per entry and garbage collection pauses, with --entries entries."""
     scale: _Benchmark = False
@@ -61,42 +61,34 @@ class BenchOptions:
     invalidate: _Benchmark = False
     """Reply time of a tag invalidation, and pauses while --entries tagged entries are swept."""
     monitoring: _Benchmark = False
-    """Throughput with metrics on and off, and p99 latency at --rate (2,000) with and without scraping and a dashboard.
-    Runs 7 --rounds of 0.7 --seconds, three times as long for latency.
-    """
+    """Throughput with metrics on and off."""
     types: _Benchmark = False
-    """Speed, wire size and memory use of collections of 10, 1,000 and 100,000 members. Includes Redis if installed."""
+    """The calls of --application on collections."""
     capacity: _Benchmark = False
-    """CPU time per read and write, and the nodes needed for each --rate (100,000 and 1,000,000 requests per second)."""
+    """CPU time per request, and the nodes needed for each --rate (100,000 and 1,000,000 requests per second)."""
     near_cache: _Benchmark = False
-    """A near-cache hit beside a redis-py `get`, and the spread of a hot key's reads. Needs redis-server and the `bench`
-    extra.
-    """
+    """As --application, for a hit in the near cache."""
     application: _Benchmark = False
-    """Calls per second of the Python clients, one call at a time, beside redis-py. Needs redis-server and the `bench`
-    extra. Runs 7 --rounds of 0.3 --seconds for each call.
+    """Calls per second of the Python clients, one call at a time, beside redis-py on Redis and, if installed, Valkey.
+    Needs redis-server and the `bench` extra. Runs 7 --rounds of 0.3 --seconds for each call.
     """
     strong: _Benchmark = False
-    """Sets in a strong namespace beside quorum sets, with disk sync beside etcd if it is installed with its
-    `benchmark` tool, and 16 clients on one key.
-    """
+    """Throughput in a strong namespace and in an ordinary one."""
     replay: Annotated[Path | None, Parameter(group=_SELECTORS)] = None
     """Calls per second of a cached function with a near cache on this trace (its first --requests lines), beside
-    cashews on Redis. Needs redis-server and the `bench` extra. Runs one round on --nodes nodes.
+    cashews on Redis. Needs redis-server and the `bench` extra. The trace is cut into 10 --rounds.
     """
     persistence: _Benchmark = False
-    """Write throughput of one node under each fsync policy, its restart with --entries entries, and pauses during a
-    snapshot. Includes Redis with an append-only file if installed.
-    """
+    """Throughput with a data directory under each fsync policy, and without one."""
     http: _Benchmark = False
     """Throughput and latency of one node's HTTP API, with 1 and --connections connections for --seconds (3) each.
     Needs wrk.
     """
     tls: _Benchmark = False
-    """Throughput with TLS, and with TLS and a token, against a plain cluster. Runs 3 --rounds of 1 --seconds."""
+    """Throughput with and without TLS."""
     resp: _Benchmark = False
-    """Throughput of GET and SET over the Redis protocol and the native one, through the same node. Also runs
-    redis-benchmark against that node and against Redis, if they are installed.
+    """Requests per second of redis-benchmark on one node, beside Redis and, if installed, Valkey. Runs 3 --rounds of
+    0.5 --seconds for each command and --depth.
     """
     hit_ratio: Annotated[tuple[Path, ...], Parameter(negative=(), show_default=False, group=_SELECTORS)] = ()
     """Hit ratio of each eviction policy on this trace, against exact LRU, the optimum and the libraries of the `bench`
@@ -105,11 +97,13 @@ class BenchOptions:
     entries: int = 1_000_000
     """Number of entries for --memory, --exchange, --expiry and --invalidate."""
     against: Literal["redis"] | None = None
-    """Also measure Redis, as one primary and two replicas with WAIT 1 after each SET."""
+    """Also measure Redis and, if installed, Valkey, as one primary and two replicas with WAIT 1 after each SET."""
+    compiled: Path | None = None
+    """In comparisons, also measure the compiled build in this wheel or folder."""
     connections: int = 50
     """Total number of client connections."""
     depth: Annotated[tuple[int, ...], Parameter(negative=(), show_default=False)] = ()
-    """Pipeline depth; repeatable. Default: 1 and 16, or 16 with --types."""
+    """Pipeline depth; repeatable. Default: 1 and 16."""
     value_bytes: Annotated[int | None, SIZE] = None
     """Value size. Default: 512; 1024 for throughput with --rate; 64 with --memory."""
     read_share: float | None = None
@@ -129,9 +123,7 @@ class BenchOptions:
     scaling and restarts.
     """
     seconds: Annotated[float | None, DURATION] = None
-    """Duration of a round. Default: 1.5, or 1 with --types. For scaling and restarts, the time before the first change.
-    Default: 10.
-    """
+    """Duration of a round. Default: 1.5. For scaling and restarts, the time before the first change. Default: 10."""
     requests: int = 0
     """Finish a round after this many requests instead of --seconds."""
     rounds: int | None = None

@@ -1,10 +1,8 @@
-"""Local Redis servers to compare with. Persistence is off, so Redis is measured at its fastest."""
+"""Local Redis or Valkey servers to compare with. Persistence is off, so they are measured at their fastest."""
 
 import contextlib
 import shutil
 import socket
-import time
-from collections.abc import Iterable
 
 import attrs
 
@@ -13,7 +11,7 @@ from dynacache.bench.report import log
 from dynacache.harness.processes import Child, ProcessGroup, StartFailed, free_ports, wait_until
 
 _REPLICAS = 2
-_NOT_INSTALLED = "redis-server is not installed (Debian: apt-get install redis-server)"
+_NOT_INSTALLED = "{0} is not installed (Debian: apt-get install {0})"
 _START_TIMEOUT_S = 20.0
 
 
@@ -46,19 +44,6 @@ class RedisLink:
         """Return a field of INFO."""
         return dict(line.partition(":")[::2] for line in self.ask("INFO").splitlines()).get(name, "")
 
-    def pipeline(self, commands: Iterable[Iterable[bytes]], lines: int) -> tuple[float, int, bytes]:
-        """Send commands whose replies have this many lines. Return the seconds, the bytes sent and the replies."""
-        data, replies = b"".join([encode_command(*words) for words in commands]), b""
-        began_s = time.perf_counter()
-        self._socket.sendall(data)
-        while lines > 0:
-            received = self._socket.recv(262_144)
-            if not received or b"-" in received:  # only errors have a minus
-                raise StartFailed(f"redis-server refused a request: {received[:200]!r}")
-            replies += received
-            lines -= received.count(b"\n")
-        return time.perf_counter() - began_s, len(data), replies
-
     def close(self) -> None:
         """Close the connection."""
         self._lines.close()
@@ -72,37 +57,41 @@ def ask(port: int, *words: str) -> str:
     return ""
 
 
-def has_redis() -> bool:
-    """Return whether redis-server is on the path, and log it if not."""
-    if not (path := shutil.which("redis-server")):
-        log(f"skipping Redis: {_NOT_INSTALLED}")
+def is_installed(program: str) -> bool:
+    """Return whether a program is on the path, and log it if not."""
+    if not (path := shutil.which(program)):
+        log(f"skipping {program}: it is not installed")
     return bool(path)
 
 
-def start_server(group: ProcessGroup, port: int, *options: str) -> Child:
+def start_server(group: ProcessGroup, port: int, *options: str, program: str = "redis-server") -> Child:
     """Start one server without persistence and wait until it accepts connections. Raises StartFailed."""
-    if not shutil.which("redis-server"):
-        raise StartFailed(_NOT_INSTALLED)
+    if not shutil.which(program):
+        raise StartFailed(_NOT_INSTALLED.format(program))
     folder = group.folder / f"redis-{port}"
     folder.mkdir()
-    command = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder)]
+    command = [program, "--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder)]
     child = group.start(folder.name, [*command, "--save", "", "--appendonly", "no", "--daemonize", "no", *options])
-    wait_until(lambda: not child.running or ask(port, "PING"), "redis-server did not start", _START_TIMEOUT_S, 0.05)
+    wait_until(lambda: not child.running or ask(port, "PING"), f"{program} did not start", _START_TIMEOUT_S, 0.05)
     if not child.running:
-        raise StartFailed(f"redis-server did not start: {child.said()}")
+        raise StartFailed(f"{program} did not start: {child.said()}")
     return child
 
 
-def start_redis(group: ProcessGroup, *options: str, replicas: int = _REPLICAS) -> RedisServers:
+def start_redis(
+    group: ProcessGroup, *options: str, replicas: int = _REPLICAS, program: str = "redis-server"
+) -> RedisServers:
     """Start a primary with these options, and wait until its replicas are in sync. Raises StartFailed."""
     ports = free_ports(1 + replicas)
     sync_at_once = ("--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0")
-    children = [start_server(group, ports[0], *sync_at_once, *options)]
-    children += [start_server(group, port, "--replicaof", "127.0.0.1", str(ports[0])) for port in ports[1:]]
+    children = [start_server(group, ports[0], *sync_at_once, *options, program=program)]
+    children += [
+        start_server(group, port, "--replicaof", "127.0.0.1", str(ports[0]), program=program) for port in ports[1:]
+    ]
     with contextlib.closing(RedisLink(ports[0])) as link:
         if replicas:
             wait_until(lambda: _is_in_sync(link, replicas), "the replicas of Redis did not sync", _START_TIMEOUT_S)
-        return RedisServers(tuple(ports), tuple(children), link.info("redis_version"))
+        return RedisServers(tuple(ports), tuple(children), link.info("valkey_version") or link.info("redis_version"))
 
 
 def _is_in_sync(link: RedisLink, replicas: int) -> bool:

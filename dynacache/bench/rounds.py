@@ -5,22 +5,27 @@ Ratios pair runs that were adjacent in time, so a slow period of the machine aff
 
 import operator
 import statistics
-import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 import attrs
 
 from dynacache.bench.load.connect import routed
+from dynacache.bench.load.generator import run_generator
 from dynacache.bench.load.job import Job, Outcome
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.report import log
+from dynacache.bench.report import log, table
+from dynacache.cli.output import Result
 from dynacache.harness.local_cluster import LocalCluster
 from dynacache.harness.processes import Child
-from dynacache.harness.resources import cpu_seconds
 
+K = TypeVar("K")
 S = TypeVar("S")
 T = TypeVar("T")
+
+OURS = "dynacache"
+COMPILED = "compiled"
+REDIS = "redis"
 
 
 def job_for(options: BenchOptions, port: int, servers: Sequence[Child], **fields: Any) -> Job:
@@ -31,6 +36,7 @@ def job_for(options: BenchOptions, port: int, servers: Sequence[Child], **fields
         connections=options.connections,
         value_bytes=options.value_size(),
         key_count=options.keys_wanted,
+        warmup_s=min(0.3, options.seconds_wanted / 4),
         seconds=options.seconds_wanted,
         watch=tuple(server.pid for server in servers),
     )
@@ -47,22 +53,15 @@ def changed(jobs: Mapping[str, Job], **fields: Any) -> dict[str, Job]:
     return {name: attrs.evolve(job, **fields) for name, job in jobs.items()}
 
 
-def run_rounds(
-    cases: Mapping[str, Mapping[str, S]], rounds: int, run: Callable[[S], T]
-) -> dict[str, dict[str, list[T]]]:
+def run_rounds(cases: Mapping[str, Mapping[K, S]], rounds: int, run: Callable[[S], T]) -> dict[str, dict[K, list[T]]]:
     """Run every side of every case in each round. Return the results by case and side."""
-    found: dict[str, dict[str, list[T]]] = {case: {name: [] for name in sides} for case, sides in cases.items()}
+    found: dict[str, dict[K, list[T]]] = {case: {name: [] for name in sides} for case, sides in cases.items()}
     for number in range(rounds):
         for case, sides in cases.items():
             for name in reversed(list(sides)) if number % 2 else sides:
                 log(f"round {number + 1} of {rounds}: {case}, {name}")
                 found[case][name].append(run(sides[name]))
     return found
-
-
-def compare(case: str, sides: Mapping[str, Callable[[], T]], rounds: int) -> dict[str, list[T]]:
-    """Call each side of one case in each round."""
-    return run_rounds({case: sides}, rounds, operator.call)[case]
 
 
 @attrs.frozen
@@ -74,7 +73,7 @@ class Spread:
     highest: float
 
     def __str__(self) -> str:
-        digits = 0 if self.median >= 100 else 2
+        digits = 0 if self.median >= 20 else 1 if self.median >= 2 else 2
         return f"{self.median:,.{digits}f} ({self.lowest:,.{digits}f} to {self.highest:,.{digits}f})"
 
 
@@ -128,34 +127,27 @@ def summarise(outcomes: Sequence[Outcome]) -> Summary:
     )
 
 
-def without_errors(name: str, outcomes: Sequence[Outcome]) -> Summary:
-    """Summarise the rounds of one job. Raises ValueError if a request failed or missed."""
-    summary = summarise(outcomes)
-    if summary.failures or summary.misses:
-        raise ValueError(f"{name}: {summary.failures} requests failed and {summary.misses} missed")
-    return summary
+def run_checked(job: Job) -> Outcome:
+    """Run a job. Raises ValueError unless every request was served."""
+    outcome = run_generator(job)
+    if outcome.failures or outcome.misses or outcome.unanswered or not outcome.requests:
+        raise ValueError(f"not every request was served: {outcome}")
+    return outcome
 
 
-@attrs.frozen
-class Calls:
-    """One round of calls through a client library in this process. CPU times are per call."""
-
-    rate: float
-    client_cpu_us: float
-    server_cpu_us: float
-
-
-def measure_calls(run: Callable[[], tuple[int, float]], servers: Sequence[Child]) -> Calls:
-    """Measure a function that returns how many calls it made, and the seconds that they took."""
-
-    def used_s() -> tuple[float, float]:
-        return time.process_time(), sum(cpu_seconds(server.pid) or 0.0 for server in servers)
-
-    before = used_s()
-    count, seconds = run()
-    return Calls(count / seconds, *((end - start) * 1e6 / count for start, end in zip(before, used_s(), strict=True)))
-
-
-def median_of(rounds: Sequence[Any], figure: str) -> float:
-    """Return the median of an attribute."""
-    return float(statistics.median(getattr(each, figure) for each in rounds))
+def comparison(
+    name: str, title: str, found: Mapping[str, Mapping[str, Sequence[float]]], baseline: str = REDIS
+) -> Result:
+    """Report each side's median in each case, and the ratios of dynacache's builds to the baseline, round by round."""
+    records, rows = [], []
+    for case, sides in found.items():
+        medians = {side: statistics.median(figures) for side, figures in sides.items()}
+        ratios = {
+            side: spread_of(list(map(operator.truediv, figures, sides[baseline])))
+            for side, figures in sides.items()
+            if side in (OURS, COMPILED) and side != baseline and baseline in sides
+        }
+        spreads = {side: attrs.asdict(ratio) for side, ratio in ratios.items()}
+        records.append({"case": case, "medians": medians, "ratios": spreads})
+        rows.append({"case": case} | medians | {f"{side} / {baseline}": ratio for side, ratio in ratios.items()})
+    return Result({name: records}, tables=(table(title, rows),))

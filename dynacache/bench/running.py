@@ -4,8 +4,10 @@ import contextlib
 import pickle
 import subprocess
 import sys
+import tempfile
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
 from typing import Any, TypeVar, cast
 
 from dynacache.harness.processes import StartFailed, child_environment
@@ -19,6 +21,15 @@ if not has_gc:
     gc.disable()
 pickle.dump(function(*arguments), sys.stdout.buffer)
 """
+_WORKER = """
+import pickle, sys
+requests, replies, sys.stdout = sys.stdin.buffer, sys.stdout.buffer, sys.stderr
+opened, arguments = pickle.load(requests)
+with opened(*arguments) as serve:
+    while requests.peek(1):
+        pickle.dump(serve(*pickle.load(requests)), replies)
+        replies.flush()
+"""
 
 
 def run_isolated(function: Callable[..., T], *arguments: Any, timeout_s: float | None = None, gc: bool = True) -> T:
@@ -28,7 +39,52 @@ def run_isolated(function: Callable[..., T], *arguments: Any, timeout_s: float |
     own. Arguments travel on standard input, which keeps a cluster secret out of the process list.
     """
     call = pickle.dumps((function, arguments, gc))
-    return cast("T", pickle.loads(_run("the measurement", [sys.executable, "-c", _CHILD], call, timeout_s)))
+    return cast("T", pickle.loads(_run("the measurement", [sys.executable, "-P", "-c", _CHILD], call, timeout_s)))
+
+
+@contextlib.contextmanager
+def worker(
+    opened: Callable[..., AbstractContextManager[Callable[..., T]]], *arguments: Any
+) -> Iterator[Callable[..., T]]:
+    """Enter ``opened(*arguments)`` in a child process, and yield a function that calls its value there.
+
+    The child keeps its state between calls, so several can take turns. A call raises StartFailed if the child fails.
+    """
+    command, pipe = [sys.executable, "-P", "-c", _WORKER], subprocess.PIPE
+    with (
+        tempfile.TemporaryFile() as errors,
+        subprocess.Popen(command, 0, stdin=pipe, stdout=pipe, stderr=errors, env=child_environment()) as child,
+    ):
+
+        def send(*values: Any) -> None:
+            assert child.stdin is not None
+            child.stdin.write(pickle.dumps(values))
+
+        def call(*values: Any) -> T:
+            assert child.stdout is not None
+            try:
+                send(*values)
+                return cast("T", pickle.load(child.stdout))
+            except (EOFError, BrokenPipeError):
+                code, _ = child.wait(), errors.seek(0)
+                raise _failure("the measurement", code, errors.read()) from None
+
+        send(opened, arguments)
+        try:
+            yield call
+        finally:
+            child.kill()
+
+
+@contextlib.contextmanager
+def using_build(folder: str) -> Iterator[None]:
+    """Make the processes that are started in the block import dynacache from a folder, unless it is empty."""
+    before = sys.path
+    sys.path = [folder, *before] if folder else before
+    try:
+        yield
+    finally:
+        sys.path = before
 
 
 def run_tool(*command: object, timeout_s: float) -> str:
@@ -44,9 +100,13 @@ def _run(name: str, command: list[str], data: bytes, timeout_s: float | None) ->
     except subprocess.TimeoutExpired as error:
         raise StartFailed(f"{name} did not finish within {error.timeout:g} s") from error
     if child.returncode:
-        cause = child.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise StartFailed(f"{name} failed with exit code {child.returncode}: {cause}")
+        raise _failure(name, child.returncode, child.stderr)
     return child.stdout
+
+
+def _failure(name: str, code: int, errors: bytes) -> StartFailed:
+    cause = errors.decode(errors="replace").strip().rpartition("\n")[2]
+    return StartFailed(f"{name} failed with exit code {code}: {cause}")
 
 
 @contextlib.contextmanager

@@ -2,13 +2,17 @@
 installed. Each holds the same entries, with TTLs of one to two hours."""
 
 import contextlib
-import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
 
 from dynacache.bench.load.resp import encode_command
-from dynacache.bench.report import Record, log
+from dynacache.bench.options import BenchOptions
+from dynacache.bench.redis_servers import is_installed
+from dynacache.bench.report import Record, log, table
+from dynacache.bench.running import using_build
+from dynacache.bench.systems import builds
+from dynacache.cli.output import Result
 from dynacache.harness.local_cluster import running_cluster
 from dynacache.harness.processes import ProcessGroup, StartFailed, free_ports, wait_until
 from dynacache.harness.resources import resident_bytes
@@ -28,25 +32,26 @@ def room(entries: int, value_bytes: int) -> int:
     return 128 * 2**20 + entries * (400 + KEY_BYTES + value_bytes)
 
 
-def measure_servers(entries: int, value_bytes: int) -> list[Record]:
+def measure_servers(options: BenchOptions) -> Result:
     """Fill one server after another. Raises StartFailed."""
-    rows = [_fill_node(entries, value_bytes)]
-    for program in ("redis-server", "valkey-server", "memcached"):
-        if shutil.which(program):
-            rows.append(_fill_other(program, entries, value_bytes))
-        else:
-            log(f"skipping {program}: it is not installed")
-    return rows
+    entries, value_bytes, rows = options.entries, options.value_size(64), []
+    with builds(options) as folders:
+        for name, folder in folders.items():
+            with using_build(folder):
+                rows.append(_fill_node(name, entries, value_bytes))
+    others = filter(is_installed, ("redis-server", "valkey-server", "memcached"))
+    rows += [_fill_other(program, entries, value_bytes) for program in others]
+    return Result({"servers": rows}, tables=(table("whole servers, with a TTL", rows),))
 
 
-def _fill_node(entries: int, value_bytes: int) -> Record:
-    log(f"filling a node with {entries:,} entries")
+def _fill_node(name: str, entries: int, value_bytes: int) -> Record:
+    log(f"filling {name} with {entries:,} entries")
     with running_cluster(1, str(room(entries, value_bytes))) as cluster, cluster.connect(30.0) as cache:
         pid = cluster.children[0].pid
         before = _resident(pid)
         for ttl_s, pairs in _batches(entries, value_bytes):
             cache.set_many(dict(pairs), ttl=ttl_s)
-        return _row("dynacache", entries, value_bytes, _resident(pid) - before)
+        return _row(name, entries, value_bytes, _resident(pid) - before)
 
 
 def _fill_other(program: str, entries: int, value_bytes: int) -> Record:

@@ -1,12 +1,12 @@
-"""The default benchmark: GET and SET against a cluster, and optionally against Redis.
+"""The default benchmark: GET and SET against a cluster, and optionally against Redis and Valkey.
 
-Both systems get the same requests from the same generator. Every key is written first, so any miss is an error.
+All systems get the same requests from the same generator. Every key is written first, so any miss is an error.
 """
 
 import contextlib
 import os
 import platform
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import attrs
 
@@ -14,46 +14,50 @@ from dynacache.bench.load.connect import routed
 from dynacache.bench.load.generator import fill, run_generator
 from dynacache.bench.load.job import Job, Outcome
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.redis_servers import start_redis
 from dynacache.bench.report import Record, describe, log, table, with_errors
-from dynacache.bench.rounds import Summary, changed, job_for, ratio_of, run_rounds, summarise
+from dynacache.bench.rounds import OURS, REDIS, Summary, changed, cluster_job, job_for, ratio_of, run_rounds, summarise
+from dynacache.bench.systems import clusters, rivals
 from dynacache.cli.output import Result
-from dynacache.harness.local_cluster import running_cluster
-from dynacache.harness.processes import ProcessGroup
 from dynacache.parsing import parse_address
 from dynacache.types import Level
-
-OURS = "dynacache"
-REDIS = "redis"
 
 
 def measure_throughput(options: BenchOptions) -> Result:
     """Run the benchmark. A failed, missed or unanswered request makes the exit code 1."""
-    with ProcessGroup() as group, contextlib.ExitStack() as stack:
-        job = target_job(options, stack)
-        jobs = {OURS: job}
-        settings = settings_of(options) | {
-            "system": f"{platform.system()} {platform.machine()}",
-            "connections": job.connections,
-            "value_bytes": job.value_bytes,
-            "keys": job.key_count,
-            "zipf": options.zipf,
-        }
-        if options.against is not None:
-            redis = start_redis(group)
-            settings[REDIS] = redis.version
-            jobs[REDIS] = job_for(options, redis.ports[0], redis.children, dialect="redis", **load_fields(options))
-        for name, each in jobs.items():
-            log(f"filling {name} with {each.key_count:,} keys")
-            fill(each)
+    with filled_jobs(options) as (jobs, versions):
+        job = jobs[OURS]
+        load = {"connections": job.connections, "value_bytes": job.value_bytes, "keys": job.key_count}
+        settings = settings_of(options) | load | {"zipf": options.zipf} | versions
         found = run_rounds(cases_of(options, jobs), options.rounds_wanted, run_generator)
     return throughput_report(settings, found, bool(options.rate))
+
+
+@contextlib.contextmanager
+def filled_jobs(options: BenchOptions) -> Iterator[tuple[dict[str, Job], dict[str, str]]]:
+    """Start the systems and write every key. Yield a job for each, and the versions of those that are not dynacache."""
+    fields = load_fields(options)
+    with contextlib.ExitStack() as stack:
+        if options.server:
+            access = {"secret": options.read_secret(), "tls_ca": str(options.tls_ca or "")}
+            targets = (parse_address(options.address, "--server"),)
+            jobs = {OURS: routed(job_for(options, 0, (), targets=targets, **access, **fields))}
+        else:
+            ours = stack.enter_context(clusters(options))
+            jobs = {name: cluster_job(options, cluster, **fields) for name, (_, cluster) in ours.items()}
+        theirs = stack.enter_context(rivals()) if options.against else {}
+        for name, servers in theirs.items():
+            jobs[name] = job_for(options, servers.ports[0], servers.children, dialect="redis", **fields)
+        for name, job in jobs.items():
+            log(f"filling {name} with {job.key_count:,} keys")
+            fill(job)
+        yield jobs, {name: servers.version for name, servers in theirs.items()}
 
 
 def settings_of(options: BenchOptions) -> Record:
     """Describe the machine, the cluster and the rounds."""
     return {
         "python": platform.python_version(),
+        "system": f"{platform.system()} {platform.machine()}",
         "processors": os.cpu_count(),
         "nodes": None if options.server else options.nodes,
         "read_level": options.read_level,
@@ -77,16 +81,6 @@ def load_fields(options: BenchOptions) -> Record:
         "seed": options.seed,
         "requests": options.requests,
     }
-
-
-def target_job(options: BenchOptions, stack: contextlib.ExitStack) -> Job:
-    """Return the job for the cluster at --server, or start a cluster that the stack stops."""
-    if options.server:
-        access = {"secret": options.read_secret(), "tls_ca": str(options.tls_ca or "")}
-        targets = (parse_address(options.address, "--server"),)
-        return routed(job_for(options, 0, (), targets=targets, **access, **load_fields(options)))
-    cluster = stack.enter_context(running_cluster(options.nodes, "1GiB"))
-    return routed(job_for(options, cluster.ports[0], cluster.children, **load_fields(options)))
 
 
 def cases_of(options: BenchOptions, jobs: Mapping[str, Job]) -> dict[str, dict[str, Job]]:

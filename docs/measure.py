@@ -1,0 +1,232 @@
+"""Measures the manual's tables afresh: ``python -m docs.measure WHEEL TRACES``. Run it on an idle machine.
+
+Each table replaces the text between ``<!-- measured: NAME -->`` and ``<!-- end -->`` as soon as it is complete.
+"""
+
+import argparse
+import importlib.metadata
+import os
+import platform
+import re
+import sys
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import attrs
+
+from dynacache.bench.application import measure_application, measure_near_cache
+from dynacache.bench.capacity import measure_capacity
+from dynacache.bench.features import measure_features
+from dynacache.bench.hit_ratio import measure_hit_ratio
+from dynacache.bench.http_api import measure_http
+from dynacache.bench.options import BenchOptions
+from dynacache.bench.redis_protocol import measure_resp
+from dynacache.bench.replay import measure_replay
+from dynacache.bench.report import log
+from dynacache.bench.rounds import COMPILED, OURS, Spread, changed, comparison, run_checked, run_rounds
+from dynacache.bench.running import run_tool
+from dynacache.bench.server_overhead import measure_servers
+from dynacache.bench.throughput import filled_jobs
+from dynacache.errors import DynacacheError
+from dynacache.harness.processes import StartFailed, terminate_as_exit
+
+PAGES = [Path(__file__).parent / name for name in ("benchmarks.md", "operations/memory.md")]
+_NAMES = {OURS: "Pure Python", COMPILED: "Compiled", "redis": "Redis", "valkey": "Valkey"}
+_TRACES = {"web07": "Web application", "cdn": "CDN", "sprite": "File system", "two-pools": "Two pools", "loop": "Loop"}
+_POLICIES = ("s3fifo", "lru", "lfu")
+_QUICK = {"rounds": 1, "seconds": 0.1, "keys": 500, "entries": 5000, "requests": 200, "connections": 4}
+
+_Tables = Iterator[tuple[str, str]]
+_Record = Mapping[str, Any]
+
+
+@attrs.frozen
+class Run:
+    """What the command line asks for."""
+
+    wheel: Path
+    traces: Path
+    is_quick: bool
+
+    def options(self, **fields: Any) -> BenchOptions:
+        """Return the options of one benchmark."""
+        return BenchOptions(compiled=self.wheel, **fields | (_QUICK if self.is_quick else {}))
+
+
+def machine(_: Run) -> _Tables:
+    """The hardware and the versions."""
+    models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    versions = [f"CPython {platform.python_version()}"]
+    for name in ("Redis", "Valkey"):
+        said = run_tool(f"{name.lower()}-server", "--version", timeout_s=10)
+        versions.append(f"{name} {re.findall(r'v=([0-9.]+)', said)[0]}")
+    versions += [f"{name} {importlib.metadata.version(name)}" for name in ("hiredis", "cashews", "dynacache")]
+    versions.insert(3, f"redis-py {importlib.metadata.version('redis')}")
+    yield (
+        "machine",
+        f"Measured on {os.cpu_count()} cores of {(*models, platform.machine())[0]}, with {', '.join(versions)}.",
+    )
+
+
+def application(run: Run) -> _Tables:
+    """Single calls from Python."""
+    options = run.options(rounds=5, seconds=0.25)
+    rows = measure_application(options).record["application"] + measure_near_cache(options).record["near_cache"]
+    yield "application", _compared("Calls per second", rows)
+
+
+def native(run: Run) -> _Tables:
+    """Throughput of the native protocol, and latency at a fixed rate."""
+    options = run.options(rounds=5, seconds=0.5, against="redis")
+    with filled_jobs(options) as (jobs, _):
+        cases = {
+            f"{name}, depth {depth}": changed(jobs, depth=depth, read_share=share, wait="batch")
+            for name, share in (("SET", 0.0), ("GET", 1.0))
+            for depth in (1, 16)
+        }
+        rates = run_rounds(cases, options.rounds_wanted, lambda job: run_checked(job).rate)
+        yield "throughput", _compared("Requests per second", comparison("rows", "", rates).record["rows"])
+        steady = changed(jobs, rate=500 if run.is_quick else 5000, read_share=0.8, seconds=3 * options.seconds_wanted)
+        (sides,) = run_rounds({"fixed rate": steady}, options.rounds_wanted, run_checked).values()
+    latencies = {
+        name: {side: [getattr(each, f"{name}_ms") for each in outcomes] for side, outcomes in sides.items()}
+        for name in ("p50", "p99")
+    }
+    yield "latency", _compared("Milliseconds", comparison("rows", "", latencies).record["rows"])
+
+
+def resp(run: Run) -> _Tables:
+    """The Redis protocol."""
+    yield "resp", _compared("Requests per second", measure_resp(run.options(rounds=3, seconds=0.3)).record["resp"])
+
+
+def http(run: Run) -> _Tables:
+    """The HTTP API."""
+    rows = measure_http(run.options(rounds=3, seconds=1)).record["http"]
+    cells = [(row["case"], row["system"], _number(row["requests_per_s"]), _number(row["p99_ms"])) for row in rows]
+    yield "http", _by_build("Request", ["per second", "p99 in ms"], cells)
+
+
+def replay(run: Run) -> _Tables:
+    """A cached function."""
+    rows = measure_replay(run.options(replay=run.traces / "web07.txt.xz")).record["replay"]
+    yield "replay", _compared("Calls per second", rows, "cashews")
+
+
+def features(run: Run) -> _Tables:
+    """What TLS, a data directory and a strong namespace cost."""
+    options = run.options(rounds=3, seconds=0.6, depth=(1,), read_share=0.0, keys=2000)
+    rows = measure_features(options, ["tls", "persistence", "strong"]).record["features"]
+    cells = [(row["feature"], row["system"], Spread(**row["ratio"])) for row in rows if row["feature"] != "none"]
+    yield "features", _by_build("Feature", ["share of the plain rate"], cells)
+
+
+def capacity(run: Run) -> _Tables:
+    """CPU time per request on a small and a large cluster, and the nodes that it implies."""
+    small, large = (1, 4) if run.is_quick else (3, 16)
+    rows = measure_capacity(run.options(rounds=3, seconds=1.0, read_level="one"), (small, large)).record["capacity"]
+    base = {(row["load"], row["system"]): row["mix_cpu_us"] for row in rows if row["nodes"] == small}
+    costs, needed = [], []
+    for row in (row for row in rows if row["nodes"] == large):
+        case = row["load"], row["system"]
+        costs.append((*case, _number(base[case]), _number(row["mix_cpu_us"]), f"{row['mix_cpu_us'] / base[case]:.1f}"))
+        needed.append((*case, row["nodes_for_100000"], row["nodes_for_1000000"]))
+    yield "cpu", _by_build("Load", [f"µs on {small} nodes", f"µs on {large} nodes", "ratio"], costs)
+    yield "nodes", _by_build("Load", ["nodes for 100,000/s", "nodes for 1,000,000/s"], needed)
+
+
+def memory(run: Run) -> _Tables:
+    """Bytes per entry."""
+    rows = measure_servers(run.options()).record["servers"]
+    names = [_NAMES.get(name := row["server"].partition("-server")[0], name) for row in rows]
+    yield (
+        "memory",
+        _markdown(["", *names], [["Bytes per entry", *(round(row["resident_overhead_bytes"]) for row in rows)]]),
+    )
+
+
+def hit_ratios(run: Run) -> _Tables:
+    """The eviction policies, at 5% of each trace's keys."""
+    traces = ["web07"] if run.is_quick else list(_TRACES)
+    options = run.options(hit_ratio=tuple(run.traces / f"{name}.txt.xz" for name in traces))
+    shown = {"optimum": "Optimum", "exact lru": "Exact LRU", **{name: f"`{name}`" for name in _POLICIES}}
+    measured, rows = measure_hit_ratio(options, [0.05], _POLICIES).record["measured"], []
+    for trace in traces:
+        ratios = {
+            row["system"]: row["hit_ratio"] for row in measured if (row["trace"], row["unit"]) == (trace, "entries")
+        }
+        best = max(ratio for name, ratio in ratios.items() if name not in shown)
+        rows.append([_TRACES[trace], *(f"{100 * ratio:.1f}" for ratio in (*map(ratios.get, shown), best))])
+    yield "hit-ratios", _markdown(["Hits, %", *shown.values(), "Best library"], rows)
+
+
+SECTIONS = {
+    section.__name__: section
+    for section in (machine, application, native, resp, http, capacity, replay, memory, features, hit_ratios)
+}
+
+
+def _number(value: float) -> str:
+    """Three significant digits, or two below 100. The rounds never agree on more."""
+    return f"{float(f'{value:.3g}'):,.0f}" if value >= 99.5 else f"{value:#.2g}".rstrip(".")
+
+
+def _markdown(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
+    header, *lines = (f"| {' | '.join(map(str, row))} |" for row in (columns, *rows))
+    return "\n".join([header, "|---" * len(columns) + "|", *lines])
+
+
+def _compared(unit: str, records: Sequence[_Record], baseline: str = "Redis") -> str:
+    names = [_NAMES.get(side, side) for side in records[0]["medians"]]
+    names += [f"{_NAMES[side]} / {baseline}" for side in records[0]["ratios"]]
+    rows = [
+        [row["case"], *map(_number, row["medians"].values()), *(Spread(**each) for each in row["ratios"].values())]
+        for row in records
+    ]
+    return _markdown([unit, *names], rows)
+
+
+def _by_build(first: str, figures: Sequence[str], cells: Iterable[Sequence[Any]]) -> str:
+    """Tabulate (case, build, figures...), with a row for each case and the builds side by side."""
+    rows: dict[str, list[object]] = {}
+    for case, _, *values in sorted(cells, key=lambda cell: cell[1] != OURS):
+        rows.setdefault(case, [case]).extend(values)
+    names = [f"{_NAMES[build]}, {figure}" for build in (OURS, COMPILED) for figure in figures]
+    return _markdown([first, *names], rows.values())
+
+
+def _write(name: str, text: str) -> None:
+    for page in PAGES:
+        block = re.compile(f"(<!-- measured: {name} -->\n).*?(<!-- end -->)", re.DOTALL)
+        page.write_text(block.sub(lambda found: f"{found[1]}\n{text}\n\n{found[2]}", page.read_text()))
+
+
+def main() -> None:
+    """Run the sections. One that fails does not stop the others."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("wheel", type=Path, help="the compiled build of this checkout, as a wheel or a folder")
+    parser.add_argument("traces", type=Path, help=f"a folder with NAME.txt.xz for each of {', '.join(_TRACES)}")
+    parser.add_argument("--only", nargs="+", choices=SECTIONS, default=list(SECTIONS), help="the sections to run")
+    parser.add_argument("--quick", action="store_true", help="try everything at a tiny size, and change no page")
+    arguments, failed = parser.parse_args(), []
+    run = Run(arguments.wheel, arguments.traces, arguments.quick)
+    with terminate_as_exit():
+        for section in arguments.only:
+            began_s = time.monotonic()
+            try:
+                for name, text in SECTIONS[section](run):
+                    sys.stdout.write(f"{name}\n\n{text}\n\n")
+                    sys.stdout.flush()
+                    if not run.is_quick:
+                        _write(name, text)
+            except (DynacacheError, OSError, StartFailed, ValueError) as error:
+                failed.append(section)
+                log(f"{section} failed: {error}")
+            log(f"{section} took {time.monotonic() - began_s:.0f} s")
+    sys.exit(f"failed; repeat with --only {' '.join(failed)}" if failed else 0)
+
+
+if __name__ == "__main__":
+    main()
