@@ -4,17 +4,18 @@ One asyncio task makes one call for each line of the trace. The function costs n
 alone. Each cache starts empty and has room for every key. The caches take turns on consecutive parts of the trace.
 """
 
+import asyncio
 import contextlib
 import importlib
 import importlib.metadata
 import operator
+import queue
+import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
-
-import anyio.from_thread
 
 from dynacache.bench.application import require
 from dynacache.bench.options import BenchOptions
@@ -62,24 +63,40 @@ def _replaying(
 ) -> Iterator[Callable[[], float]]:
     """Yield a function that replays the next part, and returns its calls per second. The loop runs in between too."""
     keys = _keys(trace, count)
-    upcoming = (keys[count * part // parts : count * (part + 1) // parts] for part in range(parts))
-    with (
-        anyio.from_thread.start_blocking_portal() as loop,
-        loop.wrap_async_context_manager(opened(*arguments)) as cached,
-    ):
+    turns, rates = threading.Semaphore(0), queue.SimpleQueue[float | Exception]()
 
-        @cached(ttl=_TTL_S)  # type: ignore[untyped-decorator]
-        async def page(key: str) -> dict[str, str]:
-            return {"key": key, "body": body}
+    async def replay() -> None:
+        async with opened(*arguments) as cached:
 
-        async def replay() -> float:
-            part, began_s = next(upcoming), time.perf_counter()
-            for key in part:
-                if (found := (await page(key))["key"]) != key:
-                    raise ValueError(f"the cache returned the page of {found!r} for {key!r}")
-            return len(part) / (time.perf_counter() - began_s)
+            @cached(ttl=_TTL_S)  # type: ignore[untyped-decorator]
+            async def page(key: str) -> dict[str, str]:
+                return {"key": key, "body": body}
 
-        yield partial(loop.call, replay)
+            for number in range(parts):
+                await asyncio.to_thread(turns.acquire)
+                part, began_s = keys[count * number // parts : count * (number + 1) // parts], time.perf_counter()
+                for key in part:
+                    if (found := (await page(key))["key"]) != key:
+                        raise ValueError(f"the cache returned the page of {found!r} for {key!r}")
+                rates.put(len(part) / (time.perf_counter() - began_s))
+
+    def run() -> None:
+        try:
+            asyncio.run(replay())
+        except Exception as error:
+            rates.put(error)
+
+    def next_part() -> float:
+        turns.release()
+        if isinstance(rate := rates.get(), Exception):
+            raise rate
+        return rate
+
+    threading.Thread(target=run, daemon=True).start()
+    try:
+        yield next_part
+    finally:
+        turns.release(parts)  # Python waits for the thread of `to_thread` at exit
 
 
 @contextlib.asynccontextmanager
