@@ -65,6 +65,11 @@ class Replica:
         """The member table's digest."""
         return self.placement.digest
 
+    @property
+    def version(self) -> int:
+        """The protocol version of both replicas."""
+        return 3
+
     def is_up(self, node_id: NodeId) -> bool:
         """Return True."""
         return True
