@@ -133,8 +133,13 @@ class World:
             return
         self.deltas[self.updates] = operation.amount - 50
         state = decode(local)
-        dot = self._mint(state, time)
         held = {} if old is None else kernel.expire(decode(old), self.now_ms).dots
+        (dot,) = [dot for dot, version in state.dots.items() if version.time == time]
+        if dot in held:  # a subtotal lives as its first increment, and only the replica that minted it adds to it
+            assert (held[dot].kind, dot[0][1]) == (COUNTER, self.issuers[replica].writer)
+            assert state.context[dot[0]] == decode(old).context[dot[0]] + 1
+        else:
+            self._mint(state, time)
         for gone in held.keys() - state.dots.keys():
             assert held[gone].kind == TOMBSTONE or (held[gone].kind == COUNTER and gone[0] == dot[0])
         after = Knowledge(before.history | {self.updates}, self._live(state))

@@ -184,8 +184,9 @@ def perform(
     orders: Orders,
     history_unknown: bool = False,
     unasked: bool = False,
+    protocol: int = 3,
 ) -> Performed:
-    """Run a write operation on the coordinator's record. See ``write`` for the last two arguments.
+    """Run a write operation on the coordinator's record. See ``write`` for ``history_unknown`` and ``unasked``.
 
     Raises WrongType or the operation's error, and then changes nothing.
     """
@@ -199,10 +200,10 @@ def perform(
     if not outcome.changes and (is_empty or (terms.expire_ms is None and not terms.tags)):
         return Performed(outcome.result, rest=outcome.rest)
     code = members.type_code
-    gone = [code + member for member, _, replaces, _ in outcome.changes if replaces is None]
+    gone = [code + member for member, _, replaces, _, _ in outcome.changes if replaces is None]
     edits = [
-        Edit(code + member, payload, replaces, is_cumulative)
-        for member, payload, replaces, is_cumulative in outcome.changes
+        Edit(code + member, payload, replaces, is_cumulative, is_subtotal and protocol >= 3)
+        for member, payload, replaces, is_cumulative, is_subtotal in outcome.changes
         if replaces is not None
     ]
     if members.is_mixed:

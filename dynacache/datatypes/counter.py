@@ -4,8 +4,9 @@ Each actor keeps one cell with its subtotal. The value is the sum of the visible
 that is a number. An increment that would leave 64 signed bits is refused. A sum that leaves them in a merge is clamped
 when read.
 
-A set or delete supersedes only the cells that it saw, so a concurrent increment survives. Because cells are cumulative,
-it also brings back its actor's earlier increments.
+A set or delete supersedes the cells that it saw. An increment advances the clock but keeps its cell's dot, so it is
+superseded with the subtotal that it adds to. Under a new dot it would bring that subtotal back, which is what happens
+before protocol 3. A cell that the set or delete has not seen at all survives.
 
 A key has one TTL, which an increment sets on every cell and on the register. A cell also inherits the key's tags. After
 an invalidation, an actor's next cell starts at zero. If the actor missed the invalidation, its whole cell is
@@ -22,7 +23,7 @@ from dynacache.datatypes.register import number_of
 from dynacache.datatypes.sums import bounded, bounded_total, check_increment
 from dynacache.errors import WrongType
 from dynacache.versioning import kernel
-from dynacache.versioning.actors import Actor, ActorIssuer, Dot
+from dynacache.versioning.actors import ActorIssuer, Dot
 from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, tags_of, union_tags, value_start
 from dynacache.versioning.collected import member_count
 from dynacache.versioning.encoding import pack
@@ -68,7 +69,7 @@ def increment(
     history_unknown: bool = False,
     *,
     persist: bool = False,
-    protocol: int = 2,
+    protocol: int = 3,
     invalidated_until: Callable[[tuple[bytes, ...]], int] = lambda tags: 0,
 ) -> tuple[bytes, bytes, int | float]:
     """Add ``delta`` and return (record to store, record to send, new value).
@@ -80,7 +81,7 @@ def increment(
     Raises InvalidRequest for a bad ``delta`` or an overflow, and WrongType if the value is not a number.
     """
     check_increment(delta)
-    if old is not None and old[0] & OWN_BASE and type(delta) is int and protocol >= 2:
+    if old is not None and old[0] & OWN_BASE and type(delta) is int and protocol >= 3:
         counted = _count_on(old, issuer.writer, delta, time, expire_ms, now_ms, history_unknown, persist)
         if counted is not None:
             return counted
@@ -96,7 +97,8 @@ def increment(
     if protocol < 2:
         parts = tuple(part for part in parts if part == seen.base or part[0] != dot[0])
         expire_ms = reduce(kernel.longest, [state.dots[part].expire_ms for part in parts], expire_ms)
-    own = _own_cell(state, seen, dot[0])
+    own_dot = next((cell for cell in seen.cells if cell[0] == dot[0]), None)
+    own = None if own_dot is None else state.dots[own_dot]
     cell_sum = bounded(delta if own is None else _number(own) + delta)
     others = [_number(state.dots[cell]) for cell in seen.cells if cell[0] != dot[0]]
     value = bounded_total([*([] if below is None else [below]), *others, cell_sum])
@@ -117,7 +119,8 @@ def increment(
         state = kernel.set_expiry(state, parts, expire_ms, time)
     ttl_time = max([state.dots[part].ttl_time for part in parts]) if parts else 0
     cell = Version(COUNTER, flags, time, expire_ms, began_ms, tags + pack(cell_sum), ttl_time)
-    return *split(_with_cell(state, dot, cell)), value
+    is_in_place = protocol >= 3 and own is not None and time > own.time
+    return *split(_with_cell(state, dot, own_dot if own_dot and is_in_place else dot, cell)), value
 
 
 def plain_sum(versions: list[list[Any]]) -> int | None:
@@ -193,13 +196,8 @@ def _held_expiry(state: State, seen: Resolution) -> int:
     return reduce(kernel.longest, expiries) if expiries else 0
 
 
-def _own_cell(state: State, seen: Resolution, actor: Actor) -> Version | None:
-    """Return this actor's cell, unless it is hidden or expired."""
-    return next((state.dots[cell] for cell in seen.cells if cell[0] == actor), None)
-
-
-def _with_cell(state: State, dot: Dot, cell: Version) -> State:
-    """Replace the actor's cell, and drop the tombstones that no longer matter."""
+def _with_cell(state: State, minted: Dot, dot: Dot, cell: Version) -> State:
+    """Advance the clock to ``minted``, replace the actor's cell, and drop the tombstones that no longer matter."""
     registers = any(version.kind == REGISTER for version in state.dots.values())
     fills = any(version.flags & FILL for version in state.dots.values())
     dots = {
@@ -208,7 +206,7 @@ def _with_cell(state: State, dot: Dot, cell: Version) -> State:
         if not (version.kind == COUNTER and held[0] == dot[0]) and _is_needed(version, registers, fills)
     }
     dots[dot] = cell
-    return closed(State({**state.context, dot[0]: dot[1]}, state.cloud, dots))
+    return closed(State({**state.context, dot[0]: minted[1]}, state.cloud, dots))
 
 
 def _is_needed(version: Version, registers: bool, fills: bool) -> bool:

@@ -3,8 +3,7 @@
 A field has a value cell, ``[payload flags, 1 B][payload]``, and one increment cell per actor, ``[0x02][subtotal as
 msgpack]``. The newest value cell wins. If it is a number or absent, the increments add to it.
 
-The rules of ``counter`` apply, including its limit: an increment concurrent with a set or remove brings back its
-actor's earlier increments.
+As in ``counter``, a set or remove that has seen an actor's subtotal also supersedes concurrent increments to it.
 """
 
 from collections.abc import Sequence
@@ -103,7 +102,7 @@ def increment(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
     written = bytes([INCREMENT]) + pack(own_sum)
     addends = _addends([written, *(cell.payload for cell in cells if cell not in own)])
     assert addends is not None, "the newest cell is an increment"
-    change = Change(field, written, tuple([cell.dot for cell in own]), True)
+    change = Change(field, written, tuple([cell.dot for cell in own]), True, True)
     return Outcome(bounded_total(addends), [*_digits_as_number(field, cells), change])
 
 

@@ -173,13 +173,14 @@ class Change(NamedTuple):
     """A member's new payload (None adds no cell), and the dots of the cells it replaces.
 
     A ``replaces`` of None removes the member with all its cells. ``is_cumulative`` means that the payload builds on the
-    replaced cells.
+    replaced cells, and ``is_subtotal`` that these are its actor's own increments, newest first.
     """
 
     member: bytes
     payload: bytes | None
     replaces: tuple[Dot, ...] | None
     is_cumulative: bool = False
+    is_subtotal: bool = False
 
 
 class Outcome(NamedTuple):

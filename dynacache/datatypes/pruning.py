@@ -11,7 +11,7 @@ from dynacache.datatypes.operations import HASH, SORTED_SET
 from dynacache.versioning.actors import Actor, Dot
 from dynacache.versioning.cells import Cells, cell_dot, cell_head, cell_origin, cell_payload, continued_cell
 from dynacache.versioning.collected import opened, sealed
-from dynacache.versioning.collecting import hidden_until
+from dynacache.versioning.collecting import hidden_until, is_hidden
 from dynacache.versioning.kernel import COLLECTION
 from dynacache.versioning.pruning import pruned
 
@@ -45,7 +45,7 @@ def _summed(cells: list[bytes], floor: int, hidden: tuple[int, Dot], mark: int, 
     latest: dict[Actor, bytes] = {}
     for cell in cells:  # in dot order, and an actor's later increment includes its earlier ones
         actor, _ = cell_dot(cell)
-        if actor[0] < floor and cell_payload(cell)[0] == mark and cell_head(cell) > hidden:
+        if actor[0] < floor and cell_payload(cell)[0] == mark and not is_hidden(cell, hidden):
             latest[actor] = cell
         else:
             kept.append(cell)

@@ -100,7 +100,7 @@ def increment(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
     written = bytes([INCREMENT]) + _pack_score(_sum(own_addends))
     addends = _addends([written, *(cell.payload for cell in cells if cell not in own)])
     _check_sum(addends)
-    return Outcome(_sum(addends), [Change(member, written, tuple([cell.dot for cell in own]), True)])
+    return Outcome(_sum(addends), [Change(member, written, tuple([cell.dot for cell in own]), True, True)])
 
 
 def sum_increments(payloads: Sequence[bytes]) -> bytes:

@@ -7,8 +7,8 @@
 
 The top three bits of the hybrid time say which parts of the origin are present. Most cells have none.
 
-Only pruning changes a cell; a write replaces it under a new dot. A cell therefore has the same tags on every replica,
-and replicas agree in whatever order they merge and learn of invalidations.
+A write replaces a cell under a new dot. Only increments and pruning change one, and its latest form wins a merge. That
+form keeps the tags of earlier ones, so replicas agree in whatever order they merge and learn of invalidations.
 
 A write such as an increment builds on the member's previous payload. The oldest time dates that content, which would
 otherwise escape an invalidation that the writer had not seen. Each tag has its own time, so that a tag added later does

@@ -263,11 +263,6 @@ def _with_missed_expiry(collection: Collection, other: Collection) -> Collection
     return replace(collection, state=replace(collection.state, dots={**dots, **expired}))
 
 
-def _is_confirmed(version: Version) -> bool:
-    """Return whether a version is the tombstone of an expiry that a quorum has confirmed (``extension``)."""
-    return version.kind == TOMBSTONE and 0 < version.created_ms <= version.ttl_time >> 16
-
-
 def _with_confirmed_expiry(state: State, replaced: Version) -> State:
     """Keep the members of a collection expired if a write that extended its TTL has arrived too late.
 
@@ -275,7 +270,7 @@ def _with_confirmed_expiry(state: State, replaced: Version) -> State:
     """
     end_ms = replaced.created_ms
     is_extended = any(each.kind == COLLECTION and each.created_ms < end_ms for each in state.dots.values())
-    if not (is_extended and _is_confirmed(replaced) and replaced.flags & BLIND):
+    if not (is_extended and kernel.is_confirmed(replaced) and replaced.flags & BLIND):
         return state
     actor = end_ms << 16, WRITER_LIMIT
     return kernel.merge(state, State({actor: 1}, frozenset(), {(actor, 1): replaced}))
@@ -286,7 +281,7 @@ def _without_yielded_dots(collection: Collection, other: Collection) -> Collecti
     if collection.pages.count:
         return collection
     for dot, version in collection.state.dots.items():
-        is_yielding = version.kind == TOMBSTONE and version.flags & YIELDING and not _is_confirmed(version)
+        is_yielding = version.kind == TOMBSTONE and version.flags & YIELDING and not kernel.is_confirmed(version)
         if is_yielding and kernel.covers(other.state, dot):
             held = other.state.dots.get(dot)
             is_live_there = _has_covered_member(other, collection.state) if held is None else held.kind != TOMBSTONE
@@ -371,7 +366,7 @@ def _join(first: Cells | None, first_state: State, second: Cells | None, second_
     theirs = {cell_dot(cell): cell for cell in listed(second)}
     kept = [cell for dot, cell in theirs.items() if dot not in mine and not kernel.covers(first_state, dot)]
     for dot, cell in mine.items():
-        if dot in theirs:  # they differ only if pruning has added increments to one
+        if dot in theirs:  # they differ only if increments were added to one
             kept.append(max(cell, theirs[dot], key=lambda each: (cell_time(each), each)))
         elif not kernel.covers(second_state, dot):
             kept.append(cell)
@@ -380,13 +375,18 @@ def _join(first: Cells | None, first_state: State, second: Cells | None, second_
     return kept[0] if len(kept) == 1 else sorted(kept)
 
 
+def is_hidden(cell: bytes, until: tuple[int, Dot]) -> bool:
+    """Return whether a tombstone hides a cell, or something that it builds on and would bring back."""
+    return (cell_origin(cell)[0], cell_dot(cell)) <= until
+
+
 def without_hidden(collection: Collection) -> Collection:
     """Return the collection without members that a tombstone hides, or the argument if there are none."""
     pages = collection.pages
     until = hidden_until(collection.state)
     if pages.oldest > until[0]:
         return collection
-    seen = _kept(pages, lambda cell: (cell_time(cell), cell_dot(cell)) <= until, False)
+    seen = _kept(pages, lambda cell: is_hidden(cell, until), False)
     return collection if seen.digest == pages.digest else replace(collection, pages=seen)
 
 

@@ -42,13 +42,15 @@ _HIDES_FOR_MS: Final = 24 * 3600 * 1000
 class Edit(NamedTuple):
     """A member's new payload (None removes it) and the dots of the cells it replaces.
 
-    ``is_cumulative`` means that the payload builds on those cells.
+    ``is_cumulative`` means that the payload builds on those cells. With ``keeps_dot`` it takes the dot of the first, so
+    that whatever has superseded that cell supersedes this one.
     """
 
     member: bytes
     payload: bytes | None
     replaces: tuple[Dot, ...]
     is_cumulative: bool = False
+    keeps_dot: bool = False
 
 
 @dataclass(unsafe_hash=True, slots=True)
@@ -169,7 +171,9 @@ def _mint(actor: Actor, last_n: int, edits: Sequence[Edit]) -> tuple[dict[bytes,
     minted: dict[bytes, list[tuple[Dot, Edit]]] = {}
     for edit in edits:
         given = minted.setdefault(edit.member, [])
-        if edit.payload is not None:
+        if edit.keeps_dot and edit.replaces:
+            given.append((edit.replaces[0], edit))
+        elif edit.payload is not None:
             last_n += 1
             given.append(((actor, last_n), edit))
     return minted, last_n

@@ -19,7 +19,7 @@ from dynacache.errors import InvalidContext
 from dynacache.versioning.actors import Actor
 from dynacache.versioning.cells import cell_dot, listed
 from dynacache.versioning.collected import opened
-from dynacache.versioning.kernel import clock_covers, clock_includes
+from dynacache.versioning.kernel import COUNTER, clock_covers, clock_includes
 from dynacache.versioning.layout import (
     ENTRY_BYTES,
     ENTRY_LIMIT,
@@ -77,7 +77,9 @@ def parse_context(token: object, fingerprint: int) -> Context:
 def covers(context: Context, record: bytes) -> bool:
     """Return whether the reader saw every live version of the record."""
     if record[1] == MANY:
-        return all(clock_covers(context.clock, dot) for dot in decode(record).dots)
+        state = decode(record)  # an increment keeps its cell's dot, and only advances the clock
+        counted = [(dot[0], state.context[dot[0]]) for dot, each in state.dots.items() if each.kind == COUNTER]
+        return all(clock_covers(context.clock, dot) for dot in [*state.dots, *counted])
     start = HEADER_BYTES + ENTRY_BYTES * record[4]
     (dot,) = decode_clock(record[start : start + ENTRY_BYTES]).items()
     return clock_covers(context.clock, dot)

@@ -26,6 +26,12 @@ def lacks_mark(record: bytes) -> bool:
     return not record[2] & MAY_BE_OUTLIVED and HEADER.unpack_from(record)[6] != 0
 
 
+def extends(before: bytes, after: bytes, now_ms: int) -> bool:
+    """Return whether a change makes a live key expire later."""
+    before_ms, after_ms = HEADER.unpack_from(before)[6], HEADER.unpack_from(after)[6]
+    return bool(before_ms > now_ms and not 0 < after_ms <= before_ms)
+
+
 def marked(record: bytes) -> bytes:
     """Return a record in which every version that expires is marked. A merge prefers the marked form."""
     if not lacks_mark(record):

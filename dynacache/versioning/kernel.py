@@ -357,12 +357,18 @@ def remains(version: Version) -> Version:
     return Version(TOMBSTONE, flags, version.time, 0, version.expire_ms, b"", version.ttl_time)
 
 
-def _rank(version: Version) -> tuple[int, int, int, bool, int, int, int, int, bytes]:
-    """A total order over the forms that one dot's version can take. Only ``pruning`` changes its time."""
+def is_confirmed(version: Version) -> bool:
+    """Return whether a version is the tombstone of an expiry that a quorum has confirmed (``extension``)."""
+    return version.kind == TOMBSTONE and 0 < version.created_ms <= version.ttl_time >> 16
+
+
+def _rank(version: Version) -> tuple[bool, int, int, int, bool, int, int, int, int, bytes]:
+    """A total order over the forms that one dot's version can take. Only increments and ``pruning`` change its time."""
+    is_final_cell = not version.flags & (BLIND | YIELDING) and is_confirmed(version)
     alive = version.kind != TOMBSTONE
     end_ms = version.created_ms if version.flags & EXPIRED else version.expire_ms
     rest = (version.kind, version.flags, version.created_ms, version.expire_ms, version.payload)
-    return (version.time, version.ttl_time, end_ms or _NEVER, alive, *rest)
+    return (is_final_cell, version.time, version.ttl_time, end_ms or _NEVER, alive, *rest)
 
 
 def _join_version(first: Version, second: Version) -> Version:

@@ -72,25 +72,26 @@ def plain_counter(record: bytes) -> list[list[Any]] | None:
 def with_cell(
     record: bytes, versions: list[list[Any]], place: int, flags: int, time: int, times_ms: list[int], number: int
 ) -> bytes | None:
-    """Return a plain counter, with byte 0 clear, in which the cell at ``place`` is replaced by its actor's next one.
+    """Return a plain counter, with byte 0 clear, in which the cell at ``place`` has had one more increment.
 
-    ``times_ms`` is the new cell's expiry and creation time. Returns None unless the old cell is its actor's newest
-    event and only cell, and the counter stays plain. Changes ``versions``.
+    ``times_ms`` is the cell's new expiry and creation time. Returns None unless the cell is its actor's only one, its
+    time advances, and the counter stays plain. Changes ``versions``.
     """
-    index, n, kind, _, _, held_ms, _, _ = versions[place]
+    index, n, kind, _, held_time, held_ms, _, _ = versions[place]
     expire_ms, count, newest = times_ms[0], record[3], time
     at = HEADER_BYTES + ENTRY_BYTES * index + ENTRY_BYTES - _N.size
-    if kind != COUNTER or n == N_LIMIT or _N.unpack_from(record, at)[0] != n:
+    last_n: int = _N.unpack_from(record, at)[0]
+    if kind != COUNTER or last_n == N_LIMIT or time <= held_time:
         return None
     if len(versions) > 1:
         others = versions[:place] + versions[place + 1 :]
         if expire_ms != held_ms or any(other[0] == index and other[2] == COUNTER for other in others):
             return None
         newest = max(time, *[other[4] for other in others])
-    versions[place] = [index, n + 1, COUNTER, flags, time, *times_ms, pack(number)]
+    versions[place] = [index, n, COUNTER, flags, time, *times_ms, pack(number)]
     header = HEADER.pack(0, MANY, 0, count, 0, newest, expire_ms, 0)
     rest = record[at + _N.size : HEADER_BYTES + ENTRY_BYTES * count]
-    return b"".join((header, record[HEADER_BYTES:at], _N.pack(n + 1), rest, pack(versions)))
+    return b"".join((header, record[HEADER_BYTES:at], _N.pack(last_n + 1), rest, pack(versions)))
 
 
 def _next_counter(held: bytes, incoming: bytes) -> bytes | None:

@@ -17,12 +17,12 @@ from dynacache.versioning.actors import Dot
 from dynacache.versioning.attachments import ANY_TAG, tags_of, value_start
 from dynacache.versioning.fates import oldest_of
 from dynacache.versioning.kernel import COLLECTION, COMPRESSED, COUNTER, EXPIRED, RAW, REGISTER, TOMBSTONE, Version
-from dynacache.versioning.layout import decode
 from dynacache.versioning.packed import time_of
 
 from ..recording.evidence import Evidence
 from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
 from ..recording.ledger import Ledger, Mint, dots_of
+from ..recording.states import decode
 from ..scenario.frames import unframed
 from ..scenario.node_config import config
 from .conditions import EXITS, Conditions

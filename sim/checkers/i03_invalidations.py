@@ -18,12 +18,12 @@ from math import inf
 from dynacache.types import Level
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import COLLECTION, COUNTER, TOMBSTONE
-from dynacache.versioning.layout import decode
 from dynacache.wire.epoch_names import EPOCH_PREFIX, parse_epoch_name
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause
 from ..recording.ledger import Mint
+from ..recording.states import decode
 from . import i03_members
 from .case import SETTERS, Case, value_of
 from .exemptions import Exemption, exempt

@@ -9,11 +9,11 @@ These are violations:
 
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import TOMBSTONE
-from dynacache.versioning.layout import decode
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, Outcome, StoreCause, StoreEvent
 from ..recording.ledger import Mint, dots_of
+from ..recording.states import decode
 from . import i03_invalidations, i03_ttls
 from .case import Case
 from .exemptions import Exemption, exempt

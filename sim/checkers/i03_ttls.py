@@ -10,11 +10,11 @@ from typing import Any
 
 from dynacache.versioning.attachments import sliding_ms_of
 from dynacache.versioning.kernel import REGISTER, SLIDING
-from dynacache.versioning.layout import decode
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, StoreCause, StoreEvent
 from ..recording.ledger import Mint
+from ..recording.states import decode
 from .case import SETTERS, Case
 from .held_settings import Span, held_between, settings_of
 from .invalidations import namespace_of

@@ -13,11 +13,12 @@ from math import inf
 
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import COLLECTION, REGISTER, SIBLING_LIMIT
-from dynacache.versioning.layout import MANY, decode
+from dynacache.versioning.layout import MANY
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, Outcome, StoreCause
 from ..recording.ledger import Mint, Seen, covered
+from ..recording.states import decode
 from .case import SETTERS, Case
 from .exemptions import Exemption, exempt
 from .last_writes import is_rival

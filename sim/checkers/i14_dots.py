@@ -6,11 +6,11 @@ superseded loses that write wherever it is merged.
 """
 
 from dynacache.types import Level
-from dynacache.versioning.layout import decode
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, StoreCause
 from ..recording.ledger import Breach, Mint, Seen, covered, dots_of
+from ..recording.states import decode
 from .case import Case
 from .exemptions import Exemption, exempt
 

@@ -18,11 +18,11 @@ from itertools import pairwise
 from dynacache.storage.records import is_tombstone
 from dynacache.types import KeyChange
 from dynacache.versioning.kernel import COUNTER, REGISTER, TOMBSTONE, resolve
-from dynacache.versioning.layout import decode
 
 from ..recording.evidence import Evidence, KeyHappening, Subscriber, Told, Violation
 from ..recording.history import OperationKind, StoreCause, StoreEvent
 from ..recording.ledger import Mint
+from ..recording.states import decode
 from .case import DELETERS, Case
 from .exemptions import Exemption, exempt
 from .memory_losses import founded_since

@@ -9,11 +9,11 @@ from bisect import bisect_right
 from collections.abc import Iterator
 
 from dynacache.versioning.actors import Dot
-from dynacache.versioning.layout import decode
 
 from ..recording.evidence import BatchTaken, Evidence, Violation
 from ..recording.history import HINT, OperationRecord, Outcome, StoreCause, StoreEvent
 from ..recording.ledger import Mint, Seen, covered
+from ..recording.states import decode
 from .case import SETTERS, Case
 from .exemptions import Exemption, exempt
 

@@ -8,11 +8,10 @@ from bisect import bisect_left
 
 import attrs
 
-from dynacache.versioning.layout import decode
-
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationRecord
 from ..recording.ledger import Mint, Seen, covered
+from ..recording.states import decode
 from .case import SETTERS, Case
 from .ordering import named
 

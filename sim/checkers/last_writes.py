@@ -8,11 +8,11 @@ import attrs
 
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import BLIND, COUNTER, EXPIRED, FILL, Version
-from dynacache.versioning.layout import decode
 
 from ..recording.evidence import Evidence
 from ..recording.history import StoreCause, StoreEvent
 from ..recording.ledger import Ledger, Seen, covered
+from ..recording.states import decode
 from .held_settings import Span, settings_of
 from .invalidations import namespace_of
 

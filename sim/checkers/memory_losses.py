@@ -16,12 +16,12 @@ import attrs
 
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import COLLECTION
-from dynacache.versioning.layout import decode
 
 from ..options import write_quorum
 from ..recording.evidence import Evidence
 from ..recording.history import StoreCause, StoreEvent
 from ..recording.ledger import Ledger, Seen, covered
+from ..recording.states import decode
 from .invalidations import namespace_of
 
 

@@ -15,9 +15,9 @@ import attrs
 
 from dynacache.versioning.actors import WRITER_LIMIT, WRITER_STEP, Actor, Dot
 from dynacache.versioning.kernel import COUNTER, EXPIRED, REGISTER, TOMBSTONE, Version, longest
-from dynacache.versioning.layout import decode
 
 from .history import StoreCause, StoreEvent
+from .states import decode
 
 _FORGETTING = (StoreCause.EXPIRE, StoreCause.DISCARD, StoreCause.INVALIDATE)
 """Causes for which a place may forget versions that it has seen."""
@@ -110,6 +110,7 @@ class Ledger:
         for event in events:
             ledger._read(event)
         ledger._decoded.clear()
+        ledger._end_subtotals()
         return ledger
 
     def dots(self, key: bytes) -> list[Dot]:
@@ -173,6 +174,15 @@ class Ledger:
                 self._breach(event, "I14", f"{event.node_id} forgot what it had seen of {forgotten[0]}")
         if event.after is None and event.cause in _MAKING_WAY:
             self._made_way_s[event.node_id, event.place, event.key] = event.at_s
+
+    def _end_subtotals(self) -> None:
+        """What supersedes a counter cell also supersedes the increments that were added to it concurrently."""
+        for (key, dot), mint in self.mints.items():
+            for earlier in mint.superseded if mint.version.kind == COUNTER else ():
+                if earlier[0] == dot[0] and self._forms[key, earlier].kind == COUNTER:
+                    others = [each for each in self.superseders[key, earlier] if each != dot]
+                    if others:
+                        self.superseders.setdefault((key, dot), []).extend(others)
 
     def _prune(self, key: bytes, gone: Mapping[Dot, Version], after: Mapping[Dot, Version], seen: Seen) -> None:
         """Record what pruning first dropped: losing siblings, and counter cells folded into an older one."""
@@ -264,12 +274,16 @@ class Ledger:
         elif name not in self.mints:
             if name not in self.arrivals or len(self.arrivals[name]) == 1:
                 self._breach(event, "I14", f"{event.node_id} holds {dot}, which nobody minted")
-        elif covered(had_seen, dot) and event.cause is not StoreCause.EXPIRE:
+        elif covered(had_seen, dot) and event.cause is not StoreCause.EXPIRE and not self._is_summed(name):
             mint = self.mints[name]
             if mint.event is event:
                 self._breach(event, "I14", f"{event.node_id} minted {dot}, which it had already seen")
             elif not all(is_spent(version) for version in before.values()):
                 self._breach(event, "I3", f"{event.node_id} took back {dot}, which it had seen superseded")
+
+    def _is_summed(self, name: Name) -> bool:
+        """A pruned clock does not count increments, so a cell has the dot of its first one again."""
+        return self._forms[name].kind == COUNTER and name[1][0][0] < self._floors.get(name[0], 0)
 
     def _repeats_an_expiry(self, key: bytes, dot: Dot) -> bool:
         """Return whether a merge has derived a dot for the tombstone of a collection version that did expire then."""

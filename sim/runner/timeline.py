@@ -11,11 +11,11 @@ import attrs
 from dynacache.types import Level
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import COUNTER, EXPIRED, TOMBSTONE, Version
-from dynacache.versioning.layout import decode
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationRecord, Outcome, StoreEvent
 from ..recording.ledger import Ledger
+from ..recording.states import decode
 
 _MACHINE_KINDS = frozenset({"serving", "crashed", "stopping", "stopped", "halted", "paused", "resumed"})
 _VALUE_SHOWN = 16

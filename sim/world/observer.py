@@ -12,10 +12,10 @@ from dynacache.events import Message
 from dynacache.namespaces.names import without_factor
 from dynacache.node import Node
 from dynacache.versioning import packed
-from dynacache.versioning.layout import decode
 
 from ..recording.evidence import BatchTaken, CatalogueEvent, Discarded, KeyHappening, NodeReport
 from ..recording.history import StoreCause, StoreEvent
+from ..recording.states import decode
 from .counts import Counts
 from .recorder import Recorder
 

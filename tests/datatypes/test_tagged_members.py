@@ -20,7 +20,7 @@ from dynacache.datatypes.reading import read
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer, Dot
 from dynacache.versioning.attachments import ANY_TAG, join_tags, packed_tags, tags_of
-from dynacache.versioning.cells import cell_dot, cell_origin, listed
+from dynacache.versioning.cells import cell_dot, cell_origin, cell_time, listed
 from dynacache.versioning.collected import opened
 from dynacache.versioning.fates import ALIVE, DEAD, oldest_of
 from dynacache.versioning.invalidating import invalidate
@@ -28,13 +28,16 @@ from dynacache.versioning.kernel import TAGGED, TOMBSTONE, Version
 from dynacache.versioning.layout import decode
 from tests.datatypes.replicas import BY_NAME, START_MS
 
+Name = tuple[Dot, int]
+"""The dot and the time of a write. Increments of one subtotal share a dot, and are removed together."""
+
 
 @attrs.frozen
 class Write:
     """One write in the model."""
 
     tags: frozenset[bytes]
-    replaced: frozenset[Dot]
+    replaced: frozenset[Name]
     oldest: int
     since: dict[bytes, int]
     """When each tag was first added to any of the write's content."""
@@ -45,7 +48,7 @@ class World:
     """The writes of all replicas."""
 
     time: int = START_MS << 16
-    writes: dict[Dot, Write] = attrs.Factory(dict)
+    writes: dict[Name, Write] = attrs.Factory(dict)
 
 
 @attrs.define(eq=False)
@@ -56,9 +59,9 @@ class Copy:
     issuer: ActorIssuer
     record: bytes | None = None
     epochs: dict[bytes, int] = attrs.Factory(dict)
-    heard: set[Dot] = attrs.Factory(set)
-    over: set[Dot] = attrs.Factory(set)
-    change: tuple[bytes, set[Dot], set[Dot]] | None = None
+    heard: set[Name] = attrs.Factory(set)
+    over: set[Name] = attrs.Factory(set)
+    change: tuple[bytes, set[Name], set[Name]] | None = None
     """The last write here, in wire form, with its knowledge in the model."""
 
     def call(self, name: str, arguments: list[Any], tags: tuple[bytes, ...] = ()) -> None:
@@ -78,7 +81,7 @@ class Copy:
         writes[dot] = Write(had, replaced, oldest, {tag: self.since(tag, previous) for tag in had})
         self.heard.add(dot)
         self.change = change, *(({dot}, set()) if packed.is_partial(change) else self.told())
-        self.judge()
+        self.apply_epochs()
 
     def carry_out(self, name: str, arguments: list[Any], tags: tuple[bytes, ...], time: int) -> bytes:
         """Change the record, and return what is replicated."""
@@ -96,7 +99,7 @@ class Copy:
         """Return the time from which the new content has a tag."""
         return min([self.world.time, *[each.since[tag] for each in previous if tag in each.tags]])
 
-    def take(self, record: bytes | None, heard: set[Dot], over: set[Dot]) -> None:
+    def take(self, record: bytes | None, heard: set[Name], over: set[Name]) -> None:
         """Merge another replica's record. A delta needs a collection to apply to."""
         if record is None or (self.record is None and packed.is_partial(record)):
             return
@@ -104,23 +107,24 @@ class Copy:
         self.record = sent if self.record is None else packed.merge(self.record, sent)
         self.heard |= heard
         self.over |= over
-        self.judge()
+        self.apply_epochs()
 
     def take_all(self, other: "Copy") -> None:
         """Merge another replica's whole record."""
         self.take(other.record, *other.told())
 
-    def told(self) -> tuple[set[Dot], set[Dot]]:
+    def told(self) -> tuple[set[Name], set[Name]]:
         """Return the live and removed writes that the whole record conveys."""
-        return {*self.cells()}, (self.heard | self.over) - self.cells().keys()
+        held = {dot for dot, _ in self.cells()}
+        return {*self.cells()}, {name for name in self.heard | self.over if name[0] not in held}
 
     def learn(self, epochs: dict[bytes, int]) -> None:
         """Receive invalidations."""
         for tag, epoch in epochs.items():
             self.epochs[tag] = max(epoch, self.epochs.get(tag, 0))
-        self.judge()
+        self.apply_epochs()
 
-    def judge(self) -> None:
+    def apply_epochs(self) -> None:
         """Apply the invalidations to the record, as a store does."""
         if self.record is not None:
             self.record = invalidate(self.record, self.fate)
@@ -134,19 +138,21 @@ class Copy:
         tags = tags_of(version.flags, version.payload)
         return DEAD if any(version.time <= self.epochs.get(tag, 0) for tag in tags) else ALIVE
 
-    def cells(self) -> dict[Dot, tuple[int, bytes]]:
+    def cells(self) -> dict[Name, tuple[int, bytes]]:
         """Return the oldest time and the tags of the record's contents, by dot."""
         pages = opened(self.record).pages.items() if self.record is not None else ()
-        return {cell_dot(cell): cell_origin(cell) for _, cells in pages for cell in listed(cells)}
+        return {(cell_dot(cell), cell_time(cell)): cell_origin(cell) for _, cells in pages for cell in listed(cells)}
 
-    def expected(self) -> set[Dot]:
+    def expected(self) -> set[Name]:
         """Return the contents according to the model."""
-        writes = {dot: self.world.writes[dot] for dot in self.heard}
-        gone = self.over.union(*[write.replaced for write in writes.values()])
+        removed = {dot for dot, _ in self.over}
+        removed |= {old for name in self.heard for old, _ in self.world.writes[name].replaced if old != name[0]}
+        latest = dict(sorted(self.heard)).items()
+        writes = {name: self.world.writes[name] for name in latest if name[0] not in removed}
         ended = {
             dot for dot, write in writes.items() for tag in write.tags if write.since[tag] <= self.epochs.get(tag, 0)
         }
-        return writes.keys() - gone - ended
+        return writes.keys() - ended
 
 
 class Number(Copy):
@@ -165,15 +171,18 @@ class Number(Copy):
             self.record, change = packed.write(self.record, self.issuer, time, 0, flags, payload, time >> 16)
         return change
 
-    def cells(self) -> dict[Dot, tuple[int, bytes]]:
+    def cells(self) -> dict[Name, tuple[int, bytes]]:
         """Return the live versions, hidden or not."""
         versions = decode(self.record).dots.items() if self.record is not None else ()
-        return {dot: (oldest_of(v), packed_tags(v.flags, v.payload)) for dot, v in versions if v.kind != TOMBSTONE}
+        return {
+            (dot, v.time): (oldest_of(v), packed_tags(v.flags, v.payload)) for dot, v in versions if v.kind != TOMBSTONE
+        }
 
-    def told(self) -> tuple[set[Dot], set[Dot]]:
+    def told(self) -> tuple[set[Name], set[Name]]:
         """An invalidation here is not conveyed: a replica that has not received it keeps the value."""
         alive, over = super().told()
-        return alive, over - decode(self.record).dots.keys() if self.record is not None else over
+        kept = {} if self.record is None else decode(self.record).dots
+        return alive, {name for name in over if name[0] not in kept}
 
 
 places = st.integers(0, 2)

@@ -17,6 +17,7 @@ from dynacache.versioning.context import (
     parse_context,
     reaches,
 )
+from dynacache.versioning.kernel import COUNTER
 from dynacache.versioning.layout import decode
 from tests.strategies import record_lists
 
@@ -56,7 +57,8 @@ def test_round_trip(records: list[bytes]) -> None:
 def test_comparisons_agree_with_the_decoded_states(records: list[bytes]) -> None:
     context, record = context_of(records[0]), records[1]
     state = decode(record)
-    assert covers(context, record) == all(context.clock.get(actor, 0) >= n for actor, n in state.dots)
+    latest = [(actor, state.context[actor] if each.kind == COUNTER else n) for (actor, n), each in state.dots.items()]
+    assert covers(context, record) == all(context.clock.get(actor, 0) >= n for actor, n in latest)
     assert reaches(record, context) == all(state.context.get(actor, 0) >= n for actor, n in context.clock.items())
     assert current(context, record) == (covers(context, record) and reaches(record, context))
 

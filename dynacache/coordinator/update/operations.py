@@ -395,6 +395,7 @@ class Operations:
             orders=self.local.orders,
             history_unknown=asked and self._history_unknown(update, route, old),
             unasked=not asked,
+            protocol=self.cluster.version,
         )
         if performed.local is not None:
             if (size := record_size(performed.local)) > max(self.turn.value_limit_bytes, record_size(old or b"")):

@@ -40,8 +40,8 @@ from dynacache.types import KeyChange, Level
 from dynacache.versioning import packed
 from dynacache.versioning.collected import is_emptied, member_count, record_size
 from dynacache.versioning.deltas import joined
-from dynacache.versioning.extension import lacks_mark
-from dynacache.wire.messages import BATCH_LIMIT_BYTES, CALL, DELETE, FLAG_APPEND, SET, TOUCH
+from dynacache.versioning.extension import extends, lacks_mark
+from dynacache.wire.messages import BATCH_LIMIT_BYTES, CALL, DELETE, FLAG_APPEND, INCREMENT, SET, TOUCH
 from dynacache.wire.requests import ACCUMULATING
 
 _MARKINGS_LIMIT: Final = 3
@@ -293,6 +293,10 @@ class Transaction:
         if stored is None:  # it only repeats the record, for replicas that lack it
             update.sent = update.sent or [record]
             return change
+        held = update.record
+        is_guarded = request.operation == INCREMENT and request.level != Level.ONE and not update.is_own
+        if is_guarded and held is not None and not route.is_alone and extends(held, stored, site.turn.now_ms):
+            self._require_mark(update)
         # Before a collection is deleted for being empty, ask whether this replica missed an addition.
         if request.operation == CALL and not update.is_read and is_emptied(stored) and not route.is_alone:
             self.want(request.key, level_of_read(request), confirms=True)
@@ -308,11 +312,11 @@ class Transaction:
         return change
 
     def _require_mark(self, update: Update) -> None:
-        """Read again if a touch has found a version that its read did not mark."""
+        """Read again before a TTL is extended on a version that no quorum has marked."""
         key = update.request.key
         if key not in self.wanted and update.record is not None and lacks_mark(update.record):
             if key in self.reads and self.reads[key].markings >= _MARKINGS_LIMIT:
-                raise NotEnoughReplicas("touch: the replicas have not agreed on the key's version yet")
+                raise NotEnoughReplicas("cannot extend the TTL: the replicas have not agreed on the key's version yet")
             self.want(key, level_of_read(update.request), marks=True)
 
     def _note_event(self, update: Update, change: Change) -> None:

@@ -1,0 +1,26 @@
+"""Records as the checkers read them, with a dot for each write."""
+
+from dataclasses import replace
+
+from dynacache.versioning import layout
+from dynacache.versioning.actors import FLOOR, Dot
+from dynacache.versioning.kernel import BLIND, COUNTER, EXPIRED, State, Version
+
+
+def decode(record: bytes) -> State:
+    """Decode a record, and name each counter cell after its latest increment.
+
+    A cell keeps the dot of its first increment, while its actor's entry in the clock advances.
+    """
+    state = layout.decode(record)
+    if record[1] != layout.MANY:
+        return state
+    return replace(state, dots={_latest(state, dot, each): each for dot, each in state.dots.items()})
+
+
+def _latest(state: State, dot: Dot, version: Version) -> Dot:
+    is_cell = version.kind == COUNTER or (version.flags & (EXPIRED | BLIND) == EXPIRED and not state.cloud)
+    if not is_cell or dot[0][0] < state.context.get(FLOOR, 0):
+        return dot
+    later = [n for (actor, n), each in state.dots.items() if actor == dot[0] and each.time > version.time]
+    return dot[0], max(dot[1], min(later, default=state.context.get(dot[0], 0) + 1) - 1)
