@@ -54,6 +54,11 @@ class RepairPort(Protocol):
         ...
 
     @property
+    def version(self) -> int:
+        """The protocol version that every member speaks."""
+        ...
+
+    @property
     def placement(self) -> Placement: ...
 
     @property

@@ -58,16 +58,11 @@ class Replica:
         folded = self._store.trees.folded(partition, level)
         return array("Q", [folded[leaf] for leaf in leaves])
 
-    def leaf_size(self, partition: int, level: int) -> int:
-        """Return about how many entries a leaf has at a level, at least 1."""
-        return max(1, self._store.count_of(partition) >> level)
-
     def leaf_entries(self, partition: int, level: int, leaves: BitMap, now_ms: int) -> list[Listed]:
-        """Return the ``Listing`` of some leaves at a level. Raises ValueError if the tree is smaller."""
+        """Return the ``Listing`` of some leaves at a level, which may be deeper than the tree's."""
         store = self._store
         store.now_ms = now_ms
         self._cleanup.settle(partition)
-        store.trees.check_level(partition, level)
         listing = Listing(store.trees, store.index.hash_seed, store.reaper.grace_s, level, now_ms)
         for first, end in _ranges(leaves, PREFIX_BITS - level):
             self._cleanup.settle_range(partition, first, end)

@@ -64,7 +64,8 @@ FENCED                request_id, clock, state (see below)
 COMPARE               request_id, clock, digest, state, partitions left out (bitmap), nodes (u32s), the digests
                       expected of them (u64s)
 COMPARED              request_id, clock, state, outcome, positions of nodes that differ (u16s), their digests (u64s),
-                      [[partition, level], ...] of trees less deep than asked, leaves known as changed (u32s or nil)
+                      [[partition, level], ...] of trees less deep than asked, leaves known as changed (u32s or nil),
+                      from version 3 [[partition, entries], ...] of the large partitions that differ, if there are any
 ENTRIES               request_id, clock, digest, multiplier, [[partition, level, leaves (u16s), counts (u32s), tags
                       (u32s)], ...]
 DIFFERENCES           request_id, clock, room (true, false, or the prefixes of keys that there is none for),

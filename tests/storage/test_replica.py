@@ -147,8 +147,8 @@ def test_leaf_digests_fold_and_refuse_what_is_not_there() -> None:
     assert list(store.replica.leaf_digests(1, 0, [0])) == [store.replica.root(1)]
     with pytest.raises(ValueError, match="level"):
         store.replica.leaf_digests(1, 8, [0])
-    with pytest.raises(ValueError, match="level"):
-        store.replica.leaf_entries(1, 8, BitMap([0]), START_MS)
+    halves, whole = (store.replica.leaf_entries(1, 7 + down, BitMap(range(1 << down)), START_MS) for down in (1, 0))
+    assert [entry[1:] for entry in halves] == [entry[1:] for entry in whole] != []
     with pytest.raises(IndexError):
         store.replica.leaf_digests(1, 6, [64])
     for number in range(1_900):

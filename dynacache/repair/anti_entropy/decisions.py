@@ -154,7 +154,8 @@ class Decisions:
 
         It waits for the leaf's second repair, so that a side which only missed the value can get it from a third owner.
         """
-        is_repeated = leaf in self.session.view.unsettled and not self.session.one_way
+        session = self.session
+        is_repeated = session.leaf_above(leaf) in session.view.unsettled and not session.one_way
         return is_repeated and entry.kind == GHOST and entry.time_ms << 16 > watermark
 
     def _goes_to_last_owner(self, partition: int) -> bool:

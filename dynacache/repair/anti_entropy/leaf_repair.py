@@ -4,8 +4,9 @@ It sends the tags of their entries (ENTRIES), and the peer answers with the diff
 (``decisions``), and sends and requests records (RECORDS). Both sides only merge, so a repeated, late or lost batch is
 harmless.
 
-A message lists few partitions, because listing is a pass over a partition's keys. That takes half a millisecond per
-thousand keys, and a turn must stay within a few milliseconds.
+A message lists about ``LISTED_LIMIT`` entries on the side that has more, so that a turn stays within a few
+milliseconds. Trees are compared at the level of the smaller one, so a leaf can be far larger than that. It is then
+listed as the nodes of a deeper level.
 """
 
 from collections import Counter, deque
@@ -19,15 +20,15 @@ from dynacache.repair.anti_entropy.differences import Entry, unpack_entries
 from dynacache.repair.anti_entropy.entry_tags import tags_of
 from dynacache.repair.anti_entropy.scheduler import Ask, Pause, Steps
 from dynacache.repair.anti_entropy.session import Session
-from dynacache.repair.anti_entropy.tree_nodes import pack_numbers, unpack_numbers
+from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, pack_numbers, unpack_numbers
 from dynacache.storage.merkle.listing import RESIDENT, TOMBSTONE, Listed
 from dynacache.wire.messages import ENTRIES, GROUP_LIMIT_KEYS, RECORDS, WHOLE_GROUP
 
 LEAVES_LIMIT = 256
 """The maximum number of leaves listed in one message."""
 
-LISTED_LIMIT = 1_536
-"""About how many entries are listed in one message, unless a single leaf has more."""
+LISTED_LIMIT = 1_024
+"""About how many entries are listed in one message, unless a single tree position has more."""
 
 SCAN_LIMIT = 4
 """The maximum number of partitions listed in one message."""
@@ -53,7 +54,7 @@ _Part = tuple[int, int, list[int]]
 def repair_leaves(session: Session, nodes: list[int]) -> Steps[set[int]]:
     """Repair leaves, and return those left unfinished because entries were young, refused or did not fit."""
     later: set[int] = set()
-    todo = nodes
+    todo, session.leaves = nodes, frozenset(nodes)
     for _ in range(ROUNDS_LIMIT):
         more: set[int] = set()
         gained = session.result.gained
@@ -61,12 +62,11 @@ def repair_leaves(session: Session, nodes: list[int]) -> Steps[set[int]]:
             yield from _repair_parts(session, parts, later, more)
         todo = sorted(more - later)
         if not todo:
-            return later
+            break
         if session.result.gained == gained:
             yield Pause(_STARVED_PAUSE_S)
-    later.update(todo)
-    session.result.more = True
-    return later
+    session.result.more |= bool(todo)
+    return set(map(session.leaf_above, later.union(todo)))
 
 
 def take_batch(records: deque[tuple[int, bytes, bytes]], limit_bytes: int) -> list[tuple[int, bytes, bytes]]:
@@ -95,13 +95,13 @@ def _chunks(session: Session, nodes: Iterable[int]) -> Iterator[list[_Part]]:
         leaves.setdefault((partition not in dirty, partition, level), []).append(leaf)
     chunk: list[_Part] = []
     count = listed = 0
-    for (_, partition, level), group in sorted(leaves.items()):
-        size = session.context.engine.replica.leaf_size(partition, level)
+    for (_, partition, own_level), own_leaves in sorted(leaves.items()):
+        level, group, size = _split(session, partition, own_level, own_leaves)
         step = max(1, min(LEAVES_LIMIT, LISTED_LIMIT // size))
         for index in range(0, len(group), step):
             part = group[index : index + step]
             is_full = count + len(part) > LEAVES_LIMIT or listed + size * len(part) > LISTED_LIMIT
-            if chunk and (len(chunk) >= SCAN_LIMIT or is_full):
+            if chunk and (len(chunk) >= SCAN_LIMIT or is_full or chunk[-1][0] == partition):
                 yield chunk
                 chunk, count, listed = [], 0, 0
             chunk.append((partition, level, part))
@@ -109,6 +109,14 @@ def _chunks(session: Session, nodes: Iterable[int]) -> Iterator[list[_Part]]:
             listed += size * len(part)
     if chunk:
         yield chunk
+
+
+def _split(session: Session, partition: int, level: int, leaves: list[int]) -> tuple[int, list[int], int]:
+    """Return a level at which a node fits in a message, the nodes that make up some leaves there, and their size."""
+    context = session.context
+    size = max(context.engine.store.count_of(partition), session.sizes.get(partition, 0)) >> level
+    down = min(PREFIX_BITS - level, (size // LISTED_LIMIT).bit_length()) if context.port.version >= 3 else 0
+    return level + down, [leaf << down | each for leaf in leaves for each in range(1 << down)], max(1, size >> down)
 
 
 def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: set[int]) -> Steps[None]:
@@ -119,9 +127,6 @@ def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: s
     requests: list[list[object]] = []
     listings: dict[int, tuple[int, list[Listed]]] = {}
     for partition, level, leaves in parts:
-        if level > engine.trees.level(partition) or partition in listings:
-            later.update(forest.node(partition, level, leaf) for leaf in leaves)
-            continue
         listed = engine.replica.leaf_entries(partition, level, BitMap(leaves), now_ms)
         context.counters.entries_listed += len(listed)
         listings[partition] = level, listed
@@ -129,8 +134,6 @@ def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: s
         tags = pack_numbers("I", tags_of(listed, multiplier))
         counted = pack_numbers("I", [counts[leaf] for leaf in leaves])
         requests.append([partition, level, pack_numbers("H", leaves), counted, tags])
-    if not requests:
-        return
     answer = yield Ask(ENTRIES, (multiplier, requests))
     later.update(unpack_numbers("I", answer[5], LEAVES_LIMIT))
     more.update(unpack_numbers("I", answer[6], LEAVES_LIMIT))

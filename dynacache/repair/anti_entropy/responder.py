@@ -19,7 +19,13 @@ from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId, Message
 from dynacache.repair.anti_entropy.context import AntiEntropyContext, size_of
 from dynacache.repair.anti_entropy.differences import unpack_entries
-from dynacache.repair.anti_entropy.leaf_repair import LEAVES_LIMIT, MESSAGE_LIMIT_BYTES, SCAN_LIMIT, WANTED_LIMIT
+from dynacache.repair.anti_entropy.leaf_repair import (
+    LEAVES_LIMIT,
+    LISTED_LIMIT,
+    MESSAGE_LIMIT_BYTES,
+    SCAN_LIMIT,
+    WANTED_LIMIT,
+)
 from dynacache.repair.anti_entropy.listing import Budget, Listing
 from dynacache.repair.anti_entropy.peer import PeerView
 from dynacache.repair.anti_entropy.session import DIRECT_LIMIT, NODES_LIMIT, NOT_NOW, OTHER_SET, WAS_COMPARED
@@ -30,8 +36,8 @@ from dynacache.types import NodeId
 from dynacache.versioning import packed
 from dynacache.wire.messages import COMPARE, COMPARED, DIFFERENCES, ENTRIES, GROUP_LIMIT_KEYS, RECORDS, WRITE_ACK
 
-_Body = tuple[bytes, bytes, list[list[int]], bytes | None]
-"""The differing positions, their digests, the levels of shallower trees, and the dirty leaves."""
+_Body = tuple[object, ...]
+"""The differing positions, their digests, the levels of shallower trees, the dirty leaves, and perhaps sizes."""
 
 _NOTHING: _Body = (b"", b"", [], None)
 
@@ -99,11 +105,14 @@ class Responder:
         if nodes == [TOP] and unequal:
             leaves = list(islice(forest.leaves(view.dirty, comparable, engine.trees.level), DIRECT_LIMIT + 1))
             dirty = pack_numbers("I", leaves) if len(leaves) <= DIRECT_LIMIT else None
+        partitions = sorted({forest.partition(nodes[index]) for index in differing if forest.level(nodes[index]) > 0})
+        sizes = [[each, count] for each in partitions if (count := engine.store.count_of(each)) > LISTED_LIMIT]
         return (
             pack_numbers("H", [index for index, _ in unequal]),
             pack_numbers("Q", [our for _, our in unequal]),
             [[partition, level] for partition, level in deeper.items()],
             dirty,
+            *([sizes] if sizes and context.port.version >= 3 else []),
         )
 
     def _record_equal(self, view: PeerView, nodes: list[int], comparable: BitMap, at_ms: int) -> None:
@@ -173,7 +182,7 @@ class Responder:
             counts = unpack_numbers("I", packed_counts, LEAVES_LIMIT)
             tags = unpack_numbers("I", packed_tags, len(packed_tags))
             self._check_leaves(partition, level, leaves)
-            if self._may_meet(view, partition) and level <= context.engine.trees.level(partition):
+            if self._may_meet(view, partition):
                 listing = Listing(context, partition, level)
                 listing.compare(leaves, counts, tags, multiplier, budget)
                 listings.append(listing)

@@ -108,11 +108,11 @@ def _repair_and_settle(session: Session, nodes: list[int]) -> Steps[BitMap]:
     later = yield from repair_leaves(session, nodes)
     left = yield from session.differing(nodes)
     for node, difference in left.items():
-        if node not in later and view.settle(node, difference):
+        if session.leaf_above(node) not in later and view.settle(node, difference):
             counters.settled_leaves += 1
         else:
             counters.postponed_leaves += 1
-    return BitMap([forest.partition(node) for node in left if node in later])
+    return BitMap([forest.partition(node) for node in left if session.leaf_above(node) in later])
 
 
 def _catch_up(session: Session) -> Steps[None]:

@@ -32,9 +32,6 @@ DIRECT_LIMIT = 1024
 SUSPECT_LIMIT = 4096
 """The number of leaves that one round of a session repairs."""
 
-DEEPER_LIMIT = NODES_LIMIT
-"""The maximum number of shallower trees reported in one reply."""
-
 WAS_COMPARED, OTHER_SET, NOT_NOW = range(3)
 """Outcomes of COMPARE: compared; the sides exclude different partitions; the responder is behind on expiry."""
 
@@ -83,6 +80,12 @@ class Session:
     comparable: BitMap = attrs.field(factory=BitMap)
     levels: dict[int, int] = attrs.field(factory=dict)
     """The levels of the peer's trees that are shallower than ours."""
+
+    sizes: dict[int, int] = attrs.field(factory=dict)
+    """How many entries the peer has in its large partitions."""
+
+    leaves: frozenset[int] = frozenset()
+    """The leaves that are being repaired."""
 
     one_way: bool = False
     """This is a handover: we send what the peer lacks and take nothing."""
@@ -190,7 +193,8 @@ class Session:
         context, view = self.context, self.view
         positions = unpack_numbers("H", answer[5], NODES_LIMIT)
         theirs = unpack_numbers("Q", answer[6], NODES_LIMIT)
-        deeper = self._read_levels(answer[7])
+        deeper = self._read_pairs("levels", answer[7], PREFIX_BITS)
+        self.sizes |= self._read_pairs("sizes", answer[9], sys.maxsize) if len(answer) > 9 else {}
         digests = list(mine)
         unequal = [
             (nodes[position], digests[position], digest) for position, digest in zip(positions, theirs, strict=True)
@@ -206,20 +210,22 @@ class Session:
             dirty = [node for node in dirty if forest.partition(node) in self.comparable]
         return Compared(WAS_COMPARED, unequal, deeper, dirty)
 
-    def _read_levels(self, levels: object) -> dict[int, int]:
-        placement = self.context.port.placement
-        if not isinstance(levels, list) or len(levels) > DEEPER_LIMIT:
-            raise ValueError(f"levels: got {levels!r:.80}, expected at most {DEEPER_LIMIT} pairs")
-        found: dict[int, int] = {}
-        for partition, level in levels:
-            if type(partition) is not int or type(level) is not int or not placement.has(partition):
-                raise ValueError(f"levels: got {partition!r:.40}, {level!r:.40}, expected a partition and its level")
-            if not 0 <= level < PREFIX_BITS:
-                raise ValueError(f"levels: got level {level}, expected 0 to {PREFIX_BITS - 1}")
-            found[partition] = level
-        return found
+    def _read_pairs(self, name: str, pairs: object, end: int) -> dict[int, int]:
+        """Decode numbers below ``end`` by partition."""
+        if not isinstance(pairs, list) or len(pairs) > NODES_LIMIT:
+            raise ValueError(f"{name}: got {pairs!r:.80}, expected at most {NODES_LIMIT} pairs")
+        for partition, number in pairs:
+            if type(partition) is not int or not self.context.port.placement.has(partition):
+                raise ValueError(f"{name}: got {partition!r:.40}, expected a partition")
+            if type(number) is not int or not 0 <= number < end:
+                raise ValueError(f"{name}: got {number!r:.40}, expected 0 to {end - 1}")
+        return dict(pairs)
 
     # Tree levels
+
+    def leaf_above(self, node: int) -> int:
+        """Return the leaf under repair that a node lies in: large leaves are listed in pieces, and trees grow."""
+        return next((node >> up for up in range(PREFIX_BITS + 1) if node >> up in self.leaves), node)
 
     def _limit(self, partition: int) -> int:
         """Return the level at which both trees of a partition can be compared.

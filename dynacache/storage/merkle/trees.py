@@ -201,17 +201,11 @@ class Trees:
         growth = self._growth
         return PREFIX_BITS - (growth.drop if growth is not None and growth.shard == shard else self.drops[shard])
 
-    def check_level(self, shard: int, level: int) -> int:
-        """Return the level of a tree, which must not be lower than ``level``. Raises ValueError if it is."""
-        own = self.level(shard)
-        if not 0 <= level <= own:
-            raise ValueError(f"level: got {level}, expected 0 to {own}")
-        return own
-
     def folded(self, shard: int, level: int) -> "array[int]":
         """Return the leaves at a level, not to be changed. Raises ValueError if the tree has a lower one."""
-        growth = self._growth
-        own = self.check_level(shard, level)
+        growth, own = self._growth, self.level(shard)
+        if not 0 <= level <= own:
+            raise ValueError(f"level: got {level}, expected 0 to {own}")
         leaves = self.leaves[shard]
         if not leaves:
             return _zeros(level)

@@ -2,10 +2,13 @@
 
 from collections import deque
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.cluster.placement.partitions import key_hash
 from dynacache.config.storage import StorageSettings
+from dynacache.repair.anti_entropy import leaf_repair, responder
 from dynacache.repair.anti_entropy.leaf_repair import (
     LARGE_RECORD_BYTES,
     LEAVES_LIMIT,
@@ -14,9 +17,11 @@ from dynacache.repair.anti_entropy.leaf_repair import (
     WANTED_LIMIT,
     take_batch,
 )
-from dynacache.wire.messages import ENTRIES, GROUP_LIMIT_KEYS, RECORDS
+from dynacache.storage.replica import Replica
+from dynacache.wire.messages import COMPARED, ENTRIES, GROUP_LIMIT_KEYS, RECORDS
 from tests.repair.anti_entropy.world import World
 
+ONE_PARTITION = [key for index in range(32_000) if not key_hash(key := b"key%d" % index) >> 28]
 SIZES = st.one_of(st.integers(0, 2_000), st.sampled_from([LARGE_RECORD_BYTES - 3, LARGE_RECORD_BYTES, 2 << 20]))
 
 
@@ -50,6 +55,56 @@ def test_lists_are_bounded_in_leaves_and_partitions() -> None:
     assert len(lists) > 1
     assert all(len(parts) <= SCAN_LIMIT for parts in lists)
     assert all(sum(len(part[2]) // 2 for part in parts) <= LEAVES_LIMIT for parts in lists)
+
+
+def _one_large_replica(monkeypatch: pytest.MonkeyPatch, initiator: str, version: int = 3) -> tuple[World, list[int]]:
+    """Only "a" has entries, about 250 for each leaf of the other's tree. Also return the lengths of all listings."""
+    monkeypatch.setattr(leaf_repair, "LISTED_LIMIT", 40)
+    monkeypatch.setattr(responder, "LISTED_LIMIT", 40)
+    lengths, original = [], Replica.leaf_entries
+
+    def leaf_entries(*arguments):
+        lengths.append(len(listed := original(*arguments)))
+        return listed
+
+    monkeypatch.setattr(Replica, "leaf_entries", leaf_entries)
+    world = World(partitions=16)
+    for key in ONE_PARTITION:
+        world.write(key, b"value", "a", reaches=())
+    for name, owner in world.owners.items():
+        owner.version = version
+        for view in owner.exchange.context.peers.values():
+            view.due_s = world.now_s + (10 if name == initiator else 1e6)
+    return world, lengths
+
+
+@pytest.mark.parametrize("initiator", ["a", "b"])
+def test_a_large_leaf_is_listed_in_pieces_on_both_sides(monkeypatch: pytest.MonkeyPatch, initiator: str) -> None:
+    world, lengths = _one_large_replica(monkeypatch, initiator)
+    world.run(14)
+    assert world.equal()
+    assert world.counters(initiator).exchanges == world.total("exchanges") == 1
+    assert max(lengths) <= 2 * 40
+
+
+def test_a_leaf_with_an_unfinished_piece_is_not_settled(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, _ = _one_large_replica(monkeypatch, "b")
+    world.write(ONE_PARTITION[0], None, "a", reaches=())
+    world.owners["b"].engine.store.set_groups([], "noeviction")
+    world.owners["b"].engine.store.set_limit(1)
+    world.run(14)
+    assert world.total("refused") == 1
+    assert world.total("postponed_leaves") == 1
+    assert not world.owners["b"].exchange.context.peers["a"].unsettled
+
+
+@pytest.mark.parametrize("initiator", ["a", "b"])
+def test_before_version_3_leaves_are_listed_whole(monkeypatch: pytest.MonkeyPatch, initiator: str) -> None:
+    world, _ = _one_large_replica(monkeypatch, initiator, version=2)
+    world.run(14)
+    assert world.equal()
+    assert {len(message) for message in world.messages if message[0] == COMPARED} == {9}
+    assert {part[1] for message in world.messages if message[0] == ENTRIES for part in message[5]} == {3}
 
 
 def test_missing_records_are_requested_in_bounded_messages() -> None:

@@ -47,6 +47,7 @@ class Owner:
     issuer: ActorIssuer
     random: Random
     load: float = 0.0
+    version: int = 3
     placement: Placement = attrs.field(init=False)
     exchange: Exchange = attrs.field(init=False)
     notes: list[tuple[str, dict[str, object]]] = attrs.field(factory=list)
