@@ -1,28 +1,30 @@
 """Sorted iteration over a partition's keys, for scans, in bounded steps.
 
-A small partition is sorted on demand. A large one gets an *order* while it is being scanned: sorted runs of its keys,
-built one run per call and merged as they are read. The store adds each new key to the order, so it serves any cursor.
-It may still contain keys that were removed.
+A small partition is sorted on demand. A large one gets an *order* while it is being scanned: its keys in small packed
+blocks, each for one range of keys. A block is unsorted until it is read, and splits when it is full. The store adds
+each new key to the order, so it serves any cursor. It may still contain keys that were removed.
 
 Only one order is built at a time, and none is dropped while its scan is waiting for it, so concurrent scans cannot
 starve each other. A permanent sorted index would slow down every insert for the sake of a rare operation.
 """
 
-import heapq
-from array import array
-from bisect import bisect_left
-from collections.abc import Collection, Iterator
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import accumulate, chain, groupby, islice, takewhile
+from itertools import chain, takewhile
 from typing import Final
 
-from dynacache.storage.tables import Table
+import msgpack
+
+from dynacache.storage.segments import Entry
+from dynacache.storage.tables import BATCH_COUNT, Table
+from dynacache.storage.walks import advance
 
 SMALL_COUNT = 2_048
 """Keys of a partition up to which no order is kept."""
 
 RUN_COUNT = 2_048
-"""Keys that one call reads and sorts: two or three milliseconds."""
+"""Keys that one call adds to an order or sorts: a few milliseconds. A block has up to four times as many bytes."""
 
 ORDERS_LIMIT_COUNT: Final = 16
 """Orders kept at a time, each with a copy of its keys; one more takes the place of the one unused for longest."""
@@ -36,65 +38,51 @@ _AWAITED_MS: Final = 1_000
 _ESCAPED, _UNESCAPED = b"\0\0", b"\1"
 """Where the keys of the default namespace begin; those of all others lie between the two (``namespaces.names``)."""
 
-
-@dataclass(frozen=True, slots=True)
-class _Run:
-    """Sorted keys, joined into one string."""
-
-    _keys: bytes
-    _starts: "array[int]"
-
-    def __len__(self) -> int:
-        return len(self._starts) - 1
-
-    def __getitem__(self, number: int) -> bytes:
-        return self._keys[self._starts[number] : self._starts[number + 1]]
+_pack = msgpack.Packer().pack
 
 
 @dataclass(eq=False, slots=True)
 class _Order:
     """The keys of one large partition."""
 
-    unread: Iterator[bytes] | None
+    unread: Iterator[list[Entry]] | None
     """The rest of the walk through the partition."""
     room: int
     """Keys that may still arrive. Beyond that a new order is cheaper than this one, full of keys that have gone."""
     asked_ms: int
     was_read: bool = False
-    runs: list[_Run] = field(default_factory=list)
-    unsorted: list[bytes] = field(default_factory=list)
+    blocks: list[bytearray] = field(default_factory=lambda: [bytearray()])
+    bounds: list[bytes] = field(default_factory=list)
+    """The least key of each block but the first."""
 
-    @property
-    def is_ready(self) -> bool:
-        """Whether the call that reads it can sort what is left."""
-        return self.unread is None and len(self.unsorted) < RUN_COUNT
+    def add(self, key: bytes) -> int:
+        """Add a key; return the work done."""
+        at = bisect_right(self.bounds, key)
+        self.blocks[at] += _pack(key)
+        if len(self.blocks[at]) <= 4 * RUN_COUNT:
+            return 1
+        keys = self._sorted(at)
+        parts = [part for part in (keys[: len(keys) >> 1], keys[len(keys) >> 1 :]) if part]
+        self.blocks[at : at + 1] = [bytearray().join(map(_pack, part)) for part in parts]
+        self.bounds[at:at] = [part[0] for part in parts[1:]]
+        return 1 + (len(keys) >> 1)
 
-    def sort_run(self) -> None:
-        """Sort some more keys."""
-        if self.unread is None:
-            keys = self.unsorted[-RUN_COUNT:]
-            del self.unsorted[-RUN_COUNT:]
-        elif len(keys := list(islice(self.unread, RUN_COUNT))) < RUN_COUNT:
+    def build(self) -> None:
+        """Add some more of the partition's keys."""
+        steps = (sum([self.add(entry[3]) for entry in entries]) for entries in self.unread or ())
+        if advance(steps, RUN_COUNT) < RUN_COUNT:
             self.unread = None
-        keys.sort()
-        self.runs.append(_Run(b"".join(keys), array("I", accumulate(map(len, keys), initial=0))))
 
-    def behind(self, prefix: bytes, after: bytes) -> Iterator[bytes]:
-        """Return the keys with a prefix behind a key; one that went and came again is in several runs, and here
-        once."""
-        self.unsorted.sort()
-        if prefix:
-            return self._with_prefix(prefix, after)
-        return chain(self._with_prefix(_ESCAPED, after), self._from(max(_UNESCAPED, after + b"\0")))
+    def since(self, first: bytes) -> Iterator[bytes]:
+        """Yield the keys from one on, in order."""
+        for at in range(bisect_right(self.bounds, first), len(self.blocks)):
+            yield from [key for key in self._sorted(at) if key >= first]
 
-    def _with_prefix(self, prefix: bytes, after: bytes) -> Iterator[bytes]:
-        return takewhile(lambda key: key.startswith(prefix), self._from(max(prefix, after + b"\0")))
-
-    def _from(self, first: bytes) -> Iterator[bytes]:
-        runs: list[_Run | list[bytes]] = [*self.runs, self.unsorted]
-        rests = [map(run.__getitem__, range(bisect_left(run, first), len(run))) for run in runs]
-        for key, _ in groupby(heapq.merge(*rests)):
-            yield key
+    def _sorted(self, at: int) -> list[bytes]:
+        """Return a block's keys. One that went and came again was added twice."""
+        unpacker = msgpack.Unpacker(read_size=4 * RUN_COUNT)
+        unpacker.feed(self.blocks[at])
+        return sorted(set(unpacker))
 
 
 @dataclass(eq=False, slots=True)
@@ -114,22 +102,23 @@ class KeyOrders:
         """
         if self._live.shards[partition].count <= SMALL_COUNT:
             keys = self._live.keys(partition)
-            return iter(_sorted_behind(keys, prefix, after)), len(keys)
+            keys.sort()
+            return _behind(lambda first: keys[bisect_left(keys, first) :], prefix, after), len(keys)
         order = self.kept.pop(partition, None)
         if order is None:
             self._begin(partition, now_ms)
             return None
         self.kept[partition], order.asked_ms = order, now_ms
-        if order.is_ready:
+        if order.unread is None:
             order.was_read = True
-            return order.behind(prefix, after), len(order.runs)
-        order.sort_run()
+            return _behind(order.since, prefix, after), RUN_COUNT >> 2
+        order.build()
         return None
 
     def arrived(self, partition: int, key: bytes) -> None:
         """Take note of a key that is new in a partition whose order is kept."""
         order = self.kept[partition]
-        order.unsorted.append(key)
+        order.add(key)
         order.room -= 1
         if order.room < 0:
             del self.kept[partition]
@@ -144,18 +133,20 @@ class KeyOrders:
     def _begin(self, partition: int, now_ms: int) -> None:
         """Begin an order, or help to finish the one that is in its way."""
         for other in self.kept.values():
-            if not other.is_ready:
-                other.sort_run()
+            if other.unread is not None:
+                other.build()
                 return
         if len(self.kept) >= ORDERS_LIMIT_COUNT:
             spare = [each for each, old in self.kept.items() if old.was_read or now_ms - old.asked_ms >= _AWAITED_MS]
             if not spare:
                 return
             del self.kept[spare[0]]
-        self.kept[partition] = _Order(self._live.walk(partition), self._live.shards[partition].count, now_ms)
+        unread = self._live.batches(partition, min(RUN_COUNT, BATCH_COUNT))
+        self.kept[partition] = _Order(unread, self._live.shards[partition].count, now_ms)
 
 
-def _sorted_behind(keys: Collection[bytes], prefix: bytes, after: bytes) -> list[bytes]:
-    if prefix:
-        return sorted([key for key in keys if key.startswith(prefix) and key > after])
-    return sorted([key for key in keys if key > after and (key[0] or key.startswith(_ESCAPED))])
+def _behind(since: Callable[[bytes], Iterable[bytes]], prefix: bytes, after: bytes) -> Iterator[bytes]:
+    """Return the keys of a prefix that follow ``after``, given a way to read all keys from one on."""
+    first, start = after + b"\0", prefix or _ESCAPED
+    found = takewhile(lambda key: key.startswith(start), since(max(start, first)))
+    return found if prefix else chain(found, since(max(_UNESCAPED, first)))

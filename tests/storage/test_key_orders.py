@@ -1,6 +1,7 @@
 """Orders of keys: what a sort would give, whatever arrives meanwhile, in bounded steps and bounded number."""
 
 from functools import cache
+from itertools import islice
 
 import pytest
 from hypothesis import given
@@ -53,9 +54,24 @@ def test_an_order_follows_its_table(keys: set[bytes], steps: list[tuple[bytes, i
             assert found == sorted(key for key in wanted if key > after)
 
 
-def test_a_call_sorts_one_run_and_later_ones_none() -> None:
-    orders = KeyOrders(many())
-    assert [orders.behind(0, b"", b"", 0) is None for _ in range(6)] == [True] * 5 + [False]
+def test_no_call_handles_more_keys_because_the_partition_is_large(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(key_orders, "RUN_COUNT", 32)
+    orders, unpacked, original = KeyOrders(many()), [0], key_orders._Order._sorted
+
+    def counted(order, at):
+        unpacked[-1] += len(keys := original(order, at))
+        return keys
+
+    monkeypatch.setattr(key_orders._Order, "_sorted", counted)
+    while (found := orders.behind(0, b"", MANY[999], 0)) is None:
+        unpacked.append(0)
+    assert list(islice(found[0], 10)) == MANY[1_000:1_010]
+    assert len(unpacked) > len(MANY) // 64
+    assert max(unpacked) < 300
+    assert unpacked[-1] < 64
+    for key in MANY:
+        orders.arrived(0, key + b"+")
+    assert max(map(len, orders.kept[0].blocks)) <= 4 * 32
 
 
 def test_more_scans_than_orders_all_get_their_turn() -> None:
