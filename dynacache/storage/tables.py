@@ -15,7 +15,7 @@ from dynacache.storage.buckets import FULL_BYTES, SLOT, SLOT_BYTES, SPLIT_COUNT,
 from dynacache.storage.expiry.wheel import ExpiryWheel
 from dynacache.storage.memory.accounting import ENTRY_BYTES
 from dynacache.storage.merkle.contributions import PREFIX_BITS, key_hash
-from dynacache.storage.records import EXPIRY_AT, EXPIRY_END, NEVER
+from dynacache.storage.records import EXPIRY_AT, EXPIRY_END, NEVER, due_of
 from dynacache.storage.segments import HEADER, HEADER_BYTES, WORK_BYTES_LOG, Entry, Log, Queue, Segment
 from dynacache.versioning.collected import record_size
 from dynacache.versioning.layout import VALUE
@@ -81,23 +81,24 @@ class Table:
         self._shard = shard
         number = (hashed % index.span | index.span) >> index.shift
         bucket = index.slots[number if number < index.end else number >> 1]
-        if index.spilled is not None:
-            bucket = index.find_spilled(hashed, key) or bucket
         at = bucket.find(_pack_tag(hashed))
-        while at >= 0:
+        while True:
             if not at % SLOT_BYTES:
                 number, offset = _read_place(bucket, at)
-                segment = self._segments[number]
-                data = segment.data
+                data = (segment := self._segments[number]).data
                 key_size, size = _read_sizes(data, offset)
-                start = offset + HEADER_BYTES + key_size
-                if data[offset + HEADER_BYTES : start] == key:
+                key_at = offset + HEADER_BYTES
+                if data[key_at : (start := key_at + key_size)] == key:
                     self._place = segment, offset, start, size
                     self._record = record = data[start : start + size] or self._heap[shard, key]
                     return record
-            at = bucket.find(_pack_tag(hashed), at + 1)
-        self._record = None
-        return None
+            if at >= 0:
+                at = bucket.find(_pack_tag(hashed), at + 1)
+            elif index.spilled is not None and (bucket := index.find_spilled(hashed, key)):
+                at = 0
+            else:
+                self._record = None
+                return None
 
     def get_many(self, shards: list[int], keys: list[bytes], hashes: list[int]) -> Iterator[bytes | None]:
         """Yield what ``get`` returns for each key. The usual case is inline: the first slot that matches is its own."""
@@ -275,7 +276,7 @@ class Table:
         if queue.sampled:
             segment.offsets.append(offset)
         if record[EXPIRY_AT:EXPIRY_END] != NEVER and self.wheel is not None:
-            self.wheel.add(segment, offset, record)
+            self.wheel.add(segment, offset, due_of(record))
         return _pack_slot(hashed, segment.number, offset)
 
     # By tree position.

@@ -11,7 +11,7 @@ from bisect import bisect_left, insort
 from dataclasses import dataclass, field
 from typing import Final
 
-from dynacache.storage.records import due_of
+from dynacache.storage.records import read_expiry
 from dynacache.storage.segments import OFFSET_BITS, WORK_BYTES_LOG, Entry, Log, Segment
 
 _OFFSET_MASK: Final = (1 << OFFSET_BITS) - 1
@@ -34,33 +34,32 @@ class ExpiryWheel:
     _next_s: int = _NEVER_S
     """No other timer is due before this second."""
 
-    def add(self, segment: Segment, offset: int, record: bytes) -> None:
+    def add(self, segment: Segment, offset: int, due_s: int) -> None:
         """Set the timer of an entry with a TTL."""
-        due, timers, firsts = min(due_of(record), _NEVER_S), segment.timers, self._firsts
-        timer = due << OFFSET_BITS | offset
+        timers, timer = segment.timers, (due_s if due_s < _NEVER_S else _NEVER_S) << OFFSET_BITS | offset
         self.count += 1
         if timers and timer > timers[-1]:
             timers.append(timer)
             return
         insort(timers, timer)
-        if segment.number >= len(firsts):
-            firsts += [_NEVER_S] * (segment.number + 1 - len(firsts))
-        firsts[segment.number] = timers[0] >> OFFSET_BITS
-        self._next_s = min(due, self._next_s)
+        if timers[0] == timer:
+            self._firsts += [_NEVER_S] * (segment.number + 1 - len(self._firsts))
+            self._firsts[segment.number] = timer >> OFFSET_BITS
+            self._next_s = min(due_s, self._next_s)
 
     def change(self, segment: Segment, offset: int, old: bytes, record: bytes) -> None:
         """Reset the timer of an entry that was overwritten in place."""
-        before, after = due_of(old), due_of(record)
+        before, after = (read_expiry(old)[0] + 999) // 1000, (read_expiry(record)[0] + 999) // 1000
         if before == after:
             return
         if before:
             self.count -= 1
-            timers, timer = segment.timers, min(before, _NEVER_S) << OFFSET_BITS | offset
+            timers, timer = segment.timers, (before if before < _NEVER_S else _NEVER_S) << OFFSET_BITS | offset
             at = bisect_left(timers, timer)
             if at < len(timers) and timers[at] == timer:  # unless it was just taken
                 del timers[at]
         if after:
-            self.add(segment, offset, record)
+            self.add(segment, offset, after)
 
     def take(self, now_ms: int, budget: int) -> tuple[list[Entry], int]:
         """Return some entries that are due, and the work of removing them. Less than the budget means all of them."""
