@@ -4,7 +4,6 @@ A ghost or a trace gives the exact timestamp of the version that was removed. Ot
 an upper bound. Reads, merges and anti-entropy rely on these timestamps alone; ``why_gone`` only explains a miss.
 """
 
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -19,8 +18,6 @@ from dynacache.storage.purges import Purges
 from dynacache.storage.records import read_times
 from dynacache.storage.store import Store
 from dynacache.types import MissReason
-
-__all__ = ["Absence"]
 
 _FORGOTTEN: Final = (MissReason.NEVER_WRITTEN, MissReason.NEVER_OR_LONG_AGO)
 
@@ -60,7 +57,7 @@ class Absence:
     def may_have_held_until(self, partition: int, key: bytes) -> int:
         """Return the newest timestamp that an absent key may have had here, or 0."""
         number, watermarks = self._store.index.fingerprint(key), self._watermarks
-        ghost = self._ghosts.find(partition, number, self._store.now_ms // 1000)
+        ghost = self._find(partition, number)
         return max(watermarks.of(partition), watermarks.trace(partition, number)) if ghost is None else ghost[1]
 
     def watermark_of(self, partition: int, key: bytes) -> int:
@@ -73,6 +70,7 @@ class Absence:
         """Return whether a record is below the watermark and nothing is known here about its key."""
         if self._purges.running:
             self._purges.check(partition, key)
+            self._ghost_of(partition, key)  # If it is purged, the watermark rises over it.
         return (
             partition in self._watermarks.highest
             and read_times(record)[0] < self._watermarks.of(partition)
@@ -83,9 +81,9 @@ class Absence:
 
     def doubts_ghost(self, partition: int, number: int, time: int) -> bool:
         """As ``doubts``, for another replica's ghost of an absent key. A ghost votes in reads as its record would."""
-        if time >= max(self._watermarks.of(partition), self._watermarks.trace(partition, number)):
-            return False
-        return self._ghosts.find(partition, number, self._store.now_ms // 1000) is None
+        watermarks = self._watermarks
+        is_unknown = self._find(partition, number) is None
+        return is_unknown and time < max(watermarks.of(partition), watermarks.trace(partition, number))
 
     def why_gone(self, partition: int, key: bytes) -> MissReason:
         """Return the reason for a miss that neither a tombstone nor ``missing`` explains."""
@@ -103,15 +101,18 @@ class Absence:
         return self._watermarks.highest.get(partition, 0)
 
     def _ghost_of(self, shard: int, key: bytes) -> Ghost | None:
-        store = self._store
-        return self._ghosts.find(shard, fingerprint(key, store.trees.prefix(key_hash(key))), store.now_ms // 1000)
+        return self._find(shard, fingerprint(key, self._store.trees.prefix(key_hash(key))))
+
+    def _find(self, shard: int, number: int) -> Ghost | None:
+        ghost = self._ghosts.find(shard, number, self._store.now_ms // 1000)
+        return None if ghost is not None and self._purges.check_ghosts(shard, [ghost]) else ghost
 
     # Changes.
 
     def witness(self, partition: int, ghost: Ghost) -> bool:
         """Keep a ghost of a version that another replica has; return False if it is already due or has no room."""
         store, ghosts, now_s = self._store, self._ghosts, self._store.now_ms // 1000
-        held = ghosts.find(partition, ghost[0], now_s)
+        held = self._find(partition, ghost[0])
         if held is not None and held[1] >= ghost[1]:
             return True
         if 0 < ghost[3] <= now_s:
@@ -121,6 +122,7 @@ class Absence:
             return False
         store.budget.used_bytes += store.trees.toggle(partition, ghost[0] >> REST_BITS, ghost[2] & ~DELETED)
         store.add_ghost(partition, ghost)
+        self._purges.spare(partition, ghost)
         self.witnessed += 1
         return True
 
@@ -145,23 +147,6 @@ class Absence:
         self._watermarks.forget(shard, [(self._store.index.fingerprint(key), time)], self._store.now_ms)
         self._store.reduce(shard, key, None, Cause.EVICT)
 
-    def drop_ghosts(self, partition: int, fingerprints: Iterable[int]) -> None:
-        """Discard ghosts and raise the watermark over them."""
-        ghosts, now_s, before = self._ghosts, self._store.now_ms // 1000, self._ghosts.size_bytes
-        for number in fingerprints:
-            ghost = ghosts.find(partition, number, now_s)
-            if ghost is not None:
-                ghosts.note_forgotten(partition, ghost, now_s)
-            ghosts.discard(partition, number)
-        self._store.budget.used_bytes += ghosts.size_bytes - before
-
-    def sweep_ghosts(self, shard: int) -> int:
-        """Remove a shard's ghosts that are due; return the work done."""
-        before = self._ghosts.size_bytes
-        looked = self._ghosts.sweep(shard, self._store.now_ms // 1000)
-        self._store.budget.used_bytes += self._ghosts.size_bytes - before
-        return looked >> 3
-
     def inherit_watermark(self, partition: int, time: int) -> None:
         """Adopt the watermark of a state transfer's source."""
         self._watermarks.raise_to(partition, time)
@@ -169,4 +154,5 @@ class Absence:
 
     def clear(self, partition: int) -> None:
         """Note that a partition starts empty again."""
+        self._watermarks.clear(partition)
         self._reasons_lost.discard(partition)

@@ -5,10 +5,10 @@ every replica, so Merkle trees may be compared only when nothing is overdue (``s
 large shard can make equal replicas look different, but is done in each range before that is listed (``settle_range``).
 """
 
+import sys
 from dataclasses import dataclass
 from typing import Final
 
-from dynacache.storage.absence import Absence
 from dynacache.storage.eviction.evictor import EVICTION_COST, Evictor
 from dynacache.storage.eviction.policy import EvictionPolicy
 from dynacache.storage.expiry.expirer import Expirer
@@ -42,7 +42,6 @@ class Cleanup:
 
     _store: Store
     _purges: Purges
-    _absence: Absence
     _tombstones: TombstoneCollector
     _expirer: Expirer
     _invalidation: Invalidation
@@ -102,11 +101,8 @@ class Cleanup:
         store, now_s = self._store, now_ms // 1000
         store.now_ms = now_ms
         looked = self._expirer.expire_due(now_ms, SWEEP_COUNT)
-        if looked >= SWEEP_COUNT:
+        if looked >= SWEEP_COUNT or (looked := looked + store.sweep_ghosts(SWEEP_COUNT - looked)) >= SWEEP_COUNT:
             return False
-        for shard in store.ghosts.due_shards(now_s):
-            if (looked := looked + self._absence.sweep_ghosts(shard)) >= SWEEP_COUNT:
-                return False
         for shard in store.reaper.due_shards(now_s):
             if store.tombstones.shards[shard].count <= _AWAITED_COUNT:
                 looked += self._tombstones.reap_shard(shard, SWEEP_COUNT - looked)
@@ -115,28 +111,26 @@ class Cleanup:
         return store.index.settle(SWEEP_COUNT - looked)
 
     def settle(self, shard: int) -> None:
-        """Bring a shard's tree up to date. As far as ``SETTLE_COUNT`` allows, remove what is purged, invalidated or
-        due first."""
-        if self._settled_ms != self._store.now_ms:
-            self._settled_ms, self._settled_count = self._store.now_ms, 0
+        """Remove what is purged, invalidated or due in a shard, as far as ``SETTLE_COUNT`` allows."""
+        store = self._store
+        if self._settled_ms != store.now_ms:
+            self._settled_ms, self._settled_count = store.now_ms, 0
         for step in (self._purges.advance, self._invalidation.sweep_shard, self._tombstones.reap_shard):
             self._settled_count += step(shard, SETTLE_COUNT - self._settled_count)
-        self._store.index.settle()
-        self._absence.sweep_ghosts(shard)
+        self._settled_count += store.sweep_ghosts(SETTLE_COUNT - self._settled_count, store.ghosts.places(shard))
 
     def settle_range(self, shard: int, first: int, end: int) -> int:
         """Remove all that is purged, invalidated or due in a range of tree positions; return the work done."""
         done = self._purges.check_range(shard, first, end) + self._invalidation.sweep_range(shard, first, end)
+        done += self._store.sweep_ghosts(sys.maxsize, self._store.ghosts.places(shard, first, end))
         return done + self._tombstones.reap_range(shard, first, end)
 
     def _tend(self, now_ms: int, budget: int) -> int:
         """Remove due ghosts, move entries between eviction groups, and resize trees."""
         store, trees, done = self._store, self._store.trees, 0
         if now_ms >= self._next_ghosts_ms:
-            for shard in store.ghosts.due_shards(now_ms // 1000):
-                done += self._absence.sweep_ghosts(shard)
-                if done >= budget:
-                    return done
+            if (done := store.sweep_ghosts(budget)) >= budget:
+                return done
             self._next_ghosts_ms = now_ms + _GHOSTS_INTERVAL_MS
         if store.groups.routed:
             done += store.change_groups(lambda groups: groups.tend(budget - done))

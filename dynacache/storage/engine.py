@@ -75,7 +75,7 @@ class Engine:
         self.invalidation = invalidation = Invalidation(store, purges, absence)
         self.evictor = evictor = Evictor(store, purges, expirer, invalidation)
         self.admission = admission = Admission(store, store.budget, evictor)
-        self.cleanup = Cleanup(store, purges, absence, tombstones, expirer, invalidation, evictor, admission)
+        self.cleanup = Cleanup(store, purges, tombstones, expirer, invalidation, evictor, admission)
         self.replica = Replica(store, purges, absence, admission, self.cleanup)
         self.budget, self.groups, self.ghosts, self.trees = store.budget, store.groups, store.ghosts, store.trees
         self.key_orders = store.key_orders

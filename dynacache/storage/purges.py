@@ -1,8 +1,8 @@
-"""Removes records from a whole partition: at once for every reader, and in bounded steps from memory.
+"""Removes records and ghosts from a whole partition: at once for every reader, and in steps from memory.
 
-A *purge* condemns some of the records that a partition holds when it starts. A walk removes them in the background.
-Until it ends, whoever is about to use a key or list a range applies the purge there first (``check``, ``check_range``).
-A record that is written or merged after the start is spared.
+A *purge* condemns some of what a partition has when it starts. A walk removes that in the background. Until it ends,
+whoever is about to use a key, a ghost or a range applies the purge there first (the ``check`` methods). What arrives
+after the start is spared, and so is its ghost.
 """
 
 from collections.abc import Callable, Iterator
@@ -10,12 +10,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from dynacache.storage.changes import Cause
+from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.store import Store
 from dynacache.storage.walks import advance
 
 LOOK_COST: Final = 2
 REMOVAL_COST: Final = 12
-"""Work units for examining and for removing one record."""
+"""Work units for examining and for removing one record. A ghost costs half as much."""
 
 
 @dataclass(eq=False, slots=True)
@@ -24,14 +25,18 @@ class Purge:
 
     condemns: Callable[[bytes, bytes], bool]
     remove: Callable[[int, bytes, bytes], object]
+    condemns_ghost: Callable[[Ghost], bool] = lambda ghost: False
+    is_clear: bool = False
+    """Set if the partition starts empty again: no watermark covers its ghosts, and its tree is freed."""
+
     before_ms: int = 0
     """Set if it discards the versions from before a time."""
 
     for_suspects: bool = False
     """Set if it evicts what a missed epoch may have invalidated."""
 
-    finish: Callable[[int], None] | None = None
-    spared: set[bytes] = field(default_factory=set)
+    spared: set[int] = field(default_factory=set)
+    """The fingerprints of what has arrived since the start."""
 
 
 @dataclass(eq=False, slots=True)
@@ -57,14 +62,34 @@ class Purges:
         is_changed = False
         for purge in self.running.get(shard, ()):
             record = self._store.peek(shard, key)
-            if record is not None and key not in purge.spared and purge.condemns(key, record):
+            if record is None or (purge.spared and self._store.fingerprint(key) in purge.spared):
+                continue
+            if purge.condemns(key, record):
                 purge.remove(shard, key, record)
                 is_changed = True
         return is_changed
 
+    def check_ghosts(self, shard: int, ghosts: list[Ghost]) -> int:
+        """Apply a partition's purges to some ghosts; return how many they removed."""
+        before = self._store.ghosts.count
+        for purge in self.running.get(shard, ()):
+            numbers = [ghost[0] for ghost in ghosts if ghost[0] not in purge.spared and purge.condemns_ghost(ghost)]
+            self._store.drop_ghosts(shard, numbers, covered=not purge.is_clear)
+        return before - self._store.ghosts.count
+
+    def spare(self, shard: int, ghost: Ghost) -> None:
+        """Keep the running purges off a ghost that has just arrived."""
+        for purge in self.running.get(shard, ()):
+            if purge.condemns_ghost(ghost):
+                purge.spared.add(ghost[0])
+
     def check_range(self, shard: int, first: int, end: int) -> int:
         """Apply a partition's purges to a range of tree positions; return the work done."""
-        return self._check_all(shard, self._store.keys(shard, first, end)) if shard in self.running else 0
+        if shard not in self.running:
+            return 0
+        return self._check_all(
+            shard, self._store.keys(shard, first, end), self._store.ghosts.between(shard, first, end)
+        )
 
     def advance(self, shard: int, budget: int) -> int:
         """Continue a partition's purges; return the work done."""
@@ -83,21 +108,23 @@ class Purges:
             count = len(purges)  # Those that start later need another pass.
             for table in (store.live, store.tombstones):
                 for entries in table.batches(shard, 32):
-                    yield self._check_all(shard, [entry[3] for entry in entries])
-            for purge in purges[:count]:
-                if purge.finish is not None:
-                    purge.finish(shard)
+                    yield self._check_all(shard, [entry[3] for entry in entries], [])
+            for ghosts in store.ghosts.batches(shard):
+                yield self._check_all(shard, [], ghosts)
+            if any(purge.is_clear for purge in purges[:count]):
+                store.release_tree(shard)
             del purges[:count]
         del self.running[shard], self._walks[shard]
         if not self.running:
             store.listen("purges", None)
         yield 1
 
-    def _check_all(self, shard: int, keys: list[bytes]) -> int:
-        return LOOK_COST * len(keys) + REMOVAL_COST * sum([self.check(shard, key) for key in keys])
+    def _check_all(self, shard: int, keys: list[bytes], ghosts: list[Ghost]) -> int:
+        done = LOOK_COST * len(keys) + REMOVAL_COST * sum([self.check(shard, key) for key in keys])
+        return done + len(ghosts) + REMOVAL_COST // 2 * self.check_ghosts(shard, ghosts)
 
     def _changed(self, shard: int, key: bytes, before: bytes | None, after: bytes | None, cause: Cause) -> None:
         if after is not None and (cause is Cause.WRITE or cause is Cause.MERGE):
             for purge in self.running.get(shard, ()):
                 if purge.condemns(key, after):
-                    purge.spared.add(key)
+                    purge.spared.add(self._store.fingerprint(key))

@@ -43,18 +43,22 @@ class Replica:
         return self._store.trees.roots
 
     def take_changed(self) -> BitMap:
-        """Return ``partition << 14 | prefix`` of every tree position that changed since the last call."""
-        self._store.index.settle()
+        """Return ``partition << 14 | prefix`` of every tree position that changed since the last call.
+
+        A deferred update counts when it is applied, which is before the next digest is read.
+        """
         return self._store.trees.take_changed()
 
     def root(self, partition: int) -> int:
         """Return the root of a partition's tree."""
         self._cleanup.settle(partition)
+        self._store.index.settle()
         return self._store.trees.root(partition)
 
     def leaf_digests(self, partition: int, level: int, leaves: Sequence[int]) -> "array[int]":
         """Return some leaves at a level. Raises ValueError if the tree is smaller, IndexError for an unknown leaf."""
         self._cleanup.settle(partition)
+        self._store.index.settle()
         folded = self._store.trees.folded(partition, level)
         return array("Q", [folded[leaf] for leaf in leaves])
 
@@ -137,7 +141,7 @@ class Replica:
         ]
         self.witness_many(partition, versions, superseding=True)
 
-    # Whole partitions. Records go by ``purges``. Ghosts go at once, as the settings bound a partition's share of them.
+    # Whole partitions, by ``purges``.
 
     def discard_older(self, partition: int, before_ms: int) -> None:
         """Discard all versions and ghosts from before a time. For a replica that was out of contact for too long."""
@@ -145,9 +149,9 @@ class Replica:
         purge = Purge(
             lambda key, record: packed.since(record, time) is not record,
             lambda shard, key, record: self._discard_before(shard, key, time),
+            lambda ghost: ghost[1] < time,
             before_ms=before_ms,
         )
-        self._absence.drop_ghosts(partition, self._ghosts_before(partition, time))
         self._purge(partition, purge)
 
     def discard_entries(self, partition: int, keys: Iterable[bytes], ghosts: Iterable[int], before_ms: int) -> None:
@@ -155,10 +159,7 @@ class Replica:
         for key in keys:
             self._discard_before(partition, key, before_ms << 16)
         found = [self._store.ghosts.find(partition, number, 0) for number in sorted(ghosts)]
-        self._absence.drop_ghosts(partition, [ghost[0] for ghost in found if ghost and ghost[1] < before_ms << 16])
-
-    def _ghosts_before(self, partition: int, time: int) -> list[int]:
-        return [ghost[0] for ghost in self._store.ghosts.of(partition) if ghost[1] < time]
+        self._store.drop_ghosts(partition, [ghost[0] for ghost in found if ghost and ghost[1] < before_ms << 16])
 
     def _discard_before(self, partition: int, key: bytes, time: int) -> bool:
         """Discard a key's versions from before a timestamp; return whether nothing is left."""
@@ -185,19 +186,17 @@ class Replica:
         def evict(shard: int, key: bytes, record: bytes) -> None:
             (absence.evict_tombstone if is_tombstone(record) else absence.evict)(shard, key)
 
-        older = self._ghosts_before(partition, watermark)
-        absence.drop_ghosts(partition, [number for number in older if not is_listed(number)])
-        self._purge(partition, Purge(condemns, evict))
+        self._purge(partition, Purge(condemns, evict, lambda ghost: ghost[1] < watermark and not is_listed(ghost[0])))
 
     def clear(self, partition: int) -> None:
         """Remove everything that is held or remembered of a partition."""
         store = self._store
         self._absence.clear(partition)
-        store.clear_ghosts(partition)
         purge = Purge(
             lambda key, record: True,
             lambda shard, key, record: store.reduce(shard, key, None, Cause.CLEAR, marked=False),
-            finish=store.release_tree,
+            lambda ghost: True,
+            is_clear=True,
         )
         self._purge(partition, purge)
 

@@ -312,12 +312,13 @@ class Store:
                 room.admit(shard, key, record, growth)
                 self._resize(key, growth)
             self.live.replace(shard, key, record)
-        hashed = self.live.hashed
+        policy = self.groups.default if key[0] or not self.groups.routed else self.groups.policy_of(key)
+        cells, slot = policy.cells, self.live.hashed & policy.mask
+        cells[slot] = policy.steps[cells[slot]]
         if key not in self.index.pending:
             self.index.replace(shard, key, old, record)
-        policy = self.groups.default if key[0] or not self.groups.routed else self.groups.policy_of(key)
-        cells, slot = policy.cells, hashed & policy.mask
-        cells[slot] = policy.steps[cells[slot]]
+        elif not growth and self.on_change is None:
+            return
         if self.on_change is not None:
             self.on_change(shard, key, old, record, cause)
         if self.budget.used_bytes > self.budget.limit_bytes:
@@ -393,13 +394,20 @@ class Store:
         """Keep a ghost whose hash is already in the tree."""
         self.budget.used_bytes += self.ghosts.add(shard, ghost, self.now_ms // 1000)
 
-    def clear_ghosts(self, shard: int) -> None:
-        """Remove a partition's ghosts and watermark."""
-        before, ghosts = self.ghosts.size_bytes, self.ghosts.between(shard, 0, PREFIX_END)
-        prefixes = [ghost[0] >> REST_BITS for ghost in ghosts]
-        self.trees.toggle_many(shard, prefixes, [ghost[2] & ~DELETED for ghost in ghosts])
-        self.ghosts.clear(shard)
-        self.budget.used_bytes += self.ghosts.size_bytes - before
+    def drop_ghosts(self, shard: int, numbers: Iterable[int], *, covered: bool = True) -> None:
+        """Discard ghosts by fingerprint. If they are ``covered``, the watermark rises over them."""
+        ghosts, now_s = self.ghosts, self.now_ms // 1000
+        for number in numbers:
+            if covered and (ghost := ghosts.find(shard, number, now_s)) is not None:
+                ghosts.note_forgotten(shard, ghost, now_s)
+            self.budget.used_bytes -= GHOST_BYTES * ghosts.discard(shard, number)
+
+    def sweep_ghosts(self, budget: int, places: range | None = None) -> int:
+        """As ``Ghosts.sweep``."""
+        before = self.ghosts.count
+        done = self.ghosts.sweep(self.now_ms // 1000, budget, places)
+        self.budget.used_bytes -= GHOST_BYTES * (before - self.ghosts.count)
+        return done
 
     def release_tree(self, shard: int) -> None:
         """Free the tree of a partition, if it is empty."""

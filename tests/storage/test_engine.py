@@ -284,7 +284,7 @@ def test_of_named_entries_alone_what_is_older_goes() -> None:
     engine.replica.witness_many(1, [(number << 50, 16 * number, START_MS << 16, 0, False) for number in (1, 2)])
     engine.replica.discard_entries(1, [b"old", b"young", b"not there"], [1 << 50], START_MS + 1_000)
     assert [key for key, _ in engine.store.items(1)] == [b"other", b"young"]
-    assert [ghost[0] for ghost in engine.store.ghosts.of(1)] == [2 << 50]
+    assert [ghost[0] for ghost in sorted(engine.store.ghosts.between(1))] == [2 << 50]
     assert engine.replica.check_trees(1)
     assert engine.store.usage() == engine.store.recount()
 

@@ -98,6 +98,77 @@ def test_a_purged_record_leaves_no_ghost_if_eviction_reaches_it_first():
     assert not engine.ghosts.count
 
 
+def haunted(ttl_ms=0):
+    """Return an engine whose values have all been evicted."""
+    engine = filled(value(8, ttl_ms=ttl_ms))
+    engine.evictor.evict(None, 0)
+    assert engine.ghosts.count == COUNT
+    return engine
+
+
+@pytest.mark.parametrize("name", ["clear", "discard_older", "evict_unlisted", "expiry"])
+def test_ghosts_go_in_bounded_steps_and_at_once_for_readers(name):
+    engine = haunted(1_000 if name == "expiry" else 0)
+    replica, level = engine.replica, engine.trees.level(0)
+    assert calls(PURGES.get(name, REMOVALS["reap"]), engine) < CALLS_LIMIT
+    assert calls(replica.root, 0) < CALLS_LIMIT
+    assert not replica.leaf_entries(0, level, BitMap([(1 << level) - 1]), LATER_MS)
+    assert not any(engine.absence.missing(0, key_of(number)) for number in range(100))
+    assert engine.ghosts.count > COUNT // 2
+    for step in range(COUNT // 100):
+        assert calls(engine.cleanup.collect, LATER_MS + 10_000 + step) < CALLS_LIMIT
+    assert not engine.ghosts.count
+    assert engine.absence.watermark(0) == (0 if name in ("clear", "expiry") else START_MS << 16)
+    assert replica.check_trees(0)
+    assert engine.store.usage() == engine.store.recount()
+    assert engine.budget.used_bytes == engine.store.usage().total_bytes
+
+
+@pytest.mark.parametrize("name", ["clear", "discard_older", "evict_unlisted"])
+def test_a_purge_spares_the_ghosts_of_what_arrives_later(name):
+    engine, time = haunted(), START_MS << 16
+    PURGES[name](engine)
+    for number in range(20):
+        engine.merge(0, key_of(number), value(9), START_MS)
+        assert engine.replica.witness(0, (engine.store.fingerprint(key_of(20 + number)), time, 8, 0))
+    engine.evictor.evict(None, 0)
+    while engine.purges.running:
+        engine.cleanup.collect(START_MS)
+    assert engine.ghosts.count == 40
+    assert {engine.absence.missing(0, key_of(number)) for number in range(40)} == {time}
+    assert engine.replica.check_trees(0)
+
+
+def test_a_purged_ghost_still_hides_older_versions():
+    engine = haunted()
+    engine.store.now_ms = START_MS + 60_000
+    engine.replica.discard_older(0, LATER_MS)
+    key = max(map(key_of, range(100)), key=engine.store.fingerprint)
+    engine.ghosts.watermarks.clear(0)  # as if the walk had not begun
+    assert engine.absence.doubts(0, key, value(now_ms=START_MS - 1))
+
+
+def test_clearing_a_partition_removes_its_watermark():
+    engine = engine_of(1)
+    engine.absence.inherit_watermark(0, LATER)
+    engine.replica.clear(0)
+    assert engine.absence.missing(0, key_of(0)) is None
+
+
+def test_only_digests_wait_for_deferred_tree_updates():
+    engine = filled()
+    for number in range(COUNT):
+        engine.put(0, key_of(number), value(8))
+    pending, replica = len(engine.store.index.pending), engine.replica
+    replica.take_changed()
+    replica.leaf_entries(0, 14, BitMap([0]), START_MS)
+    replica.snapshot(0).page(0, 100)
+    assert len(engine.store.index.pending) == pending > 1_000
+    while not engine.cleanup.sweep(START_MS):
+        pass
+    assert len(replica.take_changed()) > pending // 2
+
+
 def colliding_keys(count):
     """Return keys with one Murmur3 hash. The second block of each cancels the state that the first leaves."""
     mask, first, second = 2**32 - 1, 0xCC9E2D51, 0x1B873593

@@ -290,7 +290,7 @@ def test_of_two_witnessed_versions_the_newer_stays() -> None:
     store.cleanup.sweep(START_MS)
     store.replica.witness_many(1, [(77 << 50, 128, 20, START_MS // 1000, True)])
     assert store.replica.root(1) == 32, "what has ended is not witnessed"
-    store.absence.drop_ghosts(1, [77 << 50])
+    store.store.drop_ghosts(1, [77 << 50])
     assert store.replica.root(1) == 0
     assert sound(store)
 
@@ -321,7 +321,7 @@ def test_ghosts_travel_with_a_partition_and_malformed_ones_change_nothing() -> N
         source.put(1, key_of(number), packed.strip_local(value(ttl_ms=60_000 * (number % 2))))
     for number in range(6):
         evict(source, 1, key_of(number))
-    ghosts = pack_ghosts(list(source.store.ghosts.of(1)))
+    ghosts = pack_ghosts(sorted(source.store.ghosts.between(1)))
     with pytest.raises(ValueError, match="ghosts"):
         target.replica.take_ghosts(1, ghosts[:-1])
     assert target.statistics().ghosts == 0
@@ -355,7 +355,7 @@ def test_a_copy_that_was_away_too_long_keeps_the_young_and_forgets_the_rest_with
     assert left == packed.since(both, young_ms << 16)
     assert left is not None
     assert left[3] == 1, "its context is that of the young dot alone"
-    assert [ghost[0] for ghost in store.store.ghosts.of(1)] == [2 << 50]
+    assert [ghost[0] for ghost in sorted(store.store.ghosts.between(1))] == [2 << 50]
     assert len(store.store.items(2)) == 5
     assert sound(store)
 
@@ -395,5 +395,5 @@ def test_the_mark_of_a_tombstone_never_reaches_a_tree() -> None:
     store.put(1, b"key", tombstone())
     store.tombstones._reap_one(1, b"key", True)
     assert not store.replica.root(1) & DELETED
-    (ghost,) = store.store.ghosts.of(1)
+    (ghost,) = sorted(store.store.ghosts.between(1))
     assert ghost[2] == store.replica.root(1) | DELETED

@@ -214,7 +214,7 @@ class Replicas(RuleBasedStateMachine):
     @invariant()
     def nothing_stored_has_a_ghost(self) -> None:
         for partition in range(PARTITIONS):
-            ghosts = {ghost[0] for ghost in self.small.store.ghosts.of(partition)}
+            ghosts = {ghost[0] for ghost in sorted(self.small.store.ghosts.between(partition))}
             assert not ghosts & {self.small.store.fingerprint(key) for key, _ in self.small.store.items(partition)}
 
 

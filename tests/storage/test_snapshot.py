@@ -106,7 +106,7 @@ def test_of_two_sources_the_one_that_has_evicted_a_newer_version_counts_in_eithe
     source.put(1, b"key", packed.strip_local(value(now_ms=START_MS + 10)))
     while source.peek(1, b"key") is not None:
         source.evictor.evict_one()
-    ghosts = pack_ghosts(list(source.store.ghosts.of(1)))
+    ghosts = pack_ghosts(sorted(source.store.ghosts.between(1)))
     if ghosts_first:
         target.replica.take_ghosts(1, ghosts)
         before = target.absence.superseded_before(1, b"key")
@@ -125,6 +125,6 @@ def test_of_two_sources_the_one_that_has_evicted_a_newer_version_counts_in_eithe
 def test_a_ghost_that_is_dropped_raises_the_watermark(deleted: bool) -> None:
     store = engine_of()
     store.replica.witness_many(1, [(77 << 50, 16, 5, 0, deleted)])
-    store.absence.drop_ghosts(1, [77 << 50])
+    store.store.drop_ghosts(1, [77 << 50])
     assert store.absence.missing(1, b"key") == 0
     assert (store.absence.watermark(1), store.absence.watermark(2)) == (5, 0)

@@ -1,6 +1,7 @@
 """The state that the initiator and the responder of anti-entropy share: the store, the peers and the counters.
 
-Call ``absorb`` before computing a digest or clearing dirty marks, so that no change falls between the two.
+Call ``absorb`` after the store's ``sweep``, and before computing a digest or clearing dirty marks, so that no change
+falls between the two.
 """
 
 from array import array

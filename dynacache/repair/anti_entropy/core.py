@@ -308,7 +308,7 @@ class Exchange:
         """Hand a partition over again if a record arrived after it was dropped."""
         self._strays_due_s = self.port.now_s + self.settings.exchange_interval_s
         if others := self.context.owned.flip(0, self.port.placement.numbers_end):
-            roots, purging = self.engine.replica.roots, self.engine.purges.running
+            roots, purging = self.engine.trees.roots, self.engine.purges.running
             self.context.departing.update([each for each in others if roots[each] and each not in purging])
 
     def _hand_over(self) -> None:
@@ -322,7 +322,7 @@ class Exchange:
             # Enough new owners to overlap every past write quorum.
             needed = witnesses(placement.factor_of(partition), len(owners))
             if not owners or len([node_id for node_id in owners if node_id in done]) >= needed:
-                if self.engine.purges.running:  # one at a time, because ghosts go at once
+                if self.engine.purges.running:  # one at a time, so that a turn stays short
                     continue
                 self.engine.replica.clear(partition)
                 self.engine.stale.discard(partition)

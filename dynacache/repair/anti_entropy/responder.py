@@ -66,13 +66,14 @@ class Responder:
         if len(nodes) != len(digests) or not all(map(forest.is_node, nodes)):
             raise ValueError("compare: nodes and digests do not fit each other")
         view = context.peers.get(node_id) or PeerView(node_id, forest)
+        is_swept = engine.cleanup.sweep(context.port.now_ms)
         context.absorb()
         view.note_state(*unpack_state(state, context.port.placement.numbers_end))
         left_out = unpack_partitions(excluded, context.port.placement.numbers_end)
         if nodes[:1] == [TOP]:
             self._yield_turn(view)
         outcome, body = WAS_COMPARED, _NOTHING
-        if not engine.cleanup.sweep(context.port.now_ms):
+        if not is_swept:
             outcome = NOT_NOW
         elif not self._comparable(view, nodes, left_out):
             outcome = OTHER_SET

@@ -13,8 +13,6 @@ from typing import Final
 
 from dynacache.storage.merkle.contributions import DELETED
 
-__all__ = ["NEVER_S", "Ghost", "GhostShard"]
-
 NEVER_S: Final = 2**32 - 1
 """A second that does not come: ``earliest_s`` of a shard in which nothing ends."""
 

@@ -22,8 +22,6 @@ from dynacache.storage.merkle.contributions import DELETED, LEAVES_TOMBSTONE, PR
 from dynacache.storage.merkle.trees import Trees
 from dynacache.types import MissReason
 
-__all__ = ["GHOST_BYTES", "GHOST_SHARD_BYTES", "PART_COUNT", "Ghosts", "ShardGhost"]
-
 GHOST_BYTES: Final = 30
 """Bytes of one ghost: 8 + 8 + 8 + 4 and what arrays keep in reserve."""
 
@@ -37,6 +35,7 @@ ShardGhost = tuple[int, int, int, int, int]
 """A shard, and the parts of a ``Ghost`` that is left there."""
 
 _PREFIX_SHIFT: Final = 64 - PREFIX_BITS
+_REMOVAL_COST: Final = 2
 
 
 @dataclass(eq=False, slots=True)
@@ -132,7 +131,7 @@ class Ghosts:
 
     def has_values(self, shard: int) -> bool:
         """Tell whether a shard has a ghost of a value, not only of deletes."""
-        return any(held.deleted < held.count for _, held in self._parts_of(shard))
+        return any(held.deleted < held.count for held in self._held(self.places(shard)))
 
     def has_room(self, shard: int, number: int) -> bool:
         """Tell whether a shard can have one more ghost, of a fingerprint, without forgetting any."""
@@ -168,55 +167,43 @@ class Ghosts:
             self.trees.toggle(shard, number >> _PREFIX_SHIFT, contribution)
         return contribution != 0
 
-    def clear(self, shard: int) -> None:
-        """Forget all of a shard, including its watermark. The trees are the caller's to change."""
-        for place, held in self._parts_of(shard):
-            del self._parts[place]
-            self.count -= held.count
-        self.watermarks.clear(shard)
-
     def count_of(self, shard: int) -> int:
         """Return the number of ghosts of a shard."""
-        return sum([held.count for _, held in self._parts_of(shard)])
+        return sum([held.count for held in self._held(self.places(shard))])
 
-    def of(self, shard: int) -> Iterator[Ghost]:
-        """Yield the ghosts of a shard as they are now, in the order of their fingerprints."""
-        for _, held in self._parts_of(shard):
-            yield from sorted(held.ghosts())
-
-    def between(self, shard: int, first: int, end: int) -> list[Ghost]:
+    def between(self, shard: int, first: int = 0, end: int = 1 << PREFIX_BITS) -> list[Ghost]:
         """Return the ghosts in a range of tree positions."""
-        if not self.count:
-            return []
-        low, high, base = first << _PREFIX_SHIFT, end << _PREFIX_SHIFT, shard << self._part_bits
-        places = range(base + (low >> self._part_shift), base + (high - 1 >> self._part_shift) + 1)
-        parts = [self._parts[place] for place in places if place in self._parts]
-        return [ghost for held in parts for ghost in held.between(low, high)]
+        low, high = first << _PREFIX_SHIFT, end << _PREFIX_SHIFT
+        return [ghost for held in self._held(self.places(shard, first, end)) for ghost in held.between(low, high)]
 
-    def _parts_of(self, shard: int) -> list[tuple[int, GhostShard]]:
-        """Return the parts of a shard that have ghosts, in order, each with its place."""
-        parts, first = self._parts, shard << self._part_bits
-        if not parts:
-            return []
-        return [(place, parts[place]) for place in range(first, first + (1 << self._part_bits)) if place in parts]
+    def batches(self, shard: int) -> Iterator[list[Ghost]]:
+        """Yield a shard's ghosts part by part. They may change between two batches."""
+        for place in self.places(shard):
+            if place in self._parts:
+                yield self._parts[place].ghosts()
+
+    def places(self, shard: int, first: int = 0, end: int = 1 << PREFIX_BITS) -> range:
+        """Return the places of the parts that cover a range of tree positions."""
+        base, bits = shard << self._part_bits, self._part_bits
+        return range(base + (first << bits >> PREFIX_BITS), base + ((end << bits) - 1 >> PREFIX_BITS) + 1)
+
+    def _held(self, places: range) -> list[GhostShard]:
+        return list(filter(None, map(self._parts.get, places))) if self.count else []
 
     # Time.
 
-    def due_shards(self, now_s: int) -> list[int]:
-        """Return the shards in which a ghost may have reached its second."""
-        bits = self._part_bits
-        due = [place >> bits for place, held in self._parts.items() if held.earliest_s <= now_s]
-        return list(dict.fromkeys(due)) if bits else due
+    def sweep(self, now_s: int, budget: int, places: range | None = None) -> int:
+        """Let ghosts go that have reached their second, in some parts or in all; return the work done.
 
-    def sweep(self, shard: int, now_s: int) -> int:
-        """Let the ghosts of a shard go that have reached their second; return how many were looked at."""
-        return sum(
-            [
-                self._sweep_part(shard, place, held, now_s)
-                for place, held in self._parts_of(shard)
-                if held.earliest_s <= now_s
-            ]
-        )
+        Less than the budget means that none is left there.
+        """
+        parts, done = self._parts, 0
+        among = parts if places is None else filter(parts.__contains__, places)
+        for place in [place for place in among if parts[place].earliest_s <= now_s]:
+            if done >= budget:
+                break
+            done += self._sweep_part(place >> self._part_bits, place, parts[place], now_s)
+        return done
 
     def _sweep_part(self, shard: int, part: int, held: GhostShard, now_s: int) -> int:
         looked, gone, earliest_s = held.count, [], NEVER_S
@@ -237,7 +224,7 @@ class Ghosts:
             self.count -= len(gone)
             if not held.numbers:
                 del self._parts[part]
-        return looked
+        return (looked >> 2) + _REMOVAL_COST * len(gone)
 
     def _at(self, ghost: Ghost, now_s: int) -> Ghost | None:
         """Return what a ghost is at a second."""

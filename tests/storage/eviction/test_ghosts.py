@@ -44,7 +44,7 @@ def agree(ghosts: Ghosts) -> bool:
     """Tell whether the roots are the XOR of the ghosts."""
     for shard in range(4):
         root = 0
-        for held in ghosts.of(shard):
+        for held in sorted(ghosts.between(shard)):
             root ^= held[2] & ~DELETED
         if ghosts.trees.roots[shard] != root:
             return False
@@ -75,11 +75,11 @@ def test_a_ghost_goes_at_its_second_and_marks_nothing() -> None:
     ghosts = ghosts_of()
     remember(ghosts, 0, ghost(1, second=NOW_S + 5))
     ghosts.trees.take_changed()
-    assert ghosts.sweep(0, NOW_S + 4) == 0
+    assert ghosts.sweep(NOW_S + 4, 1_000) == 0
     assert ghosts.find(0, number_of(1), NOW_S + 4) is not None
     assert ghosts.find(0, number_of(1), NOW_S + 5) is None
-    assert ghosts.due_shards(NOW_S + 5) == [0]
-    assert ghosts.sweep(0, NOW_S + 5) == 1
+    assert ghosts.sweep(NOW_S + 5, 1_000, ghosts.places(1)) == 0
+    assert ghosts.sweep(NOW_S + 5, 1_000, ghosts.places(0)) > 0
     assert (ghosts.count, ghosts.size_bytes, ghosts.trees.roots[0]) == (0, EMPTY_BYTES, 0)
     assert not ghosts.trees.take_changed()
 
@@ -91,10 +91,10 @@ def test_the_ghost_of_a_value_that_leaves_a_tombstone_becomes_that_of_the_tombst
     ended = NOW_S + 5 + GRACE_S
     as_deleted = ghost(1, second=ended, marks=LEAVES_TOMBSTONE | DELETED)
     assert ghosts.find(0, number_of(1), NOW_S + 5) == as_deleted
-    ghosts.sweep(0, NOW_S + 5)
-    assert list(ghosts.of(0)) == [as_deleted]
+    ghosts.sweep(NOW_S + 5, 1_000)
+    assert sorted(ghosts.between(0)) == [as_deleted]
     assert ghosts.trees.roots[0] == root
-    ghosts.sweep(0, ended)
+    ghosts.sweep(ended, 1_000)
     assert ghosts.count == 0
     assert agree(ghosts)
 
@@ -103,11 +103,11 @@ def test_many_that_go_at_once_leave_the_others_in_order() -> None:
     ghosts = ghosts_of(100)
     for name in range(60):
         remember(ghosts, 0, ghost(name, second=NOW_S + 1 if name % 2 else NOW_S + 9))
-    ghosts.sweep(0, NOW_S + 1)
-    assert [left[0] for left in ghosts.of(0)] == [number_of(name) for name in range(0, 60, 2)]
+    ghosts.sweep(NOW_S + 1, 1_000)
+    assert [left[0] for left in sorted(ghosts.between(0))] == [number_of(name) for name in range(0, 60, 2)]
     assert ghosts.recount_bytes() == ghosts.size_bytes
     assert agree(ghosts)
-    assert ghosts.due_shards(NOW_S + 8) == []
+    assert ghosts.sweep(NOW_S + 8, 1_000) == 0
 
 
 def test_taking_the_last_ghost_frees_the_shard_and_leaves_its_contribution_to_the_caller() -> None:
@@ -179,9 +179,9 @@ def test_ghosts_of_tombstones_take_half_of_a_shard_at_most() -> None:
     assert ghosts.discard(1, number_of(0))
     assert ghosts.has_room_for_deleted(1, number_of(8))
     remember(ghosts, 1, ghost(7, marks=LEAVES_TOMBSTONE, second=NOW_S + 1))
-    ghosts.sweep(1, NOW_S + 1)
+    ghosts.sweep(NOW_S + 1, 1_000)
     assert not ghosts.has_room_for_deleted(1, number_of(8)), "it has become one of them"
-    ghosts.sweep(1, NOW_S + 5)
+    ghosts.sweep(NOW_S + 5, 1_000)
     assert ghosts.has_room_for_deleted(1, number_of(8))
 
 
@@ -207,31 +207,24 @@ def test_a_share_too_small_for_any_ghost_marks_at_once() -> None:
     assert not ghosts.has_room(2, number_of(8))
 
 
-def test_clearing_a_shard_forgets_that_it_ever_forgot() -> None:
-    ghosts = ghosts_of(4)
-    for name in range(6):
-        remember(ghosts, 1, ghost(name, name))
-    ghosts.clear(1)
-    assert (ghosts.count, ghosts.size_bytes, list(ghosts.watermarks.highest)) == (0, EMPTY_BYTES, [])
-
-
 def test_a_large_shard_has_parts_and_is_one_for_all_that() -> None:
     ghosts = ghosts_of(8 * PART_COUNT, 10_000_000)
     names = [name * 64 for name in range(256)]
     for name in reversed(names):
         remember(ghosts, 1, ghost(name, second=NOW_S + 5 if name % 128 else 0, marks=DELETED if name == 64 else 0))
     assert len(ghosts._parts) == 8
-    assert [left[0] for left in ghosts.of(1)] == [number_of(name) for name in names]
+    assert [left[0] for left in sorted(ghosts.between(1))] == [number_of(name) for name in names]
     assert (ghosts.count, ghosts.count_of(1), ghosts.count_of(2)) == (256, 256, 0)
     assert ghosts.find(1, number_of(640), NOW_S) == ghost(640)
     assert ghosts.has_values(1)
-    assert ghosts.due_shards(NOW_S + 5) == [1]
-    assert ghosts.sweep(1, NOW_S + 5) == 256
+    assert [len(batch) for batch in ghosts.batches(1)] == [32] * 8
+    assert sorted(ghosts.between(1, 2_047, 2_113)) == [ghost(2_048), ghost(2_112, second=NOW_S + 5)]
+    ghosts.sweep(NOW_S + 5, 1)
+    assert ghosts.count == 256 - 16, "one part"
+    ghosts.sweep(NOW_S + 5, 1_000)
     assert ghosts.recount_bytes() == ghosts.size_bytes
-    assert [left[0] for left in ghosts.of(1)] == [number_of(name) for name in names[::2]]
+    assert [left[0] for left in sorted(ghosts.between(1))] == [number_of(name) for name in names[::2]]
     assert agree(ghosts)
-    ghosts.clear(1)
-    assert (ghosts.count, ghosts.size_bytes) == (0, 8 * EMPTY_BYTES)
 
 
 def test_the_constants_cover_the_arrays() -> None:
