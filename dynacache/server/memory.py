@@ -1,19 +1,12 @@
 """The memory of this process: how much the system counts, and an allocator that gives back what it can.
 
-What: `ResidentMemory` reads the resident size. `calm_allocator` sets the C allocator up, before anything is stored.
-`Trimmer` has it give back free pages, as often as that is cheap. `config_within` turns ``memory.limit_bytes`` into the
-sizes that the node's parts are made with.
+``ResidentMemory`` reads the resident size in one system call. ``calm_allocator`` sets the C allocator up, and
+``Trimmer`` has it return free pages. ``config_within`` turns ``memory.limit_bytes`` into the sizes of the node's parts.
 
-Invariants: reading costs one system call and never fails once it has worked; trims take at most a thousandth of the
-time, a twentieth while they are urgent. Where the system does not tell resident memory, a configured limit is refused
-at the start, not ignored.
-
-Why these settings (see docs/internals/storage.md): one arena, since one thread allocates and memory in a
-second one is never trimmed together with the first. A fixed threshold for mapped memory: by default glibc raises it to
-the largest block ever freed, after which large values fragment the heap and are no longer given back. Trims: a heap
-gives back its top by itself, and nothing below it; after a change of the usual size of values 60 % of the account was
-resident for nothing, 7 % after a trim. Huge pages off: they round every small gap up to 2 MiB. What did not help:
-``PYTHONMALLOC=malloc`` keeps 10 to 60 % in the same tests, and makes writes a third slower.
+The allocator gets one arena, because a second is never trimmed together with the first. Its threshold for mapped memory
+is fixed: glibc would raise it to the largest block ever freed, and large buffers would then fragment the heap. Huge
+pages are off, because they round every gap up to 2 MiB. Trims take at most a thousandth of the time, or a twentieth
+while they are urgent.
 """
 
 import ctypes
@@ -122,8 +115,6 @@ class Trimmer:
     library: Any = attrs.field(factory=_c_library)
     is_urgent: bool = attrs.field(default=False, init=False)
     """The process is clearly beyond its limit."""
-    trims: int = attrs.field(default=0, init=False)
-    longest_s: float = attrs.field(default=0.0, init=False)
     _due_s: float = attrs.field(default=0.0, init=False)
     _urgent_due_s: float = attrs.field(default=0.0, init=False)
     _late: bool = attrs.field(default=False, init=False)
@@ -145,8 +136,6 @@ class Trimmer:
         took_s = self.clock() - began_s
         self._due_s = began_s + max(_TRIM_INTERVAL_S, took_s / _TRIM_SHARE)
         self._urgent_due_s = began_s + took_s / _URGENT_TRIM_SHARE
-        self.trims += 1
-        self.longest_s = max(self.longest_s, took_s)
         if took_s > TRIM_NOTICE_S:
             self.note(Note("memory.trim_slow", {"seconds": round(took_s, 4)}, "warning"))
         return True

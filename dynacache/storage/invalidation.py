@@ -260,8 +260,7 @@ class Invalidation:
         return done
 
     def _remove_plain(self, entries: list[Entry], records: list[bytes]) -> None:
-        self._store.remove_plain(entries, records, Cause.INVALIDATE)
-        self._store.gone_keys.add_many([entry[3] for entry in entries], MissReason.INVALIDATED)
+        self._store.remove_plain(entries, records, Cause.INVALIDATE, MissReason.INVALIDATED)
         self.invalidated += len(entries)
 
     def _is_clean(self, shard: int, generation: int) -> bool:

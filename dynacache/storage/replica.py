@@ -53,7 +53,7 @@ class Replica:
         """Return the root of a partition's tree."""
         self._cleanup.settle(partition)
         self._store.index.settle()
-        return self._store.trees.root(partition)
+        return self._store.trees.roots[partition]
 
     def leaf_digests(self, partition: int, level: int, leaves: Sequence[int]) -> "array[int]":
         """Return some leaves at a level. Raises ValueError if the tree is smaller, IndexError for an unknown leaf."""
@@ -95,7 +95,7 @@ class Replica:
         for prefix, added in self._store.contributions(partition):
             built[prefix >> (PREFIX_BITS - level)] ^= added
             root ^= added
-        return trees.folded(partition, level) == built and trees.root(partition) == root
+        return trees.folded(partition, level) == built and trees.roots[partition] == root
 
     # Ghosts.
 

@@ -373,11 +373,16 @@ class Store:
             self.reduce(partition, key, None, cause)
         return is_held
 
-    def remove_plain(self, entries: Sequence[Entry], records: Sequence[bytes], cause: Cause) -> None:
+    def remove_plain(self, entries: Sequence[Entry], records: Sequence[bytes], cause: Cause, why: MissReason) -> None:
         """Remove many plain values that have no deferred tree update, as ``reduce`` does with ``marked=False``."""
-        self.index.remove_plain([entry[2] for entry in entries], [key_hash(entry[3]) for entry in entries], records)
+        trees, seed = self.trees, self.index.hash_seed
         for entry, record in zip(entries, records, strict=True):
+            shard, hashed = entry[2], key_hash(entry[3])
+            added = digest(record[1:PLAIN_END], hashed ^ seed) & CONTRIBUTION_MASK
+            trees.leaves[shard][(hashed >> trees.prefix_shift & PREFIX_MASK) >> trees.drops[shard]] ^= added
+            trees.roots[shard] ^= added
             self.drop_live(entry, record)
+        self.gone_keys.add_numbers([digest(entry[3], 0) for entry in entries], why)
         if self.on_change is not None:
             for entry, record in zip(entries, records, strict=True):
                 self.on_change(entry[2], entry[3], record, None, cause)

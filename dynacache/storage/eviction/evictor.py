@@ -1,7 +1,7 @@
 """Eviction: removes the victims that the policies choose until enough memory is free.
 
-A victim that turns out to be expired or invalidated is removed for that reason instead, so that it leaves the same
-tombstone as on the other replicas.
+Entries that are due to expire go first. A victim that turns out to be expired or invalidated is removed for that reason
+instead, so that it leaves the same tombstone as on the other replicas.
 """
 
 import sys
@@ -28,6 +28,7 @@ RESERVE_COUNT: Final = 32
 """Most entries evicted for the reserve in one turn."""
 
 _RESERVE_LOG: Final = 8
+_EXPIRE_COUNT: Final = 16
 
 
 @dataclass(eq=False, slots=True)
@@ -55,6 +56,11 @@ class Evictor:
         policy whose entries may be evicted.
         """
         store, budget, groups, done = self._store, self._store.budget, self._store.groups, 0
+        while store.wheel.count and within is None and budget.used_bytes > goal_bytes and done < most_count:
+            done += (work := self._expirer.expire_due(store.now_ms, _EXPIRE_COUNT, spared))
+            if work < _EXPIRE_COUNT:
+                break
+        expired = done
         for group in groups.groups():
             group.policy.patience = PATIENCE_COUNT
         policy = within or (None if groups.routed else groups.default)
@@ -75,7 +81,7 @@ class Evictor:
                 self._finish(victims)  # Their ghosts may need further room.
         self._finish(victims)
         if policy is not None:
-            policy.evicted += done
+            policy.evicted += done - expired
         return done
 
     def _finish(self, victims: list[tuple[int, bytes, bytes]]) -> None:

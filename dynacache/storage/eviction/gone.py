@@ -8,7 +8,6 @@ written; if the cell is full, it may have been removed long ago. The array takes
 from array import array
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from itertools import repeat
 from typing import Final
 
 from dynacache.storage.merkle.contributions import REST_BITS, digest
@@ -54,12 +53,8 @@ class GoneKeys:
         """Remember why a key is not there any more."""
         self.add_numbers((digest(key, 0),), reason)
 
-    def add_many(self, keys: Iterable[bytes], reason: MissReason) -> None:
-        """Remember why some keys are not there any more."""
-        self.add_numbers(map(digest, keys, repeat(0)), reason)
-
     def add_numbers(self, numbers: Iterable[int], reason: MissReason) -> None:
-        """As ``add_many``, by the fingerprints of the keys."""
+        """As ``add``, for some fingerprints."""
         cells, mask, code = self._cells, self.cells - 1, _REASONS.index(reason)
         for number in numbers:
             at = number & mask

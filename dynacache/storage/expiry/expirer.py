@@ -52,10 +52,10 @@ class Expirer:
         self.expired += 1
         return None
 
-    def expire_due(self, now_ms: int, budget: int) -> int:
-        """Expire some records that are due; return the work done."""
+    def expire_due(self, now_ms: int, budget: int, spared: bytes | None = None) -> int:
+        """Expire some records that are due, but not that of the key ``spared``; return the work done."""
         store = self._store
-        entries, done = store.wheel.take(now_ms, budget)
+        entries, done = store.wheel.take(now_ms, budget, spared)
         plain, records, pending = [], [], store.index.pending
         for entry in entries:
             record = store.live.record(entry)
@@ -70,9 +70,8 @@ class Expirer:
                 if entry[3] in watched:
                     watched[entry[3]] = make_context(record, 0, False)
         if plain:
-            store.remove_plain(plain, records, Cause.EXPIRE)
-            store.gone_keys.add_many([entry[3] for entry in plain], MissReason.EXPIRED)
+            store.remove_plain(plain, records, Cause.EXPIRE, MissReason.EXPIRED)
             self.expired += len(plain)
         if len(plain) < len(entries):
-            self._tombstones.trim(_TRIM_LOOKS * len(entries))
+            self._tombstones.trim(_TRIM_LOOKS * len(entries), spared)
         return done

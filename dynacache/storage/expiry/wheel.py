@@ -36,7 +36,7 @@ class ExpiryWheel:
 
     def add(self, segment: Segment, offset: int, due_s: int) -> None:
         """Set the timer of an entry with a TTL."""
-        timers, timer = segment.timers, (due_s if due_s < _NEVER_S else _NEVER_S) << OFFSET_BITS | offset
+        timers, timer = segment.timers, (min(_NEVER_S, due_s)) << OFFSET_BITS | offset
         self.count += 1
         if timers and timer > timers[-1]:
             timers.append(timer)
@@ -54,15 +54,18 @@ class ExpiryWheel:
             return
         if before:
             self.count -= 1
-            timers, timer = segment.timers, (before if before < _NEVER_S else _NEVER_S) << OFFSET_BITS | offset
+            timers, timer = segment.timers, (min(_NEVER_S, before)) << OFFSET_BITS | offset
             at = bisect_left(timers, timer)
             if at < len(timers) and timers[at] == timer:  # unless it was just taken
                 del timers[at]
         if after:
             self.add(segment, offset, after)
 
-    def take(self, now_ms: int, budget: int) -> tuple[list[Entry], int]:
-        """Return some entries that are due, and the work of removing them. Less than the budget means all of them."""
+    def take(self, now_ms: int, budget: int, spared: bytes | None = None) -> tuple[list[Entry], int]:
+        """Return some entries that are due, and the work of removing them.
+
+        Less than the budget means all of them, or all that come before the key ``spared``.
+        """
         if not self.due_count(now_ms):
             return [], 0
         taken: list[Entry] = []
@@ -73,6 +76,9 @@ class ExpiryWheel:
             due_count = bisect_left(timers, bound)
             while at < due_count and done < budget:
                 if entry := segment.entry(timers[at] & _OFFSET_MASK):
+                    if entry[3] == spared:
+                        budget = 0
+                        break
                     taken.append(entry)
                     done += entry[4] >> WORK_BYTES_LOG
                 at, done = at + 1, done + 1

@@ -29,13 +29,8 @@ class Census:
     other: Tenant = field(default_factory=lambda: Tenant(OTHER))
 
     def tenant(self, key: bytes) -> Tenant:
-        """Return the tenant of a qualified key that begins with byte 0, made when first met."""
+        """Return the tenant of a qualified key that begins with byte 0, or ``other`` if there is no room for one."""
         prefix = key[: 2 + key[1]] if len(key) > 1 else key
-        tenant = self.tenants.get(prefix)
-        return self.of_prefix(prefix) if tenant is None else tenant
-
-    def of_prefix(self, prefix: bytes) -> Tenant:
-        """Return the tenant of a namespace, made when first met; ``other`` when there is no room for one more."""
         tenant = self.tenants.get(prefix)
         if tenant is None:
             if len(self.tenants) >= TENANTS_LIMIT and not self._make_room():

@@ -5,7 +5,7 @@ before any comparison. So the leaf of an overwritten record may keep its old has
 reading the trees.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
@@ -83,13 +83,6 @@ class MerkleIndex:
         if difference:
             trees = self.trees
             self.budget.used_bytes += trees.toggle(shard, trees.prefix(key_hash(key)), difference, marked)
-
-    def remove_plain(self, shards: Sequence[int], hashes: Sequence[int], records: Sequence[bytes]) -> None:
-        """Remove plain records that have no deferred update, without marking their leaves."""
-        seed = self.hash_seed
-        seeds = [hashed ^ seed for hashed in hashes] if seed else hashes
-        digests = map(digest, [record[1:PLAIN_END] for record in records], seeds)
-        self.trees.leave(shards, hashes, [number & CONTRIBUTION_MASK for number in digests])
 
     def replace(self, shard: int, key: bytes, old: bytes, record: bytes) -> None:
         """Account for an overwritten key that is not in ``pending``: later if possible, otherwise now."""

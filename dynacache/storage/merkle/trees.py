@@ -104,11 +104,8 @@ class Trees:
     journal: "array[int]" = field(default_factory=lambda: array("I"))
     """``shard << PREFIX_BITS | prefix`` of changes that are not yet in ``changed``."""
 
-    _noted: BitMap = field(default_factory=BitMap)
-    """What was taken out of the journal lest it grow for ever."""
-
     changed: BitMap = field(default_factory=BitMap)
-    """Of the same; all that was in the journal since it was last taken."""
+    """What was moved out of the journal since ``take_changed``."""
 
     size_bytes: int = 0
     prefix_shift: int = field(init=False)
@@ -152,13 +149,6 @@ class Trees:
             self.roots[shard] ^= difference
         self.journal.extend(map((shard << PREFIX_BITS).__or__, prefixes))
 
-    def leave(self, shards: Iterable[int], hashes: Iterable[int], contributions: Iterable[int]) -> None:
-        """Take entries out whose time has come, each by its shard, the hash of its key and what it contributes."""
-        leaves, drops, roots, shift = self.leaves, self.drops, self.roots, self.prefix_shift
-        for shard, hashed, contribution in zip(shards, hashes, contributions, strict=True):
-            leaves[shard][(hashed >> shift & PREFIX_MASK) >> drops[shard]] ^= contribution
-            roots[shard] ^= contribution
-
     def plant(self, shard: int, prefix: int, difference: int) -> int:
         """Make the leaves of a shard that had none, the first entry's in place; return the growth in bytes."""
         level = LEAST_LEVEL
@@ -177,24 +167,12 @@ class Trees:
         return self._growth is not None or len(self.journal) > _JOURNAL_COUNT
 
     def shorten(self) -> None:
-        """Take a slice out of a long journal: its latest changes, to be written up when someone asks."""
+        """Move a slice of a long journal to ``changed``."""
         count = len(self.journal)
         if count > _JOURNAL_COUNT:
             taken = min(max(_JOURNAL_COUNT, count >> _JOURNAL_PART_LOG), _JOURNAL_MOST_COUNT)
-            self._noted.update(self.journal[-taken:])
+            self.changed.update(self.journal[-taken:])
             del self.journal[-taken:]
-
-    def write_up(self) -> None:
-        """Empty the journal into ``changed``."""
-        if not self.journal and not self._noted:
-            return
-        changed = self._noted | BitMap(self.journal)
-        self.journal, self._noted = array("I"), BitMap()
-        self.changed |= changed
-
-    def root(self, shard: int) -> int:
-        """Return the XOR of all leaves of a shard."""
-        return self.roots[shard]
 
     def level(self, shard: int) -> int:
         """Return the level at which a tree can be compared."""
@@ -215,8 +193,9 @@ class Trees:
 
     def take_changed(self) -> BitMap:
         """Return which prefixes have changed since the last call."""
-        self.write_up()
         changed, self.changed = self.changed, BitMap()
+        changed.update(self.journal)
+        del self.journal[:]
         return changed
 
     def clear(self, shard: int) -> int:

@@ -31,6 +31,36 @@ def fill(engine: Engine, record: bytes) -> None:
         engine.put(number % 4, key_of(number), record)
 
 
+@pytest.mark.parametrize("grown", [None, 0, 39])
+def test_expired_entries_make_room_before_any_value_is_evicted(grown: int | None) -> None:
+    """The oldest entries do not expire. The write may be to a key that is itself due."""
+    engine = engine_of(limit_bytes=1 << 20)
+    for number in range(100, 200):
+        engine.put(0, key_of(number), value(1_000))
+    for number in range(40):
+        engine.put(0, key_of(number), value(1_000, ttl_ms=500))
+    engine.store.set_limit(engine.budget.used_bytes)
+    engine.store.now_ms = now_ms = START_MS + 1_000
+    key, record = key_of(50 if grown is None else grown), value(1_900, now_ms=now_ms)
+    engine.put(0, key, record)
+    assert engine.get(0, key, now_ms) == record
+    assert engine.evicted == 0
+    assert engine.expired > 0
+    assert len(timers_of(engine.store.live)) == 40 - engine.expired - (grown is not None)
+    assert engine.replica.check_trees(0)
+
+
+def test_expiry_updates_the_tree_but_marks_no_leaf() -> None:
+    engine = engine_of()
+    for number in range(200):
+        engine.put(number % 3, key_of(number), value(ttl_ms=500 if number < 150 else 0))
+    engine.replica.take_changed()
+    assert engine.cleanup.sweep(START_MS + 1_000)
+    assert engine.expired == 150
+    assert all(map(engine.replica.check_trees, range(3)))
+    assert not engine.replica.take_changed()
+
+
 def test_without_eviction_a_write_that_grows_is_refused_and_changes_nothing() -> None:
     engine = engine_of(limit_bytes=50_000, eviction="noeviction")
     with pytest.raises(OutOfMemory, match="more bytes needed"):

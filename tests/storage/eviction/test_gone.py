@@ -29,14 +29,14 @@ def test_of_each_cell_the_latest_are_known(added: list[tuple[bytes, MissReason]]
 
 def test_half_as_many_keys_as_places_are_nearly_all_known() -> None:
     memory, count = GoneKeys(4_096), 2 * 4_096
-    memory.add_many([b"key:%d" % number for number in range(count)], MissReason.EXPIRED)
+    memory.add_numbers([fingerprint(b"key:%d" % number, 0) for number in range(count)], MissReason.EXPIRED)
     known = sum(memory.reason(b"key:%d" % number) == MissReason.EXPIRED for number in range(count))
     assert known > 0.95 * count
 
 
 def test_a_full_memory_knows_the_latest_and_of_others_that_it_does_not_know() -> None:
     memory = GoneKeys(4_096)
-    memory.add_many([b"key:%d" % number for number in range(100_000)], MissReason.EVICTED)
+    memory.add_numbers([fingerprint(b"key:%d" % number, 0) for number in range(100_000)], MissReason.EVICTED)
     latest = [memory.reason(b"key:%d" % number) for number in range(95_000, 100_000)]
     assert latest.count(MissReason.EVICTED) > 4_900
     never = [memory.reason(b"never:%d" % number) for number in range(20_000)]
@@ -51,10 +51,9 @@ def test_cells_follow_the_limit() -> None:
 
 @given(st.lists(_KEYS, max_size=50), st.lists(_KEYS, max_size=20), st.integers(0, 2**14 - 1))
 def test_a_ghost_s_fingerprint_does_as_well_as_the_key(keys: list[bytes], asked: list[bytes], prefix: int) -> None:
-    many, single, numbered = GoneKeys(8), GoneKeys(8), GoneKeys(8)
-    many.add_many(keys, MissReason.EXPIRED)
+    single, numbered = GoneKeys(8), GoneKeys(8)
     numbered.add_numbers([fingerprint(key, prefix) for key in keys], MissReason.EXPIRED)
     for key in keys:
         single.add(key, MissReason.EXPIRED)
     for key in keys + asked:
-        assert many.reason(key) == single.reason(key) == numbered.reason(key)
+        assert single.reason(key) == numbered.reason(key)

@@ -14,7 +14,7 @@ def test_a_leaf_that_waits_is_made_up_for_when_someone_compares_or_the_record_go
         other.put(0, key_of(number), second)
     assert len(engine.store.index.pending) == 20
     assert engine.store.usage().trees_bytes == engine.store.recount().trees_bytes
-    assert engine.store.trees.root(0) != other.replica.root(0)
+    assert engine.store.trees.roots[0] != other.replica.root(0)
     engine.store.remove(0, key_of(0))
     other.store.remove(0, key_of(0))
     assert len(engine.store.index.pending) == 19

@@ -53,7 +53,7 @@ def test_a_folded_tree_is_the_tree_built_at_the_lower_level(added: list[Entry], 
     for prefix, contribution in added:
         trees.toggle(2, prefix, contribution)
     assert trees.folded(2, level) == build(added, level)
-    assert trees.root(2) == trees.roots[2] == build(added, 0)[0]
+    assert trees.roots[2] == build(added, 0)[0]
     assert fold(build(added, 9), 9 - level) == build(added, level)
 
 
@@ -75,7 +75,7 @@ def test_writes_go_on_while_a_tree_grows(
         compared = trees.level(1)
         assert compared == (LEAST_LEVEL if trees.is_growing else level)
         assert trees.folded(1, compared) == build(written, compared)
-        assert trees.root(1) == build(written, 0)[0]
+        assert trees.roots[1] == build(written, 0)[0]
         assert trees.recount_bytes() == trees.size_bytes
     while trees.is_growing:
         trees.grow(slice_count, between(written))
@@ -110,7 +110,7 @@ def test_what_changed_is_told_once_and_what_time_takes_is_not() -> None:
     assert list(trees.take_changed()) == []
     assert list(trees.roots) == [1, 0, 5, 5]
     trees.toggle(2, 1, 5, marked=False)
-    assert trees.root(2) == 0
+    assert trees.roots[2] == 0
 
 
 def test_clearing_a_shard_marks_all_of_it_and_ends_its_growth() -> None:
@@ -126,7 +126,7 @@ def test_clearing_a_shard_marks_all_of_it_and_ends_its_growth() -> None:
     assert len(trees.take_changed()) == 2**PREFIX_BITS
     assert trees.size_bytes == trees.recount_bytes()
     trees.toggle(1, 5, 78)
-    assert trees.root(1) == 78
+    assert trees.roots[1] == 78
 
 
 def test_a_level_above_the_trees_own_is_refused() -> None:
@@ -170,23 +170,6 @@ def test_leaves_cost_what_the_arrays_cost() -> None:
     trees.toggle(0, 5, 77)
     grow(trees, 0, 10, [(5, 77)])
     assert sys.getsizeof(trees.leaves[0]) == leaves_bytes(10) == trees.size_bytes
-
-
-def test_what_time_takes_out_leaves_leaves_and_roots_and_is_not_named() -> None:
-    trees, other = trees_of(), trees_of()
-    keys = [b"%d" % number for number in range(200)]
-    hashes, shards = [key_hash(key) for key in keys], [number % 3 for number in range(200)]
-    for each in (trees, other):
-        for shard, hashed in zip(shards, hashes, strict=True):
-            each.toggle(shard, each.prefix(hashed), hashed << 30)
-    assert trees.root(0) == other.root(0), "that of one shard is up to date, those of others are not"
-    trees.take_changed()
-    trees.leave(shards[:150], hashes[:150], [hashed << 30 for hashed in hashes[:150]])
-    assert not trees.take_changed()
-    for shard, hashed in zip(shards[:150], hashes[:150], strict=True):
-        other.toggle(shard, other.prefix(hashed), hashed << 30)
-    assert trees.roots == other.roots
-    assert trees.leaves == other.leaves
 
 
 @given(st.lists(st.integers(0, 200), min_size=4, max_size=4), st.integers(LEAST_LEVEL, LEAST_LEVEL + 1))
