@@ -24,7 +24,6 @@ S3FIFO, LFU = (0.1, 3), (0.01, 15)
 LOOKS_COUNT: Final = 128
 """Entries examined for one victim before the next is evicted however it was used; fewer when ``patience`` ends."""
 
-_NEWS: Final = bytes([not cell for cell in range(256)])
 _SLACK: Final = 1.25
 _PATIENCE_BYTES_LOG: Final = 15
 """Moving ``2**_PATIENCE_BYTES_LOG`` bytes takes as much patience as examining an entry."""
@@ -38,7 +37,7 @@ class TwoQueues(EvictionPolicy):
     def __init__(self, table: Table, limit_bytes: int, small_share: float, most_uses: int) -> None:
         super().__init__(table, limit_bytes)
         self.steps = bytes([min(uses + 1, most_uses) for uses in range(256)])
-        self.newcomer_share, self.news = small_share, _NEWS
+        self.newcomer_share, self.news = small_share, bytes([uses < most_uses for uses in range(256)])
         self._was_full = False
 
     def admit(self, hashed: int, size: int, returned: bool) -> Queue:
