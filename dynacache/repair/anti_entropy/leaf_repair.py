@@ -27,7 +27,7 @@ from dynacache.wire.messages import ENTRIES, GROUP_LIMIT_KEYS, RECORDS, WHOLE_GR
 LEAVES_LIMIT = 256
 """The maximum number of leaves listed in one message."""
 
-LISTED_LIMIT = 1_024
+LISTED_LIMIT = 512
 """About how many entries are listed in one message, unless a single tree position has more."""
 
 SCAN_LIMIT = 4
