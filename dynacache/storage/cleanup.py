@@ -18,7 +18,7 @@ from dynacache.storage.memory.admission import Admission
 from dynacache.storage.purges import Purges
 from dynacache.storage.store import Store
 
-SWEEP_COUNT: Final = 1_000
+SWEEP_COUNT: Final = 500
 """The budget of one call of ``sweep``."""
 
 SETTLE_COUNT: Final = 2_000
@@ -32,8 +32,8 @@ _MOVE_COST: Final = 3
 
 _GHOSTS_INTERVAL_MS: Final = 10_000
 _SHARDS_PER_SLICE: Final = 32
-_SETTLED_PER_SLICE: Final = 128
-"""Deferred tree updates that a slice applies while more than this wait. Anti-entropy would apply all in one pause."""
+SETTLED_PER_SLICE: Final = 128
+"""Deferred tree updates that a slice applies while more than this wait."""
 
 
 @dataclass(eq=False, slots=True)
@@ -89,7 +89,7 @@ class Cleanup:
         store, groups = self._store, self._store.groups
         if store.budget.used_bytes > store.budget.limit_bytes and groups.evictable_bytes:
             return store.now_ms
-        if len(store.index.pending) > _SETTLED_PER_SLICE or store.needs_cleaning or self._purges.running:
+        if len(store.index.pending) > SETTLED_PER_SLICE or store.needs_cleaning or self._purges.running:
             return store.now_ms
         if store.trees.has_work or (groups.routed and (groups.is_moving or self._above_share() is not None)):
             return store.now_ms
@@ -108,6 +108,7 @@ class Cleanup:
                 looked += self._tombstones.reap_shard(shard, SWEEP_COUNT - looked)
                 if looked >= SWEEP_COUNT:
                     return False
+        store.index.is_awaited = True
         return store.index.settle(SWEEP_COUNT - looked)
 
     def settle(self, shard: int) -> None:
@@ -134,8 +135,8 @@ class Cleanup:
             self._next_ghosts_ms = now_ms + _GHOSTS_INTERVAL_MS
         if store.groups.routed:
             done += store.change_groups(lambda groups: groups.tend(budget - done))
-        if len(store.index.pending) > _SETTLED_PER_SLICE:
-            store.index.settle(_SETTLED_PER_SLICE)
+        if len(store.index.pending) > SETTLED_PER_SLICE or store.index.is_awaited:
+            store.index.settle(SETTLED_PER_SLICE)
         trees.shorten()
         if not trees.is_growing:
             self._resize_tree()

@@ -12,7 +12,7 @@ from pyroaring import BitMap
 
 from dynacache.storage.absence import Absence
 from dynacache.storage.changes import Cause
-from dynacache.storage.cleanup import Cleanup
+from dynacache.storage.cleanup import SETTLED_PER_SLICE, Cleanup
 from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.memory.admission import Admission
 from dynacache.storage.merkle.contributions import DELETED, PREFIX_BITS, REST_BITS
@@ -45,8 +45,9 @@ class Replica:
     def take_changed(self) -> BitMap:
         """Return ``partition << 14 | prefix`` of every tree position that changed since the last call.
 
-        A deferred update counts when it is applied, which is before the next digest is read.
+        Of many deferred updates, the rest count when they are applied, which is before the next digest is read.
         """
+        self._store.index.settle(SETTLED_PER_SLICE)
         return self._store.trees.take_changed()
 
     def root(self, partition: int) -> int:

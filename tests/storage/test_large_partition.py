@@ -7,6 +7,7 @@ import pytest
 from pyroaring import BitMap
 
 from dynacache.storage.buckets import FULL_BYTES
+from dynacache.storage.cleanup import SETTLED_PER_SLICE
 from dynacache.storage.merkle.contributions import key_hash
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.wire.epoch_names import FLUSH, epoch_name
@@ -163,10 +164,23 @@ def test_only_digests_wait_for_deferred_tree_updates():
     replica.take_changed()
     replica.leaf_entries(0, 14, BitMap([0]), START_MS)
     replica.snapshot(0).page(0, 100)
-    assert len(engine.store.index.pending) == pending > 1_000
+    assert len(engine.store.index.pending) == pending - SETTLED_PER_SLICE > 1_000
     while not engine.cleanup.sweep(START_MS):
         pass
     assert len(replica.take_changed()) > pending // 2
+
+
+def test_a_sweep_finishes_although_writes_outpace_it():
+    engine = filled()
+    for sweeps in range(10):
+        for number in range(1_000):
+            engine.put(0, key_of(sweeps % 2 * 1_000 + number), value(8))
+        if engine.cleanup.sweep(START_MS):
+            break
+    assert sweeps == 1
+    engine.put(0, key_of(0), value(8))
+    assert len(engine.store.index.pending) == 1
+    assert engine.replica.check_trees(0)
 
 
 def colliding_keys(count):

@@ -55,6 +55,9 @@ class MerkleIndex:
     """By key, the version prefix that its leaf still counts, followed by the shard. Tuples here would double the pause
     of a garbage collection."""
 
+    is_awaited: bool = False
+    """Somebody waits for ``pending`` to empty. Until then nothing is deferred, or a busy node would never get there."""
+
     def prefix(self, key: bytes) -> int:
         """Return a key's position in its tree."""
         return self.trees.prefix(key_hash(key))
@@ -88,7 +91,8 @@ class MerkleIndex:
         """Account for an overwritten key that is not in ``pending``: later if possible, otherwise now."""
         head = old[1:HEAD_END]
         is_plain = head in PLAIN_HEADS
-        if (is_plain or (old[1] == MANY and fast_paths.enabled)) and len(self.pending) < self.pending_limit:
+        has_room = len(self.pending) < self.pending_limit and not self.is_awaited
+        if has_room and (is_plain or (old[1] == MANY and fast_paths.enabled)):
             self.pending[key] = (old[1:PLAIN_END] if is_plain else version_prefix(old)) + shard.to_bytes(_SHARD_BYTES)
             self.budget.used_bytes += PENDING_BYTES
             return
@@ -108,6 +112,7 @@ class MerkleIndex:
         """Apply up to ``count`` deferred updates; return whether none is left."""
         for key in list(islice(self.pending, count)):
             self.settle_key(key)
+        self.is_awaited &= bool(self.pending)
         return not self.pending
 
     def settle_key(self, key: bytes, record: bytes | None = None) -> None:

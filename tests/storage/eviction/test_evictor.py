@@ -255,14 +255,15 @@ def hashes_touched(engine: Engine) -> list[int]:
     return [place & 0xFFFF_FFFF for _, places in engine.groups.take_reads() for place in places]
 
 
-@pytest.mark.parametrize("policy", ["s3fifo", "lfu"])
-def test_the_read_that_saves_an_entry_is_always_remembered_for_other_replicas(policy: str) -> None:
+@pytest.mark.parametrize(("policy", "most_uses"), [("s3fifo", 3), ("lfu", 15)])
+def test_a_read_that_raises_the_use_count_is_always_remembered_for_other_replicas(policy: str, most_uses: int) -> None:
     engine, keys = engine_of(eviction=policy), [key_of(number) for number in range(100)]
     for key in keys:
         engine.put(0, key, value())
-    for key in keys:
-        assert engine.get(0, key, START_MS) is not None
-    assert {key_hash(key) for key in keys} == set(hashes_touched(engine))
+    for _ in range(most_uses):
+        for key in keys:
+            assert engine.get(0, key, START_MS) is not None
+        assert {key_hash(key) for key in keys} == set(hashes_touched(engine))
     for _ in range(10):
         for key in keys:
             engine.get(0, key, START_MS)

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from dynacache.storage.eviction.queues import LFU, LOOKS_COUNT, S3FIFO, TwoQueues
 from dynacache.storage.merkle.contributions import key_hash
-from tests.storage.builders import START_MS, engine_of, key_of, value
+from tests.storage.builders import key_of
 from tests.storage.eviction.stores import Store
 
 
@@ -148,16 +148,3 @@ def test_a_key_that_returns_needs_no_proof() -> None:
         store.evict()
         store.insert(key_of(number))
     assert (store.has(b"new"), store.has(b"back")) == (False, True)
-
-
-@pytest.mark.parametrize(("eviction", "most_uses"), [("s3fifo", 3), ("lfu", 15)])
-def test_every_read_that_raises_the_use_count_is_reported(eviction: str, most_uses: int) -> None:
-    """Otherwise the count of a popular key falls to 0 on the replicas that do not serve its reads."""
-    engine, key = engine_of(eviction=eviction), key_of(0)
-    engine.put(0, key, value())
-    for _ in range(most_uses):
-        engine.get(0, key, START_MS)
-    assert len(engine.groups.default.reads) == most_uses
-    for _ in range(200):
-        engine.get(0, key, START_MS)
-    assert len(engine.groups.default.reads) < most_uses + 50

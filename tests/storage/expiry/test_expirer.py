@@ -28,8 +28,9 @@ def one_by_one(**settings: Any) -> Engine:
     class Single(Store):
         __slots__ = ()
 
-        def remove_plain(self, entries, records, cause):
+        def remove_plain(self, entries, records, cause, why):
             for entry in entries:
+                self.gone_keys.add(entry[3], why)
                 self.reduce(entry[2], entry[3], None, cause, marked=False)
 
     engine.store.__class__ = Single
