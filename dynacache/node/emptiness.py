@@ -27,7 +27,7 @@ class _Survey:
     """Waits for every member's answer."""
 
     subject: str
-    refusal: InvalidRequest
+    refusal: InvalidRequest | None
     left: int
     finished: _Finished
     error: DynacacheError | None = None
@@ -63,11 +63,11 @@ class Emptiness:
         name: str,
         subject: str,
         version: int,
-        refusal: InvalidRequest,
+        refusal: InvalidRequest | None,
         finished: _Finished,
         also: Callable[[_Finished], None] = lambda done: done(None),
     ) -> None:
-        """Call ``finished`` with None if the namespace is empty and the check ``also`` passes.
+        """Call ``finished`` with None if the namespace is empty or ``refusal`` is None, and ``also`` passes.
 
         ``subject`` names the change in errors. Raises unless every member is up and has the protocol ``version``.
         """

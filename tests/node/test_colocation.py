@@ -6,7 +6,7 @@ from dynacache.client.endpoints import Endpoint
 from dynacache.client.routing import Router
 from dynacache.client.scanning import ScanWalk, selection
 from dynacache.cluster.placement import partitions
-from dynacache.errors import InvalidRequest, NotEnoughReplicas, Overloaded
+from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.namespaces import names
 from dynacache.namespaces.names import prefix, qualify
 from dynacache.node import cluster_version
@@ -137,8 +137,16 @@ def test_refusals_name_their_cause():
     cluster.kill("n3")
     cluster.run(0.5)
     refusal = configure(cluster, colocated=True)
-    assert (refusal[2], "n3" in refusal[3]) == (NotEnoughReplicas.code, True)
+    assert (refusal[2], "n3" in refusal[3]) == (InvalidRequest.code, True)
     assert not cluster.nodes["n1"].namespaces.by_name
+
+
+@pytest.mark.parametrize("is_set", [False, True])
+def test_a_member_that_does_not_answer_gets_the_setting_a_final_refusal(is_set):
+    cluster = started(colocated=True) if is_set else started()
+    cluster.paused.add("n3")
+    refusal = cluster.ask("n1", [COMMAND, "namespace_set", {"name": "1", "options": {"colocated": True}}], 0.95)
+    assert (refusal[2], "every member to be up" in refusal[3]) == (InvalidRequest.code, True)
 
 
 def test_the_setting_needs_protocol_version_3(monkeypatch):

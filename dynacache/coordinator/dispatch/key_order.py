@@ -5,8 +5,9 @@ Most requests take effect in the turn they arrive and leave no trace here. One t
 batch holds the lanes of all its keys.
 
 Three shortcuts keep a long pipeline on one key from costing a round trip per request: requests behind a forwarded one
-travel in the same message, and the receiver orders them; requests behind a proposed one share its Paxos round, and the
-proposer orders them; and a read of other replicas also serves the requests that were already queued when it began.
+travel in the same message if they have as many hops left, and the receiver orders them; requests behind a proposed one
+share its Paxos round, and the proposer orders them; and a read of other replicas also serves the requests that were
+already queued when it began.
 Reads never run side by side, because the later one could get the older answer.
 """
 
@@ -72,6 +73,8 @@ class Lane:
     turn: int
     """When the latest request began."""
     running: int = 1
+    hops: int = 0
+    """How often the latest request had been forwarded, if it was queued."""
     is_shared: bool = False
     """Several requests have run together."""
     queue: deque[Queued] | None = None
@@ -110,7 +113,7 @@ class KeyOrder:
             if lane is None:
                 lanes[key] = Lane(mode, self.turn)
             else:
-                lane.mode, lane.turn, lane.is_shared = mode, self.turn, lane.running > 0
+                lane.mode, lane.turn, lane.hops, lane.is_shared = mode, self.turn, 0, lane.running > 0
                 lane.running += 1
 
     def finish(self, connection: ConnectionId, rid: int) -> None:
@@ -205,7 +208,7 @@ class KeyOrder:
     def _may_start(self, queued: Queued, lane: Lane) -> bool:
         if not lane.queue or lane.queue[0] is not queued:
             return False
-        if lane.mode in (FORWARDED, PROPOSED) and lane.turn == self.turn:
+        if lane.turn == self.turn and (lane.mode == PROPOSED or (lane.mode == FORWARDED and lane.hops == queued.hops)):
             return True
         return not lane.running
 
@@ -235,6 +238,7 @@ class KeyOrder:
             lane = lanes[key]
             assert lane.queue
             lane.queue.popleft()
+            lane.hops = queued.hops
             if lane.queue:
                 self._ready.append((connection, key))
             elif not lane.running:

@@ -2,7 +2,7 @@
 
 Such a write waits for the end of the turn, and holds its connection's lane meanwhile (``key_order``). Later ones with
 the same level and timeout join it, from any connection. Any other request that would have to wait for it makes it run
-at once. Consecutive like operations become one call (``datatypes.combining``).
+at once. Consecutive like operations become one (``runs``).
 
 Clients cannot tell: each write gets its own reply or error. If the combined change cannot be stored, the writes run
 one by one. A node that forwards such writes checks and routes only the first.
@@ -11,37 +11,25 @@ one by one. A node that forwards such writes checks and routes only the first.
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
-from itertools import accumulate
 from typing import Any, Final
 
 from dynacache.coordinator.dispatch.forward import Forwarded, Forwarder
 from dynacache.coordinator.dispatch.key_order import FORWARDED, WRITING
 from dynacache.coordinator.dispatch.requests import Request
 from dynacache.coordinator.update.acknowledgements import ITSELF
-from dynacache.coordinator.update.transaction import Transaction
+from dynacache.coordinator.update.runs import Combining, is_like, operand_of
 from dynacache.coordinator.update.updater import Single, Updater
-from dynacache.datatypes.combining import combined
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId, Message
 from dynacache.wire.messages import CALL, DONE, ERROR, INCREMENT, NUMBER, PING, RESULT, STAMP
-from dynacache.wire.requests import ACCUMULATING, keys_of, only_reads, position
+from dynacache.wire.requests import ACCUMULATING, keys_of, only_reads
 
 _LIMIT_COUNT: Final = 1_024
 """Writes of one transaction."""
-_SMALL: Final = 1 << 48
-"""So many increments below this size cannot overflow on the way to a sum below 2**62."""
 _SLICED_NAMES: Final = ("list.remove", "list.trim", "sorted_set.remove_range", "sorted_set.remove_by_score")
 _SLICED: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _SLICED_NAMES)
 """Operations that may take several turns."""
-_DELTA_AT: Final = position(INCREMENT, "delta")
-_ID_AT: Final = position(INCREMENT, "operation_id")
-_CALL_AT: Final = position(CALL, "call")
-_ARGUMENTS_AT: Final = position(CALL, "arguments")
-
-_AFTER_ARGUMENTS: Final = slice(_ARGUMENTS_AT + 1, None)
-_BEFORE_ID: Final = slice(_DELTA_AT + 1, _ID_AT)
-_AFTER_ID: Final = slice(_ID_AT + 1, None)
 
 
 class _Run:
@@ -57,12 +45,9 @@ class _Run:
 
     def take(self, connection: ConnectionId, message: Message) -> bool:
         """Add an unchecked request if it is like the first. Raises ``InvalidRequest`` for its arguments."""
-        if not _is_like(message, self.message):
+        if not is_like(message, self.message):
             return False
-        is_call = message[0] == CALL
-        self.operands.append(
-            OPERATIONS[self.request.call].check(message[_ARGUMENTS_AT]) if is_call else message[_DELTA_AT]
-        )
+        self.operands.append(operand_of(message))
         self.senders.append((connection, message[1]))
         return True
 
@@ -153,9 +138,9 @@ class Coalescer:
         order, rid, key = self.updater.site.key_order, message[1], message[2]
         lanes = order.lanes.get(connection)
         lane = lanes.get(key) if lanes else None
-        if lane is not None and (lane.queue or lane.mode != FORWARDED or lane.turn != order.turn):
+        if lane is not None and (lane.queue or lane.mode != FORWARDED or lane.turn != order.turn or hops):
             return False
-        if hops != first.hops or type(rid) is not int or not _is_like(list(message), first.message):
+        if hops != first.hops or type(rid) is not int or not is_like(list(message), first.message):
             return False
         self.forwarder.follow(first, connection, message)
         order.begin(connection, rid, (key,), FORWARDED)
@@ -196,25 +181,13 @@ class Coalescer:
             _Coalesced(self.updater, gathering).run()
 
 
-def _is_like(message: Message, first: Message) -> bool:
-    """Return whether an unchecked write differs from a checked one only in its operand and its ids."""
-    if message[0] != first[0] or len(message) != len(first):
-        return False
-    if message[0] == CALL:
-        is_same_call = message[_CALL_AT] == first[_CALL_AT] and type(message[_ARGUMENTS_AT]) is list
-        return is_same_call and message[_AFTER_ARGUMENTS] == first[_AFTER_ARGUMENTS]
-    if type(message[_DELTA_AT]) is not int or message[_BEFORE_ID] != first[_BEFORE_ID]:
-        return False
-    return message[_AFTER_ID] == first[_AFTER_ID]
-
-
 def _may_wait(request: Request) -> bool:
     """Return whether a write can be gathered. Its reply must not describe its own version."""
     is_kind = request.operation == INCREMENT or (request.operation == CALL and request.call not in _SLICED)
     return is_kind and not request.flags and request.seen is None
 
 
-class _Coalesced(Transaction):
+class _Coalesced(Combining):
     """Gathered writes. One that fails gets its error, and the others go on."""
 
     def __init__(self, updater: Updater, gathering: _Gathering) -> None:
@@ -229,7 +202,7 @@ class _Coalesced(Transaction):
         answers: list[tuple[ConnectionId, Message]] = []
         failures: list[tuple[ConnectionId, int, DynacacheError]] = []
         for run in self.gathering.runs:
-            results = self._together(run) if len(run.senders) > 1 else None
+            results = self.together(run.request, run.operands) if len(run.senders) > 1 else None
             if results is not None:
                 kind = RESULT if run.request.operation == CALL else NUMBER
                 answers += [
@@ -258,41 +231,6 @@ class _Coalesced(Transaction):
         for run in self.gathering.runs:
             for connection, rid in run.senders:
                 self.site.turn.fail(connection, rid, error)
-
-    def _together(self, run: _Run) -> list[Any] | None:
-        """Apply a run as one operation and return each write's result, or change nothing and return None."""
-        site, request, operands = self.site, run.request, run.operands
-        if site.key_events.subscriptions or request.key in site.watches.keys:  # these follow each write
-            return None
-        try:
-            if request.operation == INCREMENT:
-                return self._sum(request, operands)
-            operate = combined(request.call, operands)
-            if operate is None:
-                return None
-            update = self.load(request)
-            update.rest = operate
-            change = self.apply(update)
-        except DynacacheError:
-            return None
-        assert change is not None, "a collection operation has no condition"
-        results: list[Any] = change.reply[2]
-        return results
-
-    def _sum(self, request: Request, deltas: list[Any]) -> list[Any] | None:
-        if type(deltas[0]) is not int or max(deltas) >= _SMALL or min(deltas) <= -_SMALL:
-            return None
-        before, sums = self.copies.copy(), list(accumulate(deltas))
-        update = self.load(replace(request, delta=sums[-1]))
-        update.sent = update.sent.copy()
-        change = self.apply(update)
-        assert change is not None, "an increment has no condition"
-        total = change.reply[2]
-        if type(total) is not int or abs(total) >= 1 << 62:
-            self.copies = before
-            return None
-        first = total - sums[-1]
-        return [first + each for each in sums]
 
     def _one_by_one(self) -> None:
         then: Callable[[], None] | None = None

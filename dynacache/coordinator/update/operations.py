@@ -103,7 +103,7 @@ class Update:
         self.sent: list[bytes] = []
         """The records that replicate those changes."""
         self.unchanged: bytes | None = None
-        """The version of a watched key, as long as no change counts (``watches``)."""
+        """The version that a watched key will show, if it is not its record's (``watches``)."""
 
     @property
     def found(self) -> bool:

@@ -30,8 +30,8 @@ from dynacache.events import Message
 from dynacache.security.grants import Grant
 from dynacache.security.rules import authorize
 from dynacache.security.tokens import Tokens
-from dynacache.wire.messages import BATCH_LIMIT_BYTES, BATCH_LIMIT_COUNT, ERROR, GET, PUBLISH
-from dynacache.wire.requests import IN_BATCH, field_of, fields_of
+from dynacache.wire.messages import BATCH_LIMIT_BYTES, BATCH_LIMIT_COUNT, CALL, ERROR, GET, NUMBER, PUBLISH, RESULT
+from dynacache.wire.requests import ACCUMULATING, IN_BATCH, field_of, fields_of
 
 __all__ = ["REQUESTS_LIMIT", "Interpreter", "Interrupted", "Program", "Programs", "Scope"]
 
@@ -110,6 +110,15 @@ class Scope:
             return ERROR, request[1], error.code, str(error)
         return reply
 
+    def run_together(self, requests: list[Message]) -> list[Message] | None:
+        """Apply like writes to a counter or collection as one operation, or change nothing and return None."""
+        try:
+            results = self._step(self._together_checked, requests)
+        except RequestError:
+            return None
+        kind = RESULT if requests[0][0] == CALL else NUMBER
+        return None if results is None else [(kind, 0, result) for result in results]
+
     def load(self) -> None:
         """Read the declared keys from a quorum now, which saves an attempt if the program depends on them."""
         self._step(lambda _: self.read_declared(), None)
@@ -153,6 +162,10 @@ class Scope:
         """Apply a permitted request to its key's working copy. Raises ``DynacacheError``."""
         raise NotImplementedError
 
+    def run_on_key_together(self, requests: list[Message]) -> list[Any] | None:
+        """Return the results of permitted writes, or None if they must be applied one by one."""
+        return None
+
     def version_of(self, key: bytes) -> bytes:
         """Return the version of a key's working copy."""
         raise NotImplementedError
@@ -194,6 +207,10 @@ class Scope:
             raise TransactionTooLarge(f"a transaction can publish at most {BATCH_LIMIT_BYTES} bytes")
         self.messages.append(request)
         return reply
+
+    def _together_checked(self, requests: list[Message]) -> list[Any] | None:
+        self._authorize(requests[0])
+        return self.run_on_key_together(requests) if requests[0][0] in ACCUMULATING else None
 
     def _version_checked(self, key: bytes) -> bytes:
         self._authorize((GET, 0, key))

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.dispatch.key_order import size_of
@@ -11,7 +11,8 @@ from dynacache.coordinator.read.sessions import mark_of
 from dynacache.coordinator.update.acknowledgements import ITSELF
 from dynacache.coordinator.update.programs import Program, Scope
 from dynacache.coordinator.update.reads import is_read, reply_to
-from dynacache.coordinator.update.transaction import Interrupted, Site, Transaction
+from dynacache.coordinator.update.runs import Combining, is_like, operand_of
+from dynacache.coordinator.update.transaction import Interrupted, Site
 from dynacache.datatypes.members import NotYet
 from dynacache.errors import (
     CrossPartition,
@@ -25,20 +26,21 @@ from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import without_factor
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, BATCHED, GET, RESULT
 
-_SLICES_LIMIT: Final = 16
+_SLICES_LIMIT: Final = 64
 """The further slices of large collection operations that one transaction may run back to back."""
 
 
-class _Sequence(Transaction):
+class _Sequence(Combining):
     """Runs reads and writes one after the other."""
 
     slices = 0
     hits = 0
     misses = 0
+    counted: dict[bytes, int]
 
     def begin(self) -> None:
         """Start an attempt, or start it afresh."""
-        self.copies, self.events = {}, []
+        self.copies, self.events, self.counted = {}, [], {}
         self.slices = self.hits = self.misses = 0
         self.stamp()
 
@@ -48,6 +50,7 @@ class _Sequence(Transaction):
         if is_read(request):
             update = self.load(request, only_reads=True)
             reply = reply_to(update, site.operations)
+            site.watches.note_read(update, self.counted, site.operations)
             self.hits += update.found
             self.misses += not update.found
             return reply, True
@@ -76,6 +79,7 @@ class _Sequence(Transaction):
         if size > BATCH_LIMIT_BYTES:
             raise TransactionTooLarge(f"the results take {size} bytes together, expected at most {BATCH_LIMIT_BYTES}")
         payload = self.store()
+        site.watches.count(self.counted)
         site.turn.reply_bytes += size
         counters.hits += self.hits
         counters.misses += self.misses
@@ -172,6 +176,14 @@ class _Copies(Scope):
         parsed = self._parsed(request)
         self.writes += not is_read(parsed)
         return self.transaction.step(parsed)[0]
+
+    def run_on_key_together(self, requests: list[Message]) -> list[Any] | None:
+        first = self._parsed(requests[0])
+        if first.flags or not all(each[2] == requests[0][2] and is_like(each, requests[0]) for each in requests):
+            return None
+        results = self.transaction.together(first, list(map(operand_of, requests)))
+        self.writes += len(results or ())
+        return results
 
     def version_of(self, key: bytes) -> bytes:
         site, update = self.transaction.site, self.transaction.load(self._parsed((GET, 0, key)), only_reads=True)

@@ -14,7 +14,7 @@ Subclasses say where the operations come from and what an error does.
 
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.key_order import KeyOrder
@@ -279,8 +279,11 @@ class Transaction:
 
     # Apply
 
-    def apply(self, update: Update) -> Change | None:
-        """Apply a write to its working copy; None if its condition does not hold. An error leaves the copy as it is."""
+    def apply(self, update: Update, calls: list[Any] | None = None) -> Change | None:
+        """Apply a write to its working copy; None if its condition does not hold. An error leaves the copy as it is.
+
+        ``calls`` are the arguments of the calls that it stands for, if there are several.
+        """
         site, route, request = self.site, self.route, update.request
         if not site.operations.holds(update):
             return None
@@ -289,6 +292,7 @@ class Transaction:
         change = site.operations.apply(update, route)
         record, stored = change.replicated, change.stored
         if record is None:
+            site.watches.note_no_change(update)
             return change
         if stored is None:  # it only repeats the record, for replicas that lack it
             update.sent = update.sent or [record]
@@ -303,7 +307,7 @@ class Transaction:
         if site.key_events.subscriptions:
             self._note_event(update, change)
         if site.watches.keys:
-            site.watches.note(update, site.operations)
+            site.watches.note(update, calls or [request.arguments], site.operations)
         if update.stored is None:
             update.sent = [record]
         else:

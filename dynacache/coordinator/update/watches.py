@@ -6,6 +6,9 @@ was asked for lately, that the new record stands for the old one. Forgetting tha
 
 A value that expires may leave no record. A missing key therefore has the version that expired last while it was
 watched, so that setting it counts as a change even after the value has expired.
+
+Redis also counts three commands that change no content: a trim, a merge of HyperLogLogs, and the first count of a
+HyperLogLog after a change, which it caches in the value. These give a watched key a new version without a write.
 """
 
 from collections import OrderedDict
@@ -29,6 +32,10 @@ _LIMIT_COUNT: Final = 1_024
 _LIFETIME_S: Final = 60.0
 _RESTATING_NAMES: Final = ("set.add", "sorted_set.add", "sorted_set.increment", "bitmap.set", "hyperloglog.add")
 _RESTATING: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _RESTATING_NAMES)
+_NUMBERS: Final = {each.name: number for number, each in OPERATIONS.items()}
+_TRIM: Final = _NUMBERS["list.trim"]
+_MERGE: Final = _NUMBERS["hyperloglog.merge_in"]
+_COUNT: Final = _NUMBERS["hyperloglog.count"]
 
 
 @dataclass(eq=False, slots=True)
@@ -40,6 +47,8 @@ class Watches:
     """When each key was last asked for, one of its versions, and the version which that one stands for."""
     expired: dict[bytes, bytes] = field(default_factory=dict)
     """The version of each while it has no record. The store's expirer updates it."""
+    counted: OrderedDict[bytes, int] = field(default_factory=OrderedDict)
+    """The HyperLogLogs that were counted lately, with a digest of their cells at that time."""
 
     def watch(self, update: Update, operations: Operations) -> bytes:
         """Return the version of a key that has been read."""
@@ -52,22 +61,50 @@ class Watches:
             self._forget_oldest()
         return self._shown(update, update.record, operations)
 
-    def note(self, update: Update, operations: Operations) -> None:
-        """Judge a write before it changes the working copy."""
+    def note(self, update: Update, calls: list[Any], operations: Operations) -> None:
+        """Decide whether a write counts, before it changes the working copy. ``calls`` has each call's arguments."""
         key = update.request.key
-        if key not in self.keys or not self._changes_nothing(update, operations):
+        if key not in self.keys or not all(self._changes_nothing(update, each, operations) for each in calls):
             update.unchanged = None
-        elif update.stored is None:
+        elif update.stored is None and update.unchanged is None:
             update.unchanged = self._shown(update, update.held, operations)
 
+    def note_no_change(self, update: Update) -> None:
+        """Decide whether a write that has left its key as it was counts."""
+        request = update.request
+        if request.operation == CALL and request.call in (_TRIM, _MERGE):
+            self.counted.pop(request.key, None)
+            if update.held is not None and read(update.held, self.turn.now_ms).found:
+                self._renew(update)
+
+    def note_read(self, update: Update, counted: dict[bytes, int], operations: Operations) -> None:
+        """Decide whether a call that reads counts. ``counted`` collects what `count` is given at the commit."""
+        request = update.request
+        if request.call == _COUNT and update.found:
+            counted[request.key] = self._inspect(update, _digest, (), operations)
+            if counted[request.key] != self.counted.get(request.key):
+                self._renew(update)
+
+    def count(self, counted: dict[bytes, int]) -> None:
+        """Remember the HyperLogLogs that a transaction has counted."""
+        for key, digest in counted.items():
+            self.counted[key] = digest
+            self.counted.move_to_end(key)
+            if len(self.counted) > _LIMIT_COUNT:
+                self.counted.popitem(last=False)
+
     def stored(self, copies: Mapping[bytes, Update]) -> None:
-        """Remember the committed writes that changed nothing, and forget old keys."""
+        """Remember which version the committed records stand for, and forget old keys."""
         keys = self.keys
         for key, update in copies.items():
             if update.unchanged is not None and key in keys:
-                keys[key] = keys[key][0], self._actual(update.stored), update.unchanged
+                keys[key] = keys[key][0], self._actual(update.stored or update.held), update.unchanged
         while keys and next(iter(keys.values()))[0] + _LIFETIME_S < self.turn.now_s:
             self._forget_oldest()
+
+    def _renew(self, update: Update) -> None:
+        if update.request.key in self.keys:
+            update.unchanged = b"%d" % self.turn.timestamp()
 
     def _forget_oldest(self) -> None:
         del self.expired[self.keys.popitem(last=False)[0]]
@@ -89,15 +126,23 @@ class Watches:
         view = read(record, self.turn.now_ms)
         return make_context(record, view.expire_ms if view.found and not view.flags & SLIDING else 0, view.found)
 
-    def _changes_nothing(self, update: Update, operations: Operations) -> bool:
-        request, turn = update.request, self.turn
+    def _changes_nothing(self, update: Update, arguments: Sequence[Any], operations: Operations) -> bool:
+        request = update.request
         if request.operation != CALL:
             return request.operation == DELETE and not update.found
         if request.call not in _RESTATING or request.ttl_ms or request.tags:
             return False
-        operation, call = OPERATIONS[request.call], Call(0, turn.now_ms, 0, None, operations.random)
-        restates, orders = partial(_restates, operation.operate), operations.local.orders
-        return bool(inspect(update.held, request.key, operation.type_code, restates, request.arguments, call, orders))
+        return bool(self._inspect(update, partial(_restates, OPERATIONS[request.call].operate), arguments, operations))
+
+    def _inspect(self, update: Update, operate: Operate, arguments: Sequence[Any], operations: Operations) -> Any:
+        request, call = update.request, Call(0, self.turn.now_ms, 0, None, operations.random)
+        type_code = OPERATIONS[request.call].type_code
+        return inspect(update.held, request.key, type_code, operate, arguments, call, operations.local.orders)
+
+
+def _digest(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
+    """Return a number that changes whenever a member is written."""
+    return Outcome(hash(tuple([cell.dot for _, cells in members.items() for cell in cells])))
 
 
 def _restates(operate: Operate, members: Members, arguments: Sequence[Any], call: Call) -> Outcome:

@@ -12,7 +12,7 @@ from dynacache.events import Message
 from dynacache.gateway.resp.client import Client
 from dynacache.gateway.resp.lines import behind_blocked
 from dynacache.gateway.resp.plans import Ask, Plan, Script, is_script, run
-from dynacache.gateway.resp.programs import LANGUAGE, WORK_LIMIT, WRITE_WORK
+from dynacache.gateway.resp.programs import COMMAND_WORK_LIMIT, LANGUAGE, WRITE_WORK
 from dynacache.gateway.resp.replies import CommandError, Encoded, translated
 from dynacache.gateway.resp.stepwise import stepwise
 from dynacache.gateway.resp.table import READ, RESOLVERS, Command
@@ -70,8 +70,10 @@ def _placed(client: Client, command: Command, words: Sequence[bytes]) -> Plan:
     if len(plan.requests) > 1:
         keys = client.keys(command, words)
         _check_values(client, plan)
-        if (len(keys) > 1 or not is_read) and fits_transaction(client, keys):
-            return transact(client, keys, [words], {}, _only, is_read)
+        if (len(keys) > 1 or not is_read) and len(keys) <= BATCH_LIMIT_COUNT and fits_transaction(client, keys):
+            return transact(client, keys, [words], None, _only, is_read)
+    elif "noted" in command.flags and client.shared.host.has_transactions():
+        return transact(client, client.keys(command, words), [words], None, _only, is_read)
     fallback = plan.fallback
     if fallback is None or is_read:
         return with_fallback(client, plan)
@@ -100,24 +102,23 @@ def in_one_step(
     client: Client, keys: list[bytes], words: Sequence[bytes], start: Callable[[], Script[Any]], is_read: bool = False
 ) -> Script[Any]:
     """Run a command as a transaction if that is possible, and otherwise the script that ``start`` makes."""
-    if len(words) * WRITE_WORK < WORK_LIMIT and fits_transaction(client, keys):
+    if (
+        len(words) * WRITE_WORK < COMMAND_WORK_LIMIT
+        and len(keys) <= BATCH_LIMIT_COUNT
+        and fits_transaction(client, keys)
+    ):
         try:
-            return (yield transact(client, keys, [words], {}, _only, is_read))
+            return (yield transact(client, keys, [words], None, _only, is_read))
         except CommandError as error:
-            if not is_unfit(error):
+            if not isinstance(error.cause, CrossPartition | TransactionTooLarge):
                 raise
     return (yield from stepwise(client, start))
 
 
-def is_unfit(error: CommandError) -> bool:
-    """Return whether the coordinator has refused commands only as one transaction."""
-    return isinstance(error.cause, CrossPartition | TransactionTooLarge)
-
-
-def fits_transaction(client: Client, keys: Sequence[bytes], limit_count: int = BATCH_LIMIT_COUNT) -> bool:
+def fits_transaction(client: Client, keys: Sequence[bytes]) -> bool:
     """Return whether one transaction can have these distinct keys."""
     host = client.shared.host
-    if not 0 < len(keys) <= limit_count or not host.has_transactions():
+    if not keys or not host.has_transactions():
         return False
     if host.is_strong(client.namespace):
         return len(keys) == 1
@@ -129,7 +130,7 @@ def transact(
     client: Client,
     keys: list[bytes],
     commands: Sequence[Sequence[bytes]],
-    watched: Mapping[bytes, Any],
+    watched: Mapping[bytes, Any] | None,
     convert: Callable[[Any], Any],
     is_read: bool = False,
 ) -> Ask:
@@ -143,7 +144,8 @@ def transact(
             shared.wake(key)
         return convert(outcome)
 
-    program = [client.namespace, client.protocol, list(map(list, commands)), list(map(list, watched.items()))]
+    versions = None if watched is None else list(map(list, watched.items()))
+    program = [client.namespace, client.protocol, list(map(list, commands)), versions]
     level = shared.host.read_level(client.namespace) if is_read and not watched else 0
     declared = keys[:BATCH_LIMIT_COUNT]  # the others are found when they are used
     return Ask([[TRANSACT, 0, declared, LANGUAGE, program, client.token_id, level]], finish, is_read=is_read)
@@ -169,7 +171,7 @@ def _at_coordinator(client: Client, command: Command, words: Sequence[bytes]) ->
     keys = client.keys(command, words) or [client.key(NO_KEY)]
     sent = yield from resolved(client, command, words)
     try:
-        return (yield transact(client, keys, [sent], {}, _only, READ in command.flags))
+        return (yield transact(client, keys, [sent], None, _only, READ in command.flags))
     except CommandError as error:
         if not isinstance(error.cause, CrossPartition):
             raise

@@ -3,13 +3,15 @@
 The handlers are those that a connection uses. Here their requests are answered at once from the transaction's working
 copies, so nothing comes between the steps of a command, or between the commands of a ``MULTI``.
 
-A program is ``[namespace, protocol, commands, watched]``, where ``watched`` has pairs of a key and its version. Its
-result is ``[outcome, written keys]``. The outcome is the encoded replies, None if a watched key has changed, or the
-text of an error that left everything unchanged. ``WATCH`` sends None for the versions, and gets the current ones.
+A program is ``[namespace, protocol, commands, watched]``, where ``watched`` has pairs of a key and its version, or is
+None for a command outside ``MULTI``. Its result is ``[outcome, written keys]``. The outcome is the encoded replies,
+None if a watched key has changed, or the text of an error that left everything unchanged. ``WATCH`` sends None for the
+versions, and gets the current ones.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import groupby, islice
 from random import Random
 from typing import Any, Final
 
@@ -17,24 +19,32 @@ from dynacache.coordinator.dispatch.key_order import size_of
 from dynacache.coordinator.update.programs import Scope
 from dynacache.errors import DynacacheError, InvalidRequest, TransactionTooLarge
 from dynacache.events import Message
-from dynacache.gateway.resp.client import Caller
+from dynacache.gateway.resp.client import Caller, Queued
 from dynacache.gateway.resp.plans import Ask, Cost, Script, has_written, is_script, resume
 from dynacache.gateway.resp.replies import CommandError, encode, reply_too_large, translated
 from dynacache.gateway.resp.table import WRITE, Command, lookup
 from dynacache.wire.messages import CALL, PUBLISH, RESULT
 
 LANGUAGE: Final = "resp"
-WORK_LIMIT: Final = 150_000
-"""The members that one program may read. It runs in one turn, and this takes about a fifth of a second."""
+WORK_LIMIT: Final = 300_000
+"""The members that one program may read. It runs in one turn, and this takes about a third of a second."""
+COMMAND_WORK_LIMIT: Final = WORK_LIMIT // 2
+"""The same for a command outside ``MULTI``, which can also run in slices."""
 WRITE_WORK: Final = 8
 """Writing a member takes as long as reading this many."""
+REQUEST_WORK: Final = 24
+_CHANGE_WORK: Final = 48
+"""What a request takes besides its members, and what a change to a collection adds to that."""
+_RUN_COUNT: Final = 1_024
+"""Consecutive commands that are tried as one operation."""
+_RUN_NAMES: Final = frozenset(["INCR", "INCRBY", "DECR", "DECRBY", "LPUSH", "RPUSH", "SADD", "HSET", "HMSET", "ZADD"])
 _SMALL_WORK: Final = 2_048
 _SMALL_BYTES: Final = 64 * 1024
 """A program that takes more than either of these waits for the next turn if the current one has done enough."""
 _ONE_KEY_BYTES: Final = 2 * 1024 * 1024
 """A command on one key that reads and builds more is left to its connection, where it can wait without a timeout."""
 _LISTS: Final = (list, tuple)
-_TOO_LARGE: Final = "the script or transaction reads or changes too much at once; split it"
+TOO_LARGE: Final = "the script or transaction reads or changes too much to run in one step; split it"
 
 
 class Abandoned(Exception):
@@ -64,8 +74,9 @@ class Program(Caller):
     spent: dict[str, Any] = field(default_factory=dict, init=False)
     """What they have used of their own limits in this one."""
     written: dict[bytes, None] = field(default_factory=dict, init=False)
-    has_one_key: bool = field(default=False, init=False)
-    """It is a single command on one key, which is as safe step by step."""
+    work_limit: int = field(default=WORK_LIMIT, init=False)
+    limit_bytes: int = field(default=0, init=False)
+    """What it may read and build."""
     _is_loaded: bool = field(default=False, init=False)
     _writes: int = field(default=0, init=False)
     used: _Usage = field(default_factory=_Usage, init=False)
@@ -112,6 +123,31 @@ class Program(Caller):
             raise Abandoned((plan if plan.cause is None else translated(plan.cause)).text)
         return plan
 
+    def execute_all(self, commands: list[Queued]) -> Iterator[Any]:
+        """Yield the replies of commands. Like writes to one key become one operation."""
+        for (command, _), group in groupby(commands, lambda each: (each[0], each[1][1:2])):
+            while run := [words for _, words in islice(group, _RUN_COUNT)]:
+                replies = self._together(command, run) if len(run) > 1 and command.name in _RUN_NAMES else None
+                yield from replies or (self.execute(command, words) for words in run)
+
+    def _together(self, command: Command, run: list[Sequence[bytes]]) -> list[Any] | None:
+        try:
+            asks = [command.handler(self, *words[1:]) for words in run]
+        except (CommandError, DynacacheError):
+            return None
+        if not all(type(ask) is Ask and len(ask.requests) == 1 and ask.fallback is None for ask in asks):
+            return None
+        requests = [ask.requests[0] for ask in asks]
+        work = WRITE_WORK * sum(map(_count, requests))
+        self._charge(WRITE_WORK // 2 * len(run), 0, work)
+        replies = self.scope.run_together(requests)
+        if replies is None:
+            return None
+        self._charge(REQUEST_WORK + _CHANGE_WORK + work, 0)
+        self._writes += 1
+        self.written[requests[0][2]] = None
+        return [ask.outcome((reply,)) for ask, reply in zip(asks, replies, strict=True)]
+
     def _finish(self, script: Script[Any]) -> Any:
         outcome = None
         try:
@@ -122,7 +158,7 @@ class Program(Caller):
                 elif type(step) is Cost:
                     self._charge(step.items, step.size_bytes, WRITE_WORK * step.writes)
                 else:
-                    raise _TooLarge(_TOO_LARGE)
+                    raise _TooLarge(TOO_LARGE)
         except StopIteration as stop:
             return stop.value
 
@@ -130,24 +166,24 @@ class Program(Caller):
         return ask.outcome([self._request(request) for request in ask.requests])
 
     def _request(self, request: Message) -> Message:
-        if request[0] == CALL and request[4] and type(request[4][0]) is list:
-            self._charge(WRITE_WORK * _count(request), 0)
+        if count := _count(request):
+            self._charge(WRITE_WORK * count, 0)
         reply = self.scope.run(request)
         is_write = has_written(request, reply) and request[0] != PUBLISH
         if is_write:
             self._writes += 1
             self.written[request[2]] = None
         members = len(reply[2]) if reply[0] == RESULT and type(reply[2]) is list else 0
-        self._charge(WRITE_WORK + members * (WRITE_WORK if is_write else 1), size_of(reply))
+        work = WRITE_WORK * members + _CHANGE_WORK * (request[0] == CALL) if is_write else members
+        self._charge(REQUEST_WORK + work, size_of(reply))
         return reply
 
     def _charge(self, work: int, size_bytes: int, coming_work: int = 0) -> None:
         used, turn = self.used, self._turn
         used.work += work
         used.size_bytes += size_bytes
-        limit_bytes = _ONE_KEY_BYTES if self.has_one_key else 2 * self.reply_limit_bytes
-        if used.work + coming_work > WORK_LIMIT or used.size_bytes > limit_bytes:
-            raise _TooLarge(_TOO_LARGE)
+        if used.work + coming_work > self.work_limit or used.size_bytes > self.limit_bytes:
+            raise _TooLarge(TOO_LARGE)
         is_large = used.work > _SMALL_WORK or used.size_bytes > _SMALL_BYTES
         if is_large and (turn.work > WORK_LIMIT // 4 or turn.size_bytes > self.reply_limit_bytes // 4):
             self.scope.postpone()
@@ -155,7 +191,8 @@ class Program(Caller):
 
 def _count(request: Message) -> int:
     """Return the number of members in the arguments of a call. Their scores and payload flags are numbers."""
-    return sum(type(each) is bytes for each in request[4][0])
+    has_members = request[0] == CALL and request[4] and type(request[4][0]) is list
+    return sum(type(each) is bytes for each in request[4][0]) if has_members else 0
 
 
 def is_allowed(command: Command) -> bool:
@@ -176,6 +213,7 @@ class Interpreter:
     def run(self, scope: Scope, body: Any) -> list[Any]:
         """Make one attempt. Raises InvalidRequest for a malformed program, and TransactionTooLarge."""
         namespace, protocol, commands, watched = _checked(body)
+        is_alone, watched = watched is None and len(commands) == 1, watched or ()
         versions = [scope.version(key) for key, _ in watched]
         if any(version is None for _, version in watched):
             return [versions, []]
@@ -187,8 +225,11 @@ class Interpreter:
         program.random, program.protocol = self.random, protocol
         program.value_limit_bytes, program.reply_limit_bytes = self.value_limit_bytes, self.reply_limit_bytes
         program.select(namespace)
-        if len(commands) == 1 and not watched and "program" not in commands[0][0].flags:
-            program.has_one_key = len(commands[0][0].keys_in(commands[0][1])) == 1
+        program.limit_bytes = 2 * self.reply_limit_bytes
+        if is_alone and "program" not in commands[0][0].flags:
+            program.work_limit = COMMAND_WORK_LIMIT
+            if len(commands[0][0].keys_in(commands[0][1])) == 1:
+                program.limit_bytes = _ONE_KEY_BYTES
         try:
             return [self._replies(program, commands), list(program.written)]
         except _TooLarge as error:
@@ -200,10 +241,10 @@ class Interpreter:
             self._turn.work += program.used.work
             self._turn.size_bytes += program.used.size_bytes
 
-    def _replies(self, program: Program, commands: list[tuple[Command, Sequence[bytes]]]) -> list[bytes]:
+    def _replies(self, program: Program, commands: list[Queued]) -> list[bytes]:
         replies, left_bytes = [], self.reply_limit_bytes
-        for command, words in commands:
-            replies.append(encode(program.execute(command, words), program.protocol))
+        for reply in program.execute_all(commands):
+            replies.append(encode(reply, program.protocol))
             left_bytes -= len(replies[-1])
             if left_bytes < 0:
                 raise _TooLarge(reply_too_large(self.reply_limit_bytes).text.removeprefix("ERR "))
@@ -214,13 +255,14 @@ def _are_words(words: Any) -> bool:
     return type(words) in _LISTS and set(map(type, words)) == {bytes}
 
 
-def _checked(body: Any) -> tuple[str, int, list[tuple[Command, Sequence[bytes]]], Sequence[Any]]:
+def _checked(body: Any) -> tuple[str, int, list[Queued], Any]:
     try:
         namespace, protocol, sent, watched = body
         commands = [(lookup(words), words) for words in sent if _are_words(words)]
-        is_sound = type(namespace) is str and type(protocol) is int and protocol in (2, 3) and type(watched) in _LISTS
+        is_sound = type(namespace) is str and type(protocol) is int and protocol in (2, 3)
+        is_sound = is_sound and (watched is None or type(watched) in _LISTS)
         is_sound = is_sound and len(commands) == len(sent) and all(is_allowed(command) for command, _ in commands)
-        if is_sound and all(type(key) is bytes for key, _ in watched):
+        if is_sound and all(type(key) is bytes for key, _ in watched or ()):
             return namespace, protocol, commands, watched
     except (CommandError, TypeError, ValueError):
         pass

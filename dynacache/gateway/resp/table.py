@@ -18,7 +18,7 @@ TWO_KEYS: Final = (1, 2, 1)
 ALL_KEYS: Final = (1, -1, 1)
 
 
-@attrs.frozen
+@attrs.frozen(eq=False)
 class Command:
     """One command. The name of a subcommand is ``CLIENT|ID``."""
 
@@ -28,7 +28,8 @@ class Command:
     flags: frozenset[str]
     """Those of Redis, and these. ``immediate``: not queued by ``MULTI``. ``subscribed``: allowed while subscribed.
     ``in_program``: allowed in a script although it has no keys. ``program``: it runs only at the coordinator.
-    ``pops``: it queues behind blocked clients by itself. ``adds``: it need not wait for them."""
+    ``pops``: it queues behind blocked clients by itself. ``adds``: it need not wait for them.
+    ``noted``: a read that the coordinator must see, because it can abort a watcher."""
     keys: tuple[int, int, int]
     """The positions of the first and last key, and the step."""
     group: str

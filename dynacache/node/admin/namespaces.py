@@ -16,7 +16,7 @@ from dynacache.cluster.placement.partitions import layout_in
 from dynacache.cluster.placement.table import FACTORS_LIMIT, FACTORS_PARTITION_LIMIT
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.turn import Turn
-from dynacache.errors import DynacacheError, InvalidRequest, Overloaded
+from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas, Overloaded
 from dynacache.namespaces.names import DEFAULT, bare, check_name, prefix
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.node.members import Members
@@ -87,19 +87,28 @@ class NamespaceAdmin:
             # The flush removes what was written to the store between the check and the change.
             return Later((entry,), Level.ALL, lambda: self.one(name), name.encode(), before=partial(check, name))
         gets_factor = self._require_room(settings.replication_factor, name)
-        if settings.colocated != self.namespaces.named(name).colocated:
+        if options.get("colocated") or settings.colocated != self.namespaces.named(name).colocated:
             # What is written between the check and the change is rehomed.
-            return Later((entry,), Level.ALL, lambda: self.one(name), before=partial(self._before_colocating, name))
-        if gets_factor or options.get("mode") == "strong" or options.get("colocated"):
+            before = partial(self._before_colocating, name, settings.colocated)
+            return Later((entry,), Level.ALL, lambda: self.one(name), before=before)
+        if gets_factor or options.get("mode") == "strong":
             write_level = Level.ALL  # a node that does not know it yet writes elsewhere
         return Later((entry,), write_level, lambda: self.one(name))
 
-    def _before_colocating(self, name: str, finished: Callable[[DynacacheError | None], None]) -> None:
+    def _before_colocating(self, name: str, colocated: bool, finished: Callable[[DynacacheError | None], None]) -> None:
+        def checked(error: DynacacheError | None) -> None:
+            """A client would retry `NotEnoughReplicas` until its timeout, and then report only that."""
+            finished(InvalidRequest(str(error)) if isinstance(error, NotEnoughReplicas) else error)
+
         refusal = InvalidRequest(
             f"colocated: namespace {name} holds data, and this setting changes only while it is empty; use a new"
             " namespace, or flush this one"
         )
-        self.strong.emptiness.check(name, "colocated: this setting", _COLOCATION_VERSION, refusal, finished)
+        is_change, check = colocated != self.namespaces.named(name).colocated, self.strong.emptiness.check
+        try:
+            check(name, "colocated: this setting", _COLOCATION_VERSION, refusal if is_change else None, checked)
+        except NotEnoughReplicas as error:
+            checked(error)
 
     def _require_room(self, factor: int, name: str) -> bool:
         """Return whether a namespace is getting its own replication factor. Raises if the cluster cannot have it."""

@@ -424,15 +424,19 @@ def test_a_program_on_one_key_of_a_strong_namespace():
 
 
 @pytest.mark.timeout(10)
-def test_a_write_that_a_node_forwards_to_itself_does_not_follow_itself():
-    """The increment follows a forwarded write, but has no hop left."""
+@pytest.mark.parametrize(
+    ("write", "total"),
+    [([TOUCH, -1, A, 60_000], 6), ([SET, -1, *put(A, b"10", 0, 0, WriteCondition.IF_ABSENT)[1:]], 16)],
+)
+def test_a_write_that_has_no_hop_left_waits_for_a_forwarded_one(write, total):
+    """It is served here, so it can neither travel with the earlier write nor follow itself."""
     cluster = FakeCluster()
     _, second, third = cluster.owners(A)
     node = cluster.nodes[second]
     frames = [
         [FORWARD, node.turn.clock.last, node.cluster.digest, hops, [request]]
-        for hops, request in ((1, [TOUCH, -1, A, 60_000]), (node.gate.settings.forward_hops, [INCREMENT, -2, A, 5]))
+        for hops, request in ((1, write), (node.gate.settings.forward_hops, [INCREMENT, -2, A, 5]))
     ]
     cluster.perform(second, node.handle(cluster.instant(second), [(cluster.inbound(second, third), frames)]))
     cluster.run(0.2)
-    assert cluster.ask(second, [INCREMENT, A, 1])[2] == 6
+    assert cluster.ask(second, [INCREMENT, A, 1])[2] == total

@@ -24,8 +24,6 @@ TRANSACTIONS_PER_SEED = 120
 _UNORDERED = {"KEYS", "HKEYS", "HVALS", "SMEMBERS", "SPOP", "SRANDMEMBER", "SUNION", "SINTER", "SDIFF"}
 _UNORDERED |= {"HGETALL", "HRANDFIELD", "ZRANDMEMBER", "HSCAN", "SSCAN", "ZSCAN"}
 _SECONDS = {"TTL": 1, "EXPIRETIME": 1, "PTTL": 1000, "PEXPIRETIME": 1000}
-_ALWAYS_ABORT = {"LTRIM", "PFCOUNT"}
-"""In Redis these abort a watcher also when they change nothing."""
 _KEY_FIRST = {"LINDEX", "BITCOUNT", "BITPOS", "GETEX", "HSCAN", "SSCAN", "ZSCAN"}
 """Redis answers these for a missing key without looking at the other arguments."""
 
@@ -116,7 +114,6 @@ def test_watched_transactions_equal_those_of_redis(connect, cache, redis_port, s
         compare(0, [tagged(words_of(command), tag) for command in SETUP])
         for _ in range(TRANSACTIONS_PER_SEED):
             between = [commands.on_keys(tag) for _ in range(random.randrange(3))]
-            between = [command for command in between if command.name not in _ALWAYS_ABORT]
             inside = [commands.on_keys(tag) for _ in range(random.choice([0, 1, 3, 12]))]
             if watched := [key for command in between + inside[:1] for key in keys_of(command.words)]:
                 compare(0, [Drawn([b"WATCH", *watched])])

@@ -87,6 +87,33 @@ def test_only_a_change_aborts_a_watcher(local, between, aborts):
     assert local.ask(session, "MULTI", "SADD e c", "SCARD e", "EXEC").endswith(ABORTED if aborts else b":1\r\n:2\r\n")
 
 
+@pytest.mark.parametrize(
+    ("before", "between", "aborts"),
+    [
+        ("RPUSH k a b", "LTRIM k 0 -1", True),
+        ("DEL k", "LTRIM k 0 -1", False),
+        ("DEL k", "PFCOUNT k", False),
+        ("PFADD k a", "PFADD k a", False),
+        ("PFADD k a", "PFCOUNT k", True),
+        ("PFADD k a", "PFCOUNT k other", False),
+        ("PFADD k a", "PFMERGE k", True),
+        ("PFADD k a;PFCOUNT k;PFADD k a;EXPIRE k 99", "PFCOUNT k", False),
+        ("PFADD k a;PFCOUNT k;PFADD k b", "PFCOUNT k", True),
+        ("PFADD k a;PFCOUNT k;PFMERGE k", "PFCOUNT k", True),
+        ("PFADD k a;PFCOUNT k;DEL k;PFADD k a", "PFCOUNT k", True),
+        ("ZADD k 1 a", "MULTI;ZADD k 1 a;ZADD k 1 a;EXEC", False),
+        ("ZADD k 1 a", "MULTI;ZADD k 2 a;ZADD k 1 a;EXEC", True),
+    ],
+)
+def test_a_command_that_leaves_the_content_aborts_a_watcher_if_it_does_in_redis(local, before, between, aborts):
+    session = local.open()
+    local.ask(session, *before.split(";"), "WATCH k")
+    local.ask(local.open(), *between.split(";"))
+    assert local.ask(session, "MULTI", "EXISTS k", "EXEC").endswith(ABORTED) == aborts
+    inside = [each for each in between.split(";") if each not in ("MULTI", "EXEC") and "other" not in each]
+    assert not local.ask(session, "WATCH k", "MULTI", *inside, "EXEC").endswith(ABORTED)
+
+
 def test_a_watch_from_before_the_upgrade_aborts():
     local = Local(is_upgraded=False)
     local.ask(session := local.open(), "WATCH a")
@@ -137,12 +164,44 @@ def test_only_a_transaction_that_reads_is_repeated_when_its_coordinator_dies(loc
     assert local.settle(session).startswith(b"*2" if is_repeated else b"-UNCERTAIN")
 
 
-def test_a_transaction_that_is_too_large_runs_in_order_unless_it_watches():
-    local = Local(value_limit_bytes=2**21)
-    push = ["RPUSH", "l", *[b""] * (WORK_LIMIT // WRITE_WORK // 3)]
-    transaction = ["MULTI", push, push, push, "LPUSH l a", "EXEC"]
-    assert b"-EXECABORT" in local.ask(session := local.open(), "WATCH l", *transaction)
-    assert local.ask(session, *transaction).endswith(b":%d\r\n" % (3 * (len(push) - 2) + 1))
+@pytest.mark.parametrize("watch", ["PING", "WATCH {t}l"])
+@pytest.mark.parametrize(
+    "commands",
+    [
+        lambda: [["RPUSH", "{t}l", *[b""] * (WORK_LIMIT // WRITE_WORK + 1)]],
+        lambda: [["RPUSH", "{t}l", *[b""] * (WORK_LIMIT // WRITE_WORK // 5)]] * 6,
+        lambda: [f"HINCRBY {{t}}l {at} 1" for at in range(4_500)],
+        lambda: [f"SET {{t}}{at} 1" for at in range(20_000)],
+    ],
+    ids=["one command", "members", "operations", "keys"],
+)
+def test_a_transaction_that_is_too_large_is_refused_whole(watch, commands):
+    local = Local(value_limit_bytes=2**22)
+    output = local.ask(session := local.open(), watch, "MULTI", *commands(), "EXEC")
+    assert output.splitlines()[-1].startswith(b"-EXECABORT")
+    assert output.endswith(b"split it\r\n")
+    assert local.ask(session, "DBSIZE") == b":0\r\n"
+
+
+@pytest.mark.parametrize("watch", ["PING", "WATCH k"])
+@pytest.mark.parametrize(("command", "last"), [("SADD k {}", 1), ("RPUSH k {}", 17_000), ("INCR k", 17_000)])
+def test_more_like_writes_than_a_transaction_has_operations_are_isolated(watch, command, last):
+    local = Local(value_limit_bytes=2**22)
+    local.ask(session := local.open(), watch, "MULTI", *map(command.format, range(17_000)))
+    local.send(session, "EXEC")
+    assert [request[0] for request in session.requests] == [TRANSACT]
+    replies = local.settle(session).split()
+    assert (replies[0], replies[1], replies[-1]) == (b"*17000", b":1", b":%d" % last)
+
+
+def test_like_writes_in_a_transaction_answer_as_they_do_one_by_one(local):
+    commands = """SADD k a b; SADD k b c; SADD k a; LPUSH k a; LPUSH k b; DEL k; INCR k; INCRBY k x; INCRBY k 2
+    INCRBY k 9223372036854775800; INCRBY k 9; INCRBY k -9; DEL k; ZADD k 1 a; ZADD k XX 2 b; ZADD k CH 2 a; DEL k
+    ZADD k CH 1 a; ZADD k CH 2 a; DEL k; ZADD k 1 a; ZADD k 1 b; ZADD k INCR 1 a; DEL k; HSET k a 1; HSET k a 2 b 3
+    HMSET k c 1; HMSET k d 1; HMGET k a b c d; DEL k; LPUSH k a b; LPUSH k c; LRANGE k 0 -1; DEL k"""
+    commands, session = commands.replace("\n", ";").split(";"), local.open()
+    singly = b"".join(local.ask(session, command) for command in commands)
+    assert local.ask(session, "MULTI", *commands, "EXEC").endswith(b"*%d\r\n%b" % (len(commands), singly))
 
 
 @pytest.mark.parametrize(

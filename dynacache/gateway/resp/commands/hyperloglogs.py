@@ -33,7 +33,7 @@ def _pfadd(client: Caller, key: bytes, *items: bytes) -> Plan:
     return call_in_parts(client, client.key(key), "hyperloglog.add", list(map(stored_member, items)), any)
 
 
-@command("PFCOUNT", -2, READ, keys=ALL_KEYS, note="The same standard error, from another hash function.")
+@command("PFCOUNT", -2, f"{READ} noted", keys=ALL_KEYS, note="The same standard error, from another hash function.")
 def _pfcount(client: Caller, *keys: bytes) -> Plan:
     if len(keys) == 1:
         return native.call(client.key(keys[0]), "hyperloglog.count")

@@ -1,25 +1,24 @@
 """``MULTI``, ``EXEC`` and ``WATCH``.
 
-If the keys of the commands and the watched keys share a partition, ``EXEC`` is one transaction at their coordinator.
-Otherwise the commands run in order, without isolation. ``WATCH`` is then honored only for reads, by comparing the
-versions afterwards; with a write, ``EXEC`` fails and runs nothing.
+If the keys of the commands and the watched keys share a partition, ``EXEC`` is one transaction at their coordinator,
+which refuses one that is too large. Otherwise the commands run in order, without isolation. ``WATCH`` is then honored
+only for reads, by comparing the versions afterwards; with a write, ``EXEC`` fails and runs nothing.
 """
 
 from collections.abc import Iterator, Sequence
 from itertools import groupby, islice
 from typing import Any, Final
 
-from dynacache.coordinator.update.programs import REQUESTS_LIMIT
-from dynacache.errors import CrossPartition, DynacacheError
+from dynacache.errors import CrossPartition, DynacacheError, TransactionTooLarge
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.client import Client, Queued, Transaction
 from dynacache.gateway.resp.commands import batches
-from dynacache.gateway.resp.execution import NO_KEY, REMEDY, fits_transaction, is_unfit, plan_of, resolved, transact
+from dynacache.gateway.resp.execution import NO_KEY, REMEDY, fits_transaction, plan_of, resolved, transact
 from dynacache.gateway.resp.lines import behind_blocked
 from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.parser import ARGUMENT_BYTES
 from dynacache.gateway.resp.plans import Ask, Plan, Script, Sleep, each, gather, is_script
-from dynacache.gateway.resp.programs import is_allowed
+from dynacache.gateway.resp.programs import REQUEST_WORK, TOO_LARGE, WORK_LIMIT, WRITE_WORK, is_allowed
 from dynacache.gateway.resp.replies import (
     NULL_ARRAY,
     OK,
@@ -40,6 +39,7 @@ _ROUND_COUNT: Final = 1_024
 _PAUSE_BYTES: Final = 256 * 1024
 _SHORT_BYTES: Final = 128
 _WATCH_LIMIT_COUNT: Final = BATCH_LIMIT_COUNT
+_DISCARDED: Final = "EXECABORT Transaction discarded because of:"
 _SEE: Final = "See [Transactions](../guides/redis.md#transactions)."
 
 
@@ -127,19 +127,25 @@ def _exec(client: Client) -> Script[Any]:
         declared = [] if keys is None else list(dict.fromkeys([*watched, *keys]))
         if keys is None:
             obstacle = "it cannot have a command on the whole database"
-        elif (watched or len(commands) > 1) and fits_transaction(client, declared, REQUESTS_LIMIT):
+        elif fits_transaction(client, declared) and (watched or not _is_one_read(commands, keys)):
             try:
                 return (yield from _run_isolated(client, commands, declared, watched))
             except CommandError as error:
-                if not is_unfit(error):
+                if isinstance(error.cause, TransactionTooLarge):
+                    raise CommandError(f"{_DISCARDED} {error.cause}") from None
+                if not isinstance(error.cause, CrossPartition):
                     raise
-                obstacle = obstacle if isinstance(error.cause, CrossPartition) else str(error.cause)
         if watched:
             return (yield from _run_watched(client, commands, watched, has_transactions, obstacle))
         replies = None if has_transactions else (yield from batches.run_as_batch(client, commands))
         return (yield from _run_in_order(client, commands)) if replies is None else replies
     finally:
         client.is_executing = False
+
+
+def _is_one_read(commands: Sequence[Queued], keys: list[bytes]) -> bool:
+    """Return whether the commands are a single read of one key, which sees one version whatever its size."""
+    return len(commands) == len(keys) == 1 and READ in commands[0][0].flags
 
 
 def _keys(client: Client, commands: Sequence[Queued]) -> list[bytes] | None:
@@ -164,6 +170,8 @@ def _run_isolated(
     client: Client, commands: Sequence[Queued], keys: list[bytes], watched: dict[bytes, Any]
 ) -> Script[Any]:
     """Run the commands as one transaction. Those about the connection or the node run afterwards."""
+    if len(commands) * WRITE_WORK // 2 + len(keys) * REQUEST_WORK > WORK_LIMIT:  # too large to be worth sending
+        raise CommandError(f"{_DISCARDED} {TOO_LARGE}")
     replies: dict[int, Any] = {}
     sent: dict[int, Sequence[bytes]] = {}
     for at, (queued, words) in enumerate(commands):
@@ -177,7 +185,7 @@ def _run_isolated(
     if outcome is None:
         return NULL_ARRAY
     if type(outcome) is str:
-        raise CommandError(f"EXECABORT Transaction discarded because of: {outcome}")
+        raise CommandError(f"{_DISCARDED} {outcome}")
     replies |= zip(sent, map(Encoded, outcome), strict=True)
     local = [at for at, (queued, _) in enumerate(commands) if at not in replies or queued.name == "SELECT"]
     replies |= zip(local, (yield from _run_in_order(client, [commands[at] for at in local])), strict=True)
