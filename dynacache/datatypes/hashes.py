@@ -12,10 +12,11 @@ from typing import Any, Final
 import msgpack
 
 from dynacache import fast_paths
+from dynacache.datatypes.arguments import PAYLOAD_LIMIT_BYTES
 from dynacache.datatypes.members import Call, Change, MemberCell, Members, Outcome, cells_of, removed, replaced
 from dynacache.datatypes.register import decimal_of, number_of
 from dynacache.datatypes.sums import bounded, bounded_total, each_actor_once, own_increments
-from dynacache.errors import WrongType
+from dynacache.errors import InvalidRequest, WrongType
 from dynacache.versioning.cells import CELL_BYTES, LEAST_MARK, MARKS_AT
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.totals import Number, total
@@ -23,6 +24,8 @@ from dynacache.versioning.totals import Number, total
 INCREMENT: Final = 2
 """The first byte of an increment cell. No payload flag uses this bit."""
 
+_PART_COUNT: Final = 1_024
+"""The fields that are decoded at a time."""
 _unpack = msgpack.unpackb
 
 
@@ -47,10 +50,21 @@ def set_if_absent(members: Members, arguments: Sequence[Any], call: Call) -> Out
 
 def get(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return the value of each field, or None if it is missing."""
+    values: dict[bytes, tuple[int | None, bytes | None]] = {}
     result: list[int | bytes | None] = []
+    repeated_bytes = 0
     for field in arguments[0]:
-        cells = members.cells(field)
-        result += _value(cells) if cells else (None, None)
+        value = values.get(field)
+        if value is None:
+            cells = members.cells(field)
+            value = values[field] = _value(cells) if cells else (None, None)
+        else:
+            repeated_bytes += len(value[1] or b"")
+        result += value
+    if repeated_bytes > PAYLOAD_LIMIT_BYTES:
+        raise InvalidRequest(
+            f"fields: repeated ones would add {repeated_bytes} bytes to the reply, the limit is {PAYLOAD_LIMIT_BYTES}"
+        )
     return Outcome(result)
 
 
@@ -122,14 +136,15 @@ def _digits_as_number(field: bytes, cells: Sequence[MemberCell]) -> list[Change]
 
 def _entries(members: Members) -> list[bytes | int]:
     """Return every field, followed by its payload flags and its payload."""
-    packed, _ = members.part(None, len(members))
     entries: list[bytes | int] = []
-    least_mark = LEAST_MARK if fast_paths.enabled else 0
-    for field, cells in packed.items():
-        if type(cells) is bytes and cells[MARKS_AT] < least_mark and (flags := cells[CELL_BYTES]) != INCREMENT:
-            entries += field, flags, cells[CELL_BYTES + 1 :]
-        else:
-            entries += field, *_value(cells_of(cells))
+    least_mark, cursor, is_first = LEAST_MARK if fast_paths.enabled else 0, None, True
+    while is_first or cursor is not None:
+        (packed, cursor), is_first = members.part(cursor, _PART_COUNT), False
+        for field, cells in packed.items():
+            if type(cells) is bytes and cells[MARKS_AT] < least_mark and (flags := cells[CELL_BYTES]) != INCREMENT:
+                entries += field, flags, cells[CELL_BYTES + 1 :]
+            else:
+                entries += field, *_value(cells_of(cells))
     return entries
 
 

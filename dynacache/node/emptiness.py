@@ -13,8 +13,8 @@ from dynacache.storage.engine import Engine
 from dynacache.wire.epoch_names import FLUSH
 from dynacache.wire.messages import HOLDS, PAXOS_REPLY
 
-TIMEOUT_MS: Final = 800
-"""Less than a client's first attempt, so that it gets the reason for a failure."""
+TIMEOUT_MS: Final = 700
+"""A timeout class below a client's first attempt, so that it gets the reason for a failure."""
 
 _SWEEPING: Final = 2
 """The answer of a node whose keys may all have been flushed, but are not removed yet. The others are booleans."""

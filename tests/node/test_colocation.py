@@ -145,7 +145,7 @@ def test_refusals_name_their_cause():
 def test_a_member_that_does_not_answer_gets_the_setting_a_final_refusal(is_set):
     cluster = started(colocated=True) if is_set else started()
     cluster.paused.add("n3")
-    refusal = cluster.ask("n1", [COMMAND, "namespace_set", {"name": "1", "options": {"colocated": True}}], 0.95)
+    refusal = cluster.ask("n1", [COMMAND, "namespace_set", {"name": "1", "options": {"colocated": True}}], 0.9)
     assert (refusal[2], "every member to be up" in refusal[3]) == (InvalidRequest.code, True)
 
 

@@ -21,7 +21,7 @@ from dynacache.errors import DynacacheError, InvalidRequest, TransactionTooLarge
 from dynacache.events import Message
 from dynacache.gateway.resp.client import Caller, Queued
 from dynacache.gateway.resp.plans import Ask, Cost, Script, has_written, is_script, resume
-from dynacache.gateway.resp.replies import CommandError, encode, reply_too_large, translated
+from dynacache.gateway.resp.replies import CommandError, Rows, encode, reply_too_large, translated
 from dynacache.gateway.resp.table import WRITE, Command, lookup
 from dynacache.wire.messages import CALL, PUBLISH, RESULT
 
@@ -73,6 +73,7 @@ class Program(Caller):
     """What earlier programs have used in this turn."""
     spent: dict[str, Any] = field(default_factory=dict, init=False)
     """What they have used of their own limits in this one."""
+    script_limit_bytes: int = field(default=0, init=False)
     written: dict[bytes, None] = field(default_factory=dict, init=False)
     work_limit: int = field(default=WORK_LIMIT, init=False)
     limit_bytes: int = field(default=0, init=False)
@@ -97,7 +98,8 @@ class Program(Caller):
             return CommandError("ERR This Redis command is not allowed from script")
         if read_only and (WRITE in command.flags or "pubsub" in command.flags):
             return CommandError("ERR Write commands are not allowed from read-only scripts.")
-        return self.execute(command, words)
+        reply = self.execute(command, words)
+        return reply.convert(reply.items) if type(reply) is Rows else reply
 
     def execute(self, command: Command, words: Sequence[bytes]) -> Any:
         """Return a command's reply or error. One that fails after it has written abandons the program."""
@@ -207,6 +209,8 @@ class Interpreter:
     random: Random
     value_limit_bytes: int
     reply_limit_bytes: int
+    script_limit_bytes: int
+    """The memory of a Lua script."""
     state: dict[str, Any] = field(default_factory=dict, init=False)
     _turn: _Usage = field(default_factory=_Usage, init=False)
 
@@ -225,7 +229,7 @@ class Interpreter:
         program.random, program.protocol = self.random, protocol
         program.value_limit_bytes, program.reply_limit_bytes = self.value_limit_bytes, self.reply_limit_bytes
         program.select(namespace)
-        program.limit_bytes = 2 * self.reply_limit_bytes
+        program.limit_bytes, program.script_limit_bytes = 2 * self.reply_limit_bytes, self.script_limit_bytes
         if is_alone and "program" not in commands[0][0].flags:
             program.work_limit = COMMAND_WORK_LIMIT
             if len(commands[0][0].keys_in(commands[0][1])) == 1:

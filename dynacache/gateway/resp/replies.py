@@ -5,6 +5,7 @@ and ``dict`` a map. The classes here stand for the rest.
 """
 
 import re
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -26,6 +27,9 @@ NULL_ARRAY: Final = object()
 """The null that RESP2 sends in place of an array."""
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 NOT_AN_INTEGER: Final = "ERR value is not an integer or out of range"
+
+SLICE_COUNT: Final = 2_048
+"""The rows of a long reply that are converted and encoded at a time."""
 
 _KNOWN_TEXTS: Final = {
     "cannot increment: the value is not": NOT_AN_INTEGER,
@@ -93,6 +97,28 @@ class Encoded:
     data: bytes
 
 
+@dataclass(frozen=True, slots=True)
+class Rows:
+    """A long reply that is never built whole: ``convert`` turns any slice of rows into that part of it."""
+
+    items: list[Any]
+    width: int
+    """The items of one row."""
+    convert: Callable[[list[Any]], Any]
+
+
+def in_rows(convert: Callable[[list[Any]], Any], width: int = 1) -> Callable[[list[Any]], Any]:
+    """Return a conversion that leaves long input to the encoder."""
+    return lambda items: convert(items) if len(items) <= SLICE_COUNT * width else Rows(items, width, convert)
+
+
+def rows_of(value: Any) -> Rows | None:
+    """Return the rows of a reply if it is long."""
+    if isinstance(value, list) and len(value) > SLICE_COUNT:
+        return Rows(value, 1, type(value))
+    return value if type(value) is Rows else None
+
+
 def translated(error: DynacacheError) -> CommandError:
     """Return the error reply for a native error. Only ``UNCERTAIN`` means that a write may have been applied."""
     text = str(error)
@@ -152,15 +178,36 @@ def encode(value: Any, protocol: int) -> bytes:
     if kind is Text:
         text = value.text.encode(errors="surrogateescape")
         return b"=%d\r\ntxt:%b\r\n" % (len(text) + 4, text) if is_new else encode(text, 2)
-    if kind is dict or (kind is Pairs and not is_new):
-        head = b"%%%d\r\n" % len(value) if is_new else b"*%d\r\n" % (2 * len(value))
-        value = [part for pair in (value.items() if kind is dict else value) for part in pair]
-    elif kind is Several:
-        head = b""
-    else:
-        head = b"%b%d\r\n" % (_MARKS.get(kind, b"*") if is_new else b"*", len(value))
-    parts = [b"$%d\r\n%b\r\n" % (len(each), each) if type(each) is bytes else encode(each, protocol) for each in value]
-    return b"".join([head, *parts])
+    rows = rows_of(value)
+    if rows is not None:
+        return next(filter(None, encoded_slices(rows, protocol)))
+    return b"".join([_head(kind, len(value), is_new), *_elements(value, protocol)])
 
 
-_MARKS: Final[dict[type, bytes]] = {Unordered: b"~", Push: b">"}
+def encoded_slices(rows: Rows, protocol: int) -> Iterator[bytes]:
+    """Encode a long reply. Yields empty bytes after each slice, and then the reply."""
+    parts, step, count, kind = [b""], SLICE_COUNT * rows.width, 0, type(rows.convert([]))
+    for at in range(0, len(rows.items), step):
+        value = rows.convert(rows.items[at : at + step])
+        count += len(value)
+        parts.append(b"".join(_elements(value, protocol)))
+        yield b""
+    parts[0] = _head(kind, count, protocol == 3)
+    yield b"".join(parts)
+
+
+def _head(kind: type, count: int, is_new: bool) -> bytes:
+    if kind is Several:
+        return b""
+    if is_new:
+        return b"%b%d\r\n" % (_MARKS.get(kind, b"*"), count)
+    return b"*%d\r\n" % (2 * count if kind is dict or kind is Pairs else count)
+
+
+def _elements(value: Any, protocol: int) -> list[bytes]:
+    if type(value) is dict or (type(value) is Pairs and protocol == 2):
+        value = [part for pair in (value.items() if type(value) is dict else value) for part in pair]
+    return [b"$%d\r\n%b\r\n" % (len(each), each) if type(each) is bytes else encode(each, protocol) for each in value]
+
+
+_MARKS: Final[dict[type, bytes]] = {dict: b"%", Unordered: b"~", Push: b">"}

@@ -25,7 +25,7 @@ from dynacache.gateway.resp.execution import with_fallback
 from dynacache.gateway.resp.mapping import added_bytes
 from dynacache.gateway.resp.parser import ARGUMENT_BYTES, Parser
 from dynacache.gateway.resp.plans import Ask, Deferred, Plan, Request, Script, Sleep, is_script, resume
-from dynacache.gateway.resp.replies import OK, CommandError, encode, translated
+from dynacache.gateway.resp.replies import OK, CommandError, Encoded, Rows, encode, encoded_slices, rows_of, translated
 from dynacache.gateway.resp.routing import LARGE_BYTES, MASK, Pins
 from dynacache.gateway.resp.table import COMMANDS
 from dynacache.wire.messages import (
@@ -66,6 +66,7 @@ _ADDITIONS: Final = {
 _ESCAPED: Final = frozenset(b"\0{")
 """The first bytes of the keys that the default namespace escapes."""
 _MEMBER_BYTES: Final = 12
+_SLICES_PER_TURN: Final = 4
 _RETRY_LIMIT: Final = 3
 _NEXT_TURN_S: Final = 1e-6
 """The shortest sleep. One of no time would end in the same turn, and its timer would look like the one just used."""
@@ -77,6 +78,14 @@ def _reply_bytes(reply: Message) -> int:
     if reply[0] == VALUE:
         return size_of(reply) + added_bytes(reply[2], reply[3])
     return size_of(reply) + (_MEMBER_BYTES * len(reply[2]) if type(reply[2]) is list else 0)
+
+
+def _encoded(rows: Rows, protocol: int) -> Script[Encoded]:
+    data = b""
+    for count, data in enumerate(encoded_slices(rows, protocol), 1):
+        if not (data or count % _SLICES_PER_TURN):
+            yield Sleep(0)
+    return Encoded(data)
 
 
 @dataclass(eq=False, slots=True)
@@ -136,6 +145,8 @@ class Session:
     _scripts: dict[int, Script[Any]] = field(default_factory=dict, init=False)
     _running: int = field(default=0, init=False)
     """The slot of the script that has started."""
+    _encoding: int = field(default=0, init=False)
+    """The slot of the latest reply that was encoded by a script."""
     _sleep: Sleep | None = field(default=None, init=False)
     _is_woken: bool = field(default=False, init=False)
     _fallible: int = field(default=0, init=False)
@@ -166,7 +177,9 @@ class Session:
         return self._sleep is not None and self._sleep.is_blocking
 
     def holds_replies(self, backlog: Sequence[Message]) -> bool:
-        """Return whether replies wait behind one that needs no further request, nor one of the ``backlog``."""
+        """Return whether replies wait to be encoded, or behind one that needs no further request or ``backlog``."""
+        if self._encoding in self._scripts:
+            return True
         if not self._early or self._scripts or self._unsent:
             return False
         jobs = self._jobs
@@ -470,7 +483,15 @@ class Session:
         if ask.fallback and ask.needs_fallback(outcome) and (job.is_fallible or self._last_write < job.slot):
             self._scripts[job.slot] = ask.fallback()
         else:
-            self._write(job.slot, encode(outcome, self.client.protocol))
+            self._conclude(job.slot, outcome)
+
+    def _conclude(self, slot: int, reply: Any) -> None:
+        """Write a reply. A long one that is due is encoded over several turns."""
+        rows = rows_of(reply) if slot == self._due_slot else None
+        if rows is None:
+            self._reply(slot, reply)
+        else:
+            self._scripts[slot], self._encoding = _encoded(rows, self.client.protocol), slot
 
     # Scripts
 
@@ -506,7 +527,7 @@ class Session:
             return
         del self._scripts[slot]
         self._running, self._is_woken = 0, False
-        self._reply(slot, reply)
+        self._conclude(slot, reply)
 
     def _wake(self) -> None:
         self._is_woken = True

@@ -6,7 +6,7 @@ import pytest
 
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.errors import OutOfMemory
-from dynacache.gateway.resp import native
+from dynacache.gateway.resp import native, replies
 from dynacache.gateway.resp.commands.bulk import PART_ITEMS, stored_bytes
 from dynacache.gateway.resp.mapping import stored_element, stored_member
 from dynacache.gateway.resp.stepwise import STALL_MS
@@ -165,3 +165,39 @@ def test_large_replies_are_built_one_at_a_time_and_wait_for_admission(local, ses
     local.turn(STALL_MS / 1000 + 1)
     assert {local.settle(reader) for reader in readers} == {b"$%d\r\n%b\1\r\n" % (2**19, bytes(2**19 - 1))}
     assert not local.shared.large
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize(
+    ("add", "width", "read"),
+    [
+        ("SADD", 1, "SMEMBERS k"),
+        ("SADD", 1, "SUNION k far"),
+        ("RPUSH", 1, "LRANGE k 0 -1"),
+        ("HSET", 2, "HGETALL k"),
+        ("HSET", 2, "HVALS k"),
+        ("ZADD", 2, "ZRANGE k 0 -1 WITHSCORES"),
+        ("ZADD", 2, "ZUNION 2 k far WITHSCORES"),
+    ],
+)
+def test_a_long_reply_is_encoded_over_several_turns(monkeypatch, local, session, protocol, add, width, read):
+    session.client.protocol = protocol
+    local.ask(session, [add, "k", *[name for name in members(100) for _ in range(width)]])
+    whole = local.ask(session, read, "PING")
+    script = ["EVAL", "return redis.call(unpack(ARGV))", 1, "k", *read.replace("far", "k").split()]
+    in_script = local.ask(session, script)
+    monkeypatch.setattr(replies, "SLICE_COUNT", 7)
+    local.send(session, read, "PING")
+    turns = 0
+    while not session.is_idle:
+        local.turn()
+        turns += session.holds_replies([])
+    assert (turns > 0, session.take_output()) == (True, whole)
+    assert local.ask(session, script) == in_script
+
+
+def test_a_native_read_cannot_repeat_a_field_without_bound(local, session):
+    local.ask(session, ["HSET", "h", "f", bytes(300_000)])
+    field = stored_member(b"f")
+    assert local.native(native.call_of(b"h", "hash.get", [[field] * 2]))[2] == [PAYLOAD_RAW, bytes(300_000)] * 2
+    assert "repeated" in local.native(native.call_of(b"h", "hash.get", [[field] * ITEMS_LIMIT]))[3]

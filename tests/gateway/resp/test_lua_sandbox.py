@@ -90,6 +90,13 @@ def test_slow_instructions_are_ended_by_the_clock():
         run(Interpreter(), "while true do end", cpu_s=itertools.count(step=0.1).__next__)
 
 
+def test_the_clock_is_read_between_few_instructions_on_long_strings():
+    """Each comparison can take a tenth of a second."""
+    clock, text = itertools.count(), "local s = ARGV[1] s = s .. s .. s .. s local b " + "b = s < s " * 50
+    run(Interpreter(), text, b"a" * 2**20, cpu_s=lambda: next(clock) * 1e-6)
+    assert next(clock) >= 10
+
+
 @pytest.mark.parametrize(
     "text",
     [
@@ -105,8 +112,8 @@ def test_nesting_is_limited(lua, text):
 
 
 def test_a_small_node_gives_a_script_less_memory():
-    with pytest.raises(LimitExceeded, match="8 MiB"):
-        Interpreter().run(Source(b"string.rep('abcdefghij', 1e6)"), [], [], list, Budget(float, 2 * 1024 * 1024), 1)
+    with pytest.raises(LimitExceeded, match="2 MiB"):
+        Interpreter().run(Source(b"string.rep('abcdefghij', 4e5)"), [], [], list, Budget(float, 2 * 1024 * 1024), 1)
 
 
 def test_large_replies_count_as_memory(lua):

@@ -54,7 +54,8 @@ def interpreter_of(config: Config, random: Random) -> Interpreter:
     """Return what runs these commands in a node's transactions."""
     value_bytes = config.memory.value_limit_bytes
     reply_bytes = min(config.coordination.turn_reply_limit_bytes, VALUE_LIMIT_BYTES)
-    return Interpreter(random, value_bytes, max(reply_bytes, value_bytes) + _FRAMING_BYTES)
+    buffer_bytes = max(config.coordination.turn_reply_limit_bytes, value_bytes)
+    return Interpreter(random, value_bytes, max(reply_bytes, value_bytes) + _FRAMING_BYTES, buffer_bytes)
 
 
 def dispatch(client: Client, words: Sequence[bytes]) -> Plan:

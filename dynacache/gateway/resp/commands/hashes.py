@@ -12,7 +12,7 @@ from dynacache.gateway.resp.commands.scans import ONE_PAGE, scan_collection
 from dynacache.gateway.resp.commands.strings import FLOATS, float_of, whole
 from dynacache.gateway.resp.mapping import member_bytes, number_text, stored_member, value_bytes
 from dynacache.gateway.resp.plans import Ask, Plan, Script, converted, each, run
-from dynacache.gateway.resp.replies import OK, WRONG_TYPE, CommandError, Pairs
+from dynacache.gateway.resp.replies import OK, WRONG_TYPE, CommandError, Pairs, in_rows
 from dynacache.gateway.resp.table import READ, WRITE, Group
 from dynacache.wire.messages import PAYLOAD_RAW
 
@@ -24,12 +24,13 @@ def _values(found: list[Any]) -> list[bytes | None]:
     return [None if flags is None else value_bytes(flags, payload) for flags, payload in entries]
 
 
-def _everything(client: Caller, key: bytes) -> Ask:
-    def convert(found: list[Any]) -> dict[bytes, bytes]:
-        entries = zip(found[::3], found[1::3], found[2::3], strict=True)
-        return {member_bytes(field): value_bytes(flags, payload) for field, flags, payload in entries}
+def _entries(found: list[Any]) -> dict[bytes, bytes]:
+    entries = zip(found[::3], found[1::3], found[2::3], strict=True)
+    return {member_bytes(field): value_bytes(flags, payload) for field, flags, payload in entries}
 
-    return native.call(client.key(key), "hash.get_all").then(convert)
+
+def _everything(client: Caller, key: bytes) -> Ask:
+    return native.call(client.key(key), "hash.get_all")
 
 
 @command("HSET", -4, WRITE, "hset")
@@ -77,17 +78,17 @@ def _hexists(client: Caller, key: bytes, field: bytes) -> Ask:
 
 @command("HGETALL", 2, READ)
 def _hgetall(client: Caller, key: bytes) -> Ask:
-    return _everything(client, key)
+    return _everything(client, key).then(in_rows(_entries, 3))
 
 
 @command("HKEYS", 2, READ)
 def _hkeys(client: Caller, key: bytes) -> Ask:
-    return native.call(client.key(key), "hash.fields").then(lambda fields: list(map(member_bytes, fields)))
+    return native.call(client.key(key), "hash.fields").then(in_rows(lambda fields: list(map(member_bytes, fields))))
 
 
 @command("HVALS", 2, READ)
 def _hvals(client: Caller, key: bytes) -> Ask:
-    return native.call(client.key(key), "hash.values").then(_values)
+    return native.call(client.key(key), "hash.values").then(in_rows(_values, 2))
 
 
 @command("HLEN", 2, READ)
@@ -127,10 +128,10 @@ def _hrandfield(client: Caller, key: bytes, count: bytes | None = None, *rest: b
             return chosen[0][0] if chosen else None
         return Pairs(chosen) if with_values else [field for field, _ in chosen]
 
-    entries = _everything(client, key).then(lambda found: list(found.items()))
+    entries = _everything(client, key).then(lambda found: list(_entries(found).items()))
     return drawn(client, entries, wanted, lambda entry: len(entry[0]) + (len(entry[1]) if with_values else 0), shown)
 
 
 @command("HSCAN", -3, READ, note=ONE_PAGE)
 def _hscan(client: Caller, key: bytes, cursor: bytes, *rest: bytes) -> Plan:
-    return scan_collection(client.key(key), cursor, rest, _everything(client, key), dict.items)
+    return scan_collection(client.key(key), cursor, rest, _everything(client, key).then(_entries), dict.items)

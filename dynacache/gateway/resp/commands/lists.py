@@ -21,7 +21,7 @@ from dynacache.gateway.resp.execution import in_one_step
 from dynacache.gateway.resp.lines import blocking, may_block, pop_in_turn
 from dynacache.gateway.resp.mapping import element_bytes, stored_element
 from dynacache.gateway.resp.plans import Ask, Plan, Script, converted, each, gather, run
-from dynacache.gateway.resp.replies import NULL_ARRAY, OK, CommandError, Encoded, encode
+from dynacache.gateway.resp.replies import NULL_ARRAY, OK, CommandError, Encoded, encode, in_rows
 from dynacache.gateway.resp.table import NO_KEYS, POPS, READ, TWO_KEYS, WRITE, Group
 
 command = Group("Lists")
@@ -76,7 +76,7 @@ def _llen(client: Caller, key: bytes) -> Ask:
 
 @command("LRANGE", 4, READ)
 def _lrange(client: Caller, key: bytes, start: bytes, stop: bytes) -> Ask:
-    return native.call(client.key(key), "list.range", *slice_of(start, stop)).then(_shown)
+    return native.call(client.key(key), "list.range", *slice_of(start, stop)).then(in_rows(_shown))
 
 
 @command("LINDEX", 3, READ)

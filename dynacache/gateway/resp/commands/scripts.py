@@ -47,7 +47,7 @@ def _eval(program: Program, is_read_only: bool, text: bytes, number: bytes, *res
     scripts.keep(script)
     if count:
         program.scope.load()
-    budget = program.spent.setdefault("scripts", Budget(scripts.cpu_s, program.value_limit_bytes))
+    budget = program.spent.setdefault("scripts", Budget(scripts.cpu_s, program.script_limit_bytes))
 
     def call(words: list[bytes]) -> Any:
         return program.call(words, is_read_only)

@@ -7,12 +7,12 @@ from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import at_least, count_of, counted_keys, options, syntax_error
 from dynacache.gateway.resp.client import Caller
-from dynacache.gateway.resp.commands.bulk import call_in_parts, make_room, mapped, replace, slices
+from dynacache.gateway.resp.commands.bulk import call_in_parts, make_room, replace, slices
 from dynacache.gateway.resp.commands.common import SEVERAL_KEYS, drawn, hand_over, random_count
 from dynacache.gateway.resp.commands.scans import ONE_PAGE, scan_collection
 from dynacache.gateway.resp.mapping import member_bytes, stored_member
 from dynacache.gateway.resp.plans import Ask, Cost, Plan, Script, converted, gather
-from dynacache.gateway.resp.replies import Unordered
+from dynacache.gateway.resp.replies import Unordered, in_rows
 from dynacache.gateway.resp.table import ALL_KEYS, NO_KEYS, READ, TWO_KEYS, WRITE, Group
 
 command = Group("Sets")
@@ -45,7 +45,7 @@ def _sismember(client: Caller, key: bytes, member: bytes) -> Ask:
 
 @command("SMEMBERS", 2, READ)
 def _smembers(client: Caller, key: bytes) -> Ask:
-    return native.call(client.key(key), "set.members").then(_shown)
+    return native.call(client.key(key), "set.members").then(in_rows(_shown))
 
 
 @command("SCARD", 2, READ)
@@ -121,8 +121,8 @@ def _read_combined(client: Caller, operation: str, keys: Sequence[bytes]) -> Scr
 @command("SUNION", -2, READ, "union", keys=ALL_KEYS, note=SEVERAL_KEYS)
 @command("SINTER", -2, READ, "inter", keys=ALL_KEYS, note=SEVERAL_KEYS)
 @command("SDIFF", -2, READ, "diff", keys=ALL_KEYS, note=SEVERAL_KEYS)
-def _algebra(client: Caller, operation: str, *keys: bytes) -> Script[Unordered]:
-    return Unordered((yield from mapped(member_bytes, (yield from _read_combined(client, operation, keys)))))
+def _algebra(client: Caller, operation: str, *keys: bytes) -> Script[Any]:
+    return in_rows(_shown)(list((yield from _read_combined(client, operation, keys))))
 
 
 @command("SUNIONSTORE", -3, WRITE, "union", keys=ALL_KEYS, note=SEVERAL_KEYS)
@@ -150,4 +150,4 @@ def _sintercard(client: Caller, *arguments: bytes) -> Plan:
 
 @command("SSCAN", -3, READ, note=ONE_PAGE)
 def _sscan(client: Caller, key: bytes, cursor: bytes, *rest: bytes) -> Plan:
-    return scan_collection(client.key(key), cursor, rest, _smembers(client, key), zip)
+    return scan_collection(client.key(key), cursor, rest, native.call(client.key(key), "set.members").then(_shown), zip)

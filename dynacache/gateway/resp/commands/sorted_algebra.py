@@ -15,7 +15,7 @@ from dynacache.gateway.resp.commands.sets import combined, intersection_limit
 from dynacache.gateway.resp.commands.sorted_ranges import read_range
 from dynacache.gateway.resp.mapping import member_bytes
 from dynacache.gateway.resp.plans import Cost, Script, gather
-from dynacache.gateway.resp.replies import CommandError, Pairs
+from dynacache.gateway.resp.replies import CommandError, Pairs, in_rows
 from dynacache.gateway.resp.table import NO_KEYS, READ, TWO_KEYS, WRITE, Group
 
 command = Group("Sorted sets")
@@ -95,7 +95,7 @@ def _algebra(client: Caller, operation: str, stores: bool, *arguments: bytes) ->
         return (yield from _store(client, arguments[0], list(scores), list(scores.values())))
     entries = yield from in_order((yield from mapped(lambda each: (scores[each], member_bytes(each)), list(scores))))
     if b"WITHSCORES" in given:
-        return Pairs((yield from mapped(lambda entry: entry[::-1], entries)))
+        return in_rows(lambda part: Pairs(entry[::-1] for entry in part))(entries)
     return [member for _, member in entries]
 
 

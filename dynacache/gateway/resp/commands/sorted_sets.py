@@ -28,7 +28,7 @@ from dynacache.gateway.resp.commands.sorted_ranges import (
 from dynacache.gateway.resp.lines import blocking, pop_in_turn
 from dynacache.gateway.resp.mapping import member_bytes, stored_member
 from dynacache.gateway.resp.plans import Ask, Plan, Script, converted, run
-from dynacache.gateway.resp.replies import NULL_ARRAY, CommandError, score_text
+from dynacache.gateway.resp.replies import NULL_ARRAY, CommandError, in_rows, score_text
 from dynacache.gateway.resp.table import NO_KEYS, POPS, READ, WRITE, Group
 
 command = Group("Sorted sets")
@@ -130,7 +130,7 @@ def _zrange(
     client: Caller, implied: Sequence[bytes] | None, key: bytes, start: bytes, stop: bytes, *rest: bytes
 ) -> Ask:
     ask, with_scores = read_range(client.key(key), start, stop, rest, implied)
-    return ask.then(lambda entries: shown_range(entries, with_scores))
+    return ask.then(in_rows(lambda entries: shown_range(entries, with_scores)))
 
 
 @command("ZREMRANGEBYRANK", 4, WRITE, "sorted_set.remove_range", slice_of)

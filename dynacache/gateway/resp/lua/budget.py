@@ -8,8 +8,7 @@ from dynacache.gateway.resp.replies import CommandError
 INSTRUCTIONS_LIMIT: Final = 20_000_000
 """Lua instructions. The work of library functions and commands is counted in the same unit."""
 MEMORY_LIMIT_BYTES: Final = 32 * 1024 * 1024
-MEMORY_LIMIT_VALUES: Final = 4
-"""A small node gives a script less: this many of its largest values."""
+"""A small node gives a script less: its share for buffers, which is what it may use beyond its store."""
 CPU_LIMIT_S: Final = 1.0
 """One instruction can take long, such as a comparison of two large strings, so counting them is not enough."""
 DEPTH_LIMIT: Final = 100
@@ -30,12 +29,12 @@ class LimitExceeded(CommandError):
 class Budget:
     """What a running script may still use. Its methods raise `LimitExceeded`."""
 
-    def __init__(self, cpu_s: Callable[[], float], value_limit_bytes: int) -> None:
+    def __init__(self, cpu_s: Callable[[], float], memory_bytes: int) -> None:
         """``cpu_s`` returns the CPU time used so far."""
         self._cpu_s = cpu_s
-        self._deadline_s: float | None = None
+        self._deadline_s = cpu_s() + CPU_LIMIT_S
         self._instructions = 0.0
-        self.memory_bytes = min(MEMORY_LIMIT_BYTES, MEMORY_LIMIT_VALUES * value_limit_bytes)
+        self.memory_bytes = min(MEMORY_LIMIT_BYTES, memory_bytes)
         self.room_bytes = self.memory_bytes
         """The memory that the current library function may use."""
 
@@ -46,11 +45,8 @@ class Budget:
             raise LimitExceeded(f"{INSTRUCTIONS_LIMIT:,} instructions")
 
     def check_time(self) -> None:
-        """Read the clock. The time counts from the first call, so that most scripts never read it."""
-        now_s = self._cpu_s()
-        if self._deadline_s is None:
-            self._deadline_s = now_s + CPU_LIMIT_S
-        elif now_s > self._deadline_s:
+        """Read the clock."""
+        if self._cpu_s() > self._deadline_s:
             raise LimitExceeded(f"{CPU_LIMIT_S:g} s of CPU time")
 
     def out_of_memory(self) -> LimitExceeded:

@@ -28,7 +28,7 @@ BRANCHES_LIMIT: Final = 10_000
 
 _BRANCH: Final = re.compile(rb"\b(?:and|or|elseif|break)\b")
 _SCRIPT_BYTES: Final = 512
-_GARBAGE_LIMIT_BYTES: Final = 4 * 1024 * 1024
+_GARBAGE_LIMIT_BYTES: Final = 1024 * 1024
 _SLACK_BYTES: Final = 1024 * 1024
 """Room for what lupa allocates on the way back into Lua."""
 _UNFINISHED: Final = object()

@@ -8,16 +8,20 @@
 
 local host, tick, make_patterns, null, host_functions = ...
 
-local STEP = 250 -- instructions between two calls of the hook
+-- One instruction can take time in proportion to the memory in use, such as a comparison of two long strings. So the
+-- hook runs often, and the more memory a script holds, the more often it has the host read the clock.
+local STEP = 10 -- instructions between two calls of the hook
+local REPORT = 250 -- instructions between two reports to the host, at most
+local REPORT_KILOBYTES = 4096 -- the same for the memory in use, summed over the calls of the hook
 local BYTES_PER_INSTRUCTION = 8
 local NO_MEMORY = "not enough memory"
 local SCRIPT = "@user_script"
 
 local error, next, rawget, select, setmetatable, tonumber, tostring, type, unpack, xpcall =
     error, next, rawget, select, setmetatable, tonumber, tostring, type, unpack, xpcall
-local getinfo, sethook, find, match = debug.getinfo, debug.sethook, string.find, string.match
+local gcinfo, getinfo, sethook, find, match = gcinfo, debug.getinfo, debug.sethook, string.find, string.match
 
-local is_halted, owed, last_line = false, 0, 1
+local is_halted, owed, last_line, kilobytes = false, 0, 1, 0
 
 -- Limits
 
@@ -26,15 +30,21 @@ local function halt()
     error(nil)
 end
 
-local function hook()
-    local spent = STEP + owed
-    owed = 0
+local function report()
+    local spent = owed
+    owed, kilobytes = 0, 0
     if is_halted or not tick(spent) then halt() end
+end
+
+local function hook()
+    owed, kilobytes = owed + STEP, kilobytes + gcinfo()
+    if is_halted or owed > REPORT or kilobytes > REPORT_KILOBYTES then report() end
+    sethook(hook, "", STEP + 1) -- the hook's own instructions count too, and only its return is left
 end
 
 local function charge(instructions)
     if instructions > 0 then owed = owed + instructions end
-    if owed > STEP then hook() end
+    if owed > REPORT then report() end
 end
 
 -- Errors
@@ -205,9 +215,9 @@ function globals.unpack(list, first, last)
 end
 
 function globals.collectgarbage(option)
-    local kilobytes = collectgarbage("count")
-    if option == "count" then return kilobytes end
-    charge(kilobytes * 1024 / BYTES_PER_INSTRUCTION / 8)
+    local used = collectgarbage("count")
+    if option == "count" then return used end
+    charge(used * 1024 / BYTES_PER_INSTRUCTION / 8)
     return collectgarbage()
 end
 
