@@ -7,6 +7,8 @@ idempotent. Operations can rely on the form of their arguments.
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import cycle, repeat
+from operator import call
 from typing import Any, Final
 
 from dynacache.errors import InvalidRequest
@@ -40,6 +42,8 @@ class Parameter:
 def checked(operation: str, parameters: Sequence[Parameter], arguments: Sequence[Any]) -> list[Any]:
     """Return the checked arguments with defaults filled in. Raises InvalidRequest."""
     count = len(arguments)
+    if count == 1 == len(parameters):  # the commonest writes
+        return [parameters[0].check(parameters[0].name, arguments[0])]
     if count > len(parameters):
         raise InvalidRequest(f"{operation} takes at most {len(parameters)} arguments, got {count}")
     values: list[Any] = []
@@ -96,9 +100,7 @@ def groups(*checks: Check) -> Check:
         if len(value) % width:
             raise InvalidRequest(f"{name} has {len(value)} elements, expected a multiple of {width}")
         try:
-            if width == 1:
-                return [checks[0](name, element) for element in value]
-            return [checks[index % width](name, element) for index, element in enumerate(value)]
+            return list(map(call, cycle(checks), repeat(name), value))
         except InvalidRequest as error:
             raise InvalidRequest(f"an element of {error}") from None
 

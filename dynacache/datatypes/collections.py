@@ -21,9 +21,9 @@ from dynacache.datatypes.operations import BITMAP, HASH, HYPERLOGLOG, LIST, SET,
 from dynacache.datatypes.orders import Orders
 from dynacache.errors import InvalidRequest, WrongType
 from dynacache.versioning import kernel
-from dynacache.versioning.actors import ActorIssuer
+from dynacache.versioning.actors import ActorIssuer, Dot
 from dynacache.versioning.attachments import attach_life, join_tags, packed_tags, sliding_ms_of, union_tags
-from dynacache.versioning.cells import Cells
+from dynacache.versioning.cells import Cells, cell_dot
 from dynacache.versioning.collected import Collection, opened
 from dynacache.versioning.collecting import expire, without_hidden
 from dynacache.versioning.collection_writes import (
@@ -70,6 +70,12 @@ class VisibleMembers:
     def cells(self, member: bytes) -> Sequence[MemberCell]:
         found = self._find(member)
         return () if found is None else cells_of(found)
+
+    def dots_of(self, member: bytes) -> tuple[Dot, ...]:
+        found = self._find(member)
+        if found is None:
+            return ()
+        return (cell_dot(found),) if type(found) is bytes else tuple([cell.dot for cell in cells_of(found)])
 
     def _find(self, member: bytes) -> Cells | None:
         name = self.type_code + member

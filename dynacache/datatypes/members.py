@@ -119,6 +119,10 @@ class Members(Protocol):
         """Return a member's cells, newest first. A missing member has none."""
         ...
 
+    def dots_of(self, member: bytes) -> tuple[Dot, ...]:
+        """Return the dots of a member's cells."""
+        ...
+
     def part(self, start: Any, enough: int) -> tuple[dict[bytes, Cells], Any]:
         """Return whole pages of members, with packed cells, until there are ``enough``, and a cursor for the rest.
 
@@ -201,7 +205,7 @@ Operate = Callable[[Members, Sequence[Any], Call], Outcome]
 
 def replaced(members: Members, member: bytes, payload: bytes) -> Change:
     """Return the change that overwrites or adds a member."""
-    return Change(member, payload, tuple([cell.dot for cell in members.cells(member)]))
+    return Change(member, payload, members.dots_of(member))
 
 
 def extended(members: Members, member: bytes, payload: bytes) -> Change:

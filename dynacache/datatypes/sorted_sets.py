@@ -42,6 +42,7 @@ BELOW_MAXIMUM: Final = 2
 """Range flag: exclude the maximum."""
 
 _ONLY_CHANGES: Final = ONLY_PRESENT | ONLY_HIGHER | ONLY_LOWER
+_ADD_FLAGS: Final = flags(ONLY_NEW | _ONLY_CHANGES | COUNT_CHANGED)
 INCREMENT: Final = 0xC1
 """The first byte of an increment cell: msgpack never uses it."""
 _EXACT_INTEGERS: Final = 2.0**53
@@ -50,7 +51,7 @@ _unpack = msgpack.unpackb
 
 def check_flags(name: str, value: Any) -> int:
     """Accept the flags of ``add``, unless they conflict. Raises InvalidRequest."""
-    checked: int = flags(ONLY_NEW | _ONLY_CHANGES | COUNT_CHANGED)(name, value)
+    checked: int = _ADD_FLAGS(name, value)
     if checked & ONLY_NEW and checked & _ONLY_CHANGES:
         raise InvalidRequest("only_new cannot be combined with only_present, only_higher or only_lower")
     if checked & ONLY_HIGHER and checked & ONLY_LOWER:
@@ -77,6 +78,10 @@ BY_MEMBER: Final = Order("member", lambda member, cells: member, lambda member, 
 def add(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Add members or change their scores, and return how many are new."""
     entries, conditions = arguments
+    if not conditions:  # the old scores do not matter
+        scores = dict(zip(entries[1::2], entries[::2], strict=True))
+        changes = [replaced(members, member, _pack_score(score)) for member, score in scores.items()]
+        return Outcome(sum(not change.replaces for change in changes), changes)
     written: dict[bytes, float] = {}
     new = changed = 0
     for score, member in zip(entries[::2], entries[1::2], strict=True):

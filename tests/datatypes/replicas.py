@@ -139,6 +139,9 @@ class Replica:
     def cells(self, member: bytes) -> Sequence[MemberCell]:
         return sorted(self.held.get(member, {}).values(), reverse=True)
 
+    def dots_of(self, member: bytes) -> tuple[Dot, ...]:
+        return tuple(cell.dot for cell in self.cells(member))
+
     def present(self, members: Iterable[bytes]) -> list[bytes]:
         return [member for member in members if member in self.held]
 

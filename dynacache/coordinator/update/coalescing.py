@@ -43,14 +43,6 @@ class _Run:
         self.senders = [(connection, request.rid)]
         self.operands: list[Any] = [request.arguments if request.operation == CALL else request.delta]
 
-    def take(self, connection: ConnectionId, message: Message) -> bool:
-        """Add an unchecked request if it is like the first. Raises ``InvalidRequest`` for its arguments."""
-        if not is_like(message, self.message):
-            return False
-        self.operands.append(operand_of(message))
-        self.senders.append((connection, message[1]))
-        return True
-
     def single(self, place: int) -> Request:
         """Return the request of one write."""
         rid, operand = self.senders[place][1], self.operands[place]
@@ -159,7 +151,10 @@ class Coalescer:
         if type(rid) is not int or (gathering.count == 1 and self.forwarder.earlier_owners(gathering.partition, 0)):
             return False
         run = gathering.runs[-1]
-        if not run.take(connection, message):
+        if is_like(message, run.message):
+            run.operands.append(operand_of(message))
+            run.senders.append((connection, rid))
+        else:
             if only_reads(message):
                 return False
             request, first = self.parse(message, hops)[1], run.request

@@ -23,7 +23,7 @@ from dynacache.wire.messages import (
     VALUE,
 )
 
-_NUMBERS: Final = {operation.name: number for number, operation in OPERATIONS.items()}
+NUMBERS: Final = {operation.name: number for number, operation in OPERATIONS.items()}
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,17 +110,17 @@ def touch(key: bytes, ttl_ms: int) -> Request:
 
 def call_of(key: bytes, name: str, arguments: list[Any], ttl_ms: int = 0, tags: list[bytes] | None = None) -> Request:
     """Return a CALL of an operation of `dynacache.datatypes.operations`."""
-    return [CALL, 0, key, _NUMBERS[name], arguments, 0, 0, ttl_ms, tags]
+    return [CALL, 0, key, NUMBERS[name], arguments, 0, 0, ttl_ms, tags]
 
 
 def call(key: bytes, name: str, *arguments: Any) -> Ask:
     """Run an operation of `dynacache.datatypes.operations`."""
-    return Ask([[CALL, 0, key, _NUMBERS[name], list(arguments), 0, 0]], result)
+    return Ask([[CALL, 0, key, NUMBERS[name], list(arguments), 0, 0]], result)
 
 
 def check(name: str, arguments: list[Any]) -> None:
     """Raise InvalidRequest if an operation would be refused for its arguments."""
-    OPERATIONS[_NUMBERS[name]].check(arguments)
+    OPERATIONS[NUMBERS[name]].check(arguments)
 
 
 def joined(results: list[list[Any]]) -> list[Any]:

@@ -19,6 +19,7 @@ from dynacache.cluster.placement.partitions import key_hash
 from dynacache.coordinator.dispatch.key_order import size_of
 from dynacache.errors import ConnectionLost, DynacacheError, InvalidRequest
 from dynacache.events import Message
+from dynacache.gateway.resp.additions import SHORT_FORMS
 from dynacache.gateway.resp.client import Client
 from dynacache.gateway.resp.commands import dispatch, strings
 from dynacache.gateway.resp.execution import with_fallback
@@ -27,7 +28,7 @@ from dynacache.gateway.resp.parser import ARGUMENT_BYTES, Parser
 from dynacache.gateway.resp.plans import Ask, Deferred, Plan, Request, Script, Sleep, is_script, resume
 from dynacache.gateway.resp.replies import OK, CommandError, Encoded, Rows, encode, encoded_slices, rows_of, translated
 from dynacache.gateway.resp.routing import LARGE_BYTES, MASK, Pins
-from dynacache.gateway.resp.table import COMMANDS
+from dynacache.gateway.resp.table import lookup
 from dynacache.wire.messages import (
     CALL,
     DONE,
@@ -59,12 +60,13 @@ _FIRST_JOB_ID: Final = 1 << 56
 _GET: Final = frozenset((b"GET", b"get"))
 _SET: Final = frozenset((b"SET", b"set"))
 _ADDITIONS: Final = {
-    spelling: COMMANDS[name]
+    spelling: SHORT_FORMS.get(name, (0, None))
     for name in b"INCR INCRBY DECR DECRBY LPUSH RPUSH SADD HSET HINCRBY ZADD ZINCRBY".split()
     for spelling in (name, name.lower())
 }
 _ESCAPED: Final = frozenset(b"\0{")
 """The first bytes of the keys that the default namespace escapes."""
+_EXACT: Final = 1 << 63
 _MEMBER_BYTES: Final = 12
 _SLICES_PER_TURN: Final = 4
 _RETRY_LIMIT: Final = 3
@@ -135,8 +137,8 @@ class Session:
     _early_bytes: int = field(default=0, init=False)
     _read_keys: dict[int, bytes] = field(default_factory=dict, init=False)
     """The keys of the plain reads in flight, by slot."""
-    _additions: dict[int, Ask] = field(default_factory=dict, init=False)
-    """The plain additions in flight, by slot."""
+    _additions: dict[int, tuple[bytes, Sequence[bytes]]] = field(default_factory=dict, init=False)
+    """The keys and words of the plain additions in flight, by slot."""
     _last_write: int = field(default=0, init=False)
     """The slot of the newest command that writes."""
     _next_job_id: int = field(default=_FIRST_JOB_ID, init=False)
@@ -225,7 +227,13 @@ class Session:
                 del read_keys[slot]
                 text = b"$-1\r\n" if self.client.protocol == 2 else b"_\r\n"
             elif slot in self._additions:
-                text = self._finish_addition(self._additions.pop(slot), reply)
+                key, words = self._additions.pop(slot)
+                if type(reply[2]) is int and kind != ERROR and -_EXACT <= reply[2] <= _EXACT:
+                    text = b":%d\r\n" % reply[2]
+                else:
+                    text = encode(self._ask_of(words).outcome((reply,)), self.client.protocol)
+                if self.client.shared.blocked:
+                    self.client.shared.wake(key)
             else:
                 self.is_plain = False
                 self._answer_other(reply)
@@ -305,21 +313,27 @@ class Session:
     def _start_plain(self, commands: Iterable[Sequence[bytes]]) -> int:
         """Start the leading commands that are a plain GET, SET or addition, and return how many there were."""
         requests, head, pins = self.requests, self.client.head, self._pins
-        has_pins = pins.last_until_s > pins.now_s
+        has_pins, pinned = pins.last_until_s > pins.now_s, b""
         first = slot = self._next_slot
         for words in commands:
             count = len(words)
             if count < 2 or not 0 < len(key := words[1]) <= USER_KEY_LIMIT_BYTES:
                 break
-            if words[0] in _ADDITIONS:
-                if not self._start_addition(slot, words):
-                    break
-                slot, has_pins = slot + 1, True
-                continue
             if head:
                 key = head + key
             elif key[0] in _ESCAPED:
                 break
+            if words[0] in _ADDITIONS:
+                request = self._addition(slot, key, words)
+                if request is None:
+                    break
+                requests.append(request)
+                self._additions[slot], self._last_write = (key, words), slot
+                if key != pinned:
+                    pins.add(key)
+                    pinned, has_pins = key, True
+                slot += 1
+                continue
             if has_pins and pins.until_s[key_hash(key) & MASK] > pins.now_s:
                 break
             if count == 2 and words[0] in _GET:
@@ -334,29 +348,24 @@ class Session:
         self._next_slot = slot
         return slot - first
 
-    def _start_addition(self, slot: int, words: Sequence[bytes]) -> bool:
-        """Start a write that is one request and has a short reply, without a job. Return False for any other."""
-        client, command = self.client, _ADDITIONS[words[0]]
-        if client.shared.blocked or (len(words) != command.arity and not len(words) >= -command.arity > 0):
-            return False
+    def _addition(self, slot: int, key: bytes, words: Sequence[bytes]) -> Request | None:
+        """Return the request of a write that is one request and has a short reply, or None for any other."""
+        if self.client.shared.blocked:
+            return None
+        count, translate = _ADDITIONS[words[0]]
         try:
-            ask = command.handler(client, *words[1:])
+            if len(words) == count and translate is not None:
+                return translate(slot, key, words)
+            ask = self._ask_of(words)
         except (CommandError, DynacacheError):
-            return False
+            return None
         if type(ask) is not Ask or len(ask.requests) != 1 or ask.fallback is not None:
-            return False
-        request = ask.requests[0]
-        request[1] = self._last_write = slot
-        self._additions[slot] = ask
-        self._pins.add(request[2])
-        self.requests.append(request)
-        return True
+            return None
+        ask.requests[0][1] = slot
+        return ask.requests[0]
 
-    def _finish_addition(self, ask: Ask, reply: Message) -> bytes:
-        shared = self.client.shared
-        if shared.blocked:
-            shared.wake(ask.requests[0][2])
-        return encode(ask.outcome((reply,)), self.client.protocol)
+    def _ask_of(self, words: Sequence[bytes]) -> Plan:
+        return lookup(words).handler(self.client, *words[1:])
 
     def _start_some(self) -> bool:
         """Start queued commands, up to the first that is not a plain GET or SET. Return whether any started."""

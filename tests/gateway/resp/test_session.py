@@ -6,9 +6,11 @@ import pytest
 
 from dynacache.errors import ConnectionLost, NotEnoughReplicas, OutOfMemory
 from dynacache.gateway.resp import native
+from dynacache.gateway.resp.additions import SHORT_FORMS
 from dynacache.gateway.resp.manual import command_tables
 from dynacache.gateway.resp.routing import PIN_S, Pins
 from dynacache.gateway.resp.session import OUTPUT_LIMIT_BYTES, STRONG_WINDOW, WINDOW
+from dynacache.gateway.resp.table import lookup
 from dynacache.wire.messages import CALL, DELETE, DONE, ERROR, GET, MISS, PAYLOAD_RAW, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.gateway.resp.local import LIMIT_BYTES, Local
@@ -134,3 +136,12 @@ def test_a_long_pipeline_in_a_strong_namespace_starts_a_little_at_a_time(command
     assert len(session.requests) == STRONG_WINDOW
     assert b"\n-" not in local.settle(session, 1_000)
     assert session.is_idle
+
+
+@pytest.mark.parametrize(
+    "command", ["INCR k", "DECR k", "LPUSH k a", "RPUSH k a", "SADD k a", "HSET k f 1", "ZADD k 2 a"]
+)
+def test_the_short_form_of_an_addition_makes_its_handlers_request(command):
+    words, client = command.encode().split(), Local().open().client
+    count, translate = SHORT_FORMS[words[0]]
+    assert (count, [translate(0, b"k", words)]) == (len(words), lookup(words).handler(client, *words[1:]).requests)
