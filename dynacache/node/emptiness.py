@@ -36,7 +36,7 @@ class _Survey:
         self.take(message[3])
 
     def take(self, holds: int) -> None:
-        if holds == _SWEEPING:
+        if holds == _SWEEPING and self.refusal is not None:
             self.count(Overloaded(f"{self.subject} needs an empty namespace; flushed keys are still being removed"))
         else:
             self.count(self.refusal if holds else None)
