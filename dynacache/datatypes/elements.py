@@ -46,14 +46,14 @@ class Elements:
                 found = [name[1:] for name, cells in unpack_page(page).items() if newest_payload(cells) == value]
                 yield from sorted(found, reverse=reverse)
 
-    def _between(self, indexes: slice) -> list[tuple[bytes, Cells]]:
+    def _between(self, indexes: slice) -> Iterator[tuple[bytes, Cells]]:
+        """Decode one page at a time."""
         start, stop, _ = indexes.indices(self.pages.count)
         if start >= stop:
-            return []
-        place = bisect_right(self.pages.first_indexes, start) - 1
-        before = self.pages.first_indexes[place]
-        found: list[tuple[bytes, Cells]] = []
-        while len(found) < stop - before:
-            found += sorted(unpack_page(self.pages.pages[place]).items())
-            place += 1
-        return found[start - before : stop - before]
+            return
+        firsts = self.pages.first_indexes
+        for place in range(bisect_right(firsts, start) - 1, len(self.pages.pages)):
+            if firsts[place] >= stop:
+                return
+            found = sorted(unpack_page(self.pages.pages[place]).items())
+            yield from found[max(start - firsts[place], 0) : stop - firsts[place]]

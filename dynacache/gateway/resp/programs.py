@@ -98,8 +98,7 @@ class Program(Caller):
             return CommandError("ERR This Redis command is not allowed from script")
         if read_only and (WRITE in command.flags or "pubsub" in command.flags):
             return CommandError("ERR Write commands are not allowed from read-only scripts.")
-        reply = self.execute(command, words)
-        return reply.convert(reply.items) if type(reply) is Rows else reply
+        return _whole(self.execute(command, words))
 
     def execute(self, command: Command, words: Sequence[bytes]) -> Any:
         """Return a command's reply or error. One that fails after it has written abandons the program."""
@@ -189,6 +188,13 @@ class Program(Caller):
         is_large = used.work > _SMALL_WORK or used.size_bytes > _SMALL_BYTES
         if is_large and (turn.work > WORK_LIMIT // 4 or turn.size_bytes > self.reply_limit_bytes // 4):
             self.scope.postpone()
+
+
+def _whole(reply: Any) -> Any:
+    """Convert the `Rows` that a reply is, or that it ends with."""
+    if type(reply) is list and reply and type(reply[-1]) is Rows:
+        return [*reply[:-1], _whole(reply[-1])]
+    return reply.convert(reply.items) if type(reply) is Rows else reply
 
 
 def _count(request: Message) -> int:

@@ -4,7 +4,8 @@ import pytest
 
 from dynacache.errors import ConnectionLost, InvalidRequest
 from dynacache.gateway.resp.programs import LANGUAGE, WORK_LIMIT, WRITE_WORK
-from dynacache.wire.messages import BATCH, ERROR, GET, SET, TRANSACT
+from dynacache.types import KeyChange
+from dynacache.wire.messages import BATCH, ERROR, GET, SET, SUBSCRIBE, TRANSACT
 from tests.gateway.resp.local import Local
 
 ABORTED = b"*-1\r\n"
@@ -230,3 +231,11 @@ def test_a_value_that_came_and_expired_aborts_only_an_earlier_watch(local, write
             local.turn(1)
         assert local.ask(early, "MULTI", "EXISTS k", "EXEC").endswith(ABORTED)
         assert local.ask(late, "MULTI", "EXISTS k", "EXEC").endswith(b"*1\r\n:0\r\n")
+
+
+def test_each_of_several_like_writes_has_its_event(local):
+    events, session = [], local.open()
+    local.native([SUBSCRIBE, 1, b""])
+    local.node.observed.key_events.on_event = lambda change, key: events.append(change)
+    local.ask(session, "MULTI", "INCR {t}n", "INCR {t}n", *["RPUSH {t}l a"] * 3, "EXEC", *["LPOP {t}l"] * 5, "GET a")
+    assert events == [KeyChange.SET] * 7 + [KeyChange.DELETE]

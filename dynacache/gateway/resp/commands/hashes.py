@@ -134,4 +134,5 @@ def _hrandfield(client: Caller, key: bytes, count: bytes | None = None, *rest: b
 
 @command("HSCAN", -3, READ, note=ONE_PAGE)
 def _hscan(client: Caller, key: bytes, cursor: bytes, *rest: bytes) -> Plan:
-    return scan_collection(client.key(key), cursor, rest, _everything(client, key).then(_entries), dict.items)
+    everything = _everything(client, key)
+    return scan_collection(client.key(key), cursor, rest, everything, lambda found: _entries(found).items(), 3)

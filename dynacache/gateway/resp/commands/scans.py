@@ -9,16 +9,17 @@ this node remembers. A node that does not know it returns the whole partition, b
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any, Final
 
 from dynacache.cluster.placement.partitions import MAX_PARTITION_COUNT
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import integer, options, syntax_error
 from dynacache.gateway.resp.client import Client
-from dynacache.gateway.resp.commands.bulk import PART_ITEMS, make_room
+from dynacache.gateway.resp.commands.bulk import PART_ITEMS, make_room, slices
 from dynacache.gateway.resp.commands.keys import type_name
 from dynacache.gateway.resp.plans import Ask, Cost, Plan, Script, gather
-from dynacache.gateway.resp.replies import CommandError
+from dynacache.gateway.resp.replies import CommandError, in_rows
 from dynacache.gateway.resp.table import NO_KEYS, READ, Group
 from dynacache.namespaces.names import qualify, split
 from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
@@ -53,24 +54,25 @@ def _options(cursor: bytes, rest: Sequence[bytes], *more: bytes) -> _Options:
     return _Options(int(cursor), given.get(b"MATCH"), min(count, PAGE_LIMIT_COUNT), given.get(b"TYPE"))
 
 
-def scan_collection(
-    key: bytes, cursor: bytes, rest: Sequence[bytes], everything: Ask, rows: Callable[[Any], Iterable[Sequence[bytes]]]
-) -> Plan:
-    """Answer ``HSCAN``, ``SSCAN`` or ``ZSCAN`` from a read of the whole collection."""
+_Rows = Callable[[list[Any]], Iterable[Sequence[bytes]]]
+"""Turns any slice of a read's result into rows, each of which begins with a name."""
+
+
+def scan_collection(key: bytes, cursor: bytes, rest: Sequence[bytes], everything: Ask, rows: _Rows, width: int) -> Plan:
+    """Answer ``HSCAN``, ``SSCAN`` or ``ZSCAN`` from a read of the whole collection, with ``width`` items per row."""
     pattern = _options(cursor, rest).pattern
     if pattern is None or pattern == b"*":
-        return everything.then(lambda found: [b"0", [part for row in rows(found) for part in row]])
-    return _matching(key, pattern, everything, rows)
+        flat = in_rows(lambda found: [part for row in rows(found) for part in row], width)
+        return everything.then(lambda found: [b"0", flat(found)])
+    return _matching(key, pattern, everything, rows, width)
 
 
-def _matching(
-    key: bytes, pattern: bytes, everything: Ask, rows: Callable[[Any], Iterable[Sequence[bytes]]]
-) -> Script[list[Any]]:
+def _matching(key: bytes, pattern: bytes, everything: Ask, rows: _Rows, width: int) -> Script[list[Any]]:
     matches: Callable[[bytes], object] = compile_pattern(pattern) if pattern else lambda name: not name
     yield from make_room([key])
     kept: list[bytes] = []
     work, cost = 0.0, match_cost(pattern or b"*")
-    for row in rows((yield everything)):
+    for row in chain.from_iterable(map(rows, map(list, slices((yield everything), width)))):
         work += 1 + cost * len(row[0])
         if work > PART_ITEMS:
             yield Cost(items=int(work))

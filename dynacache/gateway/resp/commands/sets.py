@@ -150,4 +150,5 @@ def _sintercard(client: Caller, *arguments: bytes) -> Plan:
 
 @command("SSCAN", -3, READ, note=ONE_PAGE)
 def _sscan(client: Caller, key: bytes, cursor: bytes, *rest: bytes) -> Plan:
-    return scan_collection(client.key(key), cursor, rest, native.call(client.key(key), "set.members").then(_shown), zip)
+    everything = native.call(client.key(key), "set.members")
+    return scan_collection(client.key(key), cursor, rest, everything, lambda members: zip(_shown(members)), 1)

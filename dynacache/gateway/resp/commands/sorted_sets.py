@@ -205,4 +205,4 @@ def _zscan(client: Caller, key: bytes, cursor: bytes, *rest: bytes) -> Plan:
     def rows(entries: Scored) -> list[tuple[bytes, bytes]]:
         return [(member_bytes(member), score_text(score)) for member, score in entries]
 
-    return scan_collection(client.key(key), cursor, rest, _everything(client, key), rows)
+    return scan_collection(client.key(key), cursor, rest, _everything(client, key), rows, 1)
