@@ -6,6 +6,9 @@ the witness logs the change before it acknowledges (``coordinator.push.change_lo
 drops the entry. So an entry is current as of the earliest of its witnesses' last answered polls, or as of its own
 read if that is later, and it is served until ``max_staleness`` after that moment.
 
+The first owner alone cannot be the witness. Writes are acknowledged without it when it is slow or cut off, and the
+notice that it lags may not reach it while it still answers polls.
+
 All times are when this client sent a request, on its own clock, so neither delays nor clock skew can stretch the bound.
 Changes that arrive during a read also apply to its result.
 

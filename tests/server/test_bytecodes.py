@@ -13,15 +13,15 @@ SLACK = 1.15
 VALUE = b"v" * 512
 KEYS = [f"many:{number}" for number in range(100)]
 OPERATIONS = {  # the bytecodes of the client and all three nodes together, on Python 3.11
-    "get": (2_583, lambda cache: cache.get("key")),
-    "get, miss": (2_994, lambda cache: cache.get("absent")),
+    "get": (2_557, lambda cache: cache.get("key")),
+    "get, miss": (2_981, lambda cache: cache.get("absent")),
     "set": (8_655, lambda cache: cache.set("key", VALUE)),
-    "get_many of 100": (46_862, lambda cache: cache.get_many(KEYS)),
-    "set_many of 100": (213_760, lambda cache: cache.set_many(dict.fromkeys(KEYS, VALUE))),
+    "get_many of 100": (39_959, lambda cache: cache.get_many(KEYS)),
+    "set_many of 100": (196_047, lambda cache: cache.set_many(dict.fromkeys(KEYS, VALUE))),
     "delete": (13_052, lambda cache: cache.delete("deleted")),
-    "increment": (11_830, lambda cache: cache.increment("count")),
-    "hash set": (18_528, lambda cache: cache.hash("hash").set("field0", VALUE)),
-    "hash get_all": (5_805, lambda cache: cache.hash("hash").get_all()),
+    "increment": (11_752, lambda cache: cache.increment("count")),
+    "hash set": (18_485, lambda cache: cache.hash("hash").set("field0", VALUE)),
+    "hash get_all": (5_709, lambda cache: cache.hash("hash").get_all()),
     "sorted set increment": (18_112, lambda cache: cache.sorted_set("scores").increment("member")),
 }
 
