@@ -48,7 +48,7 @@ class Watches:
     expired: dict[bytes, bytes] = field(default_factory=dict)
     """The version of each while it has no record. The store's expirer updates it."""
     counted: OrderedDict[bytes, int] = field(default_factory=OrderedDict)
-    """The HyperLogLogs that were counted lately, with a digest of their cells at that time."""
+    """The HyperLogLogs that were counted lately, with the timestamp of their last change before that."""
 
     def watch(self, update: Update, operations: Operations) -> bytes:
         """Return the version of a key that has been read."""
@@ -81,14 +81,14 @@ class Watches:
         """Decide whether a call that reads counts. ``counted`` collects what `count` is given at the commit."""
         request = update.request
         if request.call == _COUNT and update.found:
-            counted[request.key] = self._inspect(update, _digest, (), operations)
+            counted[request.key] = self._inspect(update, _last_change, (), operations)
             if counted[request.key] != self.counted.get(request.key):
                 self._renew(update)
 
     def count(self, counted: dict[bytes, int]) -> None:
         """Remember the HyperLogLogs that a transaction has counted."""
-        for key, digest in counted.items():
-            self.counted[key] = digest
+        for key, time in counted.items():
+            self.counted[key] = time
             self.counted.move_to_end(key)
             if len(self.counted) > _LIMIT_COUNT:
                 self.counted.popitem(last=False)
@@ -140,9 +140,8 @@ class Watches:
         return inspect(update.held, request.key, type_code, operate, arguments, call, operations.local.orders)
 
 
-def _digest(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return a number that changes whenever a member is written."""
-    return Outcome(hash(tuple([cell.dot for _, cells in members.items() for cell in cells])))
+def _last_change(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
+    return Outcome(max([cells[0].time for _, cells in members.items()], default=0))
 
 
 def _restates(operate: Operate, members: Members, arguments: Sequence[Any], call: Call) -> Outcome:

@@ -47,6 +47,7 @@ class RespService:
         self._listener = RespListener(loop, socket, self._shared)
         self._subscriptions: Subscriptions | None = None
         server.is_pinned = self._shared.is_pinned
+        server.unrepeated = self._shared.clients  # a session never sends a SET twice
         server.log.write(Note("resp.listening", {"url": f"redis://{format_address(*self.address)}"}))
 
     async def run(self) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
+from operator import itemgetter
 from typing import Any, Final
 
 from dynacache.cluster.placement.partitions import key_hash
@@ -66,6 +67,7 @@ _ADDITIONS: Final = {
 }
 _ESCAPED: Final = frozenset(b"\0{")
 """The first bytes of the keys that the default namespace escapes."""
+_ID: Final = itemgetter(1)
 _EXACT: Final = 1 << 63
 _MEMBER_BYTES: Final = 12
 _SLICES_PER_TURN: Final = 4
@@ -216,7 +218,7 @@ class Session:
     def answer(self, replies: list[Message]) -> None:
         """Take native replies. Unless the session `is_plain` afterwards, `advance` it."""
         output, early, read_keys = self.output, self._early, self._read_keys
-        for reply in replies:
+        for reply in sorted(replies, key=_ID) if len(replies) > 1 else replies:  # they come grouped by node
             kind, slot = reply[0], reply[1]
             if kind == VALUE and slot in read_keys and reply[2] == PAYLOAD_RAW:
                 del read_keys[slot]

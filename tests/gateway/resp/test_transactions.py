@@ -235,7 +235,9 @@ def test_a_value_that_came_and_expired_aborts_only_an_earlier_watch(local, write
 
 def test_each_of_several_like_writes_has_its_event(local):
     events, session = [], local.open()
+    node = local.node
+    node.catalogue.merge(*node.namespaces.change("", {"key_events": True}, None, node.turn.timestamp()))
     local.native([SUBSCRIBE, 1, b""])
-    local.node.observed.key_events.on_event = lambda change, key: events.append(change)
+    node.observed.key_events.on_event = lambda change, key: events.append(change)
     local.ask(session, "MULTI", "INCR {t}n", "INCR {t}n", *["RPUSH {t}l a"] * 3, "EXEC", *["LPOP {t}l"] * 5, "GET a")
     assert events == [KeyChange.SET] * 7 + [KeyChange.DELETE]
