@@ -91,7 +91,9 @@ class Cleanup:
             return store.now_ms
         if len(store.index.pending) > SETTLED_PER_SLICE or store.needs_cleaning or self._purges.running:
             return store.now_ms
-        if store.trees.has_work or (groups.routed and (groups.is_moving or self._above_share() is not None)):
+        if store.trees.has_work or store.key_orders.dropped:
+            return store.now_ms
+        if groups.routed and (groups.is_moving or self._above_share() is not None):
             return store.now_ms
         instants = (store.wheel.next_due_ms(), store.reaper.next_ms, self._invalidation.next_sweep_ms())
         return min((instant for instant in instants if instant is not None), default=None)

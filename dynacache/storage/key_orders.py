@@ -23,14 +23,17 @@ from dynacache.storage.walks import advance
 SMALL_COUNT = 2_048
 """Keys of a partition up to which no order is kept."""
 
-RUN_COUNT = 2_048
-"""Keys that one call adds to an order or sorts: a few milliseconds. A block has up to four times as many bytes."""
+RUN_COUNT = 1_024
+"""Keys that one call adds to an order or sorts: a few milliseconds. A block has up to eight times as many bytes."""
 
 ORDERS_LIMIT_COUNT: Final = 16
 """Orders kept at a time, each with a copy of its keys; one more takes the place of the one unused for longest."""
 
 IDLE_MS: Final = 30_000
 """An order that nobody has asked for so long is let go."""
+
+FREED_COUNT: Final = 512
+"""Blocks that one call of ``tend`` frees."""
 
 _AWAITED_MS: Final = 1_000
 """So long after it was asked for, an order that has not been read yet keeps its place."""
@@ -59,7 +62,7 @@ class _Order:
         """Add a key; return the work done."""
         at = bisect_right(self.bounds, key)
         self.blocks[at] += _pack(key)
-        if len(self.blocks[at]) <= 4 * RUN_COUNT:
+        if len(self.blocks[at]) <= 8 * RUN_COUNT:
             return 1
         keys = self._sorted(at)
         parts = [part for part in (keys[: len(keys) >> 1], keys[len(keys) >> 1 :]) if part]
@@ -80,7 +83,7 @@ class _Order:
 
     def _sorted(self, at: int) -> list[bytes]:
         """Return a block's keys. One that went and came again was added twice."""
-        unpacker = msgpack.Unpacker(read_size=4 * RUN_COUNT)
+        unpacker = msgpack.Unpacker(read_size=8 * RUN_COUNT)
         unpacker.feed(self.blocks[at])
         return sorted(set(unpacker))
 
@@ -92,6 +95,9 @@ class KeyOrders:
     _live: Table
     kept: dict[int, _Order] = field(default_factory=dict)
     """By partition, the one unused for longest first."""
+
+    dropped: list[_Order] = field(default_factory=list)
+    """Orders that are being freed."""
 
     def behind(self, partition: int, prefix: bytes, after: bytes, now_ms: int) -> tuple[Iterator[bytes], int] | None:
         """Return those of a partition's keys that have a prefix and follow ``after``, in order, perhaps among some
@@ -111,7 +117,7 @@ class KeyOrders:
         self.kept[partition], order.asked_ms = order, now_ms
         if order.unread is None:
             order.was_read = True
-            return _behind(order.since, prefix, after), RUN_COUNT >> 2
+            return _behind(order.since, prefix, after), RUN_COUNT >> 1
         order.build()
         return None
 
@@ -121,13 +127,16 @@ class KeyOrders:
         order.add(key)
         order.room -= 1
         if order.room < 0:
-            del self.kept[partition]
+            self.dropped.append(self.kept.pop(partition))
 
     def tend(self, now_ms: int) -> None:
         """Let go of what nobody scans any more, a little at a time."""
+        if self.dropped:
+            del self.dropped[-1].blocks[-FREED_COUNT:], self.dropped[-1].bounds[-FREED_COUNT:]
+            self.dropped = [order for order in self.dropped if order.blocks]
         for partition, order in self.kept.items():
             if now_ms - order.asked_ms >= IDLE_MS:
-                del self.kept[partition]
+                self.dropped.append(self.kept.pop(partition))
                 return
 
     def _begin(self, partition: int, now_ms: int) -> None:
@@ -140,7 +149,7 @@ class KeyOrders:
             spare = [each for each, old in self.kept.items() if old.was_read or now_ms - old.asked_ms >= _AWAITED_MS]
             if not spare:
                 return
-            del self.kept[spare[0]]
+            self.dropped.append(self.kept.pop(spare[0]))
         unread = self._live.batches(partition, min(RUN_COUNT, BATCH_COUNT))
         self.kept[partition] = _Order(unread, self._live.shards[partition].count, now_ms)
 

@@ -71,7 +71,7 @@ def test_no_call_handles_more_keys_because_the_partition_is_large(monkeypatch: p
     assert unpacked[-1] < 64
     for key in MANY:
         orders.arrived(0, key + b"+")
-    assert max(map(len, orders.kept[0].blocks)) <= 4 * 32
+    assert max(map(len, orders.kept[0].blocks)) <= 8 * 32
 
 
 def test_more_scans_than_orders_all_get_their_turn() -> None:
@@ -82,13 +82,19 @@ def test_more_scans_than_orders_all_get_their_turn() -> None:
     assert waiting == []
 
 
-def test_an_order_goes_when_nobody_asks() -> None:
+def test_an_order_goes_in_steps_when_nobody_asks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(key_orders, "FREED_COUNT", 1)
     orders = KeyOrders(many())
     ordered(orders)
     orders.tend(IDLE_MS - 1)
     assert list(orders.kept) == [0]
     orders.tend(IDLE_MS)
     assert not orders.kept
+    (order,) = orders.dropped
+    for left in range(len(order.blocks), 0, -1):
+        assert len(order.blocks) == left
+        orders.tend(IDLE_MS)
+    assert not orders.dropped
 
 
 def test_an_order_goes_before_it_is_more_than_twice_as_large_as_it_began() -> None:
