@@ -253,9 +253,9 @@ class StateLoader:
             target, _, key = name.partition(b"\0")
             by_key = counted is None
             if by_key and not self.stored.damaged:  # as before the restart, it stands for what the store has
-                if (held := hints.stored(partition, key)) is None:
+                if hints.stored(partition, key) is None:
                     continue
-                record = packed.wire(held)
+                record = b""
             self.left_out += namespace_of(key) in unsaved or not hints.add(
                 target.decode(),
                 partition,

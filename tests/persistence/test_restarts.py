@@ -117,6 +117,22 @@ def test_an_owners_hints_hold_only_keys_after_a_restart_too():
     assert node(cluster, name).hints.total_bytes == size_bytes
 
 
+def test_a_hint_without_a_copy_gets_none_when_its_key_has_become_a_collection():
+    cluster = start("always")
+    cache = cluster.client()
+    cluster.fault("crash", node="n3")
+    cache.delete("k")
+    cluster.advance(3)
+    size_bytes, name = max((node(cluster, name).hints.total_bytes, name) for name in ("n1", "n2"))
+    cluster.fault("crash", node=name, down_s=3.0)
+    cluster.advance(1)
+    cache.set_of("k").add("a", level="one")
+    cluster.advance(8)
+    cluster.fault("crash", node=name, down_s=1.0)
+    cluster.advance(3)
+    assert node(cluster, name).hints.total_bytes == size_bytes > 0
+
+
 def test_one_failed_disk_fails_no_write_and_counts_for_none():
     cluster = start("always")
     cache = cluster.client()

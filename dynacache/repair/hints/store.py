@@ -105,7 +105,7 @@ class HintStore:
         """Merge a record, ``age_ms`` old, into the hint for ``target``. Return False if there is no room.
 
         A record created here already includes what ``find`` returned, so it replaces the hint. ``by_key`` allows a hint
-        without a copy, if the store's record includes this one.
+        without a copy, if the store's record includes this one or this one is empty.
         """
         known = self.get(target, key)
         try:
@@ -130,7 +130,7 @@ class HintStore:
         if not by_key:
             self._copy(hint, merged)
         self._account(target, key, grown)
-        if record[0] & packed.OWN_BASE and len(self._by_target) > 1:
+        if record and record[0] & packed.OWN_BASE and len(self._by_target) > 1:
             self._disown(key, target)
         if self.on_merge is not None and not by_key:
             before = None if known is None or known.by_key else known.record
@@ -334,6 +334,8 @@ class HintStore:
 
     def _is_stored(self, partition: int, key: bytes, record: bytes) -> bool:
         """A change to a collection keeps its copy, which is much smaller than the collection."""
+        if not record:
+            return True
         held = None if packed.is_collected(record) else self.stored(partition, key)
         return held is not None and packed.merge(held, record) is held
 
