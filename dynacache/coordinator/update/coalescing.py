@@ -197,7 +197,8 @@ class _Coalesced(Combining):
         answers: list[tuple[ConnectionId, Message]] = []
         failures: list[tuple[ConnectionId, int, DynacacheError]] = []
         for run in self.gathering.runs:
-            results = self.together(run.request, run.operands) if len(run.senders) > 1 else None
+            is_run = len(run.senders) > 1 and not site.key_events.subscriptions  # each event then has its own version
+            results = self.together(run.request, run.operands) if is_run else None
             if results is not None:
                 kind = RESULT if run.request.operation == CALL else NUMBER
                 answers += [
