@@ -1,4 +1,4 @@
-# Recipes for people and for CI. CI runs `just check check-slow`, with 150 simulator seeds.
+# Recipes for people and for CI. CI runs `just check check-slow check-compiled`, with 150 simulator seeds.
 # A `just` installed in a virtual environment (from PyPI as rust-just) uses the Python beside it.
 
 beside := parent_directory(just_executable()) / "python"
@@ -89,12 +89,12 @@ check: fmt-check lint types test
 # Docs, fuzzing, the simulator, and the slow and service-backed tests.
 check-slow: docs-and-fuzz sim test-slow
 
-# Build a wheel with the experimental compiled node in dist/. Needs a C compiler.
+# Build a wheel with the compiled node in dist/. Needs a C compiler.
 wheel:
     rm -f dist/dynacache-*.whl
     DYNACACHE_COMPILE=1 {{python}} -m hatchling build --target wheel
 
-# Run the process and differential tests on the compiled node, and compare its simulator traces with pure Python's.
+# Test the compiled node, and compare its simulator traces with pure Python's.
 check-compiled: wheel
     PYTHON={{python}} .ci/compiled dist/dynacache-*.whl
 
