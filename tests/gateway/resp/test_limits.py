@@ -147,7 +147,7 @@ def test_a_small_command_cannot_build_much(local, session, command):
         peak_bytes = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert (b"-ERR" in output or b"-EXECABORT" in output, session.is_idle) == (True, True)
+    assert (b"-ERR" in output, session.is_idle) == (True, True)
     assert peak_bytes < 10 * LIMIT_BYTES
     assert local.ask(session, "STRLEN far") == b":%d\r\n" % 2**24
 

@@ -165,7 +165,6 @@ def test_only_a_transaction_that_reads_is_repeated_when_its_coordinator_dies(loc
     assert local.settle(session).startswith(b"*2" if is_repeated else b"-UNCERTAIN")
 
 
-@pytest.mark.parametrize("watch", ["PING", "WATCH {t}l"])
 @pytest.mark.parametrize(
     "commands",
     [
@@ -176,12 +175,14 @@ def test_only_a_transaction_that_reads_is_repeated_when_its_coordinator_dies(loc
     ],
     ids=["one command", "members", "operations", "keys"],
 )
-def test_a_transaction_that_is_too_large_is_refused_whole(watch, commands):
+def test_a_transaction_that_is_too_large_runs_in_order_unless_it_watches(commands):
     local = Local(value_limit_bytes=2**22)
-    output = local.ask(session := local.open(), watch, "MULTI", *commands(), "EXEC")
+    output = local.ask(session := local.open(), "WATCH {t}l", "MULTI", *commands(), "EXEC")
     assert output.splitlines()[-1].startswith(b"-EXECABORT")
     assert output.endswith(b"split it\r\n")
     assert local.ask(session, "DBSIZE") == b":0\r\n"
+    assert b"\n-" not in local.ask(session, "MULTI", *commands(), "EXEC")
+    assert local.ask(session, "EXISTS {t}l {t}19999") == b":1\r\n"
 
 
 @pytest.mark.parametrize("watch", ["PING", "WATCH k"])

@@ -1,8 +1,9 @@
 """``MULTI``, ``EXEC`` and ``WATCH``.
 
-If the keys of the commands and the watched keys share a partition, ``EXEC`` is one transaction at their coordinator,
-which refuses one that is too large. Otherwise the commands run in order, without isolation. ``WATCH`` is then honored
-only for reads, by comparing the versions afterwards; with a write, ``EXEC`` fails and runs nothing.
+If the keys of the commands and the watched keys share a partition, ``EXEC`` is one transaction at their coordinator.
+Otherwise, or if it is too large, the commands run in order, without isolation: redis-py wraps even a bulk load in
+``MULTI``. ``WATCH`` is then honored only for reads, by comparing the versions afterwards; with a write, ``EXEC`` fails
+and runs nothing.
 """
 
 from collections.abc import Iterator, Sequence
@@ -39,7 +40,6 @@ _ROUND_COUNT: Final = 1_024
 _PAUSE_BYTES: Final = 256 * 1024
 _SHORT_BYTES: Final = 128
 _WATCH_LIMIT_COUNT: Final = BATCH_LIMIT_COUNT
-_DISCARDED: Final = "EXECABORT Transaction discarded because of:"
 _SEE: Final = "See [Transactions](../guides/redis.md#transactions)."
 
 
@@ -127,13 +127,15 @@ def _exec(client: Client) -> Script[Any]:
         declared = [] if keys is None else list(dict.fromkeys([*watched, *keys]))
         if keys is None:
             obstacle = "it cannot have a command on the whole database"
+        elif len(commands) * WRITE_WORK // 2 + len(declared) * REQUEST_WORK > WORK_LIMIT:  # not worth sending
+            obstacle = TOO_LARGE
         elif fits_transaction(client, declared) and (watched or not _is_one_read(commands, keys)):
             try:
                 return (yield from _run_isolated(client, commands, declared, watched))
             except CommandError as error:
                 if isinstance(error.cause, TransactionTooLarge):
-                    raise CommandError(f"{_DISCARDED} {error.cause}") from None
-                if not isinstance(error.cause, CrossPartition):
+                    obstacle = str(error.cause)
+                elif not isinstance(error.cause, CrossPartition):
                     raise
         if watched:
             return (yield from _run_watched(client, commands, watched, has_transactions, obstacle))
@@ -170,8 +172,6 @@ def _run_isolated(
     client: Client, commands: Sequence[Queued], keys: list[bytes], watched: dict[bytes, Any]
 ) -> Script[Any]:
     """Run the commands as one transaction. Those about the connection or the node run afterwards."""
-    if len(commands) * WRITE_WORK // 2 + len(keys) * REQUEST_WORK > WORK_LIMIT:  # too large to be worth sending
-        raise CommandError(f"{_DISCARDED} {TOO_LARGE}")
     replies: dict[int, Any] = {}
     sent: dict[int, Sequence[bytes]] = {}
     for at, (queued, words) in enumerate(commands):
@@ -185,7 +185,7 @@ def _run_isolated(
     if outcome is None:
         return NULL_ARRAY
     if type(outcome) is str:
-        raise CommandError(f"{_DISCARDED} {outcome}")
+        raise CommandError(f"EXECABORT Transaction discarded because of: {outcome}")
     replies |= zip(sent, map(Encoded, outcome), strict=True)
     local = [at for at, (queued, _) in enumerate(commands) if at not in replies or queued.name == "SELECT"]
     replies |= zip(local, (yield from _run_in_order(client, [commands[at] for at in local])), strict=True)
