@@ -15,7 +15,7 @@ from dynacache.bench.options import BenchOptions
 from dynacache.bench.report import Record, Target, describe, log, table, with_targets
 from dynacache.cli.output import Result
 from dynacache.client.io.blocking.client import Client
-from dynacache.harness.checker import acknowledged_keys, judge
+from dynacache.harness.checker import acknowledged_keys, check_writes
 from dynacache.harness.journal import Journal, stamp
 from dynacache.harness.local_cluster import LocalCluster, running_cluster
 from dynacache.harness.processes import StartFailed, wait_until
@@ -212,7 +212,7 @@ class _Trial:
             raise StartFailed(f"the workload failed: {'; '.join(crashes) or 'a request never finished'}")
         journals = [*self.workload.journals, self.filled]
         log("reading back every key at quorum")
-        verdict = judge(journals, shape.keys, read_back(self.client, shape.keys, acknowledged_keys(journals)))
+        verdict = check_writes(journals, shape.keys, read_back(self.client, shape.keys, acknowledged_keys(journals)))
         wrong = verdict.foreign_values + counts.wrong_values
         common = [
             Target("failed requests", counts.failed + counts.unknown, 0),

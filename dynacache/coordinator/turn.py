@@ -19,7 +19,7 @@ from dynacache.events import ConnectionId, Effects, Note, Received
 from dynacache.versioning.hybrid_clock import HybridClock
 from dynacache.wire.messages import ERROR, VALUE_LIMIT_BYTES
 
-NOBODY: Final = 0
+NO_CLIENT: Final = 0
 """The connection id of background work. Replies to it are discarded."""
 
 

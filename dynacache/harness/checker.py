@@ -57,7 +57,7 @@ def acknowledged_keys(journals: Sequence[Journal]) -> list[int]:
     return sorted(position for position, writes in _by_key(journals).items() if any(w.acknowledged for w in writes))
 
 
-def judge(journals: Sequence[Journal], keys: Sequence[bytes], readings: Mapping[int, Reading]) -> Verdict:
+def check_writes(journals: Sequence[Journal], keys: Sequence[bytes], readings: Mapping[int, Reading]) -> Verdict:
     """Compare what was acknowledged with what was read; `readings` is by position in `keys`.
 
     A key with an acknowledged write that was not read at all counts as unreadable.

@@ -140,7 +140,7 @@ class ClockWatch:
             self.trust = Trust.UNSURE
             self._unsure_until_s = now.monotonic_s + _UNSURE_LIMIT_S
 
-    def judge(self, now: Instant, linked: Sequence[NodeId]) -> Trust:
+    def assess(self, now: Instant, linked: Sequence[NodeId]) -> Trust:
         """Update and return the verdict. ``linked`` are the connected peers."""
         differences = self.differences_ms(now, linked)
         wrong = len(self.skewed(differences))

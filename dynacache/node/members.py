@@ -23,7 +23,7 @@ from dynacache.cluster.swim import effects as swim_effects
 from dynacache.cluster.swim.core import Swim
 from dynacache.cluster.swim.state import Member, NodeState
 from dynacache.coordinator.cluster_view import ClusterView
-from dynacache.coordinator.turn import NOBODY, Turn
+from dynacache.coordinator.turn import NO_CLIENT, Turn
 from dynacache.errors import AddressInUse, DynacacheError
 from dynacache.events import Address, Connect, ConnectionId, Disconnect, Effects, Halt, Message, Note
 from dynacache.node.cluster_version import PeerVersions
@@ -142,7 +142,7 @@ class Members:
         reply = self.bootstrap.handle_request(now.monotonic_s, message)
         self.turn.effects.send(connection, (BIRTH, reply))
         if (table := self.bootstrap.table_in(message)) is not None:
-            self.merge_table(table, NOBODY)
+            self.merge_table(table, NO_CLIENT)
 
     def handle_stream(self, connection: ConnectionId, sender: NodeId, payload: object, now: Instant) -> None:
         """Pass a TCP membership message to SWIM."""

@@ -82,7 +82,7 @@ class Quarantine:
         if jumped:
             self.turn.note("clock.moved", "warning", wall_ms=now.wall_ms)
         if jumped or abs(self.watch.offset_ms - before) > _LOOKED_AT_MS:
-            self._judge(now)
+            self._assess(now)
         return jumped
 
     def tick(self, now: Instant) -> None:
@@ -93,7 +93,7 @@ class Quarantine:
         for node_id, sequence in questions:
             self.turn.effects.send(self.links.link(node_id).connection, (CLOCK, sequence))
         if questions or self.watch.trust is not Trust.SAFE:
-            self._judge(now)
+            self._assess(now)
         if self._cleansed is not None and self.watch.trust is Trust.SAFE:
             self._cleanse(now)
 
@@ -111,7 +111,7 @@ class Quarantine:
         if type(sequence) is not int or type(wall_ms) is not int:
             raise TypeError("a peer's time must be an integer")
         self.watch.answered(node_id, sequence, wall_ms, now)
-        self._judge(now)
+        self._assess(now)
 
     def report(self) -> dict[str, object]:
         """Return the verdict on this clock, and how many ms each peer's clock is ahead of it."""
@@ -127,12 +127,12 @@ class Quarantine:
     def _linked(self) -> list[NodeId]:
         return sorted(link.node_id for link in self.links.by_node.values() if link.connection)
 
-    def _judge(self, now: Instant) -> None:
+    def _assess(self, now: Instant) -> None:
         linked = self._linked()
         before = self.watch.trust
         if before is Trust.UNSAFE and not linked and self.is_only_member():  # no peer is left to confirm the clock
             self.watch.trust = Trust.UNSURE
-        trust = self.watch.judge(now, linked)
+        trust = self.watch.assess(now, linked)
         agreed_ms = self.watch.agreed_ms(now, linked)
         if agreed_ms is not None and (trust is Trust.UNSAFE or (trust is Trust.SAFE and self.watch.doubtful)):
             self.watch.doubtful = False

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.harness.checker import Reading, Verdict, acknowledged_keys, judge
+from dynacache.harness.checker import Reading, Verdict, acknowledged_keys, check_writes
 from dynacache.harness.journal import Journal, Stamp
 
 KEYS = [b"k", b"other"]
@@ -29,7 +29,7 @@ def journals_of(*writes: tuple[int, float, float]) -> list[Journal]:
 
 def verdict(journals: list[Journal], *shown: tuple[int, int], **reading: Any) -> Verdict:
     stamps = tuple(Stamp(b"k", writer, sequence) for writer, sequence in shown)
-    return judge(journals, KEYS, {0: attrs.evolve(Reading(stamps), **reading)})
+    return check_writes(journals, KEYS, {0: attrs.evolve(Reading(stamps), **reading)})
 
 
 def test_the_last_write_readable_is_no_loss() -> None:
@@ -61,13 +61,13 @@ def test_a_sibling_keeps_what_the_winner_hides() -> None:
     "reading", [Reading(error="TimedOut: late"), Reading(error="a miss (unknown)"), Reading(foreign=True)]
 )
 def test_nothing_readable_loses_everything_acknowledged(reading: Reading) -> None:
-    found = judge(journals_of((0, 1, 2), (1, 3, 4), (2, 5, UNKNOWN)), KEYS, {0: reading})
+    found = check_writes(journals_of((0, 1, 2), (1, 3, 4), (2, 5, UNKNOWN)), KEYS, {0: reading})
     assert (found.acknowledged_writes, found.lost_acknowledged_writes) == (2, 2)
     assert found.foreign_values == reading.foreign
 
 
 def test_a_key_that_was_never_read_is_lost() -> None:
-    assert judge(journals_of((0, 1, 2)), KEYS, {}).lost_acknowledged_writes == 1
+    assert check_writes(journals_of((0, 1, 2)), KEYS, {}).lost_acknowledged_writes == 1
 
 
 def test_a_write_of_unknown_fate_may_stand_for_what_came_before_and_after() -> None:
@@ -95,7 +95,7 @@ def test_eviction_is_no_loss() -> None:
 
 @pytest.mark.parametrize("stamp", [Stamp(b"other", 0, 0), Stamp(b"k", 9, 0), Stamp(b"k", 0, 7)])
 def test_a_value_from_elsewhere_is_foreign_and_keeps_nothing(stamp: Stamp) -> None:
-    found = judge(journals_of((0, 1, 2)), KEYS, {0: Reading((stamp,))})
+    found = check_writes(journals_of((0, 1, 2)), KEYS, {0: Reading((stamp,))})
     assert (found.foreign_values, found.lost_acknowledged_writes) == (1, 1)
 
 

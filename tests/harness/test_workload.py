@@ -7,7 +7,7 @@ import attrs
 import pytest
 
 from dynacache.errors import NotEnoughReplicas, TimedOut
-from dynacache.harness.checker import Reading, judge
+from dynacache.harness.checker import Reading, check_writes
 from dynacache.harness.journal import read_stamp
 from dynacache.harness.workload import Counts, Shape, Worker, Workload
 from tests.cli.fakes import FakeClient
@@ -156,7 +156,7 @@ def test_threads_end_and_their_counts_add_up() -> None:
         number: Reading(tuple(found for found in [read_stamp(client.values.get(key))] if found))
         for number, key in enumerate(KEYS)
     }
-    assert judge(workload.journals, KEYS, readings).lost_acknowledged_writes == 0
+    assert check_writes(workload.journals, KEYS, readings).lost_acknowledged_writes == 0
 
 
 def test_no_requests_is_full_availability() -> None:

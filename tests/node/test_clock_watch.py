@@ -28,7 +28,7 @@ def _round(
     for node_id, sequence in watch.questions(_at(now_s, own_ms), peers):
         shown_ms = int(WALL_MS + (now_s + trip_s / 2) * 1000 + ahead_ms[node_id])
         watch.answered(node_id, sequence, shown_ms, _at(now_s + trip_s, own_ms))
-    return watch.judge(_at(now_s + trip_s, own_ms), peers)
+    return watch.assess(_at(now_s + trip_s, own_ms), peers)
 
 
 def test_a_clock_that_agrees_is_safe() -> None:
@@ -68,7 +68,7 @@ def test_a_local_jump_is_noticed_at_once_and_discards_old_samples() -> None:
     _round(watch, 1, {"a": 0.0, "b": 0.0})
     assert watch.moved(_at(1.5, 3_600_000))
     assert watch.trust is Trust.UNSURE
-    assert watch.judge(_at(1.5, 3_600_000), PEERS) is Trust.UNSURE
+    assert watch.assess(_at(1.5, 3_600_000), PEERS) is Trust.UNSURE
     assert _round(watch, 1.5, {"a": 0.0, "b": 0.0}, own_ms=3_600_000) is Trust.UNSAFE
     assert _round(watch, 2.6, {"a": 0.0, "b": 0.0}, own_ms=0) is Trust.SAFE
 
@@ -83,10 +83,10 @@ def test_machines_that_jump_together_stay_safe() -> None:
 def test_without_answers_a_jump_is_accepted_after_a_second() -> None:
     watch = _watch()
     watch.moved(_at(1.0, 60_000))
-    assert watch.judge(_at(1.9, 60_000), PEERS) is Trust.UNSURE
-    assert watch.judge(_at(2.0, 60_000), PEERS) is Trust.SAFE
+    assert watch.assess(_at(1.9, 60_000), PEERS) is Trust.UNSURE
+    assert watch.assess(_at(2.0, 60_000), PEERS) is Trust.SAFE
     watch.moved(_at(3.0, 0))
-    assert watch.judge(_at(3.0, 0), ()) is Trust.SAFE, "there is nobody to ask"
+    assert watch.assess(_at(3.0, 0), ()) is Trust.SAFE, "there is nobody to ask"
 
 
 def test_a_jump_is_rejected_if_the_few_who_answer_all_contradict_it() -> None:
@@ -97,9 +97,9 @@ def test_a_jump_is_rejected_if_the_few_who_answer_all_contradict_it() -> None:
     assert watch.moved(_at(1.5, jumped_ms))
     asked = dict(watch.questions(_at(1.5, jumped_ms), peers))
     watch.answered("a", asked["a"], _at(1.505).wall_ms, _at(1.51, jumped_ms))
-    assert watch.judge(_at(2.4, jumped_ms), peers) is Trust.UNSURE, "the others may still answer"
-    assert watch.judge(_at(2.5, jumped_ms), peers) is Trust.UNSAFE
-    assert watch.judge(_at(9.0, jumped_ms), peers) is Trust.UNSAFE
+    assert watch.assess(_at(2.4, jumped_ms), peers) is Trust.UNSURE, "the others may still answer"
+    assert watch.assess(_at(2.5, jumped_ms), peers) is Trust.UNSAFE
+    assert watch.assess(_at(9.0, jumped_ms), peers) is Trust.UNSAFE
     assert _round(watch, 9.5, dict.fromkeys(peers, 0.0)) is Trust.SAFE
 
 
@@ -108,13 +108,13 @@ def test_an_unconfirmed_jump_is_checked_against_the_first_answers(jump_ms: int) 
     for second_ms, trust in ((0, Trust.UNSAFE), (jump_ms, Trust.SAFE), (None, Trust.UNSAFE)):
         watch = _watch()
         watch.moved(_at(1.0, jump_ms))
-        assert watch.judge(_at(2.0, jump_ms), PEERS) is Trust.SAFE
+        assert watch.assess(_at(2.0, jump_ms), PEERS) is Trust.SAFE
         asked = dict(watch.questions(_at(3.0, jump_ms), PEERS))
         watch.answered("a", asked["a"], _at(3.005).wall_ms, _at(3.01, jump_ms))
-        assert watch.judge(_at(3.01, jump_ms), PEERS) is Trust.UNSURE, "the other may still answer"
+        assert watch.assess(_at(3.01, jump_ms), PEERS) is Trust.UNSURE, "the other may still answer"
         if second_ms is not None:
             watch.answered("b", asked["b"], _at(3.005, second_ms).wall_ms, _at(3.01, jump_ms))
-        assert watch.judge(_at(4.01, jump_ms), PEERS) is trust
+        assert watch.assess(_at(4.01, jump_ms), PEERS) is trust
 
 
 def test_a_jump_is_accepted_if_half_of_the_answers_share_it() -> None:
@@ -124,13 +124,13 @@ def test_a_jump_is_accepted_if_half_of_the_answers_share_it() -> None:
     asked = dict(watch.questions(_at(1.5, 60_000), peers))
     watch.answered("a", asked["a"], _at(1.505).wall_ms, _at(1.51, 60_000))
     watch.answered("b", asked["b"], _at(1.505, 60_000).wall_ms, _at(1.51, 60_000))
-    assert watch.judge(_at(2.5, 60_000), peers) is Trust.SAFE
+    assert watch.assess(_at(2.5, 60_000), peers) is Trust.SAFE
 
 
 def test_a_wrong_clock_without_peers_stays_wrong() -> None:
     watch = _watch()
     _round(watch, 1, {"a": 5_000.0, "b": 5_000.0})
-    assert watch.judge(_at(100.0), ()) is Trust.UNSAFE
+    assert watch.assess(_at(100.0), ()) is Trust.UNSAFE
 
 
 def test_a_peer_whose_clock_was_moved_is_seen_by_its_next_answer() -> None:

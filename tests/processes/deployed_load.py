@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from dynacache import Client, NearCache
-from dynacache.harness.checker import acknowledged_keys, judge
+from dynacache.harness.checker import acknowledged_keys, check_writes
 from dynacache.harness.read_back import read_back
 from dynacache.harness.workload import Shape, Workload
 from tests.processes.nodes import until
@@ -57,7 +57,7 @@ def main(address, ca, token, rate, output):
     assert [worker.crash for worker in load.workers if worker.crash] == []
     options = {"tls": ca, "token": token, "timeout": 30}
     with Client(address, **options) as cache:
-        verdict = judge(load.journals, KEYS, read_back(cache, KEYS, acknowledged_keys(load.journals)))
+        verdict = check_writes(load.journals, KEYS, read_back(cache, KEYS, acknowledged_keys(load.journals)))
         Path(output).write_bytes(pickle.dumps((load.counts(), verdict)))
         with Client(address, near_cache=NearCache(max_staleness=10), **options) as near:
             try_features(cache, near)

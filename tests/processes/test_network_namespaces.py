@@ -19,7 +19,7 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.harness.checker import Verdict, acknowledged_keys, judge
+from dynacache.harness.checker import Verdict, acknowledged_keys, check_writes
 from dynacache.harness.journal import Journal
 from dynacache.harness.workload import Counts
 from tests.processes.namespace_load import key_of
@@ -174,11 +174,11 @@ def finish(child: "subprocess.Popen[bytes]", output: Path, said: bytes = b"") ->
 
 
 def verdict_of(cluster: Cluster, journals: Sequence[Journal], folder: Path) -> Verdict:
-    """Read every key that has an acknowledged write from the machine in the east, and judge."""
+    """Read every key that has an acknowledged write from the machine in the east, and check it."""
     positions = acknowledged_keys(journals)
     reader = cluster.load("east", folder / "readings", 0, rate=0)
     readings = finish(reader, folder / "readings", pickle.dumps(positions))
-    return judge(journals, [key_of(number) for number in range(KEYS)], readings)
+    return check_writes(journals, [key_of(number) for number in range(KEYS)], readings)
 
 
 def served_during(journals: Sequence[Journal], since_s: float, until_s: float) -> int:

@@ -17,7 +17,7 @@ from dynacache.cli.demo.scaling import Scaling
 from dynacache.cli.demo.screen import NodeRow, Screen, Snapshot
 from dynacache.client.io.blocking.client import Client
 from dynacache.errors import InvalidOption
-from dynacache.harness.checker import acknowledged_keys, judge
+from dynacache.harness.checker import acknowledged_keys, check_writes
 from dynacache.harness.local_cluster import LocalCluster
 from dynacache.harness.processes import ProcessGroup, StartFailed, terminate_as_exit
 from dynacache.harness.read_back import read_back
@@ -133,7 +133,7 @@ class _Demo:
         positions = acknowledged_keys(workload.journals)
         self.screen.say(f"reading back {len(positions):,} keys with acknowledged writes at quorum")
         readings = read_back(client, self.shape.keys, positions)
-        verdict = judge(workload.journals, self.shape.keys, readings)
+        verdict = check_writes(workload.journals, self.shape.keys, readings)
         self._note_statistics()
         evictions = self.evicted_by_killed
         evictions += sum(int(each.get("storage_evicted", 0)) for each in self.statistics.values())

@@ -16,7 +16,7 @@ from dynacache.cluster.placement.placement import Placement
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.read.operation import CONFIRMED_REPAIR_VERSION, FLAG_IN_USE, Concluded, ReadOperation
 from dynacache.coordinator.read.reader import Reader
-from dynacache.coordinator.turn import NOBODY, Turn
+from dynacache.coordinator.turn import NO_CLIENT, Turn
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId, Message
 from dynacache.types import Level, NodeId
@@ -95,7 +95,7 @@ class KeysInUse:
         self._budget -= 1
         self.checked += 1
         with suppress(DynacacheError):
-            self.reader.start(NOBODY, 0, key, partition, route, Level.ALL, _TIMEOUT_MS, self._read_done, FLAG_IN_USE)
+            self.reader.start(NO_CLIENT, 0, key, partition, route, Level.ALL, _TIMEOUT_MS, self._read_done, FLAG_IN_USE)
 
     def _read_done(self, operation: ReadOperation, outcome: Concluded) -> None:
         if operation.restored:

@@ -24,7 +24,7 @@ from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route, Target
 from dynacache.coordinator.quorum.tally import Tally, required_answers
 from dynacache.coordinator.read.repair import RepairGroup
-from dynacache.coordinator.turn import NOBODY, Turn
+from dynacache.coordinator.turn import NO_CLIENT, Turn
 from dynacache.coordinator.watermarks import absence
 from dynacache.datatypes.reading import read
 from dynacache.errors import DynacacheError, NotEnoughReplicas, Overloaded
@@ -403,7 +403,7 @@ class ReadOperation:
 
     def _confirm_expiry(self, found: bytes) -> bool:
         """Make an expiry final before a client sees it (``versioning.extension``). Return whether there is one."""
-        if self.level == Level.ONE or self.connection == NOBODY or self.flags & FLAG_RECORD or self.route.is_alone:
+        if self.level == Level.ONE or self.connection == NO_CLIENT or self.flags & FLAG_RECORD or self.route.is_alone:
             return False
         final = confirmed(found, self.turn.now_ms)
         if final is found and not 0 < packed.HEADER.unpack_from(found)[6] <= self.turn.now_ms:
@@ -441,7 +441,7 @@ class ReadOperation:
         return self._has_majority(packed.time_of(record)) and read(record, self.turn.now_ms).found
 
     def _is_for_client(self) -> bool:
-        return self.connection != NOBODY and not self.flags & FLAG_RECORD
+        return self.connection != NO_CLIENT and not self.flags & FLAG_RECORD
 
     def _fill(self, unfilled: list[Target]) -> None:
         """Send the merged record to owners without waiting for them."""

@@ -13,7 +13,7 @@ from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.read.operation import Concluded, ReadOperation
 from dynacache.coordinator.read.reader import Reader
-from dynacache.coordinator.turn import NOBODY, Turn
+from dynacache.coordinator.turn import NO_CLIENT, Turn
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 
@@ -57,7 +57,7 @@ class Reconciler:
             return
         self._under_way.add(key)
         try:
-            self.reader.start(NOBODY, 0, key, partition, route, Level.ALL, _TIMEOUT_MS, self._read_done)
+            self.reader.start(NO_CLIENT, 0, key, partition, route, Level.ALL, _TIMEOUT_MS, self._read_done)
         except DynacacheError:
             self._under_way.discard(key)
 

@@ -19,7 +19,7 @@ from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.read.operation import FLAG_EXTEND, FLAG_IN_USE, Concluded, ReadOperation
 from dynacache.coordinator.read.reader import Reader
-from dynacache.coordinator.turn import NOBODY, Turn
+from dynacache.coordinator.turn import NO_CLIENT, Turn
 from dynacache.coordinator.write.writer import Writer
 from dynacache.datatypes.reading import read
 from dynacache.errors import DynacacheError
@@ -99,7 +99,7 @@ class Slider:
             return
         self._under_way.pop(key, None)
         self.turn.counters.slid += 1
-        reply = (NOBODY, (DONE, 0, True))
+        reply = (NO_CLIENT, (DONE, 0, True))
         self.writer.replicate(route, partition, key, packed.without_members(touched), Level.QUORUM, _TIMEOUT_MS, reply)
 
     def _renew(self, records: Iterable[tuple[bytes, bytes]]) -> None:
@@ -117,7 +117,7 @@ class Slider:
             under_way[key] = self.turn.now_s + PATIENCE_S
             level, flags = Level.STRICT_QUORUM, FLAG_EXTEND | FLAG_IN_USE
             try:
-                self.reader.start(NOBODY, 0, key, partition, route, level, _TIMEOUT_MS, self._read_done, flags)
+                self.reader.start(NO_CLIENT, 0, key, partition, route, level, _TIMEOUT_MS, self._read_done, flags)
             except DynacacheError:
                 continue
 

@@ -12,7 +12,7 @@ from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.read.operation import Concluded, ReadOperation
 from dynacache.coordinator.read.reader import Reader
-from dynacache.coordinator.turn import NOBODY, Turn
+from dynacache.coordinator.turn import NO_CLIENT, Turn
 from dynacache.coordinator.write.writer import Writer
 from dynacache.datatypes.pruning import prune
 from dynacache.errors import DynacacheError
@@ -48,7 +48,7 @@ class ClockPruner:
             self._reading.add(key)
             try:
                 route = self.cluster.routes.route(partition)
-                self.reader.start(NOBODY, 0, key, partition, route, Level.ALL, _TIMEOUT_MS, self._read_done)
+                self.reader.start(NO_CLIENT, 0, key, partition, route, Level.ALL, _TIMEOUT_MS, self._read_done)
             except DynacacheError:
                 self._reading.discard(key)
 
@@ -71,7 +71,7 @@ class ClockPruner:
         self.turn.counters.siblings_resolved += max(
             0, self.local.sibling_count(record) - self.local.sibling_count(pruned)
         )
-        route, reply = self.cluster.routes.route(partition), (NOBODY, (DONE, 0, True))
+        route, reply = self.cluster.routes.route(partition), (NO_CLIENT, (DONE, 0, True))
         self.writer.replicate(route, partition, key, packed.wire(held), Level.ONE, _TIMEOUT_MS, reply)
 
     def _may_prune(self, partition: int) -> bool:

@@ -15,7 +15,7 @@ from typing import Any, Final
 from mypy_extensions import mypyc_attr
 
 from dynacache.coordinator.push.channels import Channels
-from dynacache.coordinator.turn import NOBODY
+from dynacache.coordinator.turn import NO_CLIENT
 from dynacache.coordinator.update.transaction import Interrupted
 from dynacache.datatypes.members import NotYet
 from dynacache.errors import (
@@ -156,7 +156,7 @@ class Scope:
     def publish(self) -> None:
         """Deliver the messages."""
         for message in self.messages:
-            self.program.channels.publish(NOBODY, message, 0)
+            self.program.channels.publish(NO_CLIENT, message, 0)
 
     def run_on_key(self, request: Message) -> Message:
         """Apply a permitted request to its key's working copy. Raises ``DynacacheError``."""

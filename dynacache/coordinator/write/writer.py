@@ -17,7 +17,7 @@ from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.read.reply import metadata_of
 from dynacache.coordinator.read.sessions import mark_of
-from dynacache.coordinator.turn import NOBODY, Turn
+from dynacache.coordinator.turn import NO_CLIENT, Turn
 from dynacache.coordinator.write.group import BULK_BYTES, GROUP_LIMIT_BYTES, WRITE_BYTES, Outbox, Terms, WriteGroup
 from dynacache.coordinator.write.missed import Missed
 from dynacache.coordinator.write.operation_ids import OperationIds
@@ -124,7 +124,7 @@ class Writer:
         """Replicate a record that no client waits for."""
         route = self.cluster.routes.route(partition)
         if route.is_owner and route.write_needed[Level.ONE] >= 0:
-            self.replicate(route, partition, key, record, Level.ONE, _SPREAD_TIMEOUT_MS, (NOBODY, (DONE, 0, True)))
+            self.replicate(route, partition, key, record, Level.ONE, _SPREAD_TIMEOUT_MS, (NO_CLIENT, (DONE, 0, True)))
 
     def _again(self, group: WriteGroup, write: Write) -> None:
         """Restart an unanswered write, because its owners have changed."""
