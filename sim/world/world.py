@@ -216,14 +216,22 @@ class World:
         self.faults_end_s = self.heap.now_s
 
     def restart_stranded(self) -> None:
-        """From now on, apply the remedy that a node with a disk names when a new cluster has replaced its own."""
+        """From now on, apply the remedy that a node with a disk names when a new cluster has replaced its own.
+
+        A node that crashed after it was asked to leave may still leave later. It is started again too.
+        """
         for machine in self.machines.values():
+            if machine.process is None and self.is_wanted(machine) and self._has_left(machine):
+                machine.start()
             if machine.disk is not None and machine.node is not None and machine.node.cluster.why_replaced:
                 self.recorder.coverage["a member of a former cluster was restarted"] += 1
                 machine.crash(tamper=Disk.wipe)
                 machine.start()
-        if any(machine.disk is not None for machine in self.machines.values()):
-            self.heap.after(1.0, self.restart_stranded)
+        self.heap.after(1.0, self.restart_stranded)
+
+    def _has_left(self, machine: Machine) -> bool:
+        notes = (each for each in reversed(self.recorder.notes) if each[1:3] == (machine.name, "ring.changed"))
+        return next((each[3]["state"] for each in notes), "") == "left"
 
     def advance(self, seconds: float) -> None:
         """Let time pass."""

@@ -6,6 +6,7 @@ from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.versioning.kernel import EXPIRED, RAW, REGISTER, TOMBSTONE, Version
 from sim.checkers.case import Case, value_of
+from sim.checkers.exemptions import Exemption
 from sim.checkers.i01_acknowledged import fates
 from sim.recording.history import OperationKind, StoreCause
 from tests.sim.story import KEY, Story
@@ -90,3 +91,20 @@ def test_values_are_what_a_reader_gets() -> None:
     assert value_of(version(REGISTER, 0, msgpack.packb("text"))) is None
     assert value_of(version(REGISTER, 0, b"\xc1")) is None
     assert value_of(version(TOMBSTONE, EXPIRED, b"")) is None
+
+
+@pytest.mark.parametrize(("has_restarted", "reason"), [(True, Exemption.LONG_ABSENCE), (False, None)])
+def test_a_reaped_delete_is_unprotected_once_every_owner_is_stale_or_has_lost_it(has_restarted, reason) -> None:
+    story = Story()
+    story.set("a", b"1:", "b", "c")
+    story.remove("a")
+    story.merge("a", "b")
+    story.note("c", "copy.stale")
+    if has_restarted:
+        story.restart("a")
+    story.drop("b", StoreCause.REAP)
+    story.step()
+    story.note("b", "copy.stale")
+    story.merge("c", "b")
+    case = Case.of(story.evidence())
+    assert case.unprotected(KEY, case.ledger.dots(KEY)[-1]) is reason
