@@ -24,6 +24,7 @@ class Exemption(enum.StrEnum):
     FULL_STORE = "full store"
     SHARE_EXCEEDED = "share exceeded"
     HINTS_FULL = "hints full"
+    MEMBER_DOWN = "member down"
     SHRUNK_STORE = "shrunk store"
     TOMBSTONE_REMOVED = "tombstone removed"
     SIBLING = "sibling"

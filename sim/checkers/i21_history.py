@@ -52,10 +52,17 @@ def _refusals(case: Case) -> Iterator[Violation]:
     evicts = case.evidence.options.eviction != "noeviction"
     for operation in case.evidence.history:
         name, text = operation.metadata.get("error", ("", ""))
-        if name == "InvalidRequest":
+        if name == "InvalidRequest" and not exempt("I21", Exemption.MEMBER_DOWN, _lacked_member(case, operation, text)):
             yield _violation("I21", operation, f"was refused as invalid: {text}")
         elif evicts and name in _NO_ROOM and not exempt("I21", _why_refused(case, operation, text)):
             yield _violation("I21", operation, f"was refused for lack of room: {text}")
+
+
+def _lacked_member(case: Case, change: OperationRecord, text: str) -> bool:
+    """Return whether colocation was refused during a fault. Startup faults are timed from the start of the workload."""
+    if not change.arguments.get("settings", {}).get("colocated") or "every member to be up" not in text:
+        return False
+    return not case.conditions.is_healthy(change.call_s, max(change.return_s or 0.0, case.evidence.start_s))
 
 
 def _why_refused(case: Case, write: OperationRecord, text: str) -> Exemption | None:

@@ -226,3 +226,13 @@ def test_a_miss_during_a_pipeline_may_have_come_before_its_set():
         for at, each in ((10, MISS), (20, op("get", b"new")))
     ]
     assert check(Evidence(Options(), (*piped, *reads))) == []
+
+
+@pytest.mark.parametrize(
+    ("faults", "count"), [((Fault(0.0, "split", {"side": ["a"], "duration_s": 1.0}),), 0), ((), 1)]
+)
+def test_colocation_may_be_refused_only_while_a_member_is_away(faults, count):
+    story = Story()
+    change = story.call(OperationKind.CONFIGURE, b"", outcome=Outcome.FAILED, settings={"colocated": True})
+    change.metadata["error"] = ["InvalidRequest", "colocated: this setting needs every member to be up; missing: a"]
+    assert len(check(story.evidence(faults=faults))) == count
