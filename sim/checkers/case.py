@@ -198,16 +198,16 @@ class Case:
         return [(at_s, node_id) for at_s, node_id, name, _ in self.evidence.notes if name == "copy.stale"]
 
     def _reaped_while_all_were_stale(self, key: bytes, dot: Dot) -> bool:
-        """Return whether a tombstone was reaped before it reached some owner, and every owner went stale or lost it."""
+        """Return whether a tombstone was reaped before it reached some owner, and every owner went stale or restarted."""
         if (key, dot) not in self.ledger.mints or not self.ledger.left_by(key, dot, StoreCause.REAP):
             return False
         minted_s, changes = self.ledger.mints[key, dot].event.at_s, self.ledger.departures[key, dot]
         reaped_s = min(each.event.at_s for each in changes if each.event.cause is StoreCause.REAP)
-        next_s = next((each.at_s for each in self.events_of(key) if each.at_s > reaped_s), reaped_s)
+        next_s = next((each.at_s for each in self.events_of(key) if each.at_s > reaped_s and each.after), reaped_s)
         stale = {node_id for at_s, node_id in self._stale_s if minted_s < at_s < next_s}
-        lost = {each.event.node_id for each in changes if each.event.cause is StoreCause.LOST}
+        down = {e.node_id for e in self.evidence.machines if e.kind in EXITS and minted_s < e.at_s < next_s}
         owners, holders = set(self.evidence.owners.get(key, ())), {each.event.node_id for each in changes}
-        return owners <= stale | lost and not owners <= holders
+        return owners <= stale | down and not (owners - holders).isdisjoint(stale)
 
     def invalidated(self, key: bytes, dot: Dot, version: Version | None = None, *, kept: bool = False) -> bool:
         """Return whether an epoch covers a version, as minted or as given. ``kept`` ignores epochs that were lost."""

@@ -8,6 +8,7 @@ from dynacache.versioning.kernel import EXPIRED, RAW, REGISTER, TOMBSTONE, Versi
 from sim.checkers.case import Case, value_of
 from sim.checkers.exemptions import Exemption
 from sim.checkers.i01_acknowledged import fates
+from sim.recording.evidence import MachineEvent
 from sim.recording.history import OperationKind, StoreCause
 from tests.sim.story import KEY, Story
 
@@ -94,17 +95,16 @@ def test_values_are_what_a_reader_gets() -> None:
 
 
 @pytest.mark.parametrize(("has_restarted", "reason"), [(True, Exemption.LONG_ABSENCE), (False, None)])
-def test_a_reaped_delete_is_unprotected_once_every_owner_is_stale_or_has_lost_it(has_restarted, reason) -> None:
+def test_a_reaped_delete_is_unprotected_once_every_owner_is_stale_or_restarted(has_restarted, reason) -> None:
     story = Story()
     story.set("a", b"1:", "b", "c")
     story.remove("a")
     story.merge("a", "b")
     story.note("c", "copy.stale")
-    if has_restarted:
-        story.restart("a")
+    crash = MachineEvent(story.step(), story.now_s, "a", "crashed")
     story.drop("b", StoreCause.REAP)
     story.step()
     story.note("b", "copy.stale")
     story.merge("c", "b")
-    case = Case.of(story.evidence())
+    case = Case.of(story.evidence(machines=(crash,) if has_restarted else ()))
     assert case.unprotected(KEY, case.ledger.dots(KEY)[-1]) is reason
