@@ -198,7 +198,7 @@ class Case:
         return [(at_s, node_id) for at_s, node_id, name, _ in self.evidence.notes if name == "copy.stale"]
 
     def _reaped_while_all_were_stale(self, key: bytes, dot: Dot) -> bool:
-        """Return whether a tombstone was reaped before it reached some owner, and every owner went stale or restarted."""
+        """Return whether a tombstone was reaped before it reached a stale owner, and the rest went stale or down."""
         if (key, dot) not in self.ledger.mints or not self.ledger.left_by(key, dot, StoreCause.REAP):
             return False
         minted_s, changes = self.ledger.mints[key, dot].event.at_s, self.ledger.departures[key, dot]

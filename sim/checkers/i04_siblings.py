@@ -16,7 +16,7 @@ from dynacache.versioning.kernel import COLLECTION, REGISTER, SIBLING_LIMIT
 from dynacache.versioning.layout import MANY
 
 from ..recording.evidence import Evidence, Violation
-from ..recording.history import OperationKind, Outcome, StoreCause
+from ..recording.history import OperationKind, Outcome, StoreCause, StoreEvent
 from ..recording.ledger import Mint, Seen, covered
 from ..recording.states import decode
 from .case import SETTERS, Case
@@ -51,7 +51,8 @@ def _false_siblings(case: Case) -> Iterator[Violation]:
         key, versions = event.key, decode(event.after).dots
         rivals = [dot for dot, version in versions.items() if is_rival(version)]
         is_stored = not event.place and event.cause in (StoreCause.PUT, StoreCause.MERGE)
-        if is_stored and len(rivals) > 1 and case.last_writes.rules_at(event.node_id, key, event.sequence):
+        is_stored = is_stored and len(rivals) > 1 and not _is_invalid_on_arrival(case, event)
+        if is_stored and case.last_writes.rules_at(event.node_id, key, event.sequence):
             text = f"{event.node_id} holds {rivals[0]} and {rivals[1]}, where the last write wins"
             yield Violation("I4", key, text, (event.sequence,))
         for newer, older in permutations(versions, 2):
@@ -64,6 +65,12 @@ def _false_siblings(case: Case) -> Iterator[Violation]:
             if not exempt("I4", Exemption.STALE_REPLICA, event.sequence >= stripped.get(newer, inf)):
                 text = f"{event.node_id} holds {newer} and {older} as siblings, but the first superseded the second"
                 yield Violation("I4", key, text, (event.sequence,))
+
+
+def _is_invalid_on_arrival(case: Case, write: StoreEvent) -> bool:
+    """Such a record is reported as it was written, but only what is left of it is stored."""
+    moment = (write.node_id, write.at_s, write.after, StoreCause.INVALIDATE)
+    return any((each.node_id, each.at_s, each.before, each.cause) == moment for each in case.events_of(write.key))
 
 
 def _stripped(evidence: Evidence) -> dict[Dot, int]:

@@ -121,3 +121,13 @@ def test_counters_merge_in_every_mode() -> None:
     one = dict([max(cells.dots.items())])
     story.put("c", encode(State(cells.context, cells.cloud, one), 0), cause=StoreCause.MERGE)
     assert story.broken() == {"I14"}
+
+
+@pytest.mark.parametrize("is_invalid", [False, True])
+def test_rivals_count_as_held_unless_their_record_was_invalid_on_arrival(is_invalid: bool) -> None:
+    story = concurrent()
+    story.merge("a", "c")
+    if is_invalid:
+        story.put("c", keep_newest(story.held["c", KEY])[0], cause=StoreCause.INVALIDATE)
+        story.events[-1] = attrs.evolve(story.events[-1], at_s=story.events[-2].at_s)
+    assert ("I4" not in story.broken()) == is_invalid
