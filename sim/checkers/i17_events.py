@@ -69,7 +69,7 @@ def _made_up(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
     for mint in case.ledger.mints.values():
         change = KeyChange.DELETE if mint.version.kind == TOMBSTONE else KeyChange.SET
         causes[change][_moment(mint.event)] += 1
-        unstored[_moment(mint.event)] += _unstored(mint)
+        unstored[_moment(mint.event)] += _unstored(case, mint)
     for event in case.evidence.store_events:
         if not event.place and (event.cause is StoreCause.EXPIRE or _replaces_expired(event)):
             causes[KeyChange.EXPIRE][_moment(event)] += 1
@@ -84,10 +84,11 @@ def _made_up(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
             yield Violation("I17", each.key, text, (each.sequence,))
 
 
-def _unstored(mint: Mint) -> int:
+def _unstored(case: Case, mint: Mint) -> int:
     """Return how many earlier writes of its transaction a version replaced. They have dots, but were never stored."""
     before, (actor, number) = mint.event.before, mint.dot
-    return max(0, number - 1 - (0 if before is None else decode(before).context.get(actor, 0)))
+    seen = 0 if before is None else decode(before).context.get(actor, 0)
+    return sum((mint.event.key, (actor, each)) not in case.ledger.mints for each in range(seen + 1, number))
 
 
 def _replaces_expired(event: StoreEvent) -> bool:
@@ -110,7 +111,7 @@ def _untold(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
             continue
         change = KeyChange.DELETE if mint.version.kind == TOMBSTONE else KeyChange.SET
         if told[(*_moment(event), change)]:
-            writes = 1 + (_unstored(mint) if event.before is not None and mint.superseded else 0)
+            writes = 1 + (_unstored(case, mint) if event.before is not None and mint.superseded else 0)
             if sum(told[(*_moment(event), each)] for each in _WRITES) >= writes:
                 continue
         elif exempt("I17", Exemption.ABSENT_KEY, change is KeyChange.DELETE and not _found(case, mint)):

@@ -181,6 +181,15 @@ def test_each_write_of_a_transaction_has_one_event(events: int, found: str) -> N
     assert [found in text for text in followed.texts()] == ([True] if found else [])
 
 
+def test_a_write_that_was_stored_elsewhere_had_its_event_then() -> None:
+    """A fallback node can keep successive versions in the hints for different owners."""
+    followed = Followed()
+    followed.sets(3)
+    events = followed.story.events
+    events[-1] = attrs.evolve(events[-1], before=events[0].after)
+    assert followed.texts() == []
+
+
 def test_a_touch_may_mint_without_an_event() -> None:
     followed = Followed()
     begun = followed.story.step()
