@@ -180,6 +180,9 @@ def clean(record: bytes, now_ms: int) -> bytes | None:
     return None if kernel.is_spent(state) else encode(state, record[0])
 
 
+_ENDED: Final = kernel.EXPIRED | kernel.BLIND | kernel.YIELDING
+
+
 def since(record: bytes, time: int, *, with_context: bool = False) -> bytes | None:
     """Return the versions written at or after ``time``, or None if there are none.
 
@@ -208,8 +211,9 @@ def since(record: bytes, time: int, *, with_context: bool = False) -> bytes | No
             if actor[0] < context.get(FLOOR, 0):
                 del context[FLOOR]
     else:
-        for actor, n in dots:
-            context[actor] = max(n, context.get(actor, 0))
+        for (actor, n), version in dots.items():  # only the clock counts the increments of a cell, live or expired
+            is_cell = version.kind == kernel.COUNTER or version.flags & _ENDED == kernel.EXPIRED
+            context[actor] = max(n, context.get(actor, 0), state.context.get(actor, 0) if is_cell else 0)
     if not left_out or any(n <= context.get(actor, 0) for actor, n in left_out):
         return record
     if any(n > context[actor] for actor, n in dots):
