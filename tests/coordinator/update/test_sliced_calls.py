@@ -132,7 +132,7 @@ def test_an_interrupted_call_has_an_unknown_outcome() -> None:
 def test_a_batch_refuses_what_cannot_be_done_at_once() -> None:
     cluster = filled()
     push = [CALL, KEY + b"list", NUMBERS["list.push_left"], [[b"x"] * COUNT]]
-    reply = cluster.ask("n1", [BATCH, [push, push, [*push[:2], NUMBERS["list.trim"], [0, 1]]]], 0.5)
+    reply = cluster.ask("n1", [BATCH, [*[push] * 7, [*push[:2], NUMBERS["list.trim"], [0, 1]]]], 0.5)
     assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
     assert "outside the transaction" in reply[3]
     assert cluster.holders(push[1]) == []
