@@ -16,8 +16,9 @@ from functools import partial
 from typing import Any, Final
 
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.report import describe
-from dynacache.bench.rounds import comparison, run_rounds
+from dynacache.bench.redis_servers import RedisServers
+from dynacache.bench.report import Record, describe, table
+from dynacache.bench.rounds import OURS, REDIS, Calls, comparison, measure_calls, median_of, ratio_of, run_rounds
 from dynacache.bench.running import using_build, worker
 from dynacache.bench.systems import clusters, rivals
 from dynacache.cli.output import Result
@@ -30,13 +31,25 @@ _FIELDS: Final = {f"f{number}": "x" * 20 for number in range(20)}
 _TASKS: Final = 50
 _ASYNCIO: Final = f"asyncio get, {_TASKS} tasks"
 
-_NEAR: Final = "get, near-cache hit"
-_COLLECTIONS: Final = ("hash set", "hash get_all", "sorted set increment")
-CALLS: Final = ("get", "get, miss", "set", "get_many of 100", "set_many of 100", "increment", *_COLLECTIONS, _ASYNCIO)
+NEAR: Final = "get, near-cache hit"
+
+TARGETS: Final = {
+    "get": 1.0,
+    "get, miss": 0.5,
+    "set": 0.8,
+    "get_many of 100": 0.5,
+    "set_many of 100": 0.4,
+    "increment": 0.7,
+    "hash set": 0.5,
+    "hash get_all": 0.6,
+    "sorted set increment": 0.5,
+    _ASYNCIO: 2.0,
+}
+"""The ratio to Redis that each row aims for."""
 
 _Calls = dict[str, Callable[[], object]]
-_Rate = Callable[[str, float], float]
-"""Makes the call of a row for some seconds, and returns the calls per second."""
+_Run = Callable[[str, float], Calls]
+"""Makes the call of a row for some seconds."""
 
 
 def our_calls(cache: Client, value: bytes) -> _Calls:
@@ -79,38 +92,45 @@ def _redis_calls(redis: Any, value: bytes) -> _Calls:
 
 
 def measure_application(options: BenchOptions) -> Result:
-    """Measure every call."""
-    return _measure(options, "application", CALLS)
+    """Run the benchmark. Raises ValueError without redis-py."""
+    found, versions = run_calls(options, list(TARGETS))
+    records, rows = [], []
+    for name, sides in found.items():
+        row = _row(name, sides[OURS], sides[REDIS])
+        compared = comparison({side: [each.rate for each in rounds] for side, rounds in sides.items()})
+        records.append(row | compared)
+        rows.append(
+            row | {f"{side}/s": rate for side, rate in compared["medians"].items() if side not in (OURS, REDIS)}
+        )
+    title = describe(versions | {"redis-py": importlib.import_module("redis").__version__})
+    return Result({"application": records, **versions}, tables=(table(title, rows),))
 
 
-def measure_types(options: BenchOptions) -> Result:
-    """Measure the calls on collections."""
-    return _measure(options, "types", _COLLECTIONS)
-
-
-def measure_near_cache(options: BenchOptions) -> Result:
-    """Measure a hit in the near cache, beside a ``get`` from the other servers."""
-    return _measure(options, "near_cache", (_NEAR,))
-
-
-def _measure(options: BenchOptions, name: str, calls: Sequence[str]) -> Result:
-    """Each system has its own client process, which uses the same build as the nodes. Raises ValueError."""
-    redis, value = require(f"--{name.replace('_', '-')}", "redis"), b"v" * options.value_size()
+def run_calls(options: BenchOptions, calls: Sequence[str]) -> tuple[dict[str, dict[str, list[Calls]]], Record]:
+    """Return the rounds by call and system, and the versions. Each system has a client process of its own build."""
+    require("--application", "redis")
+    value, seconds = b"v" * options.value_size(), options.seconds or 0.3
     with clusters(options) as ours, rivals() as theirs, contextlib.ExitStack() as stack:
         clients = {}
         for system, (folder, cluster) in ours.items():
             with using_build(folder):
-                clients[system] = stack.enter_context(worker(_our_client, cluster.addresses, value, _NEAR in calls))
+                pids = [child.pid for child in cluster.children]
+                clients[system] = stack.enter_context(
+                    worker(_our_client, cluster.addresses, pids, value, NEAR in calls)
+                )
         for system, servers in theirs.items():
-            clients[system] = stack.enter_context(worker(_redis_client, servers.ports[0], value))
+            pids = [child.pid for child in servers.children]
+            clients[system] = stack.enter_context(worker(_redis_client, servers.ports[0], pids, value))
         for client in clients.values():
             client(calls[0], 0.0)  # waits until it has written its data
-        seconds = options.seconds or 0.3
         cases = {call: {side: partial(each, call, seconds) for side, each in clients.items()} for call in calls}
         found = run_rounds(cases, options.rounds or 7, operator.call)
-    versions = {system: servers.version for system, servers in theirs.items()}
-    versions |= {"redis-py": redis.__version__, "hiredis": str(importlib.util.find_spec("hiredis") is not None)}
-    return comparison(name, f"calls per second; {describe(versions)}", found)
+    return found, {system: servers.version for system, servers in theirs.items()} | redis_versions(theirs[REDIS])
+
+
+def redis_versions(servers: RedisServers) -> Record:
+    """Return the server's version, and whether redis-py has its fast parser."""
+    return {"redis": servers.version, "hiredis": importlib.util.find_spec("hiredis") is not None}
 
 
 def require(flag: str, module: str) -> Any:
@@ -122,32 +142,36 @@ def require(flag: str, module: str) -> Any:
 
 
 @contextlib.contextmanager
-def _our_client(addresses: Sequence[str], value: bytes, is_near: bool) -> Iterator[_Rate]:
+def _our_client(addresses: Sequence[str], pids: Sequence[int], value: bytes, is_near: bool) -> Iterator[_Run]:
     with Client(addresses, near_cache=NearCache() if is_near else None) as cache:
-        yield partial(_rate, our_calls(cache, value), partial(connect, addresses))
+        yield partial(_run, pids, our_calls(cache, value), partial(connect, addresses))
 
 
 @contextlib.contextmanager
-def _redis_client(port: int, value: bytes) -> Iterator[_Rate]:
+def _redis_client(port: int, pids: Sequence[int], value: bytes) -> Iterator[_Run]:
     with importlib.import_module("redis").Redis("127.0.0.1", port) as client:
         asynchronous = partial(importlib.import_module("redis.asyncio").Redis, host="127.0.0.1", port=port)
-        yield partial(_rate, _redis_calls(client, value), asynchronous)
+        yield partial(_run, pids, _redis_calls(client, value), asynchronous)
 
 
-def _rate(calls: _Calls, asynchronous: Callable[[], Any], name: str, seconds: float) -> float:
+def _run(pids: Sequence[int], calls: _Calls, asynchronous: Callable[[], Any], name: str, seconds: float) -> Calls:
     if name == _ASYNCIO:
-        return asyncio.run(_in_tasks(asynchronous(), seconds))
-    call = calls["get" if name == _NEAR else name]
-    for _ in KEYS if name == _NEAR else ():  # fills the near cache
+        return measure_calls(lambda: asyncio.run(_in_tasks(asynchronous(), seconds)), pids)
+    call = calls["get" if name == NEAR else name]
+    for _ in KEYS if name == NEAR else ():  # fills the near cache
         call()
+    return measure_calls(partial(_repeat, call, seconds), pids)
+
+
+def _repeat(call: Callable[[], object], seconds: float) -> tuple[int, float]:
     count, began_s = 0, time.perf_counter()
     while (spent_s := time.perf_counter() - began_s) < seconds or not count:
         call()
         count += 1
-    return count / spent_s
+    return count, spent_s
 
 
-async def _in_tasks(opened: Any, seconds: float) -> float:
+async def _in_tasks(opened: Any, seconds: float) -> tuple[int, float]:
     key = itertools.cycle(KEYS).__next__
 
     async def work() -> int:
@@ -160,4 +184,16 @@ async def _in_tasks(opened: Any, seconds: float) -> float:
     async with opened as client:
         await asyncio.gather(*(client.get(key()) for _ in range(_TASKS)))
         began_s = time.perf_counter()
-        return sum(await asyncio.gather(*(work() for _ in range(_TASKS)))) / (time.perf_counter() - began_s)
+        return sum(await asyncio.gather(*(work() for _ in range(_TASKS)))), time.perf_counter() - began_s
+
+
+def _row(name: str, ours: list[Calls], theirs: list[Calls]) -> Record:
+    return {
+        "call": name,
+        "calls_per_s": round(median_of(ours, "rate")),
+        "redis_calls_per_s": round(median_of(theirs, "rate")),
+        "ratio": round(ratio_of(ours, theirs).median, 2),
+        "target": TARGETS[name],
+        "client_cpu_us": round(median_of(ours, "client_cpu_us")),
+        "server_cpu_us": round(median_of(ours, "server_cpu_us")),
+    }

@@ -5,15 +5,17 @@ background work. It depends on how many requests share a turn, so three kinds of
 """
 
 import contextlib
+import itertools
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import attrs
 
 from dynacache.bench.load.generator import fill
+from dynacache.bench.load.job import Job, Outcome
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.report import table
-from dynacache.bench.rounds import cluster_job, run_checked, run_rounds, summarise
+from dynacache.bench.rounds import changed, cluster_job, run_checked, run_rounds, summarise
 from dynacache.bench.systems import clusters
 from dynacache.bench.throughput import level_fields
 from dynacache.cli.output import Result
@@ -24,8 +26,6 @@ _CORE_SHARE = 0.6
 _SKEW = 1.25
 """The load of the busiest node over the mean."""
 _REPLICAS = 3
-_LOADS = {"one request at a time": (0, 1), "16 connections per node": (16, 1), "a pipeline of 32 per node": (1, 32)}
-"""The connections per node, or 0 for one in all, and their depth."""
 
 
 def nodes_for(requests_per_s: float, cpu_us: float) -> int:
@@ -34,30 +34,39 @@ def nodes_for(requests_per_s: float, cpu_us: float) -> int:
     return max(_REPLICAS, math.ceil(cores * _SKEW / _CORE_SHARE)) + 1
 
 
-def measure_capacity(options: BenchOptions, sizes: Sequence[int] = ()) -> Result:
-    """Measure clusters of these sizes, or of --nodes. Raises ValueError if a request fails."""
-    share = 0.8 if options.read_share is None else options.read_share
-    fields = level_fields(options) | {"value_bytes": options.value_size(1024), "read_share": share}
-    jobs = {}
-    with contextlib.ExitStack() as stack:
-        for nodes in sizes or (options.nodes,):
-            for name, (_, cluster) in stack.enter_context(clusters(attrs.evolve(options, nodes=nodes))).items():
-                jobs[name, nodes] = job = cluster_job(options, cluster, **fields)
-                fill(job)
-        cases = {
-            load: {
-                side: attrs.evolve(job, connections=per_node * len(job.targets) or 1, depth=depth)
-                for side, job in jobs.items()
-            }
-            for load, (per_node, depth) in _LOADS.items()
-        }
+def measure_capacity(options: BenchOptions) -> Result:
+    """Run the benchmark. Raises ValueError if a request fails or CPU time cannot be read."""
+    share, many = 0.8 if options.read_share is None else options.read_share, options.connections
+    loads = {"one request at a time": (1, 1), f"{many} connections": (many, 1), f"{many} pipelines of 16": (many, 16)}
+    with capacity_jobs(options) as jobs:
+        sides = {f"{name} write": job for name, job in jobs.items()}
+        sides |= {f"{name} read": attrs.evolve(job, read_share=1.0) for name, job in jobs.items()}
+        cases = {load: changed(sides, connections=count, depth=depth) for load, (count, depth) in loads.items()}
         found = run_rounds(cases, options.rounds_wanted, run_checked)
     rows = []
-    for load, sides in found.items():
-        for (name, nodes), outcomes in sides.items():
-            if (cpu_us := summarise(outcomes).server_cpu_us) is None:
-                raise ValueError("this system does not report the CPU time of other processes")
-            needed = {f"nodes_for_{rate:.0f}": nodes_for(rate, cpu_us) for rate in options.rate or _RATES}
-            rows.append({"load": load, "system": name, "nodes": nodes, "mix_cpu_us": round(cpu_us, 1), **needed})
-    title = f"CPU time of all nodes per request, with {share:.0%} reads"
+    for load, name in itertools.product(loads, jobs):
+        read_us, write_us = (cpu_us_of(found[load][f"{name} {kind}"]) for kind in ("read", "write"))
+        mix_us = share * read_us + (1 - share) * write_us
+        costs = {"read_cpu_us": read_us, "write_cpu_us": write_us, "mix_cpu_us": mix_us}
+        sizes = {f"nodes_for_{rate:.0f}": nodes_for(rate, mix_us) for rate in options.rate or _RATES}
+        rows.append({"load": load, "system": name, **{what: round(us, 1) for what, us in costs.items()}, **sizes})
+    title = f"CPU time of all nodes per request; the mix has {share:.0%} reads"
     return Result({"capacity": rows}, tables=(table(title, rows),))
+
+
+@contextlib.contextmanager
+def capacity_jobs(options: BenchOptions) -> Iterator[dict[str, Job]]:
+    """Start a cluster of each build, write every key, and yield their jobs."""
+    fields = level_fields(options) | {"value_bytes": options.value_size(1024)}
+    with clusters(options) as ours:
+        jobs = {name: cluster_job(options, cluster, **fields) for name, (_, cluster) in ours.items()}
+        for job in jobs.values():
+            fill(job)
+        yield jobs
+
+
+def cpu_us_of(outcomes: Sequence[Outcome]) -> float:
+    """Return the median CPU time of all nodes per request. Raises ValueError."""
+    if (cpu_us := summarise(outcomes).server_cpu_us) is None:
+        raise ValueError("this system does not report the CPU time of other processes")
+    return cpu_us

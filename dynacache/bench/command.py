@@ -1,23 +1,27 @@
 """`dynacache bench`: run the benchmarks that the options select, and print their results."""
 
 from collections.abc import Callable
-from functools import partial
 
 from dynacache.bench import anti_entropy, soak, trials
-from dynacache.bench.application import measure_application, measure_near_cache, measure_types
+from dynacache.bench.application import measure_application
 from dynacache.bench.capacity import measure_capacity
 from dynacache.bench.churn import measure_churn
+from dynacache.bench.collections.run import measure_types
 from dynacache.bench.expiry import measure_expiry
-from dynacache.bench.features import measure_features
 from dynacache.bench.hit_ratio import measure_hit_ratio
 from dynacache.bench.http_api import measure_http
 from dynacache.bench.invalidation import measure_invalidation
+from dynacache.bench.monitoring import measure_monitoring
+from dynacache.bench.near_cache import measure_near_cache
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.overhead import measure_overhead
+from dynacache.bench.persistence import measure_persistence
 from dynacache.bench.redis_protocol import measure_resp
 from dynacache.bench.replay import measure_replay
 from dynacache.bench.report import log
+from dynacache.bench.strong import measure_strong
 from dynacache.bench.throughput import measure_throughput
+from dynacache.bench.tls import measure_tls
 from dynacache.cli.options import OutputOption
 from dynacache.cli.output import Result, show
 from dynacache.harness.processes import StartFailed, terminate_as_exit
@@ -31,15 +35,15 @@ BENCHMARKS: dict[str, Callable[[BenchOptions], Result]] = {
     "shift_sizes": soak.measure_size_shift,
     "churn": measure_churn,
     "invalidate": measure_invalidation,
-    "monitoring": partial(measure_features, flags=["monitoring"]),
+    "monitoring": measure_monitoring,
     "capacity": measure_capacity,
     "application": measure_application,
-    "strong": partial(measure_features, flags=["strong"]),
+    "strong": measure_strong,
     "near_cache": measure_near_cache,
     "replay": measure_replay,
-    "persistence": partial(measure_features, flags=["persistence"]),
+    "persistence": measure_persistence,
     "http": measure_http,
-    "tls": partial(measure_features, flags=["tls"]),
+    "tls": measure_tls,
     "resp": measure_resp,
     "types": measure_types,
     "exchange": anti_entropy.measure_exchange,

@@ -3,17 +3,16 @@
 import itertools
 import json
 import math
-import operator
 import shutil
 import statistics
 from functools import partial
 
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.report import Record, table
-from dynacache.bench.rounds import run_rounds
+from dynacache.bench.rounds import compare
 from dynacache.bench.running import run_tool
 from dynacache.bench.systems import clusters
-from dynacache.cli.output import Result, plural
+from dynacache.cli.output import Result
 from dynacache.harness.local_cluster import LocalCluster
 
 _TIMEOUT_S = 30
@@ -55,18 +54,12 @@ def measure_http(options: BenchOptions) -> Result:
         for _, cluster in ours.values():
             with cluster.connect() as client:
                 client.set_many(dict.fromkeys(keys, value), level="all")
-        cases = {
-            f"{name}, {plural(count, 'connection')}": {
-                side: partial(_wrk, cluster, lines, count, seconds) for side, (_, cluster) in ours.items()
-            }
-            for (name, lines), count in itertools.product(requests.items(), sorted({1, options.connections}))
-        }
-        found = run_rounds(cases, options.rounds or 1, operator.call)
-    rows = [
-        {"case": case, "system": side} | {name: statistics.median(one[name] for one in rounds) for name in rounds[0]}
-        for case, sides in found.items()
-        for side, rounds in sides.items()
-    ]
+        rows = []
+        for operation, count in itertools.product(requests, sorted({1, options.connections})):
+            sides = {side: partial(_wrk, each, requests[operation], count, seconds) for side, (_, each) in ours.items()}
+            for side, rounds in compare(f"{operation}, connections: {count}", sides, options.rounds or 1).items():
+                figures = {name: statistics.median_low(one[name] for one in rounds) for name in rounds[0]}
+                rows.append({"operation": operation, "connections": count, "system": side, **figures})
     return Result({"http": rows}, tables=(table("HTTP API of one node", rows),))
 
 

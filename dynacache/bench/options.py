@@ -61,34 +61,42 @@ class BenchOptions:
     invalidate: _Benchmark = False
     """Reply time of a tag invalidation, and pauses while --entries tagged entries are swept."""
     monitoring: _Benchmark = False
-    """Throughput with metrics on and off."""
+    """Throughput with metrics on and off, and p99 latency at --rate (2,000) with and without scraping and a dashboard.
+    Runs 7 --rounds of 0.7 --seconds, three times as long for latency.
+    """
     types: _Benchmark = False
-    """The calls of --application on collections."""
+    """Speed, wire size and memory use of collections of 10, 1,000 and 100,000 members. Includes Redis if installed."""
     capacity: _Benchmark = False
-    """CPU time per request, and the nodes needed for each --rate (100,000 and 1,000,000 requests per second)."""
+    """CPU time per read and write, and the nodes needed for each --rate (100,000 and 1,000,000 requests per second)."""
     near_cache: _Benchmark = False
-    """As --application, for a hit in the near cache."""
+    """A near-cache hit beside a redis-py `get`, and the spread of a hot key's reads. Needs redis-server and the `bench`
+    extra.
+    """
     application: _Benchmark = False
     """Calls per second of the Python clients, one call at a time, beside redis-py on Redis and, if installed, Valkey.
     Needs redis-server and the `bench` extra. Runs 7 --rounds of 0.3 --seconds for each call.
     """
     strong: _Benchmark = False
-    """Throughput in a strong namespace and in an ordinary one."""
+    """Sets in a strong namespace beside quorum sets, with disk sync beside etcd if it is installed with its
+    `benchmark` tool, and 16 clients on one key.
+    """
     replay: Annotated[Path | None, Parameter(group=_SELECTORS)] = None
     """Calls per second of a cached function with a near cache on this trace (its first --requests lines), beside
-    cashews on Redis. Needs redis-server and the `bench` extra. The trace is cut into 10 --rounds.
+    cashews on Redis. Needs redis-server and the `bench` extra. Runs one round on --nodes nodes.
     """
     persistence: _Benchmark = False
-    """Throughput with a data directory under each fsync policy, and without one."""
+    """Write throughput of one node under each fsync policy, its restart with --entries entries, and pauses during a
+    snapshot. Includes Redis with an append-only file if installed.
+    """
     http: _Benchmark = False
     """Throughput and latency of one node's HTTP API, with 1 and --connections connections for --seconds (3) each.
     Needs wrk.
     """
     tls: _Benchmark = False
-    """Throughput with and without TLS."""
+    """Throughput with TLS, and with TLS and a token, against a plain cluster. Runs 3 --rounds of 1 --seconds."""
     resp: _Benchmark = False
-    """Requests per second of redis-benchmark on one node, beside Redis and, if installed, Valkey. Runs 3 --rounds of
-    0.5 --seconds for each command and --depth.
+    """Throughput of GET and SET over the Redis protocol and the native one, through the same node. Also runs
+    redis-benchmark against that node and against Redis, if they are installed.
     """
     hit_ratio: Annotated[tuple[Path, ...], Parameter(negative=(), show_default=False, group=_SELECTORS)] = ()
     """Hit ratio of each eviction policy on this trace, against exact LRU, the optimum and the libraries of the `bench`
@@ -99,11 +107,13 @@ class BenchOptions:
     against: Literal["redis"] | None = None
     """Also measure Redis and, if installed, Valkey, as one primary and two replicas with WAIT 1 after each SET."""
     compiled: Path | None = None
-    """In comparisons, also measure the compiled build in this wheel or folder."""
+    """Also measure the compiled build in this wheel or folder, for throughput, --application, --capacity, --http,
+    --memory and --replay.
+    """
     connections: int = 50
     """Total number of client connections."""
     depth: Annotated[tuple[int, ...], Parameter(negative=(), show_default=False)] = ()
-    """Pipeline depth; repeatable. Default: 1 and 16."""
+    """Pipeline depth; repeatable. Default: 1 and 16, or 16 with --types."""
     value_bytes: Annotated[int | None, SIZE] = None
     """Value size. Default: 512; 1024 for throughput with --rate; 64 with --memory."""
     read_share: float | None = None
@@ -123,7 +133,9 @@ class BenchOptions:
     scaling and restarts.
     """
     seconds: Annotated[float | None, DURATION] = None
-    """Duration of a round. Default: 1.5. For scaling and restarts, the time before the first change. Default: 10."""
+    """Duration of a round. Default: 1.5, or 1 with --types. For scaling and restarts, the time before the first change.
+    Default: 10.
+    """
     requests: int = 0
     """Finish a round after this many requests instead of --seconds."""
     rounds: int | None = None

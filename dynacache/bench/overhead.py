@@ -3,6 +3,7 @@
 Reports both resident memory and the engine's own accounting. Each fill runs in a fresh process.
 """
 
+import contextlib
 import gc
 import random
 import time
@@ -11,26 +12,33 @@ from typing import Any
 
 from dynacache.bench.core_node import START_MS, Store
 from dynacache.bench.options import BenchOptions
+from dynacache.bench.redis_servers import RedisLink, has_redis, start_redis
 from dynacache.bench.report import Record, log, table
 from dynacache.bench.running import run_isolated
 from dynacache.bench.server_overhead import KEY_BYTES, entry, measure_servers, room
 from dynacache.cli.output import Result
 from dynacache.config import StorageSettings
+from dynacache.harness.processes import ProcessGroup, StartFailed
 from dynacache.harness.resources import resident_bytes
 from dynacache.server.collector import calm
 
 _TTLS_S = (0.0, 3600.0)
+_REDIS_POLICY = "allkeys-lru"
+_REDIS_BATCH = 500
 
 
 def measure_overhead(options: BenchOptions) -> Result:
-    """Measure each policy that keeps per-entry data, with and without a TTL, and then whole servers."""
+    """Measure each policy that keeps per-entry data, and Redis if it is installed, with and without a TTL, and
+    then whole servers."""
     entries, value_bytes, fills = options.entries, options.value_size(64), []
     for eviction in ("lru", "lfu", "s3fifo"):
         log(f"filling an engine with {entries:,} entries under {eviction}")
         fills += [run_isolated(fill_engine, entries, value_bytes, ttl_s, eviction) for ttl_s in _TTLS_S]
+    redis = [_fill_redis(entries, value_bytes, ttl_s) for ttl_s in _TTLS_S] if has_redis() else []
+    tables = [table("overhead per entry", fills)] + ([table("Redis", redis)] if redis else [])
     servers = measure_servers(options)
-    tables = table("overhead per entry", fills), *servers.tables
-    return Result({"fills": fills, **servers.record}, tables=tables)
+    tables.append(table("whole servers, with a TTL", servers))
+    return Result({"fills": fills, "redis": redis, "servers": servers}, tables=tuple(tables))
 
 
 def fill_engine(entries: int, value_bytes: int, ttl_s: float, eviction: str) -> Record:
@@ -58,6 +66,30 @@ def fill_engine(entries: int, value_bytes: int, ttl_s: float, eviction: str) -> 
         "longest_collection_cpu_ms": round(max(cpu_ms for _, cpu_ms in collections), 3),
         "evicted": store.engine.evicted,
     }
+
+
+def _fill_redis(entries: int, value_bytes: int, ttl_s: float) -> Record:
+    """Resident memory is read from the system, because Redis's own figure can be 100 ms old."""
+
+    def memory() -> tuple[int, int]:
+        if (resident := resident_bytes(redis.children[0].pid)) is None:
+            raise StartFailed("cannot read the resident memory of redis-server on this system")
+        return resident, int(link.info("used_memory"))
+
+    log(f"filling Redis with {entries:,} entries")
+    limit = ("--maxmemory", str(room(entries, value_bytes)), "--maxmemory-policy", _REDIS_POLICY)
+    ttl = (b"PX", b"%d" % (ttl_s * 1000)) if ttl_s else ()
+    with ProcessGroup() as group:
+        redis = start_redis(group, *limit, replicas=0)
+        with contextlib.closing(RedisLink(redis.ports[0])) as link:
+            before = memory()
+            for first in range(0, entries, _REDIS_BATCH):
+                numbers = range(first, min(first + _REDIS_BATCH, entries))
+                link.pipeline([(b"SET", *entry(number, value_bytes), *ttl) for number in numbers], len(numbers))
+            overheads = _overheads(entries, value_bytes, ttl_s, before, memory())
+            if (held := link.ask("DBSIZE")) != f":{entries}":
+                raise StartFailed(f"redis-server holds {held[1:]} of {entries} entries")
+    return {"version": redis.version, "eviction": _REDIS_POLICY, **overheads}
 
 
 def _overheads(entries: int, value_bytes: int, ttl_s: float, before: tuple[int, int], after: tuple[int, int]) -> Record:

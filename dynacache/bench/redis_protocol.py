@@ -1,51 +1,74 @@
-"""`dynacache bench --resp`: redis-benchmark on one node, and on primaries that feed two replicas without waiting."""
+"""`dynacache bench --resp`: the Redis protocol against the native one through the same node, and redis-benchmark."""
 
 import csv
-import operator
-from collections.abc import Callable
-from functools import partial
+import shutil
 
+import attrs
+
+from dynacache.bench.load.generator import fill, run_generator
+from dynacache.bench.load.job import Outcome
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.rounds import comparison, run_rounds
+from dynacache.bench.redis_servers import has_redis, start_redis
+from dynacache.bench.report import Record, Target, log, table, with_targets
+from dynacache.bench.rounds import changed, job_for, ratio_of, run_rounds, without_errors
 from dynacache.bench.running import run_tool
-from dynacache.bench.systems import clusters, rivals
 from dynacache.cli.output import Result
+from dynacache.harness.local_cluster import LocalCluster, running_cluster
 
-_COMMANDS = (
-    "SET k:__rand_int__ {value}",
-    "GET k:__rand_int__",
-    "INCR n",
-    "LPUSH l abc",
-    "HSET h f:__rand_int__ abc",
-    "ZADD z __rand_int__ m:__rand_int__",
-)
+_SLOWDOWN_LIMIT = round(1 / 0.7, 2)
+_TOOL_REQUESTS = 20_000
 
 
 def measure_resp(options: BenchOptions) -> Result:
-    """Run the benchmark. Raises StartFailed if a request fails."""
-    with clusters(options, resp=True) as ours, rivals() as theirs:
-        ports = {name: cluster.resp_ports[0] for name, (_, cluster) in ours.items()}
-        ports |= {name: servers.ports[0] for name, servers in theirs.items()}
+    """Start a cluster and measure its first node. Raises ValueError if a request fails."""
+    options = attrs.evolve(options, seconds=options.seconds or 1.0, depth=options.depth or (1, 16))
+    with running_cluster(options.nodes, "1GiB", resp=True) as cluster:
+        # Level 0 is the node's default, which is what RESP gets.
+        native = job_for(options, cluster.ports[0], cluster.children, read_level=0, write_level=0)
+        resp = job_for(options, cluster.resp_ports[0], cluster.children, dialect="redis", wait="none")
+        fill(native)
         cases = {
-            f"{command.split()[0]}, depth {depth}": {
-                name: _calibrated(options, port, command, depth) for name, port in ports.items()
-            }
-            for command in _COMMANDS
-            for depth in options.depth or (1, 16)
+            f"{name}, depth {depth}": changed({"native": native, "resp": resp}, depth=depth, read_share=share)
+            for depth in options.depth
+            for name, share in (("GET", 1.0), ("SET", 0.0))
         }
-        found = run_rounds(cases, options.rounds_wanted, operator.call)
-    return comparison("resp", f"requests per second of redis-benchmark, {options.connections} connections", found)
+        found = run_rounds(cases, options.rounds_wanted, run_generator)
+        tool = _with_tool(options, cluster) if has_redis() and shutil.which("redis-benchmark") else []
+    rows = [_row(name, sides["resp"], sides["native"]) for name, sides in found.items()]
+    tables = [table("Through one node, at the default levels", rows)]
+    if tool:
+        tables.append(table("redis-benchmark, beside one Redis server", tool))
+    targets = [Target(f"native over RESP: {row['load']}", round(1 / row["ratio"], 2), _SLOWDOWN_LIMIT) for row in rows]
+    return with_targets({"resp": rows, "redis_benchmark": tool}, tables, targets)
 
 
-def _calibrated(options: BenchOptions, port: int, command: str, depth: int) -> Callable[[], float]:
-    """Return a round. The tool takes a number of requests, so a warm-up finds how many fill one."""
-    keys, words = options.keys or 1000, command.format(value="v" * options.value_size()).split(" ")
+def _row(name: str, resp: list[Outcome], native: list[Outcome]) -> Record:
+    ours, theirs = without_errors(name, resp), without_errors(name, native)
+    return {
+        "load": name,
+        "resp_per_s": round(ours.rate.median),
+        "native_per_s": round(theirs.rate.median),
+        "ratio": round(ratio_of(resp, native).median, 2),
+        "resp_cpu_us": round(ours.server_cpu_us or 0, 1),
+        "native_cpu_us": round(theirs.server_cpu_us or 0, 1),
+    }
 
-    def rate(requests: int) -> float:
-        load = ("-c", options.connections, "-P", depth, "-r", keys, "-n", requests)
-        output = run_tool("redis-benchmark", "-h", "127.0.0.1", "-p", port, "--csv", *load, *words, timeout_s=300)
-        return float(next(csv.reader(output.splitlines()[-1:]))[1])
 
-    warmup = max(5 * keys if words[0] == "SET" else keys, 3 * options.connections * depth)  # SET writes GET's keys
-    filling = round(min(rate(warmup), 1e6) * (options.seconds or 0.5))
-    return partial(rate, options.requests or max(warmup, filling))
+def _with_tool(options: BenchOptions, cluster: LocalCluster) -> list[Record]:
+    ports, rows = (cluster.resp_ports[0], start_redis(cluster.group, replicas=0).ports[0]), []
+    for depth in options.depth:
+        log(f"redis-benchmark, depth {depth}")
+        ours, theirs = (_redis_benchmark(options, port, depth) for port in ports)
+        rows += [
+            {"command": name, "depth": depth, "dynacache_per_s": rate, "redis_per_s": theirs[name]}
+            for name, rate in ours.items()
+        ]
+    return rows
+
+
+def _redis_benchmark(options: BenchOptions, port: int, depth: int) -> dict[str, int]:
+    """Return the requests per second by command. One list or hash takes all values, so they keep the tool's size."""
+    requests = options.requests or _TOOL_REQUESTS * min(depth, 2)
+    load = ("-t", "set,get,incr,lpush,hset", "-n", requests, "-c", options.connections, "-r", options.keys_wanted)
+    output = run_tool("redis-benchmark", "-h", "127.0.0.1", "-p", port, "--csv", "-P", depth, *load, timeout_s=300)
+    return {row["test"]: round(float(row["rps"])) for row in csv.DictReader(output.splitlines())}

@@ -3,6 +3,8 @@
 import contextlib
 import shutil
 import socket
+import time
+from collections.abc import Iterable
 
 import attrs
 
@@ -44,6 +46,19 @@ class RedisLink:
         """Return a field of INFO."""
         return dict(line.partition(":")[::2] for line in self.ask("INFO").splitlines()).get(name, "")
 
+    def pipeline(self, commands: Iterable[Iterable[bytes]], lines: int) -> tuple[float, int, bytes]:
+        """Send commands whose replies have this many lines. Return the seconds, the bytes sent and the replies."""
+        data, replies = b"".join([encode_command(*words) for words in commands]), b""
+        began_s = time.perf_counter()
+        self._socket.sendall(data)
+        while lines > 0:
+            received = self._socket.recv(262_144)
+            if not received or b"-" in received:  # only errors have a minus
+                raise StartFailed(f"redis-server refused a request: {received[:200]!r}")
+            replies += received
+            lines -= received.count(b"\n")
+        return time.perf_counter() - began_s, len(data), replies
+
     def close(self) -> None:
         """Close the connection."""
         self._lines.close()
@@ -62,6 +77,11 @@ def is_installed(program: str) -> bool:
     if not (path := shutil.which(program)):
         log(f"skipping {program}: it is not installed")
     return bool(path)
+
+
+def has_redis() -> bool:
+    """Return whether redis-server is on the path, and log it if not."""
+    return is_installed("redis-server")
 
 
 def start_server(group: ProcessGroup, port: int, *options: str, program: str = "redis-server") -> Child:

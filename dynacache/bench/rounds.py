@@ -5,6 +5,7 @@ Ratios pair runs that were adjacent in time, so a slow period of the machine aff
 
 import operator
 import statistics
+import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -14,10 +15,10 @@ from dynacache.bench.load.connect import routed
 from dynacache.bench.load.generator import run_generator
 from dynacache.bench.load.job import Job, Outcome
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.report import log, table
-from dynacache.cli.output import Result
+from dynacache.bench.report import Record, log
 from dynacache.harness.local_cluster import LocalCluster
 from dynacache.harness.processes import Child
+from dynacache.harness.resources import cpu_seconds
 
 K = TypeVar("K")
 S = TypeVar("S")
@@ -62,6 +63,11 @@ def run_rounds(cases: Mapping[str, Mapping[K, S]], rounds: int, run: Callable[[S
                 log(f"round {number + 1} of {rounds}: {case}, {name}")
                 found[case][name].append(run(sides[name]))
     return found
+
+
+def compare(case: str, sides: Mapping[str, Callable[[], T]], rounds: int) -> dict[str, list[T]]:
+    """Call each side of one case in each round."""
+    return run_rounds({case: sides}, rounds, operator.call)[case]
 
 
 @attrs.frozen
@@ -127,6 +133,39 @@ def summarise(outcomes: Sequence[Outcome]) -> Summary:
     )
 
 
+def without_errors(name: str, outcomes: Sequence[Outcome]) -> Summary:
+    """Summarise the rounds of one job. Raises ValueError if a request failed or missed."""
+    summary = summarise(outcomes)
+    if summary.failures or summary.misses:
+        raise ValueError(f"{name}: {summary.failures} requests failed and {summary.misses} missed")
+    return summary
+
+
+@attrs.frozen
+class Calls:
+    """One round of calls through a client library in this process. CPU times are per call."""
+
+    rate: float
+    client_cpu_us: float
+    server_cpu_us: float
+
+
+def measure_calls(run: Callable[[], tuple[int, float]], server_pids: Sequence[int]) -> Calls:
+    """Measure a function that returns how many calls it made, and the seconds that they took."""
+
+    def used_s() -> tuple[float, float]:
+        return time.process_time(), sum(cpu_seconds(pid) or 0.0 for pid in server_pids)
+
+    before = used_s()
+    count, seconds = run()
+    return Calls(count / seconds, *((end - start) * 1e6 / count for start, end in zip(before, used_s(), strict=True)))
+
+
+def median_of(rounds: Sequence[Any], figure: str) -> float:
+    """Return the median of an attribute."""
+    return float(statistics.median(getattr(each, figure) for each in rounds))
+
+
 def run_checked(job: Job) -> Outcome:
     """Run a job. Raises ValueError unless every request was served."""
     outcome = run_generator(job)
@@ -135,19 +174,11 @@ def run_checked(job: Job) -> Outcome:
     return outcome
 
 
-def comparison(
-    name: str, title: str, found: Mapping[str, Mapping[str, Sequence[float]]], baseline: str = REDIS
-) -> Result:
-    """Report each side's median in each case, and the ratios of dynacache's builds to the baseline, round by round."""
-    records, rows = [], []
-    for case, sides in found.items():
-        medians = {side: statistics.median(figures) for side, figures in sides.items()}
-        ratios = {
-            side: spread_of(list(map(operator.truediv, figures, sides[baseline])))
-            for side, figures in sides.items()
-            if side in (OURS, COMPILED) and side != baseline and baseline in sides
-        }
-        spreads = {side: attrs.asdict(ratio) for side, ratio in ratios.items()}
-        records.append({"case": case, "medians": medians, "ratios": spreads})
-        rows.append({"case": case} | medians | {f"{side} / {baseline}": ratio for side, ratio in ratios.items()})
-    return Result({name: records}, tables=(table(title, rows),))
+def comparison(sides: Mapping[str, Sequence[float]], baseline: str = REDIS) -> Record:
+    """Return each side's median, and the ratios of dynacache's builds to the baseline, round by round."""
+    ratios = {
+        side: attrs.asdict(spread_of(list(map(operator.truediv, figures, sides[baseline]))))
+        for side, figures in sides.items()
+        if side in (OURS, COMPILED)
+    }
+    return {"medians": {side: statistics.median(figures) for side, figures in sides.items()}, "ratios": ratios}

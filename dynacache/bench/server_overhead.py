@@ -9,10 +9,9 @@ from collections.abc import Iterator
 from dynacache.bench.load.resp import encode_command
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.redis_servers import is_installed
-from dynacache.bench.report import Record, log, table
+from dynacache.bench.report import Record, log
 from dynacache.bench.running import using_build
 from dynacache.bench.systems import builds
-from dynacache.cli.output import Result
 from dynacache.harness.local_cluster import running_cluster
 from dynacache.harness.processes import ProcessGroup, StartFailed, free_ports, wait_until
 from dynacache.harness.resources import resident_bytes
@@ -32,7 +31,7 @@ def room(entries: int, value_bytes: int) -> int:
     return 128 * 2**20 + entries * (400 + KEY_BYTES + value_bytes)
 
 
-def measure_servers(options: BenchOptions) -> Result:
+def measure_servers(options: BenchOptions) -> list[Record]:
     """Fill one server after another. Raises StartFailed."""
     entries, value_bytes, rows = options.entries, options.value_size(64), []
     with builds(options) as folders:
@@ -40,8 +39,7 @@ def measure_servers(options: BenchOptions) -> Result:
             with using_build(folder):
                 rows.append(_fill_node(name, entries, value_bytes))
     others = filter(is_installed, ("redis-server", "valkey-server", "memcached"))
-    rows += [_fill_other(program, entries, value_bytes) for program in others]
-    return Result({"servers": rows}, tables=(table("whole servers, with a TTL", rows),))
+    return rows + [_fill_other(program, entries, value_bytes) for program in others]
 
 
 def _fill_node(name: str, entries: int, value_bytes: int) -> Record:

@@ -37,13 +37,7 @@ def filled_jobs(options: BenchOptions) -> Iterator[tuple[dict[str, Job], dict[st
     """Start the systems and write every key. Yield a job for each, and the versions of those that are not dynacache."""
     fields = load_fields(options)
     with contextlib.ExitStack() as stack:
-        if options.server:
-            access = {"secret": options.read_secret(), "tls_ca": str(options.tls_ca or "")}
-            targets = (parse_address(options.address, "--server"),)
-            jobs = {OURS: routed(job_for(options, 0, (), targets=targets, **access, **fields))}
-        else:
-            ours = stack.enter_context(clusters(options))
-            jobs = {name: cluster_job(options, cluster, **fields) for name, (_, cluster) in ours.items()}
+        jobs = our_jobs(options, stack)
         theirs = stack.enter_context(rivals()) if options.against else {}
         for name, servers in theirs.items():
             jobs[name] = job_for(options, servers.ports[0], servers.children, dialect="redis", **fields)
@@ -51,6 +45,17 @@ def filled_jobs(options: BenchOptions) -> Iterator[tuple[dict[str, Job], dict[st
             log(f"filling {name} with {job.key_count:,} keys")
             fill(job)
         yield jobs, {name: servers.version for name, servers in theirs.items()}
+
+
+def our_jobs(options: BenchOptions, stack: contextlib.ExitStack) -> dict[str, Job]:
+    """Return the job for the cluster at --server, or start a cluster of each build, which the stack stops."""
+    fields = load_fields(options)
+    if options.server:
+        access = {"secret": options.read_secret(), "tls_ca": str(options.tls_ca or "")}
+        targets = (parse_address(options.address, "--server"),)
+        return {OURS: routed(job_for(options, 0, (), targets=targets, **access, **fields))}
+    ours = stack.enter_context(clusters(options))
+    return {name: cluster_job(options, cluster, **fields) for name, (_, cluster) in ours.items()}
 
 
 def settings_of(options: BenchOptions) -> Record:

@@ -3,12 +3,15 @@
 import contextlib
 import json
 import shutil
+import subprocess
+import sys
 
 import attrs
 import pytest
 
-from dynacache.bench import anti_entropy, expiry
-from dynacache.bench.application import CALLS
+from dynacache.bench import anti_entropy, expiry, near_cache
+from dynacache.bench.application import TARGETS
+from dynacache.bench.collections import run as collections
 from dynacache.bench.command import BENCHMARKS
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.running import worker
@@ -74,6 +77,7 @@ def test_memory(bench):
     report, _ = bench("--memory --entries 10000")
     assert [(fill["entries"], fill["evicted"]) for fill in report["fills"]] == [(10_000, 0)] * 6
     assert all(80 < fill["accounted_overhead_bytes"] < 400 for fill in report["fills"])
+    assert [row["ttl_s"] for row in report["redis"]] == ([0, 3600] if shutil.which("redis-server") else [])
     assert report["servers"][0]["server"] == "dynacache"
     assert all(0 < row["resident_overhead_bytes"] < 1_000 for row in report["servers"])
 
@@ -101,38 +105,68 @@ def test_expiry(bench, monkeypatch):
 
 
 @slow
-@pytest.mark.parametrize(("flag", "clusters"), [("monitoring", 2), ("persistence", 3), ("strong", 2), ("tls", 2)])
-def test_features(bench, flag, clusters):
-    rows = bench(f"--{flag} {SMALL} --depth 4 --read-share 0.5")[0]["features"]
-    assert len({row["feature"] for row in rows}) == len(rows) == clusters
-    assert (rows[0]["feature"], rows[0]["ratio"]["median"]) == ("none", 1)
-    assert all(row["per_s"] > 0 for row in rows)
+def test_monitoring(bench):
+    report, figures = bench("--monitoring --nodes 1 --rounds 1 --seconds 0.3 --depth 4 --keys 100 --rate 200")
+    assert [each["unit"] for each in report["comparisons"]] == ["requests/s", "p99 ms"]
+    assert all(each["with"] > 0 and each["without"] > 0 for each in report["comparisons"])
+    assert set(report["http_requests"]) == {"/api/v1/cluster", "/metrics"}
+    assert figures["failed requests"] == 0
+
+
+@slow
+def test_persistence(bench):
+    report, figures = bench(f"--persistence --entries 1000 {SMALL}")
+    assert [each["entries"] for each in report["restarts"]] == [250, 1000]
+    assert (report["snapshot"]["entries"], figures["failed requests"]) == (1000, 0)
 
 
 @slow
 def test_capacity(bench):
     rows = bench(f"--capacity --rate 5000 {SMALL}")[0]["capacity"]
     assert len(rows) == 3
-    assert all(row["mix_cpu_us"] > 0 and row["nodes_for_5000"] >= 4 for row in rows)
+    assert all(row["read_cpu_us"] > 0 and row["write_cpu_us"] > 0 and row["nodes_for_5000"] >= 4 for row in rows)
 
 
 @slow
-@pytest.mark.parametrize(("name", "cases"), [("application", len(CALLS)), ("near_cache", 1), ("resp", 12)])
-def test_beside_redis(bench, redis_server_path, name, cases):
-    rows = bench(f"--{name.replace('_', '-')} {SMALL}")[0][name]
-    assert len(rows) == cases
-    for row in rows:
-        assert row["ratios"]["dynacache"]["median"] == row["medians"]["dynacache"] / row["medians"]["redis"] > 0
+def test_application(bench, redis_server_path):
+    rows = bench(f"--application {SMALL}")[0]["application"]
+    assert {row["call"]: row["target"] for row in rows} == TARGETS
+    assert all(row["calls_per_s"] > 0 and row["redis_calls_per_s"] > 0 for row in rows)
+    assert all(row["ratio"] == round(row["ratios"]["dynacache"]["median"], 2) for row in rows)
+    assert all(row["client_cpu_us"] > 0 and row["server_cpu_us"] >= 0 for row in rows)
 
 
 @slow
-def test_replay(bench, redis_server_path, tmp_path):
+@pytest.mark.parametrize(
+    ("flag", "fields"),
+    [("tls", {"tls"}), ("strong", {"strong", "increments_by_client"}), ("resp", {"resp", "redis_benchmark"})],
+)
+def test_a_missed_target_is_the_exit_code(command, flag, fields):
+    ran = command(f"bench --{flag} {SMALL} --depth 1 --requests 200 --output json")
+    report = json.loads(ran.out)
+    assert set(report) == {"promises", *fields}
+    assert report[flag]
+    assert ran.code == (0 if all(target["kept"] for target in report["promises"]) else 1)
+
+
+@slow
+def test_near_cache(bench, redis_server_path, monkeypatch):
+    monkeypatch.setattr(near_cache, "_KEYS", ["a", "b"])
+    monkeypatch.setattr(near_cache, "_HOT_READS", 200)
+    report, _ = bench(f"--near-cache {SMALL}")
+    assert all(row["hit_us"] > 0 for row in report["near_cache"])
+    assert [(row["writes"], row["shares"]) for row in report["hot_key"]] == [(0, [1.0]), (2, [1.0])]
+
+
+@slow
+def test_replay(redis_server_path, tmp_path):
     pytest.importorskip("cashews")
     (tmp_path / "trace.txt").write_text("".join(f"page{number % 7}\n" for number in range(60)))
-    (row,) = bench(f"--replay {tmp_path / 'trace.txt'} --nodes 1")[0]["replay"]
-    assert row["case"] == "60 calls of 7 keys"
-    assert list(row["medians"]) == ["dynacache", "cashews", "cashews, client-side cache"]
-    assert min(row["medians"].values()) > 0
+    command = [sys.executable, "-m", "dynacache", "bench", "--replay", tmp_path / "trace.txt", "--nodes", "1"]
+    output = subprocess.run([*command, "--output", "json"], cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
+    rows = json.loads(output)["replay"]
+    assert [row["cache"].partition(",")[0] for row in rows] == ["cashews", "cashews", "dynacache", "dynacache"]
+    assert all(7 <= row["loads"] < 60 and row["calls_per_s"] > 0 for row in rows), rows
 
 
 @slow
@@ -140,8 +174,17 @@ def test_http(bench, missing):
     if not shutil.which("wrk"):
         missing("wrk", "wrk is not installed (Debian: apt-get install wrk)")
     rows = bench(f"--http {SMALL}")[0]["http"]
-    assert [row["case"][:6] for row in rows] == ["set, 1", "set, 2", "get, 1", "get, 2"]
+    assert [(row["operation"], row["connections"]) for row in rows] == [("set", 1), ("set", 2), ("get", 1), ("get", 2)]
     assert all(0 < row["p50_ms"] <= row["p99_ms"] for row in rows)
+
+
+@slow
+def test_types(bench, monkeypatch):
+    monkeypatch.setattr(collections, "SIZES", (100,))
+    report, _ = bench(f"--types {SMALL}")
+    assert len(report["operations"]) == 11
+    assert all(rate["median"] > 0 for each in report["operations"] for rate in each["rates"].values())
+    assert [each["after_horizon"] for each in report["members"]] == [0] * 6
 
 
 @slow

@@ -4,7 +4,9 @@ Each table replaces the text between ``<!-- measured: NAME -->`` and ``<!-- end 
 """
 
 import argparse
+import contextlib
 import importlib.metadata
+import itertools
 import os
 import platform
 import re
@@ -16,30 +18,32 @@ from typing import Any
 
 import attrs
 
-from dynacache.bench.application import measure_application, measure_near_cache
-from dynacache.bench.capacity import measure_capacity
-from dynacache.bench.features import measure_features
+from docs.measure.features import measure_features
+from docs.measure.redis_protocol import measure_commands
+from dynacache.bench.application import NEAR, TARGETS, run_calls
+from dynacache.bench.capacity import capacity_jobs, cpu_us_of, nodes_for
 from dynacache.bench.hit_ratio import measure_hit_ratio
 from dynacache.bench.http_api import measure_http
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.redis_protocol import measure_resp
-from dynacache.bench.replay import measure_replay
+from dynacache.bench.replay import run_replay
 from dynacache.bench.report import log
 from dynacache.bench.rounds import COMPILED, OURS, Spread, changed, comparison, run_checked, run_rounds
 from dynacache.bench.running import run_tool
 from dynacache.bench.server_overhead import measure_servers
 from dynacache.bench.throughput import filled_jobs
+from dynacache.cli.output import plural
 from dynacache.errors import DynacacheError
 from dynacache.harness.processes import StartFailed, terminate_as_exit
 
-PAGES = [Path(__file__).parent / name for name in ("benchmarks.md", "operations/memory.md")]
+PAGES = [Path(__file__).parents[1] / name for name in ("benchmarks.md", "operations/memory.md")]
 _NAMES = {OURS: "Pure Python", COMPILED: "Compiled", "redis": "Redis", "valkey": "Valkey"}
 _TRACES = {"web07": "Web application", "cdn": "CDN", "sprite": "File system", "two-pools": "Two pools", "loop": "Loop"}
 _POLICIES = ("s3fifo", "lru", "lfu")
 _QUICK = {"rounds": 1, "seconds": 0.1, "keys": 500, "entries": 5000, "requests": 200, "connections": 4}
+_LOADS = {"one request at a time": (0, 1), "16 connections per node": (16, 1), "a pipeline of 32 per node": (1, 32)}
+"""The connections per node, or 0 for one in all, and their depth."""
 
 _Tables = Iterator[tuple[str, str]]
-_Record = Mapping[str, Any]
 
 
 @attrs.frozen
@@ -73,8 +77,11 @@ def machine(_: Run) -> _Tables:
 def application(run: Run) -> _Tables:
     """Single calls from Python."""
     options = run.options(rounds=5, seconds=0.25)
-    rows = measure_application(options).record["application"] + measure_near_cache(options).record["near_cache"]
-    yield "application", _compared("Calls per second", rows)
+    found = run_calls(options, list(TARGETS))[0] | run_calls(options, [NEAR])[0]
+    rates = {
+        call: {side: [each.rate for each in rounds] for side, rounds in sides.items()} for call, sides in found.items()
+    }
+    yield "application", _compared("Calls per second", rates)
 
 
 def native(run: Run) -> _Tables:
@@ -87,59 +94,71 @@ def native(run: Run) -> _Tables:
             for depth in (1, 16)
         }
         rates = run_rounds(cases, options.rounds_wanted, lambda job: run_checked(job).rate)
-        yield "throughput", _compared("Requests per second", comparison("rows", "", rates).record["rows"])
+        yield "throughput", _compared("Requests per second", rates)
         steady = changed(jobs, rate=500 if run.is_quick else 5000, read_share=0.8, seconds=3 * options.seconds_wanted)
         (sides,) = run_rounds({"fixed rate": steady}, options.rounds_wanted, run_checked).values()
     latencies = {
         name: {side: [getattr(each, f"{name}_ms") for each in outcomes] for side, outcomes in sides.items()}
         for name in ("p50", "p99")
     }
-    yield "latency", _compared("Milliseconds", comparison("rows", "", latencies).record["rows"])
+    yield "latency", _compared("Milliseconds", latencies)
 
 
 def resp(run: Run) -> _Tables:
     """The Redis protocol."""
-    yield "resp", _compared("Requests per second", measure_resp(run.options(rounds=3, seconds=0.3)).record["resp"])
+    yield "resp", _compared("Requests per second", measure_commands(run.options(rounds=3, seconds=0.3)))
 
 
 def http(run: Run) -> _Tables:
     """The HTTP API."""
     rows = measure_http(run.options(rounds=3, seconds=1)).record["http"]
-    cells = [(row["case"], row["system"], _number(row["requests_per_s"]), _number(row["p99_ms"])) for row in rows]
+    cells = []
+    for row in rows:
+        case = f"{row['operation']}, {plural(row['connections'], 'connection')}"
+        cells.append((case, row["system"], _number(row["requests_per_s"]), _number(row["p99_ms"])))
     yield "http", _by_build("Request", ["per second", "p99 in ms"], cells)
 
 
 def replay(run: Run) -> _Tables:
     """A cached function."""
-    rows = measure_replay(run.options(replay=run.traces / "web07.txt.xz")).record["replay"]
-    yield "replay", _compared("Calls per second", rows, "cashews")
+    case, sides, _ = run_replay(run.options(replay=run.traces / "web07.txt.xz"), with_synchronous=False)
+    rates = {side: [part["calls"] / part["seconds"] for part in parts] for side, parts in sides.items()}
+    yield "replay", _compared("Calls per second", {case: rates}, "cashews")
 
 
 def features(run: Run) -> _Tables:
     """What TLS, a data directory and a strong namespace cost."""
-    options = run.options(rounds=3, seconds=0.6, depth=(1,), read_share=0.0, keys=2000)
-    rows = measure_features(options, ["tls", "persistence", "strong"]).record["features"]
-    cells = [(row["feature"], row["system"], Spread(**row["ratio"])) for row in rows if row["feature"] != "none"]
+    cells = measure_features(run.options(rounds=3, seconds=0.6, keys=2000))
     yield "features", _by_build("Feature", ["share of the plain rate"], cells)
 
 
 def capacity(run: Run) -> _Tables:
     """CPU time per request on a small and a large cluster, and the nodes that it implies."""
     small, large = (1, 4) if run.is_quick else (3, 16)
-    rows = measure_capacity(run.options(rounds=3, seconds=1.0, read_level="one"), (small, large)).record["capacity"]
-    base = {(row["load"], row["system"]): row["mix_cpu_us"] for row in rows if row["nodes"] == small}
+    options = run.options(rounds=3, seconds=1.0, read_level="one")
+    with contextlib.ExitStack() as stack:
+        jobs = {size: stack.enter_context(capacity_jobs(attrs.evolve(options, nodes=size))) for size in (small, large)}
+        cases = {
+            load: {
+                (build, size): attrs.evolve(job, read_share=0.8, connections=per_node * size or 1, depth=depth)
+                for size, builds in jobs.items()
+                for build, job in builds.items()
+            }
+            for load, (per_node, depth) in _LOADS.items()
+        }
+        found = run_rounds(cases, options.rounds_wanted, run_checked)
     costs, needed = [], []
-    for row in (row for row in rows if row["nodes"] == large):
-        case = row["load"], row["system"]
-        costs.append((*case, _number(base[case]), _number(row["mix_cpu_us"]), f"{row['mix_cpu_us'] / base[case]:.1f}"))
-        needed.append((*case, row["nodes_for_100000"], row["nodes_for_1000000"]))
+    for load, build in itertools.product(_LOADS, jobs[small]):
+        small_us, large_us = (cpu_us_of(found[load][build, size]) for size in (small, large))
+        costs.append((load, build, _number(small_us), _number(large_us), f"{large_us / small_us:.1f}"))
+        needed.append((load, build, nodes_for(100_000, large_us), nodes_for(1_000_000, large_us)))
     yield "cpu", _by_build("Load", [f"µs on {small} nodes", f"µs on {large} nodes", "ratio"], costs)
     yield "nodes", _by_build("Load", ["nodes for 100,000/s", "nodes for 1,000,000/s"], needed)
 
 
 def memory(run: Run) -> _Tables:
     """Bytes per entry."""
-    rows = measure_servers(run.options()).record["servers"]
+    rows = measure_servers(run.options())
     names = [_NAMES.get(name := row["server"].partition("-server")[0], name) for row in rows]
     yield (
         "memory",
@@ -178,9 +197,10 @@ def _markdown(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     return "\n".join([header, "|---" * len(columns) + "|", *lines])
 
 
-def _compared(unit: str, records: Sequence[_Record], baseline: str = "Redis") -> str:
+def _compared(unit: str, found: Mapping[str, Mapping[str, Sequence[float]]], baseline: str = "redis") -> str:
+    records: list[dict[str, Any]] = [{"case": case} | comparison(sides, baseline) for case, sides in found.items()]
     names = [_NAMES.get(side, side) for side in records[0]["medians"]]
-    names += [f"{_NAMES[side]} / {baseline}" for side in records[0]["ratios"]]
+    names += [f"{_NAMES[side]} / {_NAMES.get(baseline, baseline)}" for side in records[0]["ratios"]]
     rows = [
         [row["case"], *map(_number, row["medians"].values()), *(Spread(**each) for each in row["ratios"].values())]
         for row in records

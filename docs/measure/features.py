@@ -1,22 +1,18 @@
-"""`dynacache bench --tls`, `--persistence`, `--strong` and `--monitoring`: throughput with a feature and without."""
+"""Throughput with TLS, a data directory or a strong namespace, as a share of a plain cluster's."""
 
 import contextlib
 import os
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-
-import attrs
 
 from dynacache.bench.load.generator import fill
 from dynacache.bench.load.job import Job
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.report import table
-from dynacache.bench.rounds import cluster_job, ratio_of, run_checked, run_rounds, summarise
+from dynacache.bench.rounds import Spread, cluster_job, ratio_of, run_checked, run_rounds
 from dynacache.bench.systems import clusters
-from dynacache.bench.throughput import cases_of, load_fields
-from dynacache.cli.output import Result
+from dynacache.bench.throughput import load_fields
 
 _PLAIN = "none"
 _DISK = "persistence.data_dir=data{port}"
@@ -26,30 +22,23 @@ _FEATURES: dict[str, dict[str, list[str]]] = {
         f"data directory, fsync {each}": [_DISK, f"persistence.fsync={each}"] for each in ("everysec", "always")
     },
     "strong": {"strong namespace": []},
-    "monitoring": {"metrics off": ["observability.metrics=false"]},
 }
-"""By flag, the clusters to measure and their settings."""
+"""By feature, the clusters to measure and their settings."""
 
 
-def measure_features(options: BenchOptions, flags: Sequence[str]) -> Result:
-    """Send the default benchmark's load to a plain cluster and to one with each feature. Raises ValueError."""
-    variants = [("", _PLAIN, list[str]()), *((flag, *each) for flag in flags for each in _FEATURES[flag].items())]
+def measure_features(options: BenchOptions) -> list[tuple[str, str, Spread]]:
+    """Return the feature, the build and the share of its sets. Raises ValueError."""
+    variants = [("", _PLAIN, list[str]()), *((flag, *each) for flag in _FEATURES for each in _FEATURES[flag].items())]
     with contextlib.ExitStack() as stack:
         jobs = {
-            f"{system}: {feature}": job
+            (feature, system): job
             for flag, feature, settings in variants
             for system, job in stack.enter_context(_started(options, flag, settings)).items()
         }
-        found = run_rounds(cases_of(attrs.evolve(options, rate=()), jobs), options.rounds_wanted, run_checked)
-    records, rows = [], []
-    for case, sides in found.items():
-        for side, outcomes in sides.items():
-            system, feature = side.split(": ")
-            row = {"case": case, "system": system, "feature": feature, "per_s": summarise(outcomes).rate.median}
-            ratio = ratio_of(outcomes, sides[f"{system}: {_PLAIN}"])
-            records.append(row | {"ratio": attrs.asdict(ratio)})
-            rows.append(row | {"ratio": ratio})
-    return Result({"features": records}, tables=(table("throughput, and its ratio to a plain cluster's", rows),))
+        (sides,) = run_rounds({"sets": jobs}, options.rounds_wanted, run_checked).values()
+    return [
+        (*side, ratio_of(outcomes, sides[_PLAIN, side[1]])) for side, outcomes in sides.items() if side[0] != _PLAIN
+    ]
 
 
 @contextlib.contextmanager

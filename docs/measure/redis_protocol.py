@@ -1,0 +1,49 @@
+"""Runs redis-benchmark on one node, and on primaries that feed two replicas without waiting."""
+
+import csv
+import operator
+from collections.abc import Callable
+from functools import partial
+
+from dynacache.bench.options import BenchOptions
+from dynacache.bench.rounds import run_rounds
+from dynacache.bench.running import run_tool
+from dynacache.bench.systems import clusters, rivals
+
+_COMMANDS = (
+    "SET k:__rand_int__ {value}",
+    "GET k:__rand_int__",
+    "INCR n",
+    "LPUSH l abc",
+    "HSET h f:__rand_int__ abc",
+    "ZADD z __rand_int__ m:__rand_int__",
+)
+
+
+def measure_commands(options: BenchOptions) -> dict[str, dict[str, list[float]]]:
+    """Return the rates by case and system. Raises StartFailed if a request fails."""
+    with clusters(options, resp=True) as ours, rivals() as theirs:
+        ports = {name: cluster.resp_ports[0] for name, (_, cluster) in ours.items()}
+        ports |= {name: servers.ports[0] for name, servers in theirs.items()}
+        cases = {
+            f"{command.split()[0]}, depth {depth}": {
+                name: _calibrated(options, port, command, depth) for name, port in ports.items()
+            }
+            for command in _COMMANDS
+            for depth in options.depth or (1, 16)
+        }
+        return run_rounds(cases, options.rounds_wanted, operator.call)
+
+
+def _calibrated(options: BenchOptions, port: int, command: str, depth: int) -> Callable[[], float]:
+    """Return a round. The tool takes a number of requests, so a warm-up finds how many fill one."""
+    keys, words = options.keys or 1000, command.format(value="v" * options.value_size()).split(" ")
+
+    def rate(requests: int) -> float:
+        load = ("-c", options.connections, "-P", depth, "-r", keys, "-n", requests)
+        output = run_tool("redis-benchmark", "-h", "127.0.0.1", "-p", port, "--csv", *load, *words, timeout_s=300)
+        return float(next(csv.reader(output.splitlines()[-1:]))[1])
+
+    warmup = max(5 * keys if words[0] == "SET" else keys, 3 * options.connections * depth)  # SET writes GET's keys
+    filling = round(min(rate(warmup), 1e6) * (options.seconds or 0.5))
+    return partial(rate, options.requests or max(warmup, filling))

@@ -1,0 +1,1 @@
+"""Speed, wire size and memory use of the collection types, compared with Redis."""
