@@ -77,7 +77,8 @@ def _trouble(evidence: Evidence) -> list[_Span]:
     for fault in evidence.faults:
         if fault.kind not in _HARMLESS_TO_OTHERS:
             begin_s = safety_s + fault.at_s
-            spans.append(_Span(begin_s, begin_s + float(fault.arguments.get("duration_s", 0.0))))
+            end_s = begin_s + float(fault.arguments.get("duration_s", 0.0))
+            spans.append(_Span(0.0 if fault.at_s < 0 else begin_s, end_s))  # a startup fault delays the workload
     return spans
 
 

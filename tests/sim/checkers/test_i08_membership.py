@@ -70,6 +70,11 @@ def test_a_false_death_is_excused_only_by_a_recent_start_of_its_subject() -> Non
     assert [found(120, "b"), found(160, "b"), found(120, "a"), found(40, "c")] == [0, 1, 1, 1]
 
 
+def test_a_startup_fault_excuses_a_false_death_before_the_workload_that_it_delayed() -> None:
+    split = Fault(-1.0, "split", {"side": ["b"], "duration_s": 10.0})
+    assert check(attrs.evolve(evidence(membership=(verdict(8, "a", "b"),), faults=(split,)), start_s=15.0)) == []
+
+
 def test_a_view_that_stayed_wrong_is_found() -> None:
     case = evidence()
     wrong = attrs.evolve(case.snapshots["a"], member_states={"b": 2, "c": 0})
