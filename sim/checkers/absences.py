@@ -13,6 +13,7 @@ import attrs
 from dynacache.versioning.packed import time_of
 
 from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause
+from ..recording.ledger import dots_of
 from .case import Case
 from .exemptions import Exemption
 from .invalidations import concerns, namespace_of
@@ -35,7 +36,18 @@ class Absences:
                 return reason
         if self._may_be_invalidated(write, (*tags, *write.arguments.get("tags", ())), is_sum):
             return Exemption.INVALIDATION
+        if write.kind is OperationKind.FILL and self._lost_to_an_evicted_value(write):
+            return Exemption.EVICTION
         return self.case.forgotten(write, self.read)
+
+    def _lost_to_an_evicted_value(self, fill: OperationRecord) -> bool:
+        """A fill follows a miss. If eviction caused that, the fill loses to the value that another replica kept."""
+        events = [each for each in self.case.events_of(fill.key) if each.sequence < (self.read.return_sequence or 0)]
+        evictions = (each for each in events if each.cause is StoreCause.EVICT and each.sequence < fill.call_sequence)
+        evicted = {dot for each in evictions for dot in dots_of(each.before)}
+        filled = {mint.dot for mint in self.case.mints_of(fill)}
+        held = (dots_of(each.after) for each in events)
+        return any(not evicted.isdisjoint(dots) and not filled.isdisjoint(dots) for dots in held)
 
     @cached_property
     def _removals(self) -> list[tuple[Exemption, float]]:

@@ -23,4 +23,6 @@ def _latest(state: State, dot: Dot, version: Version) -> Dot:
     if not is_cell or dot[0][0] < state.context.get(FLOOR, 0):
         return dot
     later = [n for (actor, n), each in state.dots.items() if actor == dot[0] and each.time > version.time]
+    if later and version.kind != COUNTER:  # invalidated collection versions leave such tombstones too, one for each
+        return dot
     return dot[0], max(dot[1], min(later, default=state.context.get(dot[0], 0) + 1) - 1)

@@ -90,6 +90,18 @@ def test_an_eviction_must_be_of_that_key_and_between_the_write_and_the_read():
         assert "found nothing" in findings(NEW, MISS, **other)
 
 
+@pytest.mark.parametrize("meets_the_value", [False, True])
+def test_a_fill_after_an_eviction_may_lose_to_the_evicted_value(meets_the_value):
+    story = Story()
+    story.mint("a", b"old", b"k")
+    story.merge("a", "b", b"k")
+    story.drop("a", StoreCause.EVICT, b"k")
+    story.mint("a", b"new", b"k")
+    story.merge("a", "b" if meets_the_value else "c", b"k")
+    events = tuple(attrs.evolve(each, sequence=5 + 2 * n, at_s=5 + 2 * n) for n, each in enumerate(story.events))
+    assert bool(findings(op("fill", value=b"new"), MISS, store_events=events)) != meets_the_value
+
+
 def test_a_watermark_excuses_a_miss_in_its_partition_while_an_owner_lacks_the_key():
     given = evicted(15, b"other") | {"owners": {b"k": ("a", "b", "c")}}
     assert not findings(NEW, MISS, partitions={b"k": 1, b"other": 1}, **given)

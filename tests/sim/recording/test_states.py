@@ -7,9 +7,12 @@ from dynacache.versioning.layout import encode
 from sim.recording.states import decode
 
 
-@pytest.mark.parametrize(("flags", "number"), [(EXPIRED, 4), (EXPIRED | YIELDING, 2), (EXPIRED | BLIND, 2)])
-def test_the_tombstone_of_a_collection_or_a_value_keeps_its_dot(flags: int, number: int) -> None:
+@pytest.mark.parametrize(
+    ("flags", "held", "named"),
+    [(EXPIRED, [2], [5]), (EXPIRED, [2, 5], [2, 5]), (EXPIRED | YIELDING, [2], [2]), (EXPIRED | BLIND, [2], [2])],
+)
+def test_the_tombstone_of_a_collection_or_a_value_keeps_its_dot(flags, held, named) -> None:
     actor = (1 << 16, 1)
-    dots = {(actor, n): Version(TOMBSTONE, flags, n << 16, 0, 0, b"") for n in (2, 5)}
+    dots = {(actor, n): Version(TOMBSTONE, flags, n << 16, 0, 0, b"") for n in held}
     state = decode(encode(State({actor: 5}, frozenset(), dots), 0))
-    assert sorted(state.dots) == [(actor, number), (actor, 5)]
+    assert sorted(n for _, n in state.dots) == named
