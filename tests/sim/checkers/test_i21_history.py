@@ -99,7 +99,8 @@ def test_a_fill_after_an_eviction_may_lose_to_the_evicted_value(meets_the_value)
     story.mint("a", b"new", b"k")
     story.merge("a", "b" if meets_the_value else "c", b"k")
     events = tuple(attrs.evolve(each, sequence=5 + 2 * n, at_s=5 + 2 * n) for n, each in enumerate(story.events))
-    assert bool(findings(op("fill", value=b"new"), MISS, store_events=events)) != meets_the_value
+    found = findings(op("fill", value=b"new"), op("get", b"new"), MISS, store_events=events)
+    assert ("found nothing" in found) != meets_the_value
 
 
 def test_a_watermark_excuses_a_miss_in_its_partition_while_an_owner_lacks_the_key():
