@@ -95,7 +95,7 @@ class Engine:
     def get(self, partition: int, key: bytes, now_ms: int, for_client: bool = True) -> bytes | None:
         """Return a key's live record or tombstone, or None. A hit counts as a use.
 
-        Only a hit ``for_client`` can enter ``sampled_keys``: repair reads keys that nobody uses.
+        Only a hit ``for_client`` can enter ``sampled_keys``: repair reads keys that no client uses.
         """
         if self._purging:
             self.purges.check(partition, key)

@@ -1,7 +1,7 @@
 """Removes records and ghosts from a whole partition: at once for every reader, and in steps from memory.
 
 A *purge* condemns some of what a partition has when it starts. A walk removes that in the background. Until it ends,
-whoever is about to use a key, a ghost or a range applies the purge there first (the ``check`` methods). What arrives
+code that is about to use a key, a ghost or a range applies the purge there first (the ``check`` methods). What arrives
 after the start is spared, and so is its ghost.
 """
 

@@ -86,7 +86,7 @@ def test_without_answers_a_jump_is_accepted_after_a_second() -> None:
     assert watch.assess(_at(1.9, 60_000), PEERS) is Trust.UNSURE
     assert watch.assess(_at(2.0, 60_000), PEERS) is Trust.SAFE
     watch.moved(_at(3.0, 0))
-    assert watch.assess(_at(3.0, 0), ()) is Trust.SAFE, "there is nobody to ask"
+    assert watch.assess(_at(3.0, 0), ()) is Trust.SAFE, "there is no peer to ask"
 
 
 def test_a_jump_is_rejected_if_the_few_who_answer_all_contradict_it() -> None:

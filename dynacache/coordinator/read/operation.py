@@ -434,7 +434,7 @@ class ReadOperation:
         return []
 
     def _is_confirmed_hit(self, record: bytes) -> bool:
-        """Exports and anti-entropy read keys that nobody uses, and must not undo their eviction."""
+        """Exports and anti-entropy read keys that no client uses, and must not undo their eviction."""
         is_used = self.flags & FLAG_IN_USE or self._is_for_client()
         if not is_used or self.cluster.version < CONFIRMED_REPAIR_VERSION or packed.is_partial(record):
             return False
