@@ -4,7 +4,6 @@ Each table replaces the text between ``<!-- measured: NAME -->`` and ``<!-- end 
 """
 
 import argparse
-import contextlib
 import importlib.metadata
 import itertools
 import os
@@ -28,8 +27,9 @@ from dynacache.bench.options import BenchOptions
 from dynacache.bench.replay import run_replay
 from dynacache.bench.report import log
 from dynacache.bench.rounds import COMPILED, OURS, Spread, changed, comparison, run_checked, run_rounds
-from dynacache.bench.running import run_tool
+from dynacache.bench.running import run_tool, using_build
 from dynacache.bench.server_overhead import measure_servers
+from dynacache.bench.systems import builds
 from dynacache.bench.throughput import filled_jobs
 from dynacache.cli.output import plural
 from dynacache.errors import DynacacheError
@@ -136,20 +136,19 @@ def capacity(run: Run) -> _Tables:
     """CPU time per request on a small and a large cluster, and the nodes that it implies."""
     small, large = (1, 4) if run.is_quick else (3, 16)
     options = run.options(rounds=3, seconds=1.0, read_level="one")
-    with contextlib.ExitStack() as stack:
-        jobs = {size: stack.enter_context(capacity_jobs(attrs.evolve(options, nodes=size))) for size in (small, large)}
-        cases = {
-            load: {
-                (build, size): attrs.evolve(job, read_share=0.8, connections=per_node * size or 1, depth=depth)
-                for size, builds in jobs.items()
-                for build, job in builds.items()
-            }
-            for load, (per_node, depth) in _LOADS.items()
-        }
-        found = run_rounds(cases, options.rounds_wanted, run_checked)
+    cpu_us = {}
+    with builds(options) as folders:
+        for build, size in itertools.product(folders, (small, large)):  # one cluster at a time: they share the cores
+            with using_build(folders[build]), capacity_jobs(attrs.evolve(options, compiled=None, nodes=size)) as jobs:
+                cases = {
+                    load: changed(jobs, read_share=0.8, connections=per_node * size or 1, depth=depth)
+                    for load, (per_node, depth) in _LOADS.items()
+                }
+                for load, sides in run_rounds(cases, options.rounds_wanted, run_checked).items():
+                    cpu_us[load, build, size] = cpu_us_of(sides[OURS])
     costs, needed = [], []
-    for load, build in itertools.product(_LOADS, jobs[small]):
-        small_us, large_us = (cpu_us_of(found[load][build, size]) for size in (small, large))
+    for load, build in itertools.product(_LOADS, folders):
+        small_us, large_us = cpu_us[load, build, small], cpu_us[load, build, large]
         costs.append((load, build, _number(small_us), _number(large_us), f"{large_us / small_us:.1f}"))
         needed.append((load, build, nodes_for(100_000, large_us), nodes_for(1_000_000, large_us)))
     yield "cpu", _by_build("Load", [f"µs on {small} nodes", f"µs on {large} nodes", "ratio"], costs)
