@@ -70,13 +70,12 @@ class Evictor:
             if entry is None:
                 break
             done += 1
-            if self._purges.running and self._purges.check(entry[2], entry[3]):
-                continue
-            record = store.live.record(entry)
-            if (store.wheel.count or self._invalidation.unswept) and self._remove_if_dead(entry[2], entry[3], record):
-                continue
-            store.drop_live(entry, record)
-            victims.append((entry[2], entry[3], record))
+            if not (self._purges.running and self._purges.check(entry[2], entry[3])):
+                record = store.live.record(entry)
+                may_be_dead = store.wheel.count > 0 or self._invalidation.unswept
+                if not (may_be_dead and self._remove_if_dead(entry[2], entry[3], record)):
+                    store.drop_live(entry, record)
+                    victims.append((entry[2], entry[3], record))
             if len(victims) >= EVICT_COUNT or budget.used_bytes <= goal_bytes:
                 self._finish(victims)  # Their ghosts may need further room.
         self._finish(victims)

@@ -11,6 +11,7 @@ from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.evictor import EVICT_COUNT, RESERVE_COUNT
 from dynacache.storage.eviction.groups import GroupSettings
 from dynacache.storage.merkle.contributions import key_hash
+from dynacache.wire.epoch_names import PATTERN
 from tests.storage.builders import START_MS, engine_of, key_of, timers_of, tombstone, value
 
 CALLS_LIMIT = 19
@@ -48,6 +49,25 @@ def test_expired_entries_make_room_before_any_value_is_evicted(grown: int | None
     assert engine.expired > 0
     assert len(timers_of(engine.store.live)) == 40 - engine.expired - (grown is not None)
     assert engine.replica.check_trees(0)
+
+
+@pytest.mark.parametrize("dead", ["expired", "invalidated"])
+def test_room_is_made_for_the_ghosts_also_when_the_last_victim_was_dead(dead: str) -> None:
+    """The write needs a live victim and then a dead one, and at some size the first one's ghost no longer fits."""
+    for size in range(900, 1_200, 10):
+        engine = engine_of(1, limit_bytes=1 << 20)
+        engine.store.set_groups([GroupSettings(prefix("web"), "lfu")])
+        engine.put(0, b"live", value(500))
+        engine.put(0, b"dead", value(500, old=value(), ttl_ms=10 if dead == "expired" else 0))
+        for number in range(10):
+            engine.put(0, key_of(number), value(500))
+        engine.store.now_ms = START_MS + 20
+        if dead == "invalidated":
+            engine.invalidation.epochs.raise_to(PATTERN, b"", b"dead*", engine.store.now_ms << 16)
+            engine.invalidation.epochs_risen()
+        engine.budget.limit_bytes = engine.budget.used_bytes
+        engine.put(0, b"new", record := value(size))
+        assert engine.peek(0, b"new") == record
 
 
 def test_expiry_updates_the_tree_but_marks_no_leaf() -> None:
