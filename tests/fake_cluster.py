@@ -35,13 +35,14 @@ from dynacache.events import (
 )
 from dynacache.node import Node
 from dynacache.types import Instant, Role
+from dynacache.wire.codec import pack_message
 
 WALL_MS = 1_700_000_000_000
 CLIENT = 1_000_000
 
 
 def _through_the_wire(message: Message) -> Any:
-    return msgpack.unpackb(msgpack.packb(message, use_bin_type=True), raw=False, strict_map_key=False)
+    return msgpack.unpackb(pack_message(message), raw=False, strict_map_key=False)
 
 
 @attrs.define(eq=False)

@@ -39,6 +39,9 @@ from dynacache.versioning.kernel import COLLECTION, EMPTY, SLIDING, TAGGED, UNEV
 from dynacache.versioning.layout import HEADER, OWN_BASE
 from dynacache.versioning.pages import NO_PAGES, Pages, pages_of, unpack_page
 
+PART_BYTES: Final = 64 * 1024
+"""The pages that one part of a long result is made from."""
+_UNPACKED_LIMIT: Final = 256
 _NOTHING: Final = Collection(EMPTY)
 _TYPE_NAMES: Final = {
     SET: "a set",
@@ -62,7 +65,7 @@ class VisibleMembers:
     is_mixed: bool = False
     """Whether the pages also have members of another type."""
     _unpacked: dict[int, dict[bytes, Cells]] = field(default_factory=dict, init=False)
-    """Decoded pages by index. A call with many members visits each page about fifty times."""
+    """Some decoded pages, by index. A call with many members visits each page about fifty times."""
 
     def __len__(self) -> int:
         return len(self.names()) if self.is_mixed else self.pages.count
@@ -85,7 +88,9 @@ class VisibleMembers:
             page = self.pages.pages[index]
             if name not in page:
                 return None
-            found = self._unpacked[index] = unpack_page(page)
+            found = unpack_page(page)
+            if len(self._unpacked) < _UNPACKED_LIMIT:
+                self._unpacked[index] = found
         return found.get(name)
 
     def part(self, start: Any, enough: int) -> tuple[dict[bytes, Cells], Any]:
@@ -97,6 +102,9 @@ class VisibleMembers:
             found.update({name[1:]: cells for name, cells in members.items() if name.startswith(code)})
             index += 1
         return found, starts[index] if index < len(pages) else None
+
+    def part_count(self) -> int:
+        return 1 + PART_BYTES * self.pages.count // self.pages.size_bytes
 
     def present(self, members: Iterable[bytes]) -> list[bytes]:
         return [member for member in members if self._find(member) is not None]
@@ -168,7 +176,7 @@ def inspect(
     call: Call,
     orders: Orders,
 ) -> Any:
-    """Run a read operation on a record at ``call.now_ms``. Raises WrongType."""
+    """Run a read operation on a record at ``call.now_ms``. The caller packs a ``Listing``. Raises WrongType."""
     _, members = _visible(record, key, type_code, call.now_ms, orders)
     outcome = _run(operate, members, arguments, call)
     assert not outcome.changes, "an operation that reads changes nothing"

@@ -6,26 +6,36 @@ msgpack]``. The newest value cell wins. If it is a number or absent, the increme
 As in ``counter``, a set or remove that has seen an actor's subtotal also supersedes concurrent increments to it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import msgpack
 
 from dynacache import fast_paths
 from dynacache.datatypes.arguments import PAYLOAD_LIMIT_BYTES
-from dynacache.datatypes.members import Call, Change, MemberCell, Members, Outcome, cells_of, removed, replaced
+from dynacache.datatypes.listings import Listing
+from dynacache.datatypes.members import (
+    Call,
+    Change,
+    MemberCell,
+    Members,
+    Outcome,
+    cells_of,
+    is_long,
+    parts_of,
+    removed,
+    replaced,
+)
 from dynacache.datatypes.register import decimal_of, number_of
 from dynacache.datatypes.sums import bounded, bounded_total, each_actor_once, own_increments
 from dynacache.errors import InvalidRequest, WrongType
-from dynacache.versioning.cells import CELL_BYTES, LEAST_MARK, MARKS_AT
+from dynacache.versioning.cells import CELL_BYTES, LEAST_MARK, MARKS_AT, Cells
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.totals import Number, total
 
 INCREMENT: Final = 2
 """The first byte of an increment cell. No payload flag uses this bit."""
 
-_PART_COUNT: Final = 1_024
-"""The fields that are decoded at a time."""
 _unpack = msgpack.unpackb
 
 
@@ -70,19 +80,12 @@ def get(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 def get_all(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return every field with its value, in no order."""
-    return Outcome(_entries(members))
-
-
-def list_fields(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return all fields, in no order."""
-    return Outcome(members.names())
+    return _of_all(members, _entries)
 
 
 def list_values(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return all values, in no order."""
-    entries = _entries(members)
-    del entries[::3]
-    return Outcome(entries)
+    return _of_all(members, _values)
 
 
 def size(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
@@ -134,17 +137,27 @@ def _digits_as_number(field: bytes, cells: Sequence[MemberCell]) -> list[Change]
     return [] if number is None else [Change(field, bytes(1) + pack(bounded(number)), (value.dot,), True)]
 
 
-def _entries(members: Members) -> list[bytes | int]:
+def _of_all(members: Members, convert: Callable[[dict[bytes, Cells]], list[bytes | int]]) -> Outcome:
+    if is_long(members):
+        return Outcome(Listing(map(convert, parts_of(members))))
+    return Outcome(convert(members.part(None, len(members) + 1)[0]))
+
+
+def _values(packed: dict[bytes, Cells]) -> list[bytes | int]:
+    entries = _entries(packed)
+    del entries[::3]
+    return entries
+
+
+def _entries(packed: dict[bytes, Cells]) -> list[bytes | int]:
     """Return every field, followed by its payload flags and its payload."""
     entries: list[bytes | int] = []
-    least_mark, cursor, is_first = LEAST_MARK if fast_paths.enabled else 0, None, True
-    while is_first or cursor is not None:
-        (packed, cursor), is_first = members.part(cursor, _PART_COUNT), False
-        for field, cells in packed.items():
-            if type(cells) is bytes and cells[MARKS_AT] < least_mark and (flags := cells[CELL_BYTES]) != INCREMENT:
-                entries += field, flags, cells[CELL_BYTES + 1 :]
-            else:
-                entries += field, *_value(cells_of(cells))
+    least_mark = LEAST_MARK if fast_paths.enabled else 0
+    for field, cells in packed.items():
+        if type(cells) is bytes and cells[MARKS_AT] < least_mark and (flags := cells[CELL_BYTES]) != INCREMENT:
+            entries += field, flags, cells[CELL_BYTES + 1 :]
+        else:
+            entries += field, *_value(cells_of(cells))
     return entries
 
 

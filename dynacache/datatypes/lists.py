@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Any, Final
 
 from dynacache.datatypes.elements import Elements
-from dynacache.datatypes.members import Call, Change, Members, Outcome, removed, replaced
+from dynacache.datatypes.members import Call, Change, Members, Outcome, in_parts, removed, replaced
 from dynacache.datatypes.positions import DEEP, depth, inserted, pushed
 from dynacache.errors import InvalidRequest
 
@@ -45,7 +45,9 @@ def pop_right(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
 
 def get_range(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return the values of a slice."""
-    return Outcome(members.elements().values(slice(*arguments)))
+    elements = members.elements()
+    start, stop, _ = slice(*arguments).indices(len(elements))
+    return Outcome(in_parts(members, range(start, stop), lambda part: elements.values(slice(part.start, part.stop))))
 
 
 def get(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:

@@ -2,7 +2,7 @@
 
 A collection has members, each with one cell, or several after concurrent writes. An operation is a pure function of the
 visible members, its arguments and its ``Call``. It returns a result and a list of changes, which the caller stores and
-replicates. A result consists of bytes, numbers, bools, None, lists and maps.
+replicates. A result consists of bytes, numbers, bools, None, lists and maps. A long list is an unpacked ``Listing``.
 
 A type resolves concurrent cells on reading, never in a merge, so replicas agree in any merge order. See Almeida et al.,
 "Delta State Replicated Data Types" (arXiv 1603.01529), and riak_dt's maps and sets.
@@ -11,7 +11,7 @@ A change replaces only the cells that it saw, so a concurrent write survives (ad
 member only once, because a second change could not name the dot of the first.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
 from sortedcontainers import SortedList
 
 from dynacache.datatypes.elements import Elements
+from dynacache.datatypes.listings import TURN_PARTS, Listing
 from dynacache.versioning.actors import Actor, Dot
 from dynacache.versioning.cells import Cells, cell_head, cell_payload, listed
 
@@ -130,6 +131,10 @@ class Members(Protocol):
         """
         ...
 
+    def part_count(self) -> int:
+        """Return how many members make one part of a long result."""
+        ...
+
     def present(self, members: Iterable[bytes]) -> list[bytes]:
         """Return those of ``members`` that exist."""
         ...
@@ -201,6 +206,28 @@ class Outcome(NamedTuple):
 
 Operate = Callable[[Members, Sequence[Any], Call], Outcome]
 """An operation: (members, checked arguments, call). It may raise a DynacacheError."""
+
+
+def is_long(members: Members) -> bool:
+    """Return whether a result with all members must be a `Listing`."""
+    return len(members) > TURN_PARTS * members.part_count()
+
+
+def parts_of(members: Members) -> Iterator[dict[bytes, Cells]]:
+    """Yield all members with their packed cells, a part at a time."""
+    found, cursor = members.part(None, members.part_count())
+    yield found
+    while cursor is not None:
+        found, cursor = members.part(cursor, members.part_count())
+        yield found
+
+
+def in_parts(members: Members, chosen: Sequence[Any], convert: Callable[[Any], list[Any]]) -> list[Any] | Listing:
+    """Return the result for some members. ``convert`` makes it from any slice of ``chosen``."""
+    step = members.part_count()
+    if len(chosen) <= TURN_PARTS * step:
+        return convert(chosen)
+    return Listing(map(convert, [chosen[at : at + step] for at in range(0, len(chosen), step)]))
 
 
 def replaced(members: Members, member: bytes, payload: bytes) -> Change:

@@ -115,7 +115,7 @@ _TABLE: Final[dict[int, tuple[_Row, ...]]] = {
         ("set_if_absent", _WRITES, hashes.set_if_absent, (_field, _flags, _value)),
         ("get", _READS, hashes.get, (_fields,)),
         ("get_all", _READS, hashes.get_all, ()),
-        ("fields", _READS, hashes.list_fields, ()),
+        ("fields", _READS, sets.list_members, ()),
         ("values", _READS, hashes.list_values, ()),
         ("size", _READS, hashes.size, ()),
         ("contains", _READS, hashes.contains, (_fields,)),

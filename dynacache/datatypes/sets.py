@@ -7,7 +7,8 @@ has not seen. The record's clock remembers removals, so members need no tombston
 from collections.abc import Sequence
 from typing import Any, Final
 
-from dynacache.datatypes.members import Call, Members, Outcome, removed, replaced
+from dynacache.datatypes.listings import Listing
+from dynacache.datatypes.members import Call, Members, Outcome, is_long, parts_of, removed, replaced
 
 _DRAWS_PER_MEMBER: Final = 16
 """Draws per requested member before listing all instead. Draws can hit members of another type."""
@@ -32,7 +33,7 @@ def contains(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 def list_members(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return all members, in no order."""
-    return Outcome(members.names())
+    return Outcome(Listing(map(list, parts_of(members))) if is_long(members) else members.names())
 
 
 def size(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:

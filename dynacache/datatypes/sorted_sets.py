@@ -18,7 +18,18 @@ from typing import Any, Final
 import msgpack
 
 from dynacache.datatypes.arguments import flags
-from dynacache.datatypes.members import Call, Change, MemberCell, Members, Order, Ordered, Outcome, removed, replaced
+from dynacache.datatypes.members import (
+    Call,
+    Change,
+    MemberCell,
+    Members,
+    Order,
+    Ordered,
+    Outcome,
+    in_parts,
+    removed,
+    replaced,
+)
 from dynacache.datatypes.removals import remove_between
 from dynacache.datatypes.sums import each_actor_once, own_increments
 from dynacache.errors import InvalidRequest
@@ -72,7 +83,9 @@ def _only_score(payload: bytes) -> float:
 BY_SCORE: Final = Order(
     "score", lambda member, cells: (_score(cells), member), lambda member, payload: (_only_score(payload), member)
 )
-BY_MEMBER: Final = Order("member", lambda member, cells: member, lambda member, payload: member)
+BY_MEMBER: Final = Order(
+    "member", lambda member, cells: (member, _score(cells)), lambda member, payload: (member, _only_score(payload))
+)
 
 
 def add(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
@@ -142,14 +155,15 @@ def rank(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 def get_range(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return the members of a slice of ranks, each followed by its score."""
     start, stop, reverse = arguments
-    return Outcome(_flat(_slice(members.ordered(BY_SCORE), start, stop, reverse)))
+    return Outcome(in_parts(members, _slice(members.ordered(BY_SCORE), start, stop, reverse), _flat))
 
 
 def range_by_score(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return up to `count` members in a score range, from `offset`, each followed by its score."""
     minimum, maximum, exclusive, reverse, offset, limit = arguments
     ordered = members.ordered(BY_SCORE)
-    return Outcome(_flat(_page(ordered, *_between(ordered, minimum, maximum, exclusive), reverse, offset, limit)))
+    low, high = _between(ordered, minimum, maximum, exclusive)
+    return Outcome(in_parts(members, _page(ordered, low, high, reverse, offset, limit), _flat))
 
 
 def range_by_member(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
@@ -157,12 +171,12 @@ def range_by_member(members: Members, arguments: Sequence[Any], call: Call) -> O
     minimum, maximum, exclusive, reverse, offset, limit = arguments
     ordered = members.ordered(BY_MEMBER)
     low, high = 0, len(ordered)
-    if minimum is not None:
-        low = ordered.bisect_right(minimum) if exclusive & ABOVE_MINIMUM else ordered.bisect_left(minimum)
+    if minimum is not None:  # a zero byte makes the next possible member
+        low = ordered.bisect_left((minimum + b"\0" if exclusive & ABOVE_MINIMUM else minimum,))
     if maximum is not None:
-        high = ordered.bisect_left(maximum) if exclusive & BELOW_MAXIMUM else ordered.bisect_right(maximum)
+        high = ordered.bisect_left((maximum if exclusive & BELOW_MAXIMUM else maximum + b"\0",))
     found = _page(ordered, low, high, reverse, offset, limit)
-    return Outcome([part for member in found for part in (member, _score(members.cells(member)))])
+    return Outcome(in_parts(members, found, lambda places: [part for place in places for part in place]))
 
 
 def count(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:

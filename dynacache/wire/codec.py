@@ -16,6 +16,7 @@ from typing import Any, Final, NoReturn
 
 import msgpack
 
+from dynacache.datatypes.listings import Listing
 from dynacache.errors import ProtocolError
 from dynacache.wire.messages import FRAME_LIMIT_BYTES, MESSAGE_LIMIT_COUNT
 from dynacache.wire.sizing import Sizer
@@ -42,8 +43,24 @@ _JOINED_BYTES: Final = 128 * 1024
 def pack_message(message: object) -> bytes:
     """Encode one message, or a list of them. Safe in any thread and in signal handlers."""
     # A shared packer is not re-entrant and keeps its largest buffer for ever. One with a small buffer is cheap to make.
-    packed: bytes = _Packer(buf_size=_FIRST_BUFFER_BYTES).pack(message)
+    try:
+        packed: bytes = _Packer(buf_size=_FIRST_BUFFER_BYTES).pack(message)
+    except TypeError:
+        return b"".join(_pieces(message))
     return packed
+
+
+def _pieces(value: object) -> list[Any]:
+    """Encode a value that may contain a `Listing`, without copying that."""
+    if isinstance(value, Listing):
+        return value.pieces()
+    packer = _Packer(buf_size=_FIRST_BUFFER_BYTES)
+    try:
+        return [packer.pack(value)]
+    except TypeError:
+        if not isinstance(value, list | tuple):
+            raise
+        return [packer.pack_array_header(len(value)), *[piece for each in value for piece in _pieces(each)]]
 
 
 class Encoder:
@@ -63,7 +80,11 @@ class Encoder:
 
     def frame(self, messages: Sequence[Message]) -> bytes:
         """As `frame_of_messages`."""
-        body = self.pack(messages)
+        try:
+            body = self.pack(messages)
+        except TypeError:  # a listing
+            self.shrink()
+            return frame_of_messages(messages)
         length = len(body)
         if length > KEPT_BYTES:
             self.shrink()
@@ -86,9 +107,9 @@ def frame_of_messages(messages: Sequence[Message]) -> bytes:
     Raises ValueError when a single message is larger than a frame may be.
     """
     if len(messages) <= MESSAGE_LIMIT_COUNT:
-        body: bytes = _Packer(buf_size=_FIRST_BUFFER_BYTES).pack(messages)
-        if len(body) <= FRAME_LIMIT_BYTES:
-            return _pack_length(len(body)) + body
+        pieces = _pieces(messages)
+        if (length := sum(map(len, pieces))) <= FRAME_LIMIT_BYTES:
+            return b"".join([_pack_length(length), *pieces])
     return frame_of_packed([pack_message(message) for message in messages], len(messages))
 
 

@@ -9,6 +9,7 @@ import attrs
 import pytest
 
 from dynacache.datatypes.collections import Terms, inspect, perform
+from dynacache.datatypes.listings import Listing
 from dynacache.datatypes.members import Call, NotYet, Operate
 from dynacache.datatypes.orders import Orders
 from dynacache.versioning import pages
@@ -44,7 +45,10 @@ class Large:
         if not operation.writes:
             circumstances = Call(self.time, START_MS, 7, None, Random(1))
             code = operation.type_code
-            return inspect(self.record, b"key", code, operation.operate, checked, circumstances, self.orders)
+            result = inspect(self.record, b"key", code, operation.operate, checked, circumstances, self.orders)
+            while type(result) is Listing and not result.pack():
+                pass
+            return list(result) if type(result) is Listing else result
         rest: Operate | None = operation.operate
         self.parts = 0
         while rest is not None:

@@ -158,6 +158,9 @@ class Replica:
         names = sorted(name for name in self.held if start is None or name >= start)
         return self._packed(names[:enough]), names[enough] if enough < len(names) else None
 
+    def part_count(self) -> int:
+        return 1_000_000
+
     def kept(self, index: Index[Any]) -> Any:
         return index.build(self._packed(self.held))
 

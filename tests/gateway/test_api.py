@@ -256,6 +256,26 @@ def test_collections(web, key, kind) -> None:
         assert ok(web("POST", f"{API}/{kind}/{operation}", {"key": key, **arguments}))["result"] == expected, operation
 
 
+def test_long_collections_are_read_whole(web, cache, key) -> None:
+    names = [f"{number:0100}" for number in range(3_000)]
+    pairs = [[name, float(number)] for number, name in enumerate(names)]
+    fields, members = cache.hash(f"{key}h"), cache.set_of(f"{key}s")
+    elements, ranks = cache.list(f"{key}l"), cache.sorted_set(f"{key}z")
+    fields.set_many(dict(pairs), level="all")
+    members.add(*names, level="all")
+    elements.push_right(*names, b"last", level="all")
+    ranks.add_many(dict(pairs), level="all")
+    assert (fields.get_all(), members.members()) == (dict(pairs), set(names))
+    assert (elements.range(1, -1), ranks.range()) == (names[1:], list(map(tuple, pairs)))
+    for path, handle, expected in [
+        ("hash/get-all", fields, dict(pairs)),
+        ("set/members", members, names),
+        ("list/range", elements, [*names, {"$bytes": "bGFzdA=="}]),
+        ("sorted-set/range", ranks, pairs),
+    ]:
+        assert ok(web("POST", f"{API}/{path}", {"key": handle.key}))["result"] == expected, path
+
+
 def test_a_missing_element_differs_from_null(web, cache, key) -> None:
     cache.list(key).push_right(None)
     assert ok(web("GET", f"{API}/{key}"))["type"] == "list"

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from dynacache.datatypes.listings import Listing
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.wire.requests import keys_of, only_reads
@@ -36,6 +37,8 @@ def size_of(fields: Message) -> int:
                 size += len(each)
             elif type(each) in _SIZED:
                 lists.append(each)
+            elif type(each) is Listing:
+                size += each.size_bytes
     return size
 
 

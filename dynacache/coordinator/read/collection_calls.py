@@ -1,7 +1,8 @@
 """Read-only operations on collections. Those that write are transactions (``update.transaction``).
 
 At level ``one`` an operation runs on the local replica, and otherwise on the merged result of a quorum read. It
-needs the whole collection: the deltas in a fallback node's hints are not enough.
+needs the whole collection: the deltas in a fallback node's hints are not enough. A long result is packed over several
+turns, from the version that the operation found.
 """
 
 from dataclasses import dataclass, replace
@@ -21,6 +22,7 @@ from dynacache.coordinator.read.reply import note_miss
 from dynacache.coordinator.read.sessions import follow, level_for, mark_of
 from dynacache.coordinator.turn import Turn
 from dynacache.datatypes.collections import inspect
+from dynacache.datatypes.listings import Listing
 from dynacache.datatypes.members import Call, NotYet
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.datatypes.reading import read
@@ -42,6 +44,8 @@ class Caller:
     settings: CoordinationConfig
     random: Random
     reader: Reader
+    _packed_bytes: int = 0
+    """What the unfinished listings hold."""
 
     def read(self, connection: ConnectionId, request: Request, partition: int, route: Route) -> None:
         """Answer now, or once enough replicas have. Raises ``DynacacheError``."""
@@ -99,9 +103,25 @@ class Caller:
         if record is not None and packed.is_collected(record) and record[2] & SLIDES:
             turn.sliding[request.key] = record
         turn.counters.hits += not is_miss
-        turn.reply_bytes += _size(result)
         reply: Message = (RESULT, request.rid, result)
-        turn.effects.send(connection, reply if request.seen is None else (*reply, {"v": mark_of(self.turn, record)}))
+        if request.seen is not None:
+            reply = (*reply, {"v": mark_of(turn, record)})
+        if type(result) is Listing:
+            self._pack(connection, reply, result)
+        else:
+            turn.reply_bytes += _size(result)
+            turn.effects.send(connection, reply)
+
+    def _pack(self, connection: ConnectionId, reply: Message, listing: Listing) -> None:
+        self._packed_bytes -= listing.size_bytes
+        if self._packed_bytes > self.settings.turn_reply_limit_bytes:  # admission control has guessed too little
+            self.reader.refuse()
+        if listing.pack():
+            self.turn.reply_bytes += listing.size_bytes
+            self.turn.effects.send(connection, reply)
+        else:
+            self._packed_bytes += listing.size_bytes
+            self.in_flight.defer(connection, reply[1], partial(self._pack, connection, reply, listing))
 
 
 def _has_members(record: bytes, now_ms: int) -> bool:

@@ -6,6 +6,7 @@ from dynacache.coordinator.dispatch.requests import Request
 from dynacache.coordinator.read.reply import metadata_of
 from dynacache.coordinator.update.operations import Operations, Update
 from dynacache.datatypes.collections import inspect
+from dynacache.datatypes.listings import Listing
 from dynacache.datatypes.members import Call
 from dynacache.datatypes.operations import OPERATIONS, TYPE_NAMES
 from dynacache.datatypes.reading import View
@@ -48,11 +49,10 @@ def reply_to(update: Update, operations: Operations) -> Message:
         operation = OPERATIONS[request.call]
         call = Call(turn.clock.last, turn.now_ms, local.issuer.incarnation, None, operations.random)
         type_code, operate = operation.type_code, operation.operate
-        return (
-            RESULT,
-            request.rid,
-            inspect(record, request.key, type_code, operate, request.arguments, call, local.orders),
-        )
+        result = inspect(record, request.key, type_code, operate, request.arguments, call, local.orders)
+        while type(result) is Listing and not result.pack():
+            pass
+        return RESULT, request.rid, result
     if record is None or view is None:
         return MISS, request.rid, local.gone_reason(update.partition, request.key, 0)
     metadata: dict[str, Any] = metadata_of(record, view, request.key) if request.flags & FLAG_METADATA else {}

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from dynacache.datatypes.arguments import ITEMS_LIMIT
+from dynacache.datatypes.listings import Listing
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.events import Message
 from dynacache.gateway.resp.mapping import value_bytes
@@ -62,7 +63,7 @@ class Entry:
 
 def result(reply: Message) -> Any:
     """Return the one field that a native reply to a write or a call has."""
-    return reply[2]
+    return list(reply[2]) if type(reply[2]) is Listing else reply[2]
 
 
 def get(key: bytes) -> Ask:
@@ -116,6 +117,11 @@ def call_of(key: bytes, name: str, arguments: list[Any], ttl_ms: int = 0, tags: 
 def call(key: bytes, name: str, *arguments: Any) -> Ask:
     """Run an operation of `dynacache.datatypes.operations`."""
     return Ask([[CALL, 0, key, NUMBERS[name], list(arguments), 0, 0]], result)
+
+
+def listing(key: bytes, name: str, *arguments: Any) -> Ask:
+    """Like `call`, for a list of any length. A long one stays a `Listing`."""
+    return Ask([[CALL, 0, key, NUMBERS[name], list(arguments), 0, 0]], lambda reply: reply[2])
 
 
 def check(name: str, arguments: list[Any]) -> None:

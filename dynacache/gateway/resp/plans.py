@@ -7,15 +7,17 @@ earlier command has been answered, and later commands wait for it. `execution` d
 
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from dynacache.errors import DynacacheError, LevelNotAvailable, WrongType, error_from_code
 from dynacache.events import Message
-from dynacache.gateway.resp.replies import CommandError, translated, uncertain
+from dynacache.gateway.resp.replies import CommandError, Encoded, Rows, encoded_slices, translated, uncertain
 from dynacache.wire.messages import DONE, ERROR
 from dynacache.wire.requests import only_reads
 
 T = TypeVar("T")
+
+_SLICES_PER_TURN: Final = 4
 
 Request = list[Any]
 """A native request whose id is not set yet."""
@@ -111,6 +113,15 @@ def has_written(request: Message, reply: Message) -> bool:
 def resume(script: Script[Any], outcome: Any) -> Any:
     """Give a script the outcome of its step, and return the next one. Raises StopIteration at its end."""
     return script.throw(outcome) if type(outcome) is CommandError else script.send(outcome)
+
+
+def encoded(rows: Rows, protocol: int) -> Script[Encoded]:
+    """Encode a long reply over several turns."""
+    data = b""
+    for count, data in enumerate(encoded_slices(rows, protocol), 1):
+        if not (data or count % _SLICES_PER_TURN):
+            yield Sleep(0)
+    return Encoded(data)
 
 
 def each(asks: Sequence[Ask]) -> Ask:

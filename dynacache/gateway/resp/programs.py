@@ -17,11 +17,12 @@ from typing import Any, Final
 
 from dynacache.coordinator.dispatch.key_order import size_of
 from dynacache.coordinator.update.programs import Scope
+from dynacache.datatypes.listings import Listing
 from dynacache.errors import DynacacheError, InvalidRequest, TransactionTooLarge
 from dynacache.events import Message
 from dynacache.gateway.resp.client import Caller, Queued
 from dynacache.gateway.resp.plans import Ask, Cost, Script, has_written, is_script, resume
-from dynacache.gateway.resp.replies import CommandError, Rows, encode, reply_too_large, translated
+from dynacache.gateway.resp.replies import CommandError, encode, reply_too_large, translated
 from dynacache.gateway.resp.table import WRITE, Command, lookup
 from dynacache.wire.messages import CALL, PUBLISH, RESULT
 
@@ -98,7 +99,7 @@ class Program(Caller):
             return CommandError("ERR This Redis command is not allowed from script")
         if read_only and (WRITE in command.flags or "pubsub" in command.flags):
             return CommandError("ERR Write commands are not allowed from read-only scripts.")
-        return _whole(self.execute(command, words))
+        return self.execute(command, words)
 
     def execute(self, command: Command, words: Sequence[bytes]) -> Any:
         """Return a command's reply or error. One that fails after it has written abandons the program."""
@@ -174,7 +175,7 @@ class Program(Caller):
         if is_write:
             self._writes += 1
             self.written[request[2]] = None
-        members = len(reply[2]) if reply[0] == RESULT and type(reply[2]) is list else 0
+        members = len(reply[2]) if reply[0] == RESULT and type(reply[2]) in (list, Listing) else 0
         work = WRITE_WORK * members + _CHANGE_WORK * (request[0] == CALL) if is_write else members
         self._charge(REQUEST_WORK + work, size_of(reply))
         return reply
@@ -188,13 +189,6 @@ class Program(Caller):
         is_large = used.work > _SMALL_WORK or used.size_bytes > _SMALL_BYTES
         if is_large and (turn.work > WORK_LIMIT // 4 or turn.size_bytes > self.reply_limit_bytes // 4):
             self.scope.postpone()
-
-
-def _whole(reply: Any) -> Any:
-    """Convert the `Rows` that a reply is, or that it ends with."""
-    if type(reply) is list and reply and type(reply[-1]) is Rows:
-        return [*reply[:-1], _whole(reply[-1])]
-    return reply.convert(reply.items) if type(reply) is Rows else reply
 
 
 def _count(request: Message) -> int:

@@ -6,11 +6,12 @@ and ``dict`` a map. The classes here stand for the rest.
 
 import re
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
 
+from dynacache.datatypes.listings import Listing
 from dynacache.errors import (
     AuthenticationFailed,
     DynacacheError,
@@ -101,22 +102,41 @@ class Encoded:
 class Rows:
     """A long reply that is never built whole: ``convert`` turns any slice of rows into that part of it."""
 
-    items: list[Any]
+    items: list[Any] | Listing
     width: int
     """The items of one row."""
     convert: Callable[[list[Any]], Any]
+    opening: bytes = b""
+    """The encoding of an array that ends with these rows, up to them."""
+
+    def converted(self) -> Iterator[Any]:
+        """Return the parts of the reply. This can be done only once."""
+        return map(self.convert, slices_of(self.items, self.width))
 
 
-def in_rows(convert: Callable[[list[Any]], Any], width: int = 1) -> Callable[[list[Any]], Any]:
+def slices_of(items: list[Any] | Listing, width: int) -> Iterator[list[Any]]:
+    """Yield some whole rows at a time. A listing is used up."""
+    if isinstance(items, Listing):
+        yield from items.take_parts()
+    else:
+        for at in range(0, len(items), SLICE_COUNT * width):
+            yield items[at : at + SLICE_COUNT * width]
+
+
+def in_rows(convert: Callable[[list[Any]], Any], width: int = 1) -> Callable[[Any], Any]:
     """Return a conversion that leaves long input to the encoder."""
-    return lambda items: convert(items) if len(items) <= SLICE_COUNT * width else Rows(items, width, convert)
+    return lambda items: (
+        convert(items) if type(items) is list and len(items) <= SLICE_COUNT * width else Rows(items, width, convert)
+    )
 
 
 def rows_of(value: Any) -> Rows | None:
     """Return the rows of a reply if it is long."""
-    if isinstance(value, list) and len(value) > SLICE_COUNT:
-        return Rows(value, 1, type(value))
-    return value if type(value) is Rows else None
+    if not isinstance(value, list):
+        return value if type(value) is Rows else None
+    if len(value) == 2 and type(value[1]) is Rows:  # a cursor and its page
+        return replace(value[1], opening=b"*2\r\n" + encode(value[0], 2))
+    return Rows(value, 1, type(value)) if len(value) > SLICE_COUNT else None
 
 
 def translated(error: DynacacheError) -> CommandError:
@@ -186,13 +206,12 @@ def encode(value: Any, protocol: int) -> bytes:
 
 def encoded_slices(rows: Rows, protocol: int) -> Iterator[bytes]:
     """Encode a long reply. Yields empty bytes after each slice, and then the reply."""
-    parts, step, count, kind = [b""], SLICE_COUNT * rows.width, 0, type(rows.convert([]))
-    for at in range(0, len(rows.items), step):
-        value = rows.convert(rows.items[at : at + step])
+    parts, count, kind = [b""], 0, type(rows.convert([]))
+    for value in rows.converted():
         count += len(value)
         parts.append(b"".join(_elements(value, protocol)))
         yield b""
-    parts[0] = _head(kind, count, protocol == 3)
+    parts[0] = rows.opening + _head(kind, count, protocol == 3)
     yield b"".join(parts)
 
 

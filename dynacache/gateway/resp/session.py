@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from dynacache.cluster.placement.partitions import key_hash
 from dynacache.coordinator.dispatch.key_order import size_of
+from dynacache.datatypes.listings import Listing
 from dynacache.errors import ConnectionLost, DynacacheError, InvalidRequest
 from dynacache.events import Message
 from dynacache.gateway.resp.additions import SHORT_FORMS
@@ -26,8 +27,8 @@ from dynacache.gateway.resp.commands import dispatch, strings
 from dynacache.gateway.resp.execution import with_fallback
 from dynacache.gateway.resp.mapping import added_bytes
 from dynacache.gateway.resp.parser import ARGUMENT_BYTES, Parser
-from dynacache.gateway.resp.plans import Ask, Deferred, Plan, Request, Script, Sleep, is_script, resume
-from dynacache.gateway.resp.replies import OK, CommandError, Encoded, Rows, encode, encoded_slices, rows_of, translated
+from dynacache.gateway.resp.plans import Ask, Deferred, Plan, Request, Script, Sleep, encoded, is_script, resume
+from dynacache.gateway.resp.replies import OK, CommandError, encode, rows_of, translated
 from dynacache.gateway.resp.routing import LARGE_BYTES, MASK, Pins
 from dynacache.gateway.resp.table import lookup
 from dynacache.wire.messages import (
@@ -70,7 +71,6 @@ _ESCAPED: Final = frozenset(b"\0{")
 _ID: Final = itemgetter(1)
 _EXACT: Final = 1 << 63
 _MEMBER_BYTES: Final = 12
-_SLICES_PER_TURN: Final = 4
 _RETRY_LIMIT: Final = 3
 _NEXT_TURN_S: Final = 1e-6
 """The shortest sleep. One of no time would end in the same turn, and its timer would look like the one just used."""
@@ -81,15 +81,7 @@ def _reply_bytes(reply: Message) -> int:
     """Return about what a native reply takes in a Redis reply."""
     if reply[0] == VALUE:
         return size_of(reply) + added_bytes(reply[2], reply[3])
-    return size_of(reply) + (_MEMBER_BYTES * len(reply[2]) if type(reply[2]) is list else 0)
-
-
-def _encoded(rows: Rows, protocol: int) -> Script[Encoded]:
-    data = b""
-    for count, data in enumerate(encoded_slices(rows, protocol), 1):
-        if not (data or count % _SLICES_PER_TURN):
-            yield Sleep(0)
-    return Encoded(data)
+    return size_of(reply) + (_MEMBER_BYTES * len(reply[2]) if type(reply[2]) in (list, Listing) else 0)
 
 
 @dataclass(eq=False, slots=True)
@@ -502,7 +494,7 @@ class Session:
         if rows is None:
             self._reply(slot, reply)
         else:
-            self._scripts[slot], self._encoding = _encoded(rows, self.client.protocol), slot
+            self._scripts[slot], self._encoding = encoded(rows, self.client.protocol), slot
 
     # Scripts
 

@@ -2,8 +2,10 @@
 
 import tracemalloc
 
+import attrs
 import pytest
 
+from dynacache.datatypes import collections
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.errors import OutOfMemory
 from dynacache.gateway.resp import native, replies
@@ -181,22 +183,61 @@ def test_large_replies_are_built_one_at_a_time_and_wait_for_admission(local, ses
         ("SADD", 1, "SSCAN k 0"),
         ("ZADD", 2, "ZRANGE k 0 -1 WITHSCORES"),
         ("ZADD", 2, "ZUNION 2 k far WITHSCORES"),
+        ("HSET", 2, "HKEYS k"),
+        ("RPUSH", 1, "LRANGE k 3 -4"),
+        ("ZADD", 2, "ZREVRANGEBYSCORE k (90 5 LIMIT 2 70"),
+        ("ZADD", 2, "ZRANGEBYLEX k (1 [9"),
     ],
 )
-def test_a_long_reply_is_encoded_over_several_turns(monkeypatch, local, session, protocol, add, width, read):
+@pytest.mark.parametrize("part_bytes", [300, LIMIT_BYTES])
+def test_a_long_reply_is_encoded_over_several_turns(
+    monkeypatch, local, session, protocol, add, width, read, part_bytes
+):
     session.client.protocol = protocol
-    local.ask(session, [add, "k", *[name for name in members(100) for _ in range(width)]])
+    local.ask(session, [add, "k", *[name for name in members(400) for _ in range(width)]])
     whole = local.ask(session, read, "PING")
     script = ["EVAL", "return redis.call(unpack(ARGV))", 1, "k", *read.replace("far", "k").split()]
     in_script = local.ask(session, script)
     monkeypatch.setattr(replies, "SLICE_COUNT", 7)
+    monkeypatch.setattr(collections, "PART_BYTES", part_bytes)
     local.send(session, read, "PING")
     turns = 0
     while not session.is_idle:
         local.turn()
         turns += session.holds_replies([])
-    assert (turns > 0 or "SCAN" in read, session.take_output()) == (True, whole)
+    assert (turns > 0, session.take_output()) == (True, whole)
     assert local.ask(session, script) == in_script
+    for commands in ([read], [read, "EXISTS k"], [read, "EXISTS far"]):
+        assert whole.removesuffix(b"+PONG\r\n") in local.ask(session, "MULTI", *commands, "EXEC")
+
+
+def test_a_whole_read_sees_one_version_and_takes_less_memory_than_its_collection(local, session):
+    count = 20_000
+    local.ask(session, ["HSET", "k", *[name for name in members(count) for _ in range(2)]])
+    local.send(session, "HGETALL k")
+    tracemalloc.start()
+    try:
+        local.turn()
+        assert local.ask(local.open(), ["HDEL", "k", *members(10)]) == b":10\r\n"
+        assert not session.is_idle
+        output = local.settle(session)
+        peak_bytes = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert sorted(output.split()[2::4]) == sorted(members(count))
+    assert peak_bytes < 1.5 * LIMIT_BYTES
+
+
+def test_unfinished_reads_hold_no_more_than_the_replies_of_a_turn(local, session):
+    local.ask(session, ["RPUSH", "k", *members(90, 10_000)])
+    caller = local.node.gate.caller
+    caller.settings = attrs.evolve(caller.settings, turn_reply_limit_bytes=LIMIT_BYTES)
+    for _ in range(2):  # the first round must give everything back
+        readers = [local.open() for _ in range(10)]
+        for reader in readers:
+            local.send(reader, "LRANGE k 1 -1")
+        assert {local.settle(reader).split()[0] for reader in readers} == {b"*89", b"-TRYAGAIN"}
+        assert caller._packed_bytes == 0
 
 
 def test_a_native_read_cannot_repeat_a_field_without_bound(local, session):

@@ -6,7 +6,7 @@
 import heapq
 import inspect
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from itertools import islice
 from typing import Any, Final, cast, get_args, get_origin
 
@@ -31,6 +31,7 @@ from dynacache.gateway.http.api.arguments import (
     map_of,
 )
 from dynacache.gateway.http.api.operations import Invocation, endpoint, success_schema, success_with
+from dynacache.gateway.http.api.rendering import InParts
 from dynacache.gateway.http.endpoints import Endpoint, Steps
 from dynacache.gateway.http.messages import Response
 
@@ -56,14 +57,15 @@ _SORTED_AT_ONCE: Final = 1024
 _AS_TEXT: Final = json.JSONEncoder(default=repr).encode
 
 
-def _in_order(members: list[Any]) -> Steps[list[Any]]:
+def _in_order(members: Iterable[Any]) -> Steps[list[Any]]:
     """Sort the members of a set by their JSON text, a part in each turn."""
-    if len(members) <= _SORTED_AT_ONCE:
-        return sorted(members, key=_AS_TEXT)
     parts: list[list[Any]] = []
     ordered: list[Any] = []
-    for at in range(0, len(members), _SORTED_AT_ONCE):
-        parts.append(sorted(members[at : at + _SORTED_AT_ONCE], key=_AS_TEXT))
+    left = iter(members)
+    while part := sorted(islice(left, _SORTED_AT_ONCE), key=_AS_TEXT):
+        if not parts and len(part) < _SORTED_AT_ONCE:
+            return part
+        parts.append(part)
         yield None
     merged = heapq.merge(*parts, key=_AS_TEXT)
     for _ in parts:
@@ -94,8 +96,8 @@ def _route(handle: type[Handle[Any]], name: str, is_read: bool) -> Endpoint:
         del items
         call.arguments.clear()  # parsed values take far more memory than the call's
         result = yield from steps
-        if isinstance(result, set):
-            result = yield from _in_order(list(result))
+        if isinstance(result, set) or (type(result) is InParts and result.kind is set):
+            result = yield from _in_order(result)
         found = {"found": result is not _NOTHING} if default else {}
         return (yield from success_with("result", None if result is _NOTHING else result, **found))
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 import attrs
 import trio
@@ -11,14 +11,15 @@ import trio
 from dynacache.client.calls import Call, chunks
 from dynacache.client.requests import Requests
 from dynacache.client.retries import attempt_deadline_s, settle_all
+from dynacache.datatypes.listings import Listing
 from dynacache.entropy import draw_random, monotonic_now, wall_ms_now
 from dynacache.gateway.http.api.arguments import COMMON, ENCODING, Field, read_arguments
 from dynacache.gateway.http.api.conditions import CONDITIONS, check_conditions
-from dynacache.gateway.http.api.rendering import with_value
+from dynacache.gateway.http.api.rendering import InParts, with_value
 from dynacache.gateway.http.endpoints import Endpoint, Gateway, Steps
 from dynacache.gateway.http.messages import JSON, Request, Response, json_response
 from dynacache.security.rules import NO_KEYS, READ, Rule
-from dynacache.wire.messages import ERROR
+from dynacache.wire.messages import ERROR, RESULT
 
 PREFIX: Final = "/api/v1/cache"
 _RANDOM: Final = draw_random()
@@ -68,8 +69,10 @@ class Invocation:
         await self.gateway.root.run(calls)
 
     def carry(self, call: Call[T]) -> Steps[T]:
-        """Run one call and return its result."""
+        """Run one call and return its result, which is `InParts` if it is long."""
         yield from self.run((call,))
+        if call.reply is not None and call.reply[0] == RESULT and type(call.reply[2]) is Listing:
+            return cast(T, InParts(call.reply[2], lambda part: call.decode([RESULT, 0, part], call.default, 0)))
         return call.result(wall_ms_now())
 
 

@@ -10,7 +10,7 @@ import codecs
 import contextlib
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import chain
 from typing import Any, Final
@@ -19,6 +19,7 @@ import msgpack
 
 from dynacache.client.extensions import JSON
 from dynacache.client.values import FROZENSET, SET, TUPLE, decode_value
+from dynacache.datatypes.listings import Listing
 from dynacache.errors import ProtocolError
 from dynacache.gateway.http.api.values import EXTENDED, TAGS, Opaque, Stored, is_plain, to_extended, to_json
 from dynacache.gateway.http.endpoints import Steps
@@ -54,6 +55,26 @@ _MALFORMED: Final = (LookupError, TypeError, ValueError, msgpack.UnpackException
 _NO_GAP: Final = re.compile(r"[^\s,:]")
 _ITEM_END: Final = re.compile(r"\s*[,:\]}]")
 _DECODE: Final = json.JSONDecoder().raw_decode
+
+
+@dataclass(slots=True)
+class InParts:
+    """A long list, dict or set, of which only one part at a time is decoded."""
+
+    listing: Listing
+    decode: Callable[[list[Any]], Any]
+
+    @property
+    def kind(self) -> type:
+        """The type of each part."""
+        return type(self.decode([]))
+
+    def __iter__(self) -> Iterator[Any]:
+        return chain.from_iterable(map(self.decode, self.listing.parts()))
+
+    def items(self) -> Iterator[Any]:
+        """Return the items of a dict."""
+        return chain.from_iterable(self.decode(part).items() for part in self.listing.parts())
 
 
 @dataclass(slots=True)
@@ -216,7 +237,7 @@ class _Rendering:
 
     def __iter__(self) -> Iterator[bytes]:
         value, self._map = self.value, (None, 0)
-        if isinstance(value, dict):
+        if isinstance(value, dict) or (type(value) is InParts and value.kind is dict):
             return self._run(_Items(_listed(chain.from_iterable(value.items())), is_map=True))
         return self._run(value if type(value) is Stored else _Items(_listed(value)))
 
@@ -321,10 +342,10 @@ def with_value(
 ) -> Steps[list[Part]]:
     """Return the text of an object: some members, a value under ``name`` with its encoding if needed, and others.
 
-    The value may be `Stored`, or a list or dict with such items.
+    The value may be `Stored`, or a list, dict or `InParts` with such items.
     """
     is_stored = type(value) is Stored
-    if value.is_within(min(WINDOW_BYTES, kept_bytes)) if is_stored else not isinstance(value, dict | list):
+    if value.is_within(min(WINDOW_BYTES, kept_bytes)) if is_stored else not isinstance(value, dict | list | InParts):
         return [json_bytes({**before, **to_json(name, value.decoded() if is_stored else value), **after})]
     rendering, knowledge = _Rendering(value), object()
     while knowledge != (knowledge := rendering.knowledge()):

@@ -30,7 +30,7 @@ def _entries(found: list[Any]) -> dict[bytes, bytes]:
 
 
 def _everything(client: Caller, key: bytes) -> Ask:
-    return native.call(client.key(key), "hash.get_all")
+    return native.listing(client.key(key), "hash.get_all")
 
 
 @command("HSET", -4, WRITE, "hset")
@@ -83,12 +83,12 @@ def _hgetall(client: Caller, key: bytes) -> Ask:
 
 @command("HKEYS", 2, READ)
 def _hkeys(client: Caller, key: bytes) -> Ask:
-    return native.call(client.key(key), "hash.fields").then(in_rows(lambda fields: list(map(member_bytes, fields))))
+    return native.listing(client.key(key), "hash.fields").then(in_rows(lambda names: list(map(member_bytes, names))))
 
 
 @command("HVALS", 2, READ)
 def _hvals(client: Caller, key: bytes) -> Ask:
-    return native.call(client.key(key), "hash.values").then(in_rows(_values, 2))
+    return native.listing(client.key(key), "hash.values").then(in_rows(_values, 2))
 
 
 @command("HLEN", 2, READ)
@@ -128,7 +128,7 @@ def _hrandfield(client: Caller, key: bytes, count: bytes | None = None, *rest: b
             return chosen[0][0] if chosen else None
         return Pairs(chosen) if with_values else [field for field, _ in chosen]
 
-    entries = _everything(client, key).then(lambda found: list(_entries(found).items()))
+    entries = _everything(client, key).then(lambda found: list(_entries(list(found)).items()))
     return drawn(client, entries, wanted, lambda entry: len(entry[0]) + (len(entry[1]) if with_values else 0), shown)
 
 

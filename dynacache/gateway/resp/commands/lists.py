@@ -76,7 +76,7 @@ def _llen(client: Caller, key: bytes) -> Ask:
 
 @command("LRANGE", 4, READ)
 def _lrange(client: Caller, key: bytes, start: bytes, stop: bytes) -> Ask:
-    return native.call(client.key(key), "list.range", *slice_of(start, stop)).then(in_rows(_shown))
+    return native.listing(client.key(key), "list.range", *slice_of(start, stop)).then(in_rows(_shown))
 
 
 @command("LINDEX", 3, READ)

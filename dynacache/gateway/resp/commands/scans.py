@@ -16,10 +16,10 @@ from dynacache.cluster.placement.partitions import MAX_PARTITION_COUNT
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import integer, options, syntax_error
 from dynacache.gateway.resp.client import Client
-from dynacache.gateway.resp.commands.bulk import PART_ITEMS, make_room, slices
+from dynacache.gateway.resp.commands.bulk import PART_ITEMS, make_room
 from dynacache.gateway.resp.commands.keys import type_name
 from dynacache.gateway.resp.plans import Ask, Cost, Plan, Script, gather
-from dynacache.gateway.resp.replies import CommandError, in_rows
+from dynacache.gateway.resp.replies import CommandError, in_rows, slices_of
 from dynacache.gateway.resp.table import NO_KEYS, READ, Group
 from dynacache.namespaces.names import qualify, split
 from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
@@ -72,7 +72,7 @@ def _matching(key: bytes, pattern: bytes, everything: Ask, rows: _Rows, width: i
     yield from make_room([key])
     kept: list[bytes] = []
     work, cost = 0.0, match_cost(pattern or b"*")
-    for row in chain.from_iterable(map(rows, map(list, slices((yield everything), width)))):
+    for row in chain.from_iterable(map(rows, slices_of((yield everything), width))):
         work += 1 + cost * len(row[0])
         if work > PART_ITEMS:
             yield Cost(items=int(work))

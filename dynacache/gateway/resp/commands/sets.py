@@ -45,7 +45,7 @@ def _sismember(client: Caller, key: bytes, member: bytes) -> Ask:
 
 @command("SMEMBERS", 2, READ)
 def _smembers(client: Caller, key: bytes) -> Ask:
-    return native.call(client.key(key), "set.members").then(in_rows(_shown))
+    return native.listing(client.key(key), "set.members").then(in_rows(_shown))
 
 
 @command("SCARD", 2, READ)
@@ -150,5 +150,5 @@ def _sintercard(client: Caller, *arguments: bytes) -> Plan:
 
 @command("SSCAN", -3, READ, note=ONE_PAGE)
 def _sscan(client: Caller, key: bytes, cursor: bytes, *rest: bytes) -> Plan:
-    everything = native.call(client.key(key), "set.members")
+    everything = native.listing(client.key(key), "set.members")
     return scan_collection(client.key(key), cursor, rest, everything, lambda members: zip(_shown(members)), 1)

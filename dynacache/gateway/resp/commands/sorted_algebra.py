@@ -35,10 +35,10 @@ def _store(client: Caller, target: bytes, members: Sequence[bytes], scores: Sequ
 @command("ZRANGESTORE", -5, WRITE, keys=TWO_KEYS, note=SEVERAL_KEYS)
 def _zrangestore(client: Caller, target: bytes, key: bytes, start: bytes, stop: bytes, *rest: bytes) -> Script[int]:
     ask, _ = read_range(client.key(key), start, stop, rest, None, stores=True)
-    entries = yield ask
-    members = [member for member, _ in entries]
+    flat = list((yield ask))
+    members = flat[::2]
     yield Cost(min(32 * len(members) + sum(map(len, members)), client.reply_limit_bytes), len(members))
-    return (yield from _store(client, target, members, [score for _, score in entries]))
+    return (yield from _store(client, target, members, flat[1::2]))
 
 
 def _sources(client: Caller, name: str, arguments: Sequence[bytes]) -> Script[list[_Source]]:

@@ -1,6 +1,6 @@
 """The ranges of sorted sets: by rank, by score and by member."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from dynacache.datatypes.sorted_sets import ABOVE_MINIMUM, BELOW_MAXIMUM
@@ -16,9 +16,10 @@ Scored = list[tuple[bytes, float]]
 _FAMILY: Final = {b"BYSCORE": 0, b"BYLEX": 0, b"REV": 0}
 
 
-def scored(flat: Sequence[Any]) -> Scored:
+def scored(flat: Iterable[Any]) -> Scored:
     """Pair up the result of a native range."""
-    return list(zip(flat[::2], flat[1::2], strict=True))
+    items = iter(flat)
+    return list(zip(items, items, strict=True))
 
 
 def shown_range(entries: Scored, with_scores: bool) -> list[Any]:
@@ -52,14 +53,14 @@ def by_member(
     for kind in NAME_TYPES:
         end = bytes([kind[0] + 1]) if maximum == b"+" else kind + maximum[1:]
         asks.append(
-            native.call(key, "sorted_set.range_by_member", kind + minimum[1:], end, exclusive, reverse, 0, most)
+            native.listing(key, "sorted_set.range_by_member", kind + minimum[1:], end, exclusive, reverse, 0, most)
         )
 
-    def merge(ranges: list[list[Any]]) -> Scored:
-        entries = scored(native.joined(ranges))
-        if all(ranges):
-            entries.sort(key=lambda entry: entry[0][1:], reverse=reverse)
-        return entries[offset:most]
+    def merge(ranges: list[Any]) -> Any:
+        if not (offset or all(ranges)):
+            return ranges[0] or ranges[1]
+        entries = sorted(scored(native.joined(ranges)), key=lambda entry: entry[0][1:], reverse=reverse)
+        return [part for entry in entries[offset:most] for part in entry]
 
     return gather(asks).then(merge)
 
@@ -67,7 +68,7 @@ def by_member(
 def read_range(
     key: bytes, start: bytes, stop: bytes, rest: Sequence[bytes], implied: Sequence[bytes] | None, stores: bool = False
 ) -> tuple[Ask, bool]:
-    """Parse the arguments of ``ZRANGE``; return the read, and whether scores are wanted.
+    """Parse the arguments of ``ZRANGE``; return the read of a native range, and whether scores are wanted.
 
     ``implied`` are the options that an older command, such as ``ZREVRANGEBYSCORE``, has in its name.
     """
@@ -80,12 +81,12 @@ def read_range(
     if b"BYSCORE" not in given and b"BYLEX" not in given:
         if count != -1:
             raise CommandError("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
-        return native.call(key, "sorted_set.range", *slice_of(start, stop), reverse).then(scored), with_scores
+        return native.listing(key, "sorted_set.range", *slice_of(start, stop), reverse), with_scores
     minimum, maximum = (stop, start) if reverse else (start, stop)
     page = (0, 0) if offset < 0 else (offset, None if count < 0 else count)
     if b"BYSCORE" in given:
         bounds = score_bounds(minimum, maximum)
-        return native.call(key, "sorted_set.range_by_score", *bounds, reverse, *page).then(scored), with_scores
+        return native.listing(key, "sorted_set.range_by_score", *bounds, reverse, *page), with_scores
     if with_scores:
         raise CommandError("ERR syntax error, WITHSCORES not supported in combination with BYLEX")
     return by_member(key, minimum, maximum, reverse, *page), False

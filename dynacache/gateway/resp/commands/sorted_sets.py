@@ -117,7 +117,7 @@ def _zcount(client: Caller, key: bytes, minimum: bytes, maximum: bytes) -> Ask:
 
 @command("ZLEXCOUNT", 4, READ)
 def _zlexcount(client: Caller, key: bytes, minimum: bytes, maximum: bytes) -> Ask:
-    return by_member(client.key(key), minimum, maximum).then(len)
+    return by_member(client.key(key), minimum, maximum).then(lambda flat: len(flat) // 2)
 
 
 @command("ZRANGE", -4, READ, None)
@@ -130,7 +130,7 @@ def _zrange(
     client: Caller, implied: Sequence[bytes] | None, key: bytes, start: bytes, stop: bytes, *rest: bytes
 ) -> Ask:
     ask, with_scores = read_range(client.key(key), start, stop, rest, implied)
-    return ask.then(in_rows(lambda entries: shown_range(entries, with_scores)))
+    return ask.then(in_rows(lambda flat: shown_range(scored(flat), with_scores), 2))
 
 
 @command("ZREMRANGEBYRANK", 4, WRITE, "sorted_set.remove_range", slice_of)
@@ -142,7 +142,7 @@ def _remove_range(client: Caller, operation: str, parse: Callable[..., Any], key
 @command("ZREMRANGEBYLEX", 4, WRITE)
 def _zremrangebylex(client: Caller, key: bytes, minimum: bytes, maximum: bytes) -> Script[int]:
     key = client.key(key)
-    members = [member for member, _ in (yield by_member(key, minimum, maximum))]
+    members = list((yield by_member(key, minimum, maximum)))[::2]
     return (yield from run(call_in_parts(client, key, "sorted_set.remove", members, sum))) if members else 0
 
 
@@ -185,7 +185,7 @@ def _zmpop(client: Caller, blocks: bool, *arguments: bytes) -> Script[Any]:
 
 
 def _everything(client: Caller, key: bytes) -> Ask:
-    return native.call(client.key(key), "sorted_set.range").then(scored)
+    return native.listing(client.key(key), "sorted_set.range")
 
 
 @command("ZRANDMEMBER", -2, READ, note="Reads the whole sorted set.")
@@ -197,12 +197,13 @@ def _zrandmember(client: Caller, key: bytes, count: bytes | None = None, *rest: 
         chosen = shown_range(entries, with_scores)
         return next(iter(chosen), None) if count is None else chosen
 
-    return drawn(client, _everything(client, key), wanted, lambda entry: len(entry[0]) + 24 * with_scores, shown)
+    entries = _everything(client, key).then(scored)
+    return drawn(client, entries, wanted, lambda entry: len(entry[0]) + 24 * with_scores, shown)
 
 
 @command("ZSCAN", -3, READ, note=ONE_PAGE)
 def _zscan(client: Caller, key: bytes, cursor: bytes, *rest: bytes) -> Plan:
-    def rows(entries: Scored) -> list[tuple[bytes, bytes]]:
-        return [(member_bytes(member), score_text(score)) for member, score in entries]
+    def rows(flat: list[Any]) -> list[tuple[bytes, bytes]]:
+        return [(member_bytes(member), score_text(score)) for member, score in scored(flat)]
 
-    return scan_collection(client.key(key), cursor, rest, _everything(client, key), rows, 1)
+    return scan_collection(client.key(key), cursor, rest, _everything(client, key), rows, 2)

@@ -18,7 +18,7 @@ from dynacache.gateway.resp.execution import NO_KEY, REMEDY, fits_transaction, p
 from dynacache.gateway.resp.lines import behind_blocked
 from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.parser import ARGUMENT_BYTES
-from dynacache.gateway.resp.plans import Ask, Plan, Script, Sleep, each, gather, is_script
+from dynacache.gateway.resp.plans import Ask, Plan, Script, Sleep, each, encoded, gather, is_script
 from dynacache.gateway.resp.programs import REQUEST_WORK, TOO_LARGE, WORK_LIMIT, WRITE_WORK, is_allowed
 from dynacache.gateway.resp.replies import (
     NULL_ARRAY,
@@ -27,6 +27,7 @@ from dynacache.gateway.resp.replies import (
     Encoded,
     encode,
     reply_too_large,
+    rows_of,
     translated,
     uncertain,
 )
@@ -221,7 +222,8 @@ def _run_in_order(client: Client, commands: Sequence[Queued]) -> Script[list[Enc
                 reply = error
             except DynacacheError as error:
                 reply = translated(error)
-            data = encode(reply, client.protocol)
+            rows = rows_of(reply)
+            data = encode(reply if rows is None else (yield from encoded(rows, client.protocol)), client.protocol)
             size_bytes += len(data)
             if size_bytes > client.reply_limit_bytes and len(data) > _SHORT_BYTES and "POP" not in queued.name:
                 refusal = reply_too_large(client.reply_limit_bytes)

@@ -1,13 +1,14 @@
 """Redis 7.0's conversions between replies and Lua values."""
 
+from itertools import chain
 from typing import Any
 
 from dynacache.gateway.resp.lua.values import Tables, type_of, whole
-from dynacache.gateway.resp.replies import NULL_ARRAY, CommandError, Pairs, Text, Unordered, score_text
+from dynacache.gateway.resp.replies import NULL_ARRAY, CommandError, Pairs, Rows, Text, Unordered, score_text
 
 
 def from_reply(reply: Any, protocol: int) -> Any:
-    """Return a command's reply as a script sees it, with lists and dicts for tables."""
+    """Return a command's reply as a script sees it, with lists and dicts for tables, or a chain if it is long."""
     kind = type(reply)
     if kind is bytes:
         return reply
@@ -25,6 +26,10 @@ def from_reply(reply: Any, protocol: int) -> Any:
     if kind is Text:
         text = reply.text.encode()
         return {b"verbatim_string": {b"string": text, b"format": b"txt"}} if is_new else text
+    if kind is Rows:
+        if is_new and type(reply.convert([])) in (dict, Unordered):
+            return from_reply(reply.convert(list(reply.items)), protocol)
+        return chain.from_iterable(from_reply(part, protocol) for part in reply.converted())
     if is_new and kind is dict:
         return {b"map": {from_reply(key, 2): from_reply(value, 3) for key, value in reply.items()}}
     if is_new and kind is Unordered:

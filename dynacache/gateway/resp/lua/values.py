@@ -5,6 +5,7 @@ script's code runs while the limits are checked from Python.
 """
 
 from collections.abc import Sequence
+from itertools import chain
 from typing import Any, Final
 
 from lupa.lua51 import LuaRuntime, lua_type
@@ -102,7 +103,7 @@ class Tables:
             self.budget.build(1, len(value))
             return value
         self.budget.build(1)
-        if kind is list:
+        if kind is list or kind is chain:
             _check_depth(depth)
             return self.runtime.table_from([self.to_lua(each, none, depth + 1) for each in value])
         if kind is dict:
