@@ -27,6 +27,10 @@ class PeerVersions:
         self._supported[peer] = supported
         self._assumed = max(self._assumed, cluster)
 
+    def knows(self, peer: NodeId) -> bool:
+        """Return whether a peer has announced its version."""
+        return peer in self._supported
+
     def common(self, peers: Iterable[NodeId]) -> int:
         """Return the highest version that this node and all of ``peers`` support."""
         version = min([PROTOCOL_VERSION_MAX, *(self._supported.get(peer, self._assumed) for peer in peers)])

@@ -72,9 +72,10 @@ class Emptiness:
         ``subject`` names the change in errors. Raises unless every member is up and has the protocol ``version``.
         """
         cluster, peers = self.members.cluster, self.members.peers
-        if cluster.version < version:
+        missing = [peer for peer in peers if not (cluster.links.usable(peer) and self.members.versions.knows(peer))]
+        if cluster.version < version and not missing:  # A missing member's version may merely be unknown.
             raise InvalidRequest(f"{subject} is available once every member has been upgraded")
-        if missing := [peer for peer in peers if not cluster.links.usable(peer)]:
+        if missing:
             raise NotEnoughReplicas(f"{subject} needs every member to be up; missing: {', '.join(missing)}")
         survey = _Survey(subject, refusal, len(peers) + 2, finished)
         for peer in peers:

@@ -154,6 +154,12 @@ def test_the_setting_needs_protocol_version_3(monkeypatch):
     assert "upgraded" in configure(started(3), colocated=True)[3]
 
 
+def test_a_founder_that_never_announced_its_version_is_reported_missing_not_old():
+    cluster = FakeCluster(3, cut={frozenset(("n1", "n3")), frozenset(("n2", "n3"))})
+    cluster.run(3.0)
+    assert "every member to be up; missing: n3" in configure(cluster, colocated=True)[3]
+
+
 def test_writes_and_hints_that_raced_with_the_change_are_moved():
     cluster = started()
     cluster.kill("n4")
