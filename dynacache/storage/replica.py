@@ -12,7 +12,7 @@ from pyroaring import BitMap
 
 from dynacache.storage.absence import Absence
 from dynacache.storage.changes import Cause
-from dynacache.storage.cleanup import SETTLED_PER_SLICE, Cleanup
+from dynacache.storage.cleanup import SETTLE_COUNT, SETTLED_PER_SLICE, Cleanup
 from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.memory.admission import Admission
 from dynacache.storage.merkle.contributions import DELETED, PREFIX_BITS, REST_BITS
@@ -35,6 +35,11 @@ class Replica:
     _cleanup: Cleanup
 
     # Comparing.
+
+    def catch_up(self) -> bool:
+        """Apply a slice of the deferred updates; return whether digests can now be read without a pause."""
+        self._store.index.is_awaited = True
+        return self._store.index.settle(SETTLE_COUNT)
 
     @property
     def roots(self) -> "array[int]":

@@ -241,6 +241,8 @@ class Transfer:
                 continue
             source.bucket.share = share
             chosen, limit_bytes = self._choose(source) if active < self.settings.sources_limit else ([], 0)
+            if chosen and not self.store.replica.catch_up():
+                return
             if chosen or self._is_probe_due(source):
                 active += bool(chosen)
                 self._ask(source, chosen, limit_bytes)
@@ -396,7 +398,7 @@ class Transfer:
 
     def _discard_old_data(self, partition: int) -> None:
         """Discard old data from an earlier period of ownership, whose deletes the other owners may have forgotten."""
-        if self.store.replica.root(partition):
+        if self.store.store.count_of(partition):
             self.store.replica.discard_older(partition, self.port.now_ms - self.keep_ms)
 
     def _log_progress(self) -> None:

@@ -116,8 +116,8 @@ class Server:
             if kept is None or kept.partition != partition or kept.number != cursor >> _POSITION_BITS:
                 self.refused += 1
                 return Part(partition, Outcome.LOST)
-        elif partition in self.store.purges.running:  # Its digests still count what is being removed.
-            return Part(partition, Outcome.BUSY)
+        elif partition in self.store.purges.running or not self.store.replica.catch_up():
+            return Part(partition, Outcome.BUSY)  # Its digests still count what is being removed or was replaced.
         elif wanted.root == self.store.replica.root(partition):
             # A root of 0 asks for everything, so it says nothing about what the puller holds.
             return Part(

@@ -59,6 +59,12 @@ def test_equal_roots_finish_a_partition_without_its_content() -> None:
     assert not a.store.snapshots
 
 
+def test_roots_are_compared_only_when_deferred_updates_have_been_applied() -> None:
+    _, a = world_of()
+    a.store.deferred_slices = 3
+    assert [pull(a, [5, 0, a.store.root(5)])[5][0][1] for _ in range(3)] == [BUSY, BUSY, LAST]
+
+
 def test_a_lost_page_can_be_asked_for_again() -> None:
     _, a = world_of()
     ((_, _, cursor, _, _),) = pull(a, [5, 0, 0])[5]

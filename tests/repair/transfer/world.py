@@ -62,9 +62,18 @@ class FakeStore:
         self.watermarks = {}
         self.absence = self.replica = self.store = self.purges = self
         self.running = {}
-        self.snapshots = 0
+        self.snapshots = self.deferred_slices = 0
         self.is_full = False
         self.refused: set[bytes] = set()
+
+    def catch_up(self) -> bool:
+        """Apply one slice of deferred updates, and return whether none is left."""
+        self.deferred_slices = max(0, self.deferred_slices - 1)
+        return not self.deferred_slices
+
+    def count_of(self, partition: int) -> int:
+        """Return the number of a partition's records."""
+        return len(self.records[partition])
 
     def root(self, partition: int) -> int:
         """Return the XOR of the hashes of everything in a partition."""

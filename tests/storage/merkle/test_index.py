@@ -1,5 +1,6 @@
 """Leaves that are behind are told of, counted, and brought up to date before anybody compares."""
 
+from dynacache.storage.cleanup import SETTLE_COUNT
 from dynacache.storage.merkle.index import PENDING_BYTES
 from tests.storage.builders import START_MS, engine_of, key_of, value
 
@@ -21,6 +22,21 @@ def test_a_leaf_that_waits_is_made_up_for_when_someone_compares_or_the_record_go
     assert not engine.store.index.settle(5)
     assert engine.replica.root(0) == other.replica.root(0)
     assert not engine.store.index.pending
+    assert engine.replica.check_trees(0)
+
+
+def test_catching_up_takes_slices_and_ends_despite_further_writes() -> None:
+    engine, count = engine_of(limit_bytes=256 << 20), SETTLE_COUNT + 100
+
+    def write() -> None:
+        for number in range(count):
+            engine.put(0, key_of(number), value(1, old=engine.peek(0, key_of(number))))
+
+    write()
+    write()
+    assert (engine.replica.catch_up(), len(engine.store.index.pending)) == (False, 100)
+    write()
+    assert engine.replica.catch_up()
     assert engine.replica.check_trees(0)
 
 
