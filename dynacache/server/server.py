@@ -138,6 +138,8 @@ class Server:
     disk: Disk | None = attrs.field(default=None, init=False)
     _driver: BootstrapDriver = attrs.field(init=False)
     _trimmer: Trimmer = attrs.field(init=False)
+    _peak_bytes: int = attrs.field(default=0, init=False)
+    """The most resident memory at the end of a script since the last measurement."""
     _links: PeerLinks | None = attrs.field(default=None, init=False)
     _scope: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
     _stop: trio.Event = attrs.field(factory=trio.Event, init=False)
@@ -284,7 +286,7 @@ class Server:
             self._fail(outcome.error)
             return
         node, disk = self._make_node(outcome), self.disk
-        node.scripts.cpu_s = processor_now
+        node.scripts.cpu_s, node.scripts.at_peak = processor_now, self._note_peak
         if disk is not None:
             self.loop.replace_core(BootstrapCore(self.bootstrap, self._driver.changed))
             try:
@@ -397,8 +399,15 @@ class Server:
                 await trio.sleep(settings.interval_s)
                 self.loop.throttled = self._trimmer.is_urgent = (memory.bytes() or 0) > settings.pressing_bytes
                 self._trimmer.catch_up()
-                waiting_bytes = transport.buffered_bytes()
-                self.loop.add_input(MemoryMeasured(memory.bytes() or 0, waiting_bytes))
+                resident_bytes = memory.bytes() or 0
+                # Scripts run between measurements. Their memory counts as buffers do: once it is in constant use.
+                script_bytes, self._peak_bytes = max(0, self._peak_bytes - resident_bytes), 0
+                buffer_bytes = transport.buffered_bytes() + script_bytes
+                self.loop.add_input(MemoryMeasured(resident_bytes + script_bytes, buffer_bytes))
+
+    def _note_peak(self) -> None:
+        with closing(ResidentMemory()) as memory:
+            self._peak_bytes = max(self._peak_bytes, memory.bytes() or 0)
 
 
 def _bootstrap_of(config: Config, address: Address, founding_refusal: DynacacheError | None) -> Bootstrap:
