@@ -58,7 +58,7 @@ def _pieces(value: object) -> list[Any]:
     try:
         return [packer.pack(value)]
     except TypeError:
-        if not isinstance(value, list | tuple):
+        if not isinstance(value, (list, tuple)):
             raise
         return [packer.pack_array_header(len(value)), *[piece for each in value for piece in _pieces(each)]]
 
