@@ -168,13 +168,17 @@ def _at_coordinator(client: Client, command: Command, words: Sequence[bytes]) ->
     """Run a command that cannot run anywhere else."""
     if not client.shared.host.has_transactions():
         raise CommandError(client.shared.host.unavailable() or "ERR scripts need every node of the cluster upgraded")
-    keys = client.keys(command, words) or [client.key(NO_KEY)]
+    keys = client.keys(command, words)
     sent = yield from resolved(client, command, words)
     try:
-        return (yield transact(client, keys, [sent], None, _only, READ in command.flags))
+        return (yield transact(client, keys or [client.key(NO_KEY)], [sent], None, _only, READ in command.flags))
     except CommandError as error:
         if not isinstance(error.cause, CrossPartition):
             raise
+    if not keys:
+        raise CommandError(
+            f"CROSSSLOT the script must declare its keys, as in EVAL script 1 key; if it has several, {REMEDY}"
+        )
     if client.shared.host.is_strong(client.namespace):
         raise CommandError("CROSSSLOT a script can use only one key of a strong namespace")
     raise CommandError(f"CROSSSLOT the script's keys are in different partitions; {REMEDY}")

@@ -4,12 +4,14 @@ import pytest
 
 import dynacache
 from dynacache.gateway.resp.lua import budget
+from dynacache.gateway.resp.lua.sources import Source
 from dynacache.wire.credentials import format_token, verifier_of
 from tests.gateway.resp.link import NIL, OK, Link, error_of, port_of
 from tests.gateway.resp.local import Local
 from tests.processes.nodes import HOST, free_ports, until
 
 SET_BOTH = "redis.call('set', ARGV[1], 1) return redis.call('set', ARGV[2], 2)"
+SHA_OF_7 = Source(b"return 7").sha
 SECRET = "a secret for one node of this test"
 
 
@@ -25,8 +27,23 @@ def ask(monkeypatch):
 def test_a_script_that_spans_partitions_names_the_remedy(ask, keys):
     reply = ask(["EVAL", f"pcall(function() {SET_BOTH} end)", len(keys), *keys, "a", "b"])
     assert reply.startswith(b"-CROSSSLOT")
-    assert b"--colocated" in reply
+    assert (b"--colocated" in reply, b"must declare its keys" in reply) == (True, not keys)
     assert ask("EXISTS a b") == b":0\r\n"
+
+
+@pytest.mark.parametrize(
+    ("first", "reply"), [(["EVAL", "return 7", 0], b":7"), (["SCRIPT", "LOAD", "return 7"], b"$40\r\n" + SHA_OF_7)]
+)
+def test_a_transaction_can_run_a_script_that_it_has_loaded(ask, first, reply):
+    by_digest = ["EVALSHA", SHA_OF_7.upper(), 0]
+    output = ask("MULTI", by_digest, first, by_digest, "EXEC")
+    assert output.endswith(b"*3\r\n-NOSCRIPT No matching script. Please use EVAL.\r\n%b\r\n:7\r\n" % reply)
+
+
+def test_a_script_without_keys_runs_where_the_watched_keys_are(ask):
+    commands = "MULTI", ["EVAL", "return redis.call('incr', 'a')", 0], "EXEC"
+    assert ask("WATCH a", *commands).endswith(b"*1\r\n:1\r\n")
+    assert ask("WATCH a", "INCR a", *commands).endswith(b"*-1\r\n")
 
 
 def test_undeclared_keys_of_the_partition_may_be_used(ask):

@@ -16,6 +16,7 @@ from dynacache.gateway.resp.client import Client, Queued, Transaction
 from dynacache.gateway.resp.commands import batches
 from dynacache.gateway.resp.execution import NO_KEY, REMEDY, fits_transaction, plan_of, resolved, transact
 from dynacache.gateway.resp.lines import behind_blocked
+from dynacache.gateway.resp.lua.sources import Source
 from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.parser import ARGUMENT_BYTES
 from dynacache.gateway.resp.plans import Ask, Plan, Script, Sleep, each, encoded, gather, is_script
@@ -31,7 +32,7 @@ from dynacache.gateway.resp.replies import (
     translated,
     uncertain,
 )
-from dynacache.gateway.resp.table import ALL_KEYS, NO_KEYS, READ, WRITE, Command, Group
+from dynacache.gateway.resp.table import ALL_KEYS, NO_KEYS, READ, RESOLVERS, WRITE, Command, Group
 from dynacache.namespaces.names import namespace_of
 from dynacache.wire.messages import BATCH_LIMIT_COUNT
 
@@ -41,6 +42,7 @@ _ROUND_COUNT: Final = 1_024
 _PAUSE_BYTES: Final = 256 * 1024
 _SHORT_BYTES: Final = 128
 _WATCH_LIMIT_COUNT: Final = BATCH_LIMIT_COUNT
+_LOADING: Final = ("EVAL", "EVAL_RO", "SCRIPT|LOAD")
 _SEE: Final = "See [Transactions](../guides/redis.md#transactions)."
 
 
@@ -119,7 +121,7 @@ def _exec(client: Client) -> Script[Any]:
     commands, has_transactions = transaction.commands, client.shared.host.has_transactions()
     if any((type(version) is Entry) == has_transactions for version in watched.values()):
         return NULL_ARRAY  # the cluster was upgraded since WATCH, so the versions cannot be compared
-    keys = _keys(client, commands)
+    keys = _keys(client, commands, list(watched))
     if client.shared.blocked:
         yield from behind_blocked(client, [key for key in keys or () if key in client.shared.blocked])
     client.is_executing = True
@@ -151,7 +153,7 @@ def _is_one_read(commands: Sequence[Queued], keys: list[bytes]) -> bool:
     return len(commands) == len(keys) == 1 and READ in commands[0][0].flags
 
 
-def _keys(client: Client, commands: Sequence[Queued]) -> list[bytes] | None:
+def _keys(client: Client, commands: Sequence[Queued], watched: list[bytes]) -> list[bytes] | None:
     """Return the keys that commands name, or None if one of them reads or writes a whole database."""
     keys: list[bytes] = []
     namespace, has_script = client.namespace, False
@@ -164,7 +166,7 @@ def _keys(client: Client, commands: Sequence[Queued]) -> list[bytes] | None:
                 return None
             elif queued.name == "SELECT":
                 plan_of(client, queued, words)
-        return [client.key(NO_KEY)] if has_script and not keys else keys
+        return (watched or [client.key(NO_KEY)]) if has_script and not keys else keys
     finally:
         client.select(namespace)
 
@@ -175,12 +177,17 @@ def _run_isolated(
     """Run the commands as one transaction. Those about the connection or the node run afterwards."""
     replies: dict[int, Any] = {}
     sent: dict[int, Sequence[bytes]] = {}
+    texts: dict[bytes, bytes] = {}  # of the scripts that earlier commands will have loaded
     for at, (queued, words) in enumerate(commands):
-        if is_allowed(queued):
-            try:
+        try:
+            if queued.name in _LOADING:
+                texts[Source(words[queued.words]).sha] = words[queued.words]
+            if queued.name in RESOLVERS and words[1].lower() in texts:
+                sent[at] = [words[0].upper().replace(b"SHA", b""), texts[words[1].lower()], *words[2:]]
+            elif is_allowed(queued):
                 sent[at] = yield from resolved(client, queued, words)
-            except CommandError as error:
-                replies[at] = error
+        except CommandError as error:
+            replies[at] = error
     is_read = all(READ in queued.flags for queued, _ in commands)
     outcome = yield transact(client, keys, list(sent.values()), watched, lambda outcome: outcome, is_read)
     if outcome is None:
