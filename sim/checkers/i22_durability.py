@@ -79,6 +79,4 @@ def _is_due(event: StoreEvent, sequence: int, at_s: float) -> bool:
 
 
 def _is_among(record: bytes | None, allowed: Sequence[bytes | None], now_ms: int) -> bool:
-    return any(
-        packed.same(record, each) or (not record and each and not packed.clean(each, now_ms)) for each in allowed
-    )
+    return any(packed.same(record, form) for each in allowed for form in (each, each and packed.clean(each, now_ms)))

@@ -170,9 +170,9 @@ def report_restored(former: Observer, observer: Observer) -> None:
         after = held.get((place, key))
         if after is not None and packed.same(before, after):
             observer.held[place, key] = after if after == before else before  # else only its local flags differ
-        elif after is None and not place and packed.clean(before, node.turn.now_ms) is None:
+        elif not place and packed.same(after, packed.clean(before, node.turn.now_ms)):
             observer.held[place, key] = before
-            observer.changed(place, key, None, StoreCause.EXPIRE)
+            observer.changed(place, key, after, StoreCause.EXPIRE)
         elif (
             not place
             and (left := node.engine.invalidation.left(key, before)) is not before
