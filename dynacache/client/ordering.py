@@ -5,7 +5,7 @@ failure, `keep_order` applies two rules:
 
 - A call is not retried if a later write on its key may have been applied, because it would run after that write. The
   exception is a plain set or delete whose later writes can all be repeated, with no answered read before them.
-- When a write is retried, the calls after it on its key are sent again behind it, even those that succeeded.
+- When a call is retried, the calls after it on its key are sent again behind it, even those that succeeded.
 """
 
 from collections.abc import Sequence
@@ -26,12 +26,14 @@ def route(calls: Sequence[Call[Any]], router: Router, now_s: float) -> dict[Endp
         call = calls[0]
         call.endpoint, call.patient = router.choose_for(call, now_s), False
         return {call.endpoint: [call]}
-    sequences = _sequences(calls)
+    # While nothing fails, the router keeps the reads of a key together by itself, unless they are meant to be spread.
+    is_failing = any(call.tried for call in calls[:1]) or any(each.failures for each in router.nodes)
+    sequences = _sequences(calls, is_failing)
     if not sequences:
         return router.choose_all(calls, now_s)
     for key, sequence in sequences.items():
         endpoint = router.choose(key, False, now_s, sequence[0].tried, all(call.repeatable for call in sequence))
-        last_write = max(index for index, call in enumerate(sequence) if call.changes)
+        last_write = max((index for index, call in enumerate(sequence) if call.changes), default=0)
         retryable = sequence[last_write].repeatable and all(map(_overwrites, sequence[:last_write]))
         for call in sequence:
             call.endpoint, call.patient = endpoint, not retryable
@@ -45,24 +47,24 @@ def route(calls: Sequence[Call[Any]], router: Router, now_s: float) -> dict[Endp
 
 def keep_order(calls: Sequence[Call[Any]], retries: set[Call[Any]], now_s: float) -> None:
     """Change the set of calls to send again so that the order on each key holds. Failed calls have ``error`` set."""
-    for sequence in _sequences(calls).values():
+    for sequence in _sequences(calls, True).values():
         _drop_overtaken(sequence, retries, now_s)
-        behind_write = False
+        is_behind = False
         for call in sequence:
-            if behind_write and (call.error is None or call in retries):
+            if is_behind and (call.error is None or call in retries):
                 _repeat_as_new(call)
                 retries.add(call)
-            behind_write = behind_write or (call.changes and call in retries)
+            is_behind = is_behind or call in retries
 
 
-def _sequences(calls: Sequence[Call[Any]]) -> dict[bytes, list[Call[Any]]]:
-    """Return the calls of each key whose order matters: it has several calls, and one of them writes."""
-    written = {call.key for call in calls if call.changes}
-    if not written or len(written) == len(calls):
+def _sequences(calls: Sequence[Call[Any]], with_reads: bool) -> dict[bytes, list[Call[Any]]]:
+    """Return the calls of each key that has several. Keys that are only read count ``with_reads``."""
+    keys = {call.key for call in calls if call.changes or with_reads}
+    if not keys or len(keys) == len(calls):
         return {}
     by_key: dict[bytes, list[Call[Any]]] = {}
     for call in calls:
-        if call.key is not None and call.key in written:
+        if call.key is not None and call.key in keys:
             by_key.setdefault(call.key, []).append(call)
     return {key: sequence for key, sequence in by_key.items() if len(sequence) > 1}
 

@@ -61,6 +61,20 @@ def test_later_operations_are_sent_again_behind_a_retried_write(shell, cluster):
 
 
 @pytest.mark.parametrize("shell", SHELLS)
+def test_a_later_read_is_sent_again_behind_a_retried_read(shell, cluster):
+    """Otherwise the first could return a newer value than the second."""
+
+    async def scenario(client):
+        await client.set("k", 1)
+        cluster.behaviour = script(BUSY)
+        assert await send(client, ("get",), ("get",)) == [1, 1]
+
+    run(shell, cluster.addresses, scenario, retries=QUICK)
+    reads = [sum(request[0] == GET for request in node.requests) for node in cluster.nodes]
+    assert sorted(reads) in ([0, 2, 2], [0, 0, 4])
+
+
+@pytest.mark.parametrize("shell", SHELLS)
 def test_an_overtaken_operation_is_not_retried(shell, cluster):
     async def scenario(client):
         cluster.behaviour = script(BUSY)
