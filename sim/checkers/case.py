@@ -205,6 +205,9 @@ class Case:
         reaped_s = min(each.event.at_s for each in changes if each.event.cause is StoreCause.REAP)
         next_s = next((each.at_s for each in self.events_of(key) if each.at_s > reaped_s and each.after), reaped_s)
         stale = {node_id for at_s, node_id in self._stale_s if minted_s < at_s < next_s}
+        warmed = (note for note in self.evidence.notes if note[2] == "memory.complete" and note[0] > reaped_s)
+        # A replica that is warming all that time is never marked stale.
+        stale |= {node_id for at_s, node_id, _, fields in warmed if at_s - fields["seconds"] < minted_s}
         down = {e.node_id for e in self.evidence.machines if e.kind in EXITS and minted_s < e.at_s < next_s}
         owners, holders = set(self.evidence.owners.get(key, ())), {each.event.node_id for each in changes}
         return owners <= stale | down and not (owners - holders).isdisjoint(stale)

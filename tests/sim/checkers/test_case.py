@@ -108,3 +108,19 @@ def test_a_reaped_delete_is_unprotected_once_every_owner_is_stale_or_restarted(h
     story.merge("c", "b")
     case = Case.of(story.evidence(machines=(crash,) if has_restarted else ()))
     assert case.unprotected(KEY, case.ledger.dots(KEY)[-1]) is reason
+
+
+@pytest.mark.parametrize(("seconds", "reason"), [(1_000.0, Exemption.LONG_ABSENCE), (0.0, None)])
+def test_an_owner_that_missed_a_delete_and_was_warming_throughout_counts_as_stale(seconds, reason) -> None:
+    story = Story()
+    story.set("a", b"1:", "b", "c")
+    story.remove("a")
+    story.merge("a", "b")
+    crash = MachineEvent(story.step(), story.now_s, "a", "crashed")
+    story.drop("b", StoreCause.REAP)
+    story.step()
+    story.note("b", "copy.stale")
+    story.note("c", "memory.complete", seconds=seconds)
+    story.merge("c", "b")
+    case = Case.of(story.evidence(machines=(crash,)))
+    assert case.unprotected(KEY, case.ledger.dots(KEY)[-1]) is reason
