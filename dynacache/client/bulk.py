@@ -6,6 +6,7 @@ Those writes carry the operation ids that the node derives, so sending one is an
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from itertools import chain, starmap
+from operator import itemgetter
 from typing import Any, Final
 
 import attrs
@@ -22,7 +23,9 @@ from dynacache.wire.messages import ERROR, MANY_LIMIT_KEYS, RESULT, SET, WRITE_M
 from dynacache.wire.requests import TIMEOUT_AT, field_of, single_writes
 
 LIMIT_BYTES: Final = 128 * 1024
-"""The payloads of one request. A value above an eighth of it gains nothing from sharing one."""
+"""The payloads of one request."""
+_SMALL_BYTES: Final = LIMIT_BYTES // 8
+"""A larger value gains nothing from sharing a request."""
 PAUSE_S: Final = 60.0
 """For how long to send only ordinary writes after a node has refused the request, as older clusters do."""
 _LEAST_KEYS: Final = 8
@@ -93,12 +96,16 @@ class BulkWriter:
         self, requests: Requests, group: Grouping, model: Call[Any], payloads: dict[bytes, Payload]
     ) -> Steps[None]:
         """Write each key as ``model`` writes its own."""
-        groups = list(group([key for key, payload in payloads.items() if len(payload[1]) <= LIMIT_BYTES // 8]))
-        sent = [pack(model, part, payloads, requests.next_id()) for keys in groups for part in _parts(keys, payloads)]
+        small, largest = list(payloads), _largest(payloads.values())
+        if largest > _SMALL_BYTES:
+            small = [key for key in small if len(payloads[key][1]) <= _SMALL_BYTES]
+            largest = _largest(map(payloads.__getitem__, small))
+        groups = list(group(small))
+        sent = [pack(model, part, payloads, requests.next_id()) for keys in groups for part in _parts(keys, largest)]
         calls: list[Call[Any]] = []
         if sum(map(len, groups)) < len(payloads):  # their values are large, or their first owners have failed
             grouped = set(chain(*groups))
-            for part in _parts([key for key in payloads if key not in grouped], payloads):
+            for part in _parts([key for key in payloads if key not in grouped], _largest(payloads.values())):
                 calls += _singles(pack(model, part, payloads, requests.next_id()))
         yield [*sent, *calls]
         again = [call for each in sent for call in _unsettled(each)]
@@ -142,7 +149,10 @@ def _singles(many: Call[Any]) -> list[Call[Any]]:
     return [call_of(message, message[2], many.decode, many.timeout_s) for message in single_writes(many.message)]
 
 
-def _parts(keys: list[bytes], payloads: Mapping[bytes, Payload]) -> Iterable[list[bytes]]:
-    largest = max([len(payloads[key][1]) for key in keys], default=0)
+def _largest(payloads: Iterable[Payload]) -> int:
+    return max(map(len, map(itemgetter(1), payloads)), default=0)
+
+
+def _parts(keys: list[bytes], largest: int) -> Iterable[list[bytes]]:
     count = max(1, min(MANY_LIMIT_KEYS, LIMIT_BYTES // (largest + 1)))
     return [keys[start : start + count] for start in range(0, len(keys), count)]

@@ -45,13 +45,11 @@ def read_many(
         return found_values(keys, calls)
     yield asked
     hits: dict[bytes, Any] = {}
-    for call in asked:
-        _take_hits(call, requests.codec.decode, hits)
+    only_hits = [_take_hits(call, requests.codec.decode, hits) for call in asked]
     rest = [] if len(hits) == len(keys) else [key for key, name in zip(keys, encoded, strict=True) if name not in hits]
     if not rest:
         found = dict(zip(keys, map(hits.__getitem__, encoded), strict=True))
-        has_misses = any(HIT_MISSED in call.reply[2] for call in asked if call.reply and call.reply[0] == HITS)
-        return {key: value for key, value in found.items() if value is not _MISSING} if has_misses else found
+        return found if all(only_hits) else {key: value for key, value in found.items() if value is not _MISSING}
     calls = get_calls(requests, rest, *options)
     silent = tuple({each.endpoint: None for each in asked if each.reply is None and each.endpoint})
     timeout_s = max(asked[0].deadline_s - clock(), _LEAST_TIMEOUT_S)
@@ -83,19 +81,24 @@ def _ask_for_hits(
     return encoded, asked
 
 
-def _take_hits(asked: Call[Any], decode: Decode, hits: dict[bytes, Any]) -> None:
-    """Keep the values of a reply. Whatever is wrong with it is left for the ordinary reads to report."""
+def _take_hits(asked: Call[Any], decode: Decode, hits: dict[bytes, Any]) -> bool:
+    """Keep the values of a reply, and return whether it has no miss. Ordinary reads report what is wrong with it."""
     reply = asked.reply
     if reply is None or reply[0] != HITS:
-        return
+        return False
     try:
-        for name, flags, payload in zip(asked.message[_KEYS_AT], reply[2], reply[3], strict=True):
+        names = asked.message[_KEYS_AT]
+        if reply[2].count(PAYLOAD_RAW) == len(names) == len(reply[3]) and all(reply[3]):
+            hits.update(zip(names, reply[3], strict=True))
+            return True
+        for name, flags, payload in zip(names, reply[2], reply[3], strict=True):
             if payload is not None:
                 hits[name] = payload if flags == PAYLOAD_RAW else decode(flags, payload)
             elif flags == HIT_MISSED:
                 hits[name] = _MISSING
+        return HIT_MISSED not in reply[2]
     except (ProtocolError, AttributeError, IndexError, TypeError, ValueError):
-        return
+        return False
 
 
 def get_calls(

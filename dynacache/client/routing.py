@@ -59,6 +59,8 @@ class Router:
     _partitions: list[tuple[Endpoint, ...]] = attrs.field(factory=list, init=False)
     _shift: int = attrs.field(default=0, init=False)
     _members: tuple[Endpoint, ...] = attrs.field(default=(), init=False)
+    _firsts: tuple[tuple[Endpoint, ...], list[int], int] = attrs.field(default=((), [], 0), init=False)
+    """The members, the position among them of each partition's first owner or else -1, and the shift."""
     _others: tuple[Endpoint, ...] = attrs.field(default=(), init=False)
     """Seeds that are not known to be members."""
     _turn: int = attrs.field(default=0, init=False)
@@ -127,14 +129,13 @@ class Router:
 
     def group(self, keys: list[bytes], hot: Collection[int]) -> list[list[bytes]]:
         """Group keys by their first owner. Leave out those whose hash is in ``hot`` or whose owner has failed."""
-        partitions, shift = self._partitions, self._shift
-        groups: dict[Endpoint, list[bytes]] = defaultdict(list)
+        members, firsts, shift = self._firsts
+        groups: list[list[bytes]] = [[] for _ in range(len(members) + 1)]
         if hot:
             keys = [key for key in keys if key_hash(key) not in hot]
-        for key in keys if partitions else ():
-            if owners := partitions[key_hash(key) >> shift if key[0] else self._numbered(key)]:
-                groups[owners[0]].append(key)
-        return [groups[each] for each in self._members if each.alive and not each.failures]
+        for key in keys if firsts else ():
+            groups[firsts[key_hash(key) >> shift if key[0] else self._numbered(key)]].append(key)
+        return [group for each, group in zip(members, groups, strict=False) if each.alive and not each.failures]
 
     def _numbered(self, key: bytes) -> int:
         """Return the partition of a key with a namespace prefix or a hash tag."""
@@ -275,7 +276,7 @@ class Router:
                 seed.node_id = None
         self.endpoints = {seed.address: seed for seed in self.seeds}
         self.table, self._by_node, self._partitions, self._members, self._others = None, {}, [], (), self.seeds
-        self.is_direct = None
+        self.is_direct, self._firsts = None, ((), [], 0)
 
     def is_advertised(self, address: Address) -> bool:
         """Return whether this is a member's own address."""
@@ -307,6 +308,8 @@ class Router:
         partitions = [tuple(by_node[owner] for owner in owners) for owners in placement.owners_by_partition]
         self._by_node, self._partitions, self._shift = by_node, partitions, placement.shift
         self._members = tuple(dict.fromkeys(by_node.values()))
+        places = {member: place for place, member in enumerate(self._members)}
+        self._firsts = self._members, [places[owners[0]] if owners else -1 for owners in partitions], placement.shift
         self._others = tuple(seed for seed in self.seeds if seed not in self._members)
         self.endpoints = {endpoint.address: endpoint for endpoint in (*self._members, *self._others)}
         self.table = table

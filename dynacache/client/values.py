@@ -91,7 +91,7 @@ def listed(name: str, given: Iterable[T]) -> list[T]:
 def encode_value(value: object) -> tuple[int, bytes]:
     """Return (payload flags, payload). Raises InvalidRequest for a value that cannot be stored."""
     if type(value) is bytes:
-        return PAYLOAD_RAW, checked_size(value)
+        return PAYLOAD_RAW, value if len(value) <= VALUE_LIMIT_BYTES else checked_size(value)
     if type(value) not in _SCALARS and isinstance(value, _BYTES_LIKE):
         return encode_value(bytes(value))
     return PAYLOAD_MSGPACK, encode_item(value, 0)

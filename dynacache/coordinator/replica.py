@@ -144,22 +144,24 @@ class Replica:
         """Merge records and collect their ``rivals``; returns the positions refused, None when all were taken."""
         local = self.local
         shift, now_ms = self.cluster.partition_shift, self.turn.now_ms
-        merge_newer, merge, is_well_formed = local.store.merge_newer, local.merge, packed.is_well_formed
         refused: list[list[int]] | None = None
-        for index in range(0, len(payload), 2):
+        for index, failure in local.store.overwrites.merge(payload, shift, self._numbered, now_ms):
+            if failure is not None:
+                refused = _except(refused, index, failure)
+                continue
             key, record = payload[index], payload[index + 1]
             try:
                 if type(key) is not bytes or not key or len(key) > KEY_LIMIT_BYTES:
                     raise InvalidRequest("malformed key")
                 partition = key_hash(key) >> shift if key[0] else self._numbered(key)
-                if merge_newer(partition, key, record, now_ms):
+                if local.store.merge_successor(partition, key, record, now_ms):
                     continue
-                if not is_well_formed(record):
+                if not packed.is_well_formed(record):
                     raise InvalidRequest("malformed record")
                 if rivals is not None and (rival := find_rival(self.local, partition, key, record)):
                     rivals.append((index >> 1, SEND_THE_REQUEST if self._decides(partition, key, record) else rival))
                 if not local.store.absence.doubts(partition, key, record):
-                    merge(partition, key, record)
+                    local.merge(partition, key, record)
                 elif (code := refusal(self.cluster.version, record)) is not None:
                     refused = [*(refused or ()), [index >> 1, code]]
             except DynacacheError as error:

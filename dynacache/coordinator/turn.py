@@ -14,8 +14,9 @@ from typing import Final
 
 from dynacache.coordinator.counters import Counters
 from dynacache.coordinator.read.misses import MissMemory
-from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError
-from dynacache.events import ConnectionId, Effects, Note, Received
+from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError, UncertainError
+from dynacache.events import ConnectionId, Effects, Message, Note, Received
+from dynacache.types import NodeId
 from dynacache.versioning.hybrid_clock import HybridClock
 from dynacache.wire.messages import ERROR, VALUE_LIMIT_BYTES
 
@@ -93,6 +94,13 @@ class Turn:
         self.errors_by_type[type(error).__name__] += 1
         self.counters.unavailable += isinstance(error, UnavailableError)
         self.effects.send(connection, (ERROR, rid, error.code, str(error)))
+
+    def fail_after(self, error: Exception, connection: ConnectionId, request: Message, node_id: NodeId) -> None:
+        """Answer a request that raised. A bug is logged, and answered as an unknown outcome."""
+        if not isinstance(error, DynacacheError):
+            self.report_bug(error, kind=str(request[0]))
+            error = UncertainError(f"internal error, see the log of node {node_id}: {type(error).__name__}")
+        self.fail(connection, request[1], error)
 
     def too_large(self, what: str, size_bytes: int) -> InvalidRequest:
         """Return the error for something above ``value_limit_bytes``."""

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from itertools import repeat
 from random import Random
 from typing import Any, Final
 
@@ -57,7 +56,7 @@ class Observed:
             self.turn, self.cluster, self.engine, self.random, self._may_subscribe, self._listen
         )
 
-    def sample(self, messages: list[Message]) -> None:
+    def sample(self, messages: list[Any]) -> None:
         """Sample a client's batch for hot keys, if a sample is due."""
         if self.on_requests is not None:
             self.on_requests(messages)
@@ -68,7 +67,7 @@ class Observed:
 
     def sample_hits(self, keys: list[bytes]) -> None:
         """Sample the keys that a GET_HITS has answered."""
-        self.sample(list(zip(repeat(GET), repeat(0), keys)))
+        self.sample(keys if self.on_requests is None else [(GET, 0, key) for key in keys])
 
     def end_turn(self) -> None:
         """Count the turn's misses."""

@@ -6,10 +6,8 @@ asked for) the caller's guess is used. Nothing is changed or validated here: a m
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from operator import itemgetter
 from typing import Final
 
-from dynacache import fast_paths
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.coordinator.cluster_view import ClusterView
@@ -48,8 +46,6 @@ _RETURN_MEMBERS: Final = frozenset(
 )
 _CARRYING: Final = frozenset(kind for kind, row in REQUESTS.items() if row.carries_data)
 _GET_FLAGS, _SET_FLAGS, _SET_PAYLOAD = FLAGS_AT[GET], FLAGS_AT[SET], position(SET, "payload")
-_LEAST_GETS: Final = 8
-_kind_of, _key_of, _flags_of = itemgetter(0), itemgetter(2), itemgetter(_GET_FLAGS)
 _CALL_AT: Final = position(CALL, "call")
 
 
@@ -63,8 +59,6 @@ class ReplySizes:
 
     def estimate(self, messages: list[Message], room_bytes: int, guess_bytes: int, request_bytes: int) -> Estimate:
         """Estimate the leading messages that fit ``room_bytes``, at least one. ``request_bytes`` is their mean size."""
-        if len(messages) >= _LEAST_GETS and (keys := _plain_keys(messages[: room_bytes // MESSAGE_BYTES + 2])):
-            return self._of_gets(keys, room_bytes, guess_bytes)
         peek, shift = self.store.peek, self.cluster.partition_shift
         sizes: list[int] = []
         guessed: list[int] = []
@@ -102,23 +96,6 @@ class ReplySizes:
             sizes.append(size)
         return sizes, guessed, written
 
-    def _of_gets(self, keys: list[bytes], room_bytes: int, guess_bytes: int) -> Estimate:
-        """As ``estimate``, with the records looked up in bulk."""
-        hashes, shift = list(map(key_hash, keys)), self.cluster.partition_shift
-        sizes: list[int] = []
-        guessed: list[int] = []
-        for record in self.store.store.live.get_many([hashed >> shift for hashed in hashes], keys, hashes):
-            size = self._record_bytes(keys[len(sizes)]) if record is None else record_size(record)
-            if size is None:
-                guessed.append(len(sizes))
-                size = guess_bytes
-            size += MESSAGE_BYTES
-            room_bytes -= size
-            if room_bytes < 0 and sizes:
-                break
-            sizes.append(size)
-        return sizes, guessed, 0
-
     def _value_bytes(self, message: Message, guess_bytes: int) -> int | None:
         is_short = len(message) > _GET_FLAGS and (message[_GET_FLAGS] or 0) & (FLAG_NO_PAYLOAD | FLAG_LENGTH)
         return 0 if is_short else self._record_bytes(message[2])
@@ -153,17 +130,6 @@ class ReplySizes:
             return record_size(record)
         route = self.cluster.routes.route(partition)
         return 0 if route.complete and (route.is_alone or self.store.absence.missing(partition, key) is None) else None
-
-
-def _plain_keys(messages: list[Message]) -> list[bytes]:
-    """Return the keys of some messages if all are gets of whole values in the default namespace, or else none."""
-    if set(map(_kind_of, messages)) != {GET} or not fast_paths.enabled:
-        return []
-    lengths = set(map(len, messages))
-    if len(lengths) > 1 or min(lengths) < 3 or (min(lengths) > _GET_FLAGS and any(map(_flags_of, messages))):
-        return []
-    keys = list(map(_key_of, messages))
-    return keys if set(map(type, keys)) == {bytes} and min(keys) >= b"\1" else []
 
 
 def _reads_all(message: Message) -> bool:

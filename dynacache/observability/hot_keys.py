@@ -16,7 +16,7 @@ seconds lets yesterday's hot key go within a minute.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 from dynacache.events import Message
 from dynacache.observability.busy_keys import BusyKeys
@@ -63,17 +63,18 @@ class HotKeys:
     _window_s: float = field(init=False, default=0.0)
     """What the counts of finished periods stand for, halved as they are."""
 
-    def sample(self, messages: Sequence[Message]) -> None:
-        """Look at those of a batch whose turn it is; ``countdown`` is at most 0."""
+    def sample(self, messages: Sequence[Any]) -> None:
+        """Look at those of a batch whose turn it is; ``countdown`` is at most 0. A bare key stands for its read."""
         count = len(messages)
         place = self.countdown + count - 1
         while place < count:
             message = messages[place]
             self.sampled += 1
-            if _reads(message):
-                self._table.add(message[2])
+            if type(message) is bytes or _reads(message):
+                key = message if type(message) is bytes else message[2]
+                self._table.add(key)
                 if self.busy is not None:
-                    self.busy.add(message[2])
+                    self.busy.add(key)
             self._weyl = weyl = self._weyl + _WEYL & 0xFFFFFFFF
             place += 1 + (weyl * _STRIDES >> 32)
         self.countdown = place - count + 1

@@ -116,8 +116,9 @@ class RequestMeter:
                 if type(reply[1]) is int and reply[1] in samples:
                     sample = samples.pop(reply[1])
                     if reply[0] == HITS:
-                        sample = (*sample[:2], len(reply[3]) - reply[3].count(None), sample[3])
-                        missed = reply[2].count(HIT_MISSED)
+                        unanswered = 0 if all(reply[3]) else reply[3].count(None)
+                        sample = (*sample[:2], len(reply[3]) - unanswered, sample[3])
+                        missed = unanswered and reply[2].count(HIT_MISSED)
                         self._counts[GET] += sample[2] + missed
                         if missed and sample[1] is not None:
                             self.outcomes[sample[1], "miss"] += missed

@@ -20,6 +20,12 @@ SLOT: Final = struct.Struct("<III")
 
 SLOT_BYTES: Final = SLOT.size
 
+pack_tag = struct.Struct("<I").pack
+"""Return the bytes with which the slot of a hash begins."""
+
+read_place = struct.Struct("<4xII").unpack_from
+"""Return the segment number and offset of a slot."""
+
 SPLIT_COUNT: Final = 28
 """Mean entries per bucket above which one splits. Below a quarter of that, two merge."""
 

@@ -5,10 +5,8 @@ limit by at most one entry. The hot methods repeat a line or two of each other, 
 of a whole read.
 """
 
-import struct
 from collections import deque
 from collections.abc import Callable
-from itertools import repeat
 from random import Random
 from typing import Final
 
@@ -25,12 +23,13 @@ from dynacache.storage.expiry.expirer import Expirer
 from dynacache.storage.expiry.tombstones import TombstoneCollector
 from dynacache.storage.invalidation import Invalidation
 from dynacache.storage.memory.admission import Admission
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.overwrites import Overwrites
 from dynacache.storage.purges import Purges
 from dynacache.storage.records import due_of, is_tombstone, leaves_nothing, read_expiry, read_times
 from dynacache.storage.replica import Replica
 from dynacache.storage.statistics import StorageStatistics
 from dynacache.storage.store import Store
+from dynacache.storage.tables import Values
 from dynacache.versioning import packed
 from dynacache.versioning.newest import keep_newest
 from dynacache.versioning.pruning import PRUNE_ABOVE_ACTORS
@@ -44,17 +43,10 @@ _TRIM_LOOKS: Final = 64
 
 _SAMPLED_KEYS_LIMIT: Final = 256
 
-_VALUE, _MANY, _MAY_BE_OUTLIVED = packed.VALUE, packed.MANY, packed.MAY_BE_OUTLIVED
+_VALUE, _MANY = packed.VALUE, packed.MANY
 _WRITE, _MERGE = Cause.WRITE, Cause.MERGE
 _SINGLE_BYTES: Final = packed.HEADER_BYTES + 16
-_VALUE_FLAGS: Final = packed.RAW | packed.MAY_BE_OUTLIVED | packed.FILL | packed.COMPRESSED
 _merge = packed.merge
-
-_read_single = struct.Struct(">5s8xQ8x12sI").unpack_from
-"""Return a record's head (the bytes before its timestamp), expiry, first actor and that actor's counter."""
-
-_SINGLE_HEADS: Final = frozenset(bytes((0, _VALUE, flags, 1, 0)) for flags in range(256) if not flags & ~_VALUE_FLAGS)
-"""The heads of the values that ``merge_newer`` takes."""
 
 
 class Engine:
@@ -77,6 +69,7 @@ class Engine:
         self.admission = admission = Admission(store, store.budget, evictor)
         self.cleanup = Cleanup(store, purges, tombstones, expirer, invalidation, evictor, admission)
         self.replica = Replica(store, purges, absence, admission, self.cleanup)
+        self.overwrites = Overwrites(store, purges, invalidation, admission)
         self.budget, self.groups, self.ghosts, self.trees = store.budget, store.groups, store.ghosts, store.trees
         self.key_orders = store.key_orders
 
@@ -124,34 +117,36 @@ class Engine:
             policy.reads.append(partition << 32 | hashed)
         return record
 
-    def get_values(self, partitions: list[int], keys: list[bytes], now_ms: int, room_bytes: int) -> list[bytes | None]:
+    def get_values(
+        self, partitions: list[int], keys: list[bytes], hashes: list[int], now_ms: int, room_bytes: int
+    ) -> Values:
         """As ``get`` for each key, but only single values that fit in ``room_bytes`` together are returned and counted.
 
         The caller reads the other keys with ``get``.
         """
-        hashes, groups, invalidation = list(map(key_hash, keys)), self.groups, self.invalidation
+        groups, invalidation = self.groups, self.invalidation
         for partition, key in zip(partitions, keys, strict=True) if self._purging or invalidation.unswept else ():
-            if (held := self.peek(partition, key)) is not None:
+            if key and (held := self.peek(partition, key)) is not None:
                 invalidation.check(partition, key, held)
-        policies = map(groups.policy_of, keys) if groups.routed else repeat(groups.default)
-        records, hits, next_sample = self._live.get_many(partitions, keys, hashes), self.hits, self._next_sample
-        found: list[bytes | None] = []
-        for record, hashed, policy in zip(records, hashes, policies, strict=False):
-            if not record or record[1] != _VALUE or len(record) > room_bytes or 0 < read_expiry(record)[0] <= now_ms:
-                found.append(None)
+        values = self._live.values(partitions, keys, hashes, now_ms, room_bytes)
+        policy, is_routed, hits, next_sample = groups.default, bool(groups.routed), self.hits, self._next_sample
+        cells, mask, steps, news = policy.cells, policy.mask, policy.steps, policy.news
+        for partition, key, hashed, payload in zip(partitions, keys, hashes, values.payloads, strict=True):
+            if payload is None:
                 continue
-            room_bytes -= len(record)
+            if is_routed:
+                policy = groups.policy_of(key)
+                cells, mask, steps, news = policy.cells, policy.mask, policy.steps, policy.news
             hits += 1
-            cell = policy.cells[slot := hashed & policy.mask]
-            policy.cells[slot] = policy.steps[cell]
+            cell = cells[slot := hashed & mask]
+            cells[slot] = steps[cell]
             if hits >= next_sample:
-                policy.reads.append(partitions[len(found)] << 32 | hashed)
-                next_sample = self._sample(partitions[len(found)], keys[len(found)], hits, True)
-            elif policy.news[cell]:
-                policy.reads.append(partitions[len(found)] << 32 | hashed)
-            found.append(record)
+                policy.reads.append(partition << 32 | hashed)
+                next_sample = self._sample(partition, key, hits, True)
+            elif news[cell]:
+                policy.reads.append(partition << 32 | hashed)
         self.hits = hits
-        return found
+        return values
 
     def _sample(self, partition: int, key: bytes, hits: int, for_client: bool) -> int:
         """Keep a client's key as a sample; return the number of the hit that is sampled next."""
@@ -300,41 +295,20 @@ class Engine:
             self.put(shard, key, left, Cause.INVALIDATE)
         return left
 
-    def merge_newer(self, partition: int, key: bytes, incoming: object, now_ms: int) -> bool:
-        """Merge the most common record and return True, or do nothing and return False for any other.
+    def merge_successor(self, shard: int, key: bytes, incoming: object, now_ms: int) -> bool:
+        """Merge the next write of a counter or collection and return True, or do nothing and return False.
 
-        That record is a single unexpired value that follows the single unexpired value held, from the same actor, or
-        the next write of a counter or collection. ``incoming`` need not have been validated.
+        ``incoming`` need not have been validated.
         """
-        if type(incoming) is not bytes or len(incoming) < _SINGLE_BYTES or self._purging:
+        if type(incoming) is not bytes or len(incoming) < _SINGLE_BYTES or incoming[1] != _MANY or self._purging:
             return False
-        held = self._live.get(partition, key)
-        if held is None:
-            return False
-        if held[1] == _MANY:
-            return incoming[1] == _MANY and self._merge_successor(partition, key, held, incoming, now_ms)
-        head, expire_ms, actor, n = _read_single(incoming)
-        held_head, held_expire_ms, held_actor, held_n = _read_single(held)
+        invalidation, held = self.invalidation, self._live.get(shard, key)
         if (
-            head not in _SINGLE_HEADS
-            or (head != held_head and not _may_follow(held_head, head, expire_ms))
-            or held_actor != actor
-            or held_n >= n
-            or (expire_ms and expire_ms <= now_ms)
-            or (held_expire_ms and held_expire_ms <= now_ms)
-            or (self.invalidation.active and self.invalidation.epochs.left(key, incoming) is not incoming)
+            held is None
+            or held[1] != _MANY
+            or 0 < read_expiry(held)[0] <= now_ms
+            or 0 < read_expiry(incoming)[0] <= now_ms
         ):
-            return False
-        try:
-            self.store.replace(partition, key, held, incoming, _MERGE, self.admission)
-        except OutOfMemory:
-            self.store.hooks.merge_refused(key)
-            raise
-        return True
-
-    def _merge_successor(self, shard: int, key: bytes, held: bytes, incoming: bytes, now_ms: int) -> bool:
-        invalidation = self.invalidation
-        if 0 < read_expiry(held)[0] <= now_ms or 0 < read_expiry(incoming)[0] <= now_ms:
             return False
         merged = successor(held, incoming) if held[3] <= PRUNE_ABOVE_ACTORS else None
         if merged is None:
@@ -417,9 +391,3 @@ class Engine:
             tombstones_evicted=absence.tombstones_evicted,
             unconfirmed_evicted=absence.unconfirmed_evicted,
         )
-
-
-def _may_follow(held_head: bytes, head: bytes, expire_ms: int) -> bool:
-    """Return whether a value may replace the one held, given heads that differ."""
-    is_single = not held_head[0] and held_head[1] == _VALUE and held_head[3] == 1
-    return is_single and not (expire_ms and held_head[2] & ~head[2] & _MAY_BE_OUTLIVED)

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
-HEADER: Final = struct.Struct("<BHHI")
+HEADER: Final = struct.Struct(">BHHI")
 """Whether the entry is live, its shard, and the lengths of its key and record."""
 
 HEADER_BYTES: Final = HEADER.size

@@ -46,7 +46,7 @@ from dynacache.storage.merkle.contributions import (
 )
 from dynacache.storage.merkle.index import PENDING_BYTES, PENDING_LIMIT_COUNT, MerkleIndex
 from dynacache.storage.merkle.trees import SHARD_TREE_BYTES, Trees
-from dynacache.storage.records import HEAD_END, deleted_s, due_of, is_tombstone, read_times
+from dynacache.storage.records import EXPIRY_AT, EXPIRY_END, HEAD_END, deleted_s, due_of, is_tombstone, read_times
 from dynacache.storage.segments import Entry, Log, Queue, Segment, segment_bytes_for
 from dynacache.storage.tables import PREFIX_END, Table
 from dynacache.types import MissReason
@@ -306,14 +306,19 @@ class Store:
 
     def replace(self, shard: int, key: bytes, old: bytes, record: bytes, cause: Cause, room: Room) -> None:
         """Store a live record in place of the live record ``old``, and count a use."""
-        growth = 0
-        if not self.live.overwrite(key, old, record):
+        live, growth = self.live, 0
+        segment, offset, start, size = live.place
+        if key is live.key and old is live.found and record_size(record) == size and type(record) is bytes:
+            segment.data[start : start + size] = live.found = record
+            if old[EXPIRY_AT:EXPIRY_END] != record[EXPIRY_AT:EXPIRY_END]:
+                self.wheel.change(segment, offset, old, record)
+        else:
             if growth := record_size(record) - record_size(old):
                 room.admit(shard, key, record, growth)
                 self._resize(key, growth)
-            self.live.replace(shard, key, record)
+            live.replace(shard, key, record)
         policy = self.groups.default if key[0] or not self.groups.routed else self.groups.policy_of(key)
-        cells, slot = policy.cells, self.live.hashed & policy.mask
+        cells, slot = policy.cells, live.hashed & policy.mask
         cells[slot] = policy.steps[cells[slot]]
         if key not in self.index.pending:
             self.index.replace(shard, key, old, record)

@@ -7,17 +7,21 @@ A collection of several pages stays on the heap, so that a write copies one page
 """
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any, Final
 
-from dynacache.storage.buckets import FULL_BYTES, SLOT, SLOT_BYTES, SPLIT_COUNT, Buckets
+from dynacache.storage.buckets import FULL_BYTES, SLOT, SLOT_BYTES, SPLIT_COUNT, Buckets, pack_tag, read_place
 from dynacache.storage.expiry.wheel import ExpiryWheel
 from dynacache.storage.memory.accounting import ENTRY_BYTES
 from dynacache.storage.merkle.contributions import PREFIX_BITS, key_hash
 from dynacache.storage.records import EXPIRY_AT, EXPIRY_END, NEVER, due_of
 from dynacache.storage.segments import HEADER, HEADER_BYTES, WORK_BYTES_LOG, Entry, Log, Queue, Segment
+from dynacache.versioning import layout
+from dynacache.versioning.attachments import ATTACHED, value_start
 from dynacache.versioning.collected import record_size
+from dynacache.versioning.kernel import COMPRESSED, RAW, SLIDING
 from dynacache.versioning.layout import VALUE
 
 PREFIX_END: Final = 1 << PREFIX_BITS
@@ -29,9 +33,30 @@ BATCH_COUNT: Final = 64
 _VERSIONS_BYTES: Final = 4_200
 """More than the header and clock of any single value."""
 
-_pack_header, _read_sizes = HEADER.pack, struct.Struct("<3xHI").unpack_from
-_pack_tag = struct.Struct("<I").pack
-_pack_slot, _read_place = SLOT.pack, struct.Struct("<4xII").unpack_from
+_VALUE_AT: Final = [layout.HEADER_BYTES + layout.ENTRY_BYTES * count for count in range(256)]
+"""Where a single value's payload starts, by the length of its clock."""
+_PAYLOAD_FLAGS: Final = RAW | COMPRESSED
+
+_pack_header, _read_sizes = HEADER.pack, struct.Struct(">3xHI").unpack_from
+_pack_slot = SLOT.pack
+
+
+@lru_cache(256)
+def _reader_of(key_size: int) -> Callable[[Any, int], Any]:
+    """Return a function that reads an entry's two lengths and key, and the kind, flags, clock length and expiry."""
+    return struct.Struct(f">3xHI{key_size}sxBBB9xQ").unpack_from
+
+
+@dataclass(eq=False, slots=True)
+class Values:
+    """The payload flags and the value of each key of a batch, or 0 and None."""
+
+    flags: list[int]
+    payloads: list[bytes | None]
+    size_bytes: int
+    """The size of the records that were read."""
+    sliding: dict[bytes, bytes]
+    """Those with a sliding TTL, by key."""
 
 
 @dataclass(eq=False, repr=False, slots=True)
@@ -51,21 +76,25 @@ class Table:
 
     _heap: dict[tuple[int, bytes], bytes] = field(default_factory=dict)
     _segments: list[Segment] = field(init=False)
-    _span: int = field(init=False)
-    _key: bytes | None = None
+    span: int = field(init=False)
+    """The positions of each shard's ``Buckets``."""
+
+    key: bytes | None = None
     """The key of the latest lookup, or None if the table has changed since."""
 
     _shard: int = 0
-    _record: Any = None
-    _place: Any = (None, 0, 0, 0)
+    found: Any = None
+    """Its record."""
+
+    place: Any = (None, 0, 0, 0)
     """The segment, the entry's offset, and the start and length of its record."""
 
     def __post_init__(self) -> None:
-        self._segments, self._span = self.log.segments, 1 << 32 - (self.partition_count - 1).bit_length()
+        self._segments, self.span = self.log.segments, 1 << 32 - (self.partition_count - 1).bit_length()
 
     def extend(self, shards: int, first: int = 0) -> None:
         """Add empty shards, numbered from ``first``. Numbers that are skipped share one that stays empty."""
-        span, shift = self._span, self._span.bit_length() - 2
+        span, shift = self.span, self.span.bit_length() - 2
         self.shards += [Buckets(span, shift)] * (first + shards - len(self.shards))
         self.shards[first : first + shards] = [Buckets(span, shift) for _ in range(shards)]
 
@@ -73,55 +102,86 @@ class Table:
 
     def get(self, shard: int, key: bytes) -> bytes | None:
         """Return a key's record, or None."""
-        if key is self._key and shard == self._shard:
-            return self._record  # type: ignore[no-any-return]
+        if key is self.key and shard == self._shard:
+            return self.found  # type: ignore[no-any-return]
         index = self.shards[shard]
         self.hashed = hashed = key_hash(key)
-        self._key = key
+        self.key = key
         self._shard = shard
         number = (hashed % index.span | index.span) >> index.shift
         bucket = index.slots[number if number < index.end else number >> 1]
-        at = bucket.find(_pack_tag(hashed))
+        at = bucket.find(pack_tag(hashed))
         while True:
             if not at % SLOT_BYTES:
-                number, offset = _read_place(bucket, at)
+                number, offset = read_place(bucket, at)
                 data = (segment := self._segments[number]).data
                 key_size, size = _read_sizes(data, offset)
                 key_at = offset + HEADER_BYTES
                 if data[key_at : (start := key_at + key_size)] == key:
-                    self._place = segment, offset, start, size
-                    self._record = record = data[start : start + size] or self._heap[shard, key]
+                    self.place = segment, offset, start, size
+                    self.found = record = data[start : start + size] or self._heap[shard, key]
                     return record
             if at >= 0:
-                at = bucket.find(_pack_tag(hashed), at + 1)
+                at = bucket.find(pack_tag(hashed), at + 1)
             elif index.spilled is not None and (bucket := index.find_spilled(hashed, key)):
                 at = 0
             else:
-                self._record = None
+                self.found = None
                 return None
 
-    def get_many(self, shards: list[int], keys: list[bytes], hashes: list[int]) -> Iterator[bytes | None]:
-        """Yield what ``get`` returns for each key. The usual case is inline: the first slot that matches is its own."""
-        indexes, segments, span = self.shards, self._segments, self._span
-        for shard, key, hashed, tag in zip(shards, keys, hashes, map(_pack_tag, hashes), strict=True):
+    def remember(self, shard: int, key: bytes, hashed: int, place: Any) -> Any:
+        """Finish a lookup that the caller has made inline, as ``get`` would. ``place`` is None if the key is absent."""
+        self.key, self._shard, self.hashed, self.found = key, shard, hashed, None
+        if place is not None:
+            segment, _, start, size = self.place = place
+            self.found = segment.data[start : start + size]
+        return self.found
+
+    def values(self, shards: list[int], keys: list[bytes], hashes: list[int], now_ms: int, room_bytes: int) -> Values:
+        """Copy unexpired single values straight from their segments, as far as their records fit in ``room_bytes``.
+
+        This is ``get`` inline, except that a key whose hash is not the first match in its bucket is left out.
+        """
+        indexes, segments, span = self.shards, self._segments, self.span
+        flags: list[int] = []
+        payloads: list[bytes | None] = []
+        sliding: dict[bytes, bytes] = {}
+        left_bytes, length, read = room_bytes, 0, _reader_of(0)
+        for shard, key, hashed, tag in zip(shards, keys, hashes, map(pack_tag, hashes), strict=True):
             index = indexes[shard]
             number = (hashed % span | span) >> index.shift
             bucket = index.slots[number if number < index.end else number >> 1]
             if not (at := bucket.find(tag)) % SLOT_BYTES:
-                number, offset = _read_place(bucket, at)
+                number, offset = read_place(bucket, at)
                 data = segments[number].data
-                key_size, size = _read_sizes(data, offset)
-                offset += HEADER_BYTES
-                if size and data[offset : (start := offset + key_size)] == key:
-                    yield data[start : start + size]
-                    continue
-            yield None if at < 0 and index.spilled is None else self.get(shard, key)
+                if len(key) != length:
+                    length, read = len(key), _reader_of(len(key))
+                try:
+                    key_size, size, held, kind, given, count, expire_ms = read(data, offset)
+                except struct.error:  # a shorter entry at the end of its segment
+                    size = 0
+                if size and held == key and key_size == length and kind == VALUE and size <= left_bytes:  # noqa: SIM102
+                    if not expire_ms or expire_ms > now_ms:
+                        left_bytes -= size
+                        offset += HEADER_BYTES + length
+                        at = _VALUE_AT[count]
+                        if given & ATTACHED:
+                            record = data[offset : offset + size]
+                            at = value_start(given, record, at)
+                            if given & SLIDING:
+                                sliding[key] = record
+                        flags.append(given & _PAYLOAD_FLAGS)
+                        payloads.append(data[offset + at : offset + size])
+                        continue
+            flags.append(0)
+            payloads.append(None)
+        return Values(flags, payloads, room_bytes - left_bytes, sliding)
 
     def find(self, shard: int, key: bytes) -> "Entry | None":
         """Return a key's entry, or None."""
         if self.get(shard, key) is None:
             return None
-        segment, offset, _, size = self._place
+        segment, offset, _, size = self.place
         return segment, offset, shard, key, size
 
     def insert(self, shard: int, key: bytes, record: bytes, queue: Queue) -> None:
@@ -135,7 +195,7 @@ class Table:
             index.slots[number] = bucket + slot
         else:
             index.spill(hashed, key, slot)
-        size, self._key = len(key) + record_size(record) + ENTRY_BYTES, None
+        size, self.key = len(key) + record_size(record) + ENTRY_BYTES, None
         queue.count += 1
         queue.size_bytes += size
         self.count += 1
@@ -144,27 +204,20 @@ class Table:
         if 2 * index.count > SPLIT_COUNT * index.end:
             index.grow()
 
-    def overwrite(self, key: bytes, old: bytes, record: bytes) -> bool:
-        """Replace ``old`` in place and return True, if it was just looked up and ``record`` has the same length."""
-        segment, offset, start, size = self._place
-        if key is not self._key or old is not self._record or record_size(record) != size or type(record) is not bytes:
-            return False
-        segment.data[start : start + size] = self._record = record
-        if old[EXPIRY_AT:EXPIRY_END] != record[EXPIRY_AT:EXPIRY_END] and self.wheel is not None:
-            self.wheel.change(segment, offset, old, record)
-        return True
-
     def replace(self, shard: int, key: bytes, record: bytes) -> None:
         """Replace the record of a held key. If its length changes, it goes to the end of its queue."""
         old: Any = self.get(shard, key)
-        segment, offset, _, size = self._place
-        if record_size(record) == size and self.overwrite(key, old, record):
+        segment, offset, start, size = self.place
+        if record_size(record) == size and type(record) is bytes:
+            segment.data[start : start + size] = self.found = record
+            if self.wheel is not None:
+                self.wheel.change(segment, offset, old, record)
             return
         growth = record_size(record) - record_size(old)
         segment.queue.size_bytes += growth
         self.size_bytes += growth
         if type(old) is not bytes and type(record) is not bytes:
-            self._heap[shard, key] = self._record = record
+            self._heap[shard, key] = self.found = record
             if self.wheel is not None:
                 self.wheel.change(segment, offset, old, record)
             return
@@ -175,13 +228,13 @@ class Table:
         entry = self.find(shard, key)
         if entry is None:
             return None
-        record: bytes = self._record
+        record: bytes = self.found
         self.drop(entry, record)
         return record
 
     def forget(self) -> None:
         """Release the record of the latest lookup, which may be large."""
-        self._key = self._record = None
+        self.key = self.found = None
 
     # By entry.
 
@@ -215,7 +268,7 @@ class Table:
             del self._heap[shard, key]
         if record[EXPIRY_AT:EXPIRY_END] != NEVER and self.wheel is not None:
             self.wheel.count -= 1
-        self._key = None
+        self.key = None
         self.log.kill(segment, offset, HEADER_BYTES + len(key) + length)
 
     def move(self, entry: Entry, queue: Queue) -> None:
@@ -256,7 +309,7 @@ class Table:
         self.shards[shard].swap(hashed, key, _pack_slot(hashed, segment.number, offset), slot)
         if old[EXPIRY_AT:EXPIRY_END] != NEVER and self.wheel is not None:
             self.wheel.count -= 1
-        self._key = None
+        self.key = None
         self.log.kill(segment, offset, HEADER_BYTES + len(key) + length)
 
     def _append(self, shard: int, key: bytes, hashed: int, record: bytes, queue: Queue) -> bytes:

@@ -41,8 +41,14 @@ from dynacache.versioning.layout import (
     has_dots_below_floor,
 )
 
-# local, kind, flags, entry_count, (index and time), expire_ms, created_ms, and the first entry
-_read_first = struct.Struct(">BBBB9xQQQII").unpack_from
+# bytes 0 to 3, (index and time), expire_ms, created_ms with the birth of the first actor, its writer and its counter
+_read_first = struct.Struct(">4s9xQ16sII").unpack_from
+_pack_next = struct.Struct(">4sQQ16sII").pack
+# the flags of a single value whose actor this process holds, by bytes 0 to 3
+_OWN_VALUES: Final = {
+    bytes((own, VALUE, flags, 1)): flags for own in (OWN_BASE, OWN_BASE | OWN_MEMBERS) for flags in range(256)
+}
+_VALUE_HEADS: Final = [bytes((VALUE, flags, 1, 0)) for flags in range(256)]
 # kind, flags, entry_count, index, time, expire_ms, created_ms, and the only entry: all but byte 0
 _pack_single = struct.Struct(">BBBBQQQQII").pack
 _N = struct.Struct(">I")
@@ -79,15 +85,19 @@ def write(
         return _OWN + rest, _WIRE + rest
     if context is not None and context.packed != old[HEADER_BYTES : HEADER_BYTES + ENTRY_BYTES * old[3]]:
         return _write_state(VALUE, old, issuer, time, expire_ms, flags, payload, now_ms, context, history_unknown)
-    local, kind, held_flags, count, held_expire, created, birth, writer, n = _read_first(old)
-    if kind == 1 and count == 1 and local & 1 and writer == issuer.writer and n < N_LIMIT:
+    head, held_expire, origin, writer, n = _read_first(old)
+    held_flags = _OWN_VALUES.get(head)
+    if (
+        held_flags is not None
+        and writer == issuer.writer
+        and n < N_LIMIT
+        and not (held_expire and held_expire <= now_ms)
+    ):
         if expire_ms and (history_unknown or held_flags & 2 or held_expire == 0 or held_expire > expire_ms):
             flags |= MAY_BE_OUTLIVED
         if flags & TAGGED and _may_lack_a_tag(flags, payload, history_unknown, held_flags, old, 1):
             flags |= MAY_BE_OUTLIVED
-        if 0 < held_expire <= now_ms:
-            created = now_ms
-        rest = _pack_single(1, flags, 1, 0, time, expire_ms, created, birth, writer, n + 1) + payload
+        rest = _pack_next(_VALUE_HEADS[flags], time, expire_ms, origin, writer, n + 1) + payload
         return _OWN + rest, _WIRE + rest
     return _supersede(VALUE, old, issuer, time, expire_ms, flags, payload, now_ms, history_unknown)
 

@@ -50,10 +50,8 @@ def _without_levels(original: Callable[..., None]) -> Callable[..., None]:
 
 
 def _unmarked(original: Callable[..., None]) -> Callable[..., None]:
-    def write(
-        self: Writer, connection: int, rid: int, key: bytes, partition: int, route: Any, flags: int, *given: Any
-    ) -> None:
-        original(self, connection, rid, key, partition, route, flags & ~packed.COMPRESSED, *given)
+    def write(self: Writer, connection: int, sets: Any, *given: Any) -> None:
+        original(self, connection, [(*each[:4], each[4] & ~packed.COMPRESSED, *each[5:]) for each in sets], *given)
 
     return write
 

@@ -15,8 +15,8 @@ from dynacache.datatypes import counter, reading
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import OutOfMemory
 from dynacache.namespaces.names import qualify
-from dynacache.node.reply_sizes import ReplySizes
 from dynacache.storage import engine
+from dynacache.storage.overwrites import Overwrites
 from dynacache.versioning import packed
 from dynacache.wire.messages import CALL, COMMAND, DONE, ERROR, GET, MISS, REPORTED, SET, USER_KEY_LIMIT_BYTES
 from tests.fake_cluster import CLIENT, FakeCluster
@@ -60,13 +60,18 @@ def history(seed):
     return seen
 
 
+def leave_all(self, payload, *_):
+    return [(index, None) for index in range(0, len(payload), 2)]
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_short_cuts_change_no_reply_and_no_record(seed) -> None:
     with patch.object(engine, "successor", wraps=engine.successor) as used:
         short = history(seed)
     assert used.call_count > 30
     with ExitStack() as stack:
-        stack.enter_context(patch.object(engine.Engine, "merge_newer", return_value=False))
+        stack.enter_context(patch.object(engine.Engine, "merge_successor", return_value=False))
+        stack.enter_context(patch.object(Overwrites, "merge", leave_all))
         stack.enter_context(patch.object(counter, "_count_on", return_value=None))
         stack.enter_context(patch.object(reading, "plain_counter", return_value=None))
         assert history(seed) == short
@@ -114,7 +119,7 @@ def history_of_batches(seed):
 
 def test_the_plain_path_answers_as_the_general_one() -> None:
     short = [history_of_batches(seed) for seed in range(4)]
-    with patch.object(PlainPath, "get", return_value=False), patch.object(PlainPath, "set", return_value=False):
+    with patch.object(PlainPath, "get", return_value=False), patch.object(PlainPath, "set", return_value=0):
         assert [history_of_batches(seed) for seed in range(4)] == short
 
 
@@ -152,24 +157,6 @@ def test_writes_that_share_a_tally_end_as_they_would_alone(seed) -> None:
     assert {replies[0][0] for batch in shared[::2] for replies in batch} == {DONE, ERROR}
     with patch.object(fast_paths, "enabled", False):
         assert history_of_faults(seed) == shared
-
-
-def test_gets_are_estimated_in_bulk_as_one_by_one() -> None:
-    cluster, random = FakeCluster(4), Random(1)
-    keys = [b"k%d" % number for number in range(40)]
-    cluster.ask_many("n1", [[SET, key, 1, bytes(random.randrange(3_000))] for key in keys[:30]])
-    node, odd = cluster.nodes["n1"], [None, b"", b"\0", qualify("web", b"k"), "text", 1, 2]
-    estimate = ReplySizes(node.cluster, node.engine, node.namespaces).estimate
-    for _ in range(300):
-        length = random.choice([3, 6])
-        gets = [[GET, 1, key, 0, 0, 0][:length] for key in random.sample(keys, 12)]
-        if random.random() < 0.4:
-            at = random.randint(1, length)
-            random.choice(gets)[at:] = random.choice([[], [random.choice(odd)]])
-        terms = gets, random.choice([0, 500, 8_000, 100_000]), 4_096, 20
-        with patch.object(fast_paths, "enabled", False):
-            expected = estimate(*terms)
-        assert estimate(*terms) == expected
 
 
 def test_no_operation_id_is_kept_for_a_connection_that_repeats_no_write() -> None:

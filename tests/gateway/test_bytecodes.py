@@ -13,7 +13,7 @@ from tests.server import lockstep
 from tests.server.test_bytecodes import SLACK, count_bytecodes
 
 REQUESTS = {  # the bytecodes of all three nodes together, on Python 3.11
-    "set": (8_965, request("POST /api/v1/cache", {"key": "key", "value": "v" * 512, "ttl": 900})),
+    "set": (8_669, request("POST /api/v1/cache", {"key": "key", "value": "v" * 512, "ttl": 900})),
     "get": (2_587, request("GET /api/v1/cache/key")),
 }
 

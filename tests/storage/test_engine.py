@@ -317,6 +317,8 @@ def test_a_batch_returns_and_counts_only_the_values_that_fit():
     records = [value(10), value(10, ttl_ms=1), tombstone(), value(900), value(10)]
     for key, record in zip(keys, records, strict=False):
         engine.put(0, key, record)
-    assert engine.get_values([0] * 6, keys, START_MS + 1, 500) == [records[0], None, None, None, records[4], None]
+    values = engine.get_values([0] * 6, keys, list(map(key_hash, keys)), START_MS + 1, 500)
+    assert values.payloads == [records[0][-10:], None, None, None, records[4][-10:], None]
+    assert values.size_bytes == 2 * len(records[0])
     assert (engine.hits, engine.misses) == (2, 0)
     assert list(engine.groups.default.reads) == [key_hash(keys[0]), key_hash(keys[4])]

@@ -73,7 +73,8 @@ def test_a_removal_goes_in_bounded_steps_and_shows_at_once(name):
     if name != "reap":
         assert calls(engine.get, 0, key_of(0), LATER_MS) < 100
         assert not any(engine.get(0, key_of(number), LATER_MS) for number in range(100))
-        assert not any(engine.get_values([0] * 100, list(map(key_of, range(100, 200))), LATER_MS, 1 << 20))
+        keys = list(map(key_of, range(100, 200)))
+        assert not any(engine.get_values([0] * 100, keys, list(map(key_hash, keys)), LATER_MS, 1 << 20).payloads)
     finish(engine)
     assert replica.check_trees(0)
     assert engine.store.usage() == engine.store.recount()

@@ -9,7 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from dynacache.storage import buckets, tables
 from dynacache.storage.memory.accounting import stored_bytes
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.merkle.contributions import PLAIN_END, key_hash
 from dynacache.storage.records import due_of
 from dynacache.storage.segments import HEADER_BYTES, Queue
 from tests.storage.builders import START_MS, engine_of, key_of, table_of, timers_of, value
@@ -35,6 +35,7 @@ class Tables(RuleBasedStateMachine):
     @initialize(kept_bits=st.sampled_from([0, 1, 0xC000_0000, 0xFF00_0001, 0xFFFF_FFFF]))
     def collide(self, kept_bits):
         """Few bits give equal hashes, and tags that also match across the fields of slots."""
+        self.collides = kept_bits != 0xFFFF_FFFF
         self.patch.setattr(tables, "key_hash", lambda key: key_hash(key) & kept_bits)
         self.patch.setattr(tables, "SPLIT_COUNT", 2)
         self.patch.setattr(tables, "FULL_BYTES", 12 * buckets.SLOT_BYTES)
@@ -88,7 +89,10 @@ class Tables(RuleBasedStateMachine):
         assert all(type(table.get(*place)) is type(record) for place, record in model.items())
         places = [(number % 2, key_of(number // 2)) for number in range(90)]
         shards, keys = map(list, zip(*places, strict=True))
-        assert list(table.get_many(shards, keys, list(map(tables.key_hash, keys)))) == list(map(model.get, places))
+        payloads = table.values(shards, keys, list(map(tables.key_hash, keys)), 0, 1 << 30).payloads
+        for place, payload in zip(places, payloads, strict=True):
+            is_plain = type(model.get(place)) is bytes
+            assert payload == (model[place][PLAIN_END:] if is_plain else None) or (self.collides and payload is None)
         assert sorted((shard, key) for shard in range(2) for key in table.walk(shard)) == sorted(model)
         assert timers_of(table) == {place: due_of(record) for place, record in model.items() if due_of(record)}
         size_bytes = sum(stored_bytes(key, record) for (_, key), record in model.items())

@@ -10,9 +10,10 @@ A write is refused once its timeout has passed, because the client may have retr
 refused after ``max_message_age_ms``.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from dynacache.cluster.metadata.namespaces import Namespaces
@@ -43,15 +44,7 @@ from dynacache.coordinator.update.coalescing import Coalescer
 from dynacache.coordinator.update.read_policy import needs_first_owner
 from dynacache.coordinator.update.updater import Updater
 from dynacache.coordinator.write.writer import Writer
-from dynacache.errors import (
-    ClockUnsafe,
-    DynacacheError,
-    InvalidRequest,
-    NotReady,
-    Overloaded,
-    UncertainError,
-    error_from_code,
-)
+from dynacache.errors import ClockUnsafe, InvalidRequest, NotReady, Overloaded, error_from_code
 from dynacache.events import Close, ConnectionId, Message
 from dynacache.namespaces.names import with_factor, without_factor
 from dynacache.namespaces.settings import DEFAULTS, NamespaceSettings
@@ -127,15 +120,15 @@ class Gate:
             self._forward, self.forwarder.earlier_owners,
         )  # fmt: skip
         self.writer.forward_again = self._forward_again
-        many = ManyWriter(self.cluster, self.writer.in_flight, self.key_order, self.plain, self.serve)
+        many = ManyWriter(self.cluster, self.writer.in_flight, self.key_order, self.serve)
         self.handlers = {**self.handlers, WRITE_MANY: many.serve}
 
     def serve(self, connection: ConnectionId, messages: list[Message], hops: int = 0) -> None:
         """Serve a batch of requests from one connection."""
         turn, cluster, lanes, gathered = self.turn, self.cluster, self.key_order.lanes, self.coalescer.gathered
-        counters, plain, left = turn.counters, self.plain, iter(messages)
+        counters, plain, left = turn.counters, self.plain, enumerate(messages)
         is_open = turn.clock_safe and not cluster.is_stopping
-        for message in left:
+        for at, message in left:
             kind = message[0]
             try:
                 if kind == GET:
@@ -148,12 +141,16 @@ class Gate:
                     counters.writes += 1
                     if connection in lanes and self._waits(connection, message, hops):
                         continue
-                    if is_open and plain.set(connection, message, hops):
+                    if is_open and (count := plain.set(connection, messages, at, hops)):
+                        if count > 1:
+                            counters.writes += count - 1
+                            next(islice(left, count - 2, None))
                         continue
                 elif kind == STAMP:
                     age_ms = self._age_ms(connection, message)
                     if age_ms > _AGE_SLACK_MS:
-                        self.serve(connection, self._in_time(connection, age_ms, left), hops)
+                        self.serve(connection, self._in_time(connection, age_ms, messages[at + 1 :]), hops)
+                        return
                     continue
                 elif (connection in lanes or (gathered and kind in ACCUMULATING)) and self._waits(
                     connection, message, hops
@@ -161,7 +158,7 @@ class Gate:
                     continue
                 self._serve_general(connection, message, hops)
             except Exception as error:
-                self._failed(connection, message, error)
+                turn.fail_after(error, connection, message, cluster.node_id)
             is_open = turn.clock_safe and not cluster.is_stopping
 
     def _waits(self, connection: ConnectionId, message: Message, hops: int) -> bool:
@@ -174,14 +171,6 @@ class Gate:
         if lanes is None or (message[0] in _PLAIN and type(message[2]) is bytes and message[2] not in lanes):
             return False
         return self.key_order.enqueue(connection, message, hops, self.turn.now_s)
-
-    def _failed(self, connection: ConnectionId, message: Message, error: Exception) -> None:
-        if not isinstance(error, DynacacheError):
-            self.turn.report_bug(error, kind=str(message[0]))
-            error = UncertainError(
-                f"internal error, see the log of node {self.cluster.node_id}: {type(error).__name__}"
-            )
-        self.turn.fail(connection, message[1], error)
 
     def advance(self) -> bool:
         """Serve the requests that this turn has unblocked; return whether there were any."""
@@ -202,10 +191,14 @@ class Gate:
             if (self.turn.now_s - queued.arrived_s) * 1000 > self._patience_ms(message):
                 raise Overloaded("the request timed out behind earlier requests on its key and was not run")
             is_plain = message[0] in _PLAIN and not follows and self.turn.clock_safe and not self.cluster.is_stopping
-            if not (is_plain and (self.plain.get if message[0] == GET else self.plain.set)(connection, message, hops)):
+            if is_plain and message[0] == SET:
+                is_plain = self.plain.set(connection, [message], 0, hops) > 0
+            elif is_plain:
+                is_plain = self.plain.get(connection, message, hops)
+            if not is_plain:
                 self._serve_general(connection, message, hops, follows)
         except Exception as error:
-            self._failed(connection, message, error)
+            self.turn.fail_after(error, connection, message, self.cluster.node_id)
 
     def _forward(self, connection: ConnectionId, message: Message, key: bytes, timeout_ms: int, hops: int) -> None:
         """Forward a request under the key that nodes use."""
@@ -366,7 +359,7 @@ class Gate:
         sent_ms = stamp[2] if len(stamp) > 2 else None
         return now_ms - sent_ms if type(sent_ms) is int else 0
 
-    def _in_time(self, connection: ConnectionId, age_ms: int, left: Iterator[Message]) -> list[Message]:
+    def _in_time(self, connection: ConnectionId, age_ms: int, left: list[Message]) -> list[Message]:
         """Return the requests after an old stamp that have not timed out, and refuse the others.
 
         A late write could undo a newer one. The client is sent this node's time, in case its estimate was wrong.

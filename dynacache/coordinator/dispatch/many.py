@@ -12,7 +12,6 @@ from typing import Any
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.forward import LOOPBACK
 from dynacache.coordinator.dispatch.key_order import KeyOrder
-from dynacache.coordinator.dispatch.plain import PlainPath
 from dynacache.coordinator.in_flight import InFlight, Pending
 from dynacache.errors import InvalidRequest, Overloaded, TimedOut
 from dynacache.events import ConnectionId, Message
@@ -56,7 +55,6 @@ class ManyWriter:
     cluster: ClusterView
     in_flight: InFlight
     key_order: KeyOrder
-    plain: PlainPath
     serve_all: Callable[[ConnectionId, list[Message], int], None]
 
     def serve(self, connection: ConnectionId, message: Message, hops: int) -> None:
@@ -77,6 +75,4 @@ class ManyWriter:
             raise Overloaded("earlier requests on some of these keys have not finished; send the writes one by one")
         self.in_flight.require_room()
         replies = _Replies(self.in_flight, connection, message[1], len(keys))
-        writes = single_writes(message, replies.first_id)
-        done = self.plain.set_alike(LOOPBACK, writes)
-        self.serve_all(LOOPBACK, writes[done:], self.in_flight.settings.forward_hops)
+        self.serve_all(LOOPBACK, single_writes(message, replies.first_id), self.in_flight.settings.forward_hops)

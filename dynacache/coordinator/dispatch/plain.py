@@ -2,13 +2,14 @@
 
 Clients repeat the same few combinations of options. Each goes through the general parser once, and its ``Plan`` is
 kept. Only the fields that differ from request to request are checked here, and any doubt leaves the request to the
-general path, which names the error.
+general path, which names the error. Consecutive sets with the same options are written together.
 """
 
 from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from dynacache import fast_paths
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.coordinator.cluster_view import ClusterView
@@ -16,14 +17,14 @@ from dynacache.coordinator.dispatch.key_order import READING, WRITING, KeyOrder
 from dynacache.coordinator.dispatch.requests import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS, Request
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.write.group import BULK_BYTES
-from dynacache.coordinator.write.writer import Writer
+from dynacache.coordinator.write.writer import PlainSet, Writer
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
 from dynacache.types import Level
 from dynacache.versioning.attachments import attach_life, pack_tags
 from dynacache.versioning.packed import SLIDING, TAGGED
-from dynacache.wire.messages import FLAG_METADATA, FLAG_RETRY, GET, PAYLOAD_FLAGS, SET, USER_KEY_LIMIT_BYTES
+from dynacache.wire.messages import FLAG_METADATA, FLAG_RETRY, GET, SET, USER_KEY_LIMIT_BYTES
 from dynacache.wire.requests import REQUESTS, position
 
 PLANS_LIMIT: Final = 1_024
@@ -31,7 +32,6 @@ PLANS_LIMIT: Final = 1_024
 _ONE: Final = int(Level.ONE)
 _QUORUM: Final = int(Level.QUORUM)
 _LARGE_BYTES: Final = BULK_BYTES // 2
-_TTL: Final = position(SET, "ttl_ms")
 _TAGS: Final = position(SET, "tags")
 _LAST: Final = {GET: position(GET, "flags"), SET: _TAGS}
 """The last field that a plain request may have."""
@@ -98,13 +98,17 @@ class PlainPath:
             self.key_order.begin(connection, rid, (message[2],), READING)
         return True
 
-    def set(self, connection: ConnectionId, message: Message, hops: int) -> bool:
-        """As ``get``, for a SET."""
+    def set(self, connection: ConnectionId, messages: list[Message], at: int, hops: int) -> int:
+        """Serve the SET at a position, with those behind it that have the same options. Return how many they are.
+
+        Return 0, with nothing done, unless it is plain.
+        """
+        message = messages[at]
         fields: Any = message
         tags, cluster, writer = None, self.cluster, self.writer
         if len(message) != _TAGS:
             if len(message) > _TAGS + 1:
-                return False
+                return 0
             fields = [*message, *_SET_DEFAULTS[len(message) :]]
             tags = fields.pop()
         _, rid, key, flags, payload, its_level, its_ms, ttl_ms, condition, asked, context, own_id = fields
@@ -116,7 +120,7 @@ class PlainPath:
             or (ttl_ms and not NEVER_MS <= ttl_ms <= TTL_LIMIT_MS)
             or (own_id is not None and (type(own_id) is not bytes or len(own_id) > OPERATION_ID_LIMIT_BYTES))
         ):
-            return False
+            return 0
         if key[0]:
             head, namespace = b"", self.namespaces.default or DEFAULTS
             partition = key_hash(key) >> cluster.partition_shift
@@ -126,14 +130,13 @@ class PlainPath:
         try:
             plan = self._sets.get(options)
         except TypeError:
-            return False
+            return 0
         if plan is None or plan[3] is not namespace:
             plan = self._plan(self._sets, options, message, namespace)
         level, timeout_ms, is_described, _ = plan
-        if ttl_ms < 0 or namespace is not DEFAULTS:
-            ttl_ms = namespace.lifetime_ms(ttl_ms)
-        if not level or (flags & SLIDING and not ttl_ms):
-            return False
+        life_ms = namespace.lifetime_ms(ttl_ms) if ttl_ms < 0 or namespace is not DEFAULTS else ttl_ms
+        if not level or (flags & SLIDING and not life_ms):
+            return 0
         route = cluster.routes.table[partition] or cluster.routes.route(partition)
         if not route.coordinates or (
             connection in self.unrouted
@@ -141,19 +144,53 @@ class PlainPath:
             and self.earlier_owners(partition, hops)
         ):
             self.forward(connection, message, key, timeout_ms, hops)
-            return True
-        if connection in self.unrepeated:
-            own_id = None
+            return 1
         if tags:
             flags, payload = flags | TAGGED, pack_tags(tags) + payload
         if flags & SLIDING or namespace.sliding:
-            flags, payload = attach_life(flags | SLIDING, payload, ttl_ms)
-        writer.set(
-            connection, rid, key, partition, route, flags, payload, level, timeout_ms, ttl_ms, own_id, is_described
-        )
+            flags, payload = attach_life(flags | SLIDING, payload, life_ms)
+        sets: list[PlainSet] = [(rid, key, partition, route, flags, payload, own_id)]
+        if at + 1 < len(messages) and messages[at + 1][0] == SET and not (namespace.layout or namespace.sliding):
+            self._add_alike(connection, messages, at, head, sets)
+        writer.set(connection, sets, level, timeout_ms, life_ms, is_described, connection not in self.unrepeated)
         if len(payload) > _LARGE_BYTES:  # later requests could overtake it on the other connection
             self.key_order.begin(connection, rid, (message[2],), WRITING)
-        return True
+        return len(sets)
+
+    def _add_alike(
+        self, connection: ConnectionId, messages: list[Message], at: int, head: bytes, sets: list[PlainSet]
+    ) -> None:
+        """Add the sets behind position ``at`` that share its namespace and options, and need nothing but the writer."""
+        if connection in self.key_order.lanes or connection in self.unrouted or not fast_paths.enabled:
+            return
+        first, shift, routes = messages[at], self.cluster.partition_shift, self.cluster.routes
+        if len(first) != _TAGS or first[3] & SLIDING or len(first[4]) > _LARGE_BYTES:
+            return
+        _, _, _, flags, _, level, timeout_ms, ttl_ms, condition, asked, context, _ = first
+        limit_bytes, head_bytes = min(_LARGE_BYTES, self.writer.turn.value_limit_bytes), len(head)
+        for place in range(at + 1, len(messages)):
+            message = messages[place]
+            if len(message) != _TAGS:
+                return
+            kind, rid, key, its_flags, payload, its_level, its_ms, its_ttl, its_if, its_asked, its_context, own_id = (
+                message
+            )
+            if (
+                not (kind == SET and its_flags is flags and its_level is level and its_ms == timeout_ms)
+                or not (its_if is condition and its_asked is asked and its_context is context)
+                or not (its_ttl is ttl_ms or (type(its_ttl) is int and its_ttl == ttl_ms))
+                or not (type(rid) is int and type(key) is bytes and type(payload) is bytes and type(own_id) is bytes)
+                or len(payload) > limit_bytes
+                or len(own_id) > OPERATION_ID_LIMIT_BYTES
+                or len(key) > USER_KEY_LIMIT_BYTES
+                or not (len(key) > head_bytes and key.startswith(head) if head_bytes else key and key[0])
+            ):
+                return
+            partition = partition_of_key(key, shift) if head_bytes else key_hash(key) >> shift
+            route = routes.table[partition] or routes.route(partition)
+            if not route.coordinates:
+                return
+            sets.append((rid, key, partition, route, flags, payload, own_id))
 
     def _locate(self, message: Message, hops: int) -> tuple[bytes, NamespaceSettings, int, bytes]:
         """Return the prefix, settings and partition of a request's qualified key, and the key that nodes use."""
@@ -161,43 +198,6 @@ class PlainPath:
         namespace = self.namespaces.of(key)
         placed: bytes = self.place(message, namespace, hops)[2] if namespace.layout and not namespace.is_strong else key
         return key[: 2 + key[1]], namespace, partition_of_key(placed, self.cluster.partition_shift), placed
-
-    def set_alike(self, connection: ConnectionId, messages: list[Message]) -> int:
-        """Serve the leading sets of a WRITE_MANY that need nothing but the writer, and return how many they are."""
-        first, cluster, writer = messages[0], self.cluster, self.writer
-        if first[0] != SET or len(first) > _TAGS or connection in self.key_order.lanes or not first[2]:
-            return 0
-        try:
-            namespace = self.namespaces.of(first[2])
-        except DynacacheError:
-            return 0
-        head, ttl_ms = b"" if first[2][0] else first[2][: 2 + first[2][1]], first[_TTL]
-        level, timeout_ms, _, _ = self._plan({}, (), first, namespace)  # this checks all that they share
-        if not level or namespace.layout or namespace.sliding or type(ttl_ms) is not int:
-            return 0
-        ttl_ms, shift, routes = namespace.lifetime_ms(ttl_ms), cluster.partition_shift, cluster.routes
-        limit_bytes, count = min(_LARGE_BYTES, writer.turn.value_limit_bytes), 0
-        for _, rid, key, flags, payload, _, _, _, _, _, _, own_id in messages:
-            if (
-                type(payload) is not bytes
-                or len(payload) > limit_bytes
-                or type(flags) is not int
-                or flags & ~PAYLOAD_FLAGS
-            ):
-                break
-            if not len(head) < len(key) <= USER_KEY_LIMIT_BYTES or not (key.startswith(head) if head else key[0]):
-                break
-            partition = partition_of_key(key, shift) if head else key_hash(key) >> shift
-            route = routes.table[partition] or routes.route(partition)
-            if not route.coordinates:
-                break
-            try:
-                writer.set(connection, rid, key, partition, route, flags, payload, level, timeout_ms, ttl_ms, own_id)
-            except DynacacheError as error:
-                writer.turn.fail(connection, rid, error)
-            count += 1
-        writer.turn.counters.writes += count
-        return count
 
     def _plan(self, plans: _Plans, options: tuple[object, ...], message: Message, namespace: NamespaceSettings) -> Plan:
         """Decide whether requests with these options are plain. A request with an error decides nothing."""

@@ -7,7 +7,6 @@ forwarding, quorums and errors all stay on the general path. Misses that need no
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from itertools import compress
 
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import key_hash, layout_in, partition_of_key
@@ -19,13 +18,11 @@ from dynacache.errors import DynacacheError, InvalidRequest
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.settings import DEFAULTS, NamespaceSettings
 from dynacache.types import Level
-from dynacache.versioning.attachments import ATTACHED, value_start
-from dynacache.versioning.packed import HEADER_BYTES, SLIDING
-from dynacache.wire.messages import HIT_LIMIT_BYTES, HIT_MISSED, HITS, HITS_LIMIT_KEYS, PAYLOAD_FLAGS
+from dynacache.wire.messages import HIT_LIMIT_BYTES, HIT_MISSED, HITS, HITS_LIMIT_KEYS
 from dynacache.wire.requests import fields_of
 
-_Local = tuple[list[int], list[int], list[bytes]]
-"""The positions of some keys in a request, their partitions, and the keys as nodes store them."""
+_Located = tuple[list[bytes], list[int], list[int]]
+"""Keys as nodes store them, or empty if this replica may not answer for them; their partitions; and their hashes."""
 
 
 @dataclass(eq=False, slots=True)
@@ -42,50 +39,42 @@ class Hits:
     def serve(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Answer one request. Raises ``InvalidRequest`` or ``Overloaded``."""
         rid, (keys, level, _, tells_misses) = message[1], fields_of(message, allows_more=True)
-        if type(keys) is not list or len(keys) > HITS_LIMIT_KEYS or set(map(type, keys)) != {bytes} or b"" in keys:
+        if type(keys) is not list or len(keys) > HITS_LIMIT_KEYS or set(map(type, keys)) != {bytes} or not all(keys):
             raise InvalidRequest(f"keys: expected a list of 1 to {HITS_LIMIT_KEYS} keys")
-        turn, store = self.reader.turn, self.reader.local.store
+        turn = self.reader.turn
         if turn.reply_bytes > self.settings.turn_reply_limit_bytes:
             self.reader.refuse()
-        places, partitions, wanted = self._local(connection, keys, level)
-        records = store.get_values(partitions, wanted, turn.now_ms, HIT_LIMIT_BYTES * len(keys))
-        flags: list[int] = [0] * len(keys)
-        payloads: list[bytes | None] = [None] * len(keys)
-        for place, placed, record in zip(places, wanted, records, strict=True):
-            if record is None:
-                if tells_misses and self._is_miss(placed):
-                    flags[place] = HIT_MISSED
-                continue
-            given = record[2]
-            if given & ATTACHED:
-                payloads[place] = record[value_start(given, record, HEADER_BYTES + 16 * record[3]) :]
-                if given & SLIDING:
-                    turn.sliding[placed] = record
-            else:
-                payloads[place] = record[HEADER_BYTES + 16 * record[3] :]
-            flags[place] = given & PAYLOAD_FLAGS
-        found = list(map(keys.__getitem__, compress(places, records)))
-        turn.reply_bytes += sum(map(len, filter(None, records)))
-        turn.counters.reads += len(found)
-        turn.counters.hits += len(found)
-        self.sample(found)
-        turn.effects.send(connection, (HITS, rid, flags, payloads))
+        placed, partitions, hashes = self._locate(connection, keys, level)
+        values = self.reader.local.store.get_values(
+            partitions, placed, hashes, turn.now_ms, HIT_LIMIT_BYTES * len(keys)
+        )
+        turn.sliding.update(values.sliding)
+        turn.reply_bytes += values.size_bytes
+        if not all(values.payloads):
+            for place, payload in enumerate(values.payloads):
+                if payload is None and tells_misses and placed[place] and self._is_miss(placed[place]):
+                    values.flags[place] = HIT_MISSED
+            keys = [key for key, payload in zip(keys, values.payloads, strict=True) if payload is not None]
+        turn.counters.reads += len(keys)
+        turn.counters.hits += len(keys)
+        self.sample(keys)
+        turn.effects.send(connection, (HITS, rid, values.flags, values.payloads))
 
-    def _local(self, connection: ConnectionId, keys: list[bytes], level: object) -> _Local:
-        """Return the keys that this replica may answer for."""
+    def _locate(self, connection: ConnectionId, keys: list[bytes], level: object) -> _Located:
         routes, shift = self.cluster.routes, self.cluster.partition_shift
         busy = self.key_order.lanes.get(connection, ())
         if not busy and min(keys)[0] and self._serves(self.namespaces.default or DEFAULTS, level):
-            places, wanted = list(range(len(keys))), keys
-            partitions = [hashed >> shift for hashed in map(key_hash, keys)]
+            hashes = list(map(key_hash, keys))
+            partitions = [hashed >> shift for hashed in hashes]
         else:
-            placed = [None if key in busy else self._placed(key, level) for key in keys]
-            places, wanted = list(compress(range(len(keys)), placed)), list(filter(None, placed))
-            partitions = [partition_of_key(key, shift) for key in wanted]
-        if all(route is not None and route.complete for route in set(map(routes.table.__getitem__, partitions))):
-            return places, partitions, wanted
-        here = [routes.route(partition).complete for partition in partitions]
-        return list(compress(places, here)), list(compress(partitions, here)), list(compress(wanted, here))
+            keys = [b"" if key in busy else self._placed(key, level) for key in keys]
+            hashes = list(map(key_hash, keys))
+            partitions = [partition_of_key(key, shift) if key else 0 for key in keys]
+        for route in set(map(routes.table.__getitem__, partitions)):
+            if route is None or not route.complete:
+                pairs = zip(keys, partitions, strict=True)
+                return [key if routes.route(at).complete else b"" for key, at in pairs], partitions, hashes
+        return keys, partitions, hashes
 
     def _is_miss(self, key: bytes) -> bool:
         """Return whether a GET would be a miss at once, and count it if so."""
@@ -102,13 +91,13 @@ class Hits:
         level = level or namespace.read_level or self.settings.default_read_level
         return level == Level.ONE and not namespace.is_strong and not self.cluster.is_lagging
 
-    def _placed(self, key: bytes, level: object) -> bytes | None:
-        """Return a key as nodes store it, or None if it needs a GET."""
+    def _placed(self, key: bytes, level: object) -> bytes:
+        """Return a key as nodes store it, or nothing if it needs a GET."""
         try:
             if not self._serves(self.namespaces.of(key), level) or layout_in(key):
-                return None
+                return b""
             placed = self.namespaces.placed(key)
         except DynacacheError:
-            return None
+            return b""
         is_known = self.cluster.routes.placement.has(partition_of_key(placed, self.cluster.partition_shift))
-        return placed if is_known else None
+        return placed if is_known else b""

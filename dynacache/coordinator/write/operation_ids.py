@@ -26,6 +26,7 @@ class OperationIds:
     """By bucket, the length of its older generation."""
 
     _count: int = field(init=False)
+    _half: int = field(init=False)
     _young: int = 0
     _old: int = 0
     _turned_at_s: float = 0.0
@@ -33,7 +34,7 @@ class OperationIds:
     _digest: bytes = b""
 
     def __post_init__(self) -> None:
-        self._count = self.limit // _IDS_PER_BUCKET + 1
+        self._count, self._half = self.limit // _IDS_PER_BUCKET + 1, self.limit // 2
         self.forget()
 
     def remember(self, operation_id: bytes, key: bytes) -> None:
@@ -49,7 +50,7 @@ class OperationIds:
 
     def remember_recalled(self) -> None:
         """Record that the operation of the latest ``recall`` was applied."""
-        if self._young >= self.limit // 2:
+        if self._young >= self._half:
             self._turn()
         self._young += 1
         self._buckets[self._place] += self._digest

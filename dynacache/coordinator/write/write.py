@@ -82,10 +82,13 @@ class Write:
                         self.fail(turn)
                     return
             self.answer = None
-            effects = turn.effects
-            effects.send(answer[0], answer[1])
+            turn.effects.send(answer[0], answer[1])
+            sends = turn.effects.sends
             for _, (connection, reply) in self.followers:
-                effects.send(connection, reply)
+                if connection in sends:
+                    sends[connection].append(reply)
+                else:
+                    sends[connection] = [reply]
 
     def fail(self, turn: Turn) -> None:
         """Tell a client that still waits that the outcome is unknown."""

@@ -5,7 +5,7 @@ to the other owners, and ``flush`` sends them. A version is created only when en
 reachable and there is room for it, so an ``UnavailableError`` always means that nothing was changed.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -30,10 +30,13 @@ from dynacache.events import ConnectionId, Message
 from dynacache.types import KeyChange, Level
 from dynacache.versioning import packed
 from dynacache.versioning.packed import MANY, TAGGED
-from dynacache.wire.messages import DONE, FLAG_METADATA, FLAG_RECEIPT
+from dynacache.wire.messages import DONE, FLAG_METADATA, FLAG_RECEIPT, SET
 
 _QUORUM: Final = int(Level.QUORUM)
 _SPREAD_TIMEOUT_MS: Final = 1_000
+
+PlainSet = tuple[int, bytes, int, Route, int, bytes, bytes | None]
+"""Request id, key, partition, route, payload flags, payload and operation id."""
 
 
 @dataclass(eq=False, slots=True)
@@ -59,55 +62,61 @@ class Writer:
     def set(
         self,
         connection: ConnectionId,
-        rid: int,
-        key: bytes,
-        partition: int,
-        route: Route,
-        payload_flags: int,
-        payload: bytes,
+        sets: Iterable[PlainSet],
         level: int,
         timeout_ms: int,
         ttl_ms: int,
-        operation_id: bytes | None,
         is_described: bool = False,
+        may_repeat: bool = True,
     ) -> None:
-        """Overwrite the local record without reading a quorum. Raises ``UnavailableError``."""
-        turn, local, in_flight = self.turn, self.local, self.in_flight
-        if route.write_needed[level] < 0 or len(in_flight.pending) >= in_flight.settings.pending_limit:
-            self.check(route, level)
-        if (
-            operation_id is not None
-            and self.operations.recall(operation_id, key)
-            and not is_described  # the local record may no longer be its version
-            and self.repeat(connection, rid, key, partition, route, level, timeout_ms)
-        ):
-            return
+        """Overwrite local records without reading a quorum. Each set gets its own reply or error.
+
+        Operation ids are ignored unless the connection ``may_repeat`` a write.
+        """
+        turn, local, operations = self.turn, self.local, self.operations
         store, clock, now_ms = local.store, turn.clock, turn.now_ms
-        old = store.peek(partition, key) if route.is_owner else local.hints.find(key, now_ms)
-        if old is not None and store.invalidation.unswept and store.invalidation.left(key, old) is not old:
-            old = local.load(route, partition, key)  # an invalidated value does not pass on its creation time
-        unknown = not route.complete
-        if old is None and (ttl_ms or payload_flags & TAGGED) and not unknown:
-            unknown = store.absence.missing(partition, key) is not None
-        clock.last = time = clock.last + 1
+        pending, pending_limit = self.in_flight.pending, self.in_flight.settings.pending_limit
         expire_ms = now_ms + ttl_ms if ttl_ms else 0
-        new, replica = packed.write(old, local.issuer, time, expire_ms, payload_flags, payload, now_ms, None, unknown)
-        if self.cluster.version < 2:
-            local.require_valid(key, replica)
-        if not route.is_owner:
-            local.put(route, partition, key, new)
-        elif old is None:
-            store.insert(partition, key, new)
-        else:
-            if old[1] == MANY:
-                local.count_resolved(old)
-            store.replace(partition, key, old, new)
-        if operation_id is not None:
-            self.operations.remember_recalled()
-        if self.key_events.subscriptions:
-            self.key_events.happened(KeyChange.SET, key)
-        reply = (DONE, rid, True, metadata_of(new, read(new, now_ms), key)) if is_described else (DONE, rid, True)
-        self.replicate(route, partition, key, replica, level, timeout_ms, (connection, reply), True)
+        for rid, key, partition, route, flags, payload, operation_id in sets:
+            try:
+                if route.write_needed[level] < 0 or len(pending) >= pending_limit:
+                    self.check(route, level)
+                if (
+                    may_repeat
+                    and operation_id is not None
+                    and operations.recall(operation_id, key)
+                    and not is_described  # the local record may no longer be its version
+                    and self.repeat(connection, rid, key, partition, route, level, timeout_ms)
+                ):
+                    continue
+                old = store.peek(partition, key) if route.is_owner else local.hints.find(key, now_ms)
+                if store.invalidation.unswept and old is not None and store.invalidation.left(key, old) is not old:
+                    old = local.load(route, partition, key)  # an invalidated value does not pass on its creation time
+                unknown = not route.complete
+                if old is None and (ttl_ms or flags & TAGGED) and not unknown:
+                    unknown = store.absence.missing(partition, key) is not None
+                clock.last = time = clock.last + 1
+                new, replica = packed.write(old, local.issuer, time, expire_ms, flags, payload, now_ms, None, unknown)
+                if self.cluster.version < 2:
+                    local.require_valid(key, replica)
+                if not route.is_owner:
+                    local.put(route, partition, key, new)
+                elif old is None:
+                    store.insert(partition, key, new)
+                else:
+                    if old[1] == MANY:
+                        local.count_resolved(old)
+                    store.replace(partition, key, old, new)
+                if may_repeat and operation_id is not None:
+                    operations.remember_recalled()
+                if self.key_events.subscriptions:
+                    self.key_events.happened(KeyChange.SET, key)
+                reply = (
+                    (DONE, rid, True, metadata_of(new, read(new, now_ms), key)) if is_described else (DONE, rid, True)
+                )
+                self.replicate(route, partition, key, replica, level, timeout_ms, (connection, reply), True)
+            except Exception as error:
+                turn.fail_after(error, connection, (SET, rid), self.cluster.node_id)
 
     def repeat(
         self, connection: ConnectionId, rid: int, key: bytes, partition: int, route: Route, level: int, timeout_ms: int

@@ -2,7 +2,7 @@
 
 Every command gets the next *slot*, and replies are written in the order of their slots. A plain ``GET`` or ``SET`` is
 translated inline, with its slot as the request id. Other commands go through the table (see `plans`), and the common
-additions to counters and collections also use their slot.
+additions to counters and collections also use their slot. A run of plain gets is one ``GET_HITS``.
 
 Input that cannot be started yet is kept unparsed, so a long pipeline costs little more than its bytes.
 """
@@ -16,7 +16,7 @@ from itertools import islice
 from operator import itemgetter
 from typing import Any, Final
 
-from dynacache.cluster.placement.partitions import key_hash
+from dynacache import fast_paths
 from dynacache.coordinator.dispatch.key_order import size_of
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import ConnectionLost, DynacacheError, InvalidRequest
@@ -29,13 +29,17 @@ from dynacache.gateway.resp.mapping import added_bytes
 from dynacache.gateway.resp.parser import ARGUMENT_BYTES, Parser
 from dynacache.gateway.resp.plans import Ask, Deferred, Plan, Request, Script, Sleep, encoded, is_script, resume
 from dynacache.gateway.resp.replies import OK, CommandError, encode, rows_of, translated
-from dynacache.gateway.resp.routing import LARGE_BYTES, MASK, Pins
+from dynacache.gateway.resp.routing import LARGE_BYTES, Pins
 from dynacache.gateway.resp.table import lookup
 from dynacache.wire.messages import (
     CALL,
     DONE,
     ERROR,
     GET,
+    GET_HITS,
+    HIT_MISSED,
+    HITS,
+    HITS_LIMIT_KEYS,
     MISS,
     PAYLOAD_RAW,
     PING,
@@ -59,6 +63,10 @@ STRANGER_LIMIT_BYTES: Final = 16 * 1024
 
 _FIRST_JOB_ID: Final = 1 << 56
 """Request ids from here on belong to jobs. Lower ones are slots."""
+_BATCH_COUNT: Final = 6
+"""This many gets in a row are cheaper as one request."""
+_UNBATCHED_COUNT: Final = 32
+"""Runs of gets that are sent one by one after a batch has answered less than half of its own."""
 _GET: Final = frozenset((b"GET", b"get"))
 _SET: Final = frozenset((b"SET", b"set"))
 _ADDITIONS: Final = {
@@ -69,6 +77,7 @@ _ADDITIONS: Final = {
 _ESCAPED: Final = frozenset(b"\0{")
 """The first bytes of the keys that the default namespace escapes."""
 _ID: Final = itemgetter(1)
+_OK: Final = b"+OK\r\n"
 _EXACT: Final = 1 << 63
 _MEMBER_BYTES: Final = 12
 _RETRY_LIMIT: Final = 3
@@ -131,6 +140,10 @@ class Session:
     _early_bytes: int = field(default=0, init=False)
     _read_keys: dict[int, bytes] = field(default_factory=dict, init=False)
     """The keys of the plain reads in flight, by slot."""
+    _batch: list[Message] = field(default_factory=list, init=False)
+    """The gets for which a GET_HITS is in flight. Nothing starts meanwhile, because some may still have to be sent."""
+    _batch_id: int = field(default=0, init=False)
+    _unbatched_count: int = field(default=0, init=False)
     _additions: dict[int, tuple[bytes, Sequence[bytes]]] = field(default_factory=dict, init=False)
     """The keys and words of the plain additions in flight, by slot."""
     _last_write: int = field(default=0, init=False)
@@ -191,14 +204,15 @@ class Session:
 
     def receive(self, data: bytes, now_s: float) -> None:
         """Take bytes from the client."""
-        if self.is_plain:
+        if self.is_plain and not self._batch:
             self._pins.now_s = now_s
             parser = self.parser
             commands = parser.feed(data)
             count = len(commands)
             self.commands += count
             wanted = self._next_slot + count - self._due_slot
-            started = self._start_plain(commands) if wanted <= STRONG_WINDOW or wanted <= self._window() else 0
+            has_room = wanted <= STRONG_WINDOW or (count <= HITS_LIMIT_KEYS and wanted <= self._window())
+            started = self._start_plain(commands) if has_room else 0
             if started == count and not parser.pending_bytes and parser.error is None:
                 return
             self._enqueue(commands[started:], len(data))
@@ -210,13 +224,23 @@ class Session:
     def answer(self, replies: list[Message]) -> None:
         """Take native replies. Unless the session `is_plain` afterwards, `advance` it."""
         output, early, read_keys = self.output, self._early, self._read_keys
+        if self._batch:
+            replies = self._unbatched(replies)
         for reply in sorted(replies, key=_ID) if len(replies) > 1 else replies:  # they come grouped by node
             kind, slot = reply[0], reply[1]
             if kind == VALUE and slot in read_keys and reply[2] == PAYLOAD_RAW:
                 del read_keys[slot]
                 text = b"$%d\r\n%b\r\n" % (len(reply[3]), reply[3])
             elif kind == DONE and slot < _FIRST_JOB_ID:
-                text = b"+OK\r\n"
+                if slot != self._due_slot:  # each replica confirms a part of a pipeline; so little can wait unnoticed
+                    early[slot] = _OK
+                    self._early_bytes += len(_OK)
+                elif early:
+                    self._write(slot, _OK)
+                else:
+                    output.append(_OK)
+                    self._due_slot = slot + 1
+                continue
             elif kind == MISS and slot in read_keys:
                 del read_keys[slot]
                 text = b"$-1\r\n" if self.client.protocol == 2 else b"_\r\n"
@@ -248,7 +272,7 @@ class Session:
                 self._run_scripts(now_s)
             if self._unsent:
                 self._send()
-            if self._scripts or self._unsent or self.is_held or client.is_closing:
+            if self._scripts or self._unsent or self._batch or self.is_held or client.is_closing:
                 return
             if self._output_bytes >= OUTPUT_LIMIT_BYTES:
                 return
@@ -309,38 +333,75 @@ class Session:
         requests, head, pins = self.requests, self.client.head, self._pins
         has_pins, pinned = pins.last_until_s > pins.now_s, b""
         first = slot = self._next_slot
+        is_alone = not requests
         for words in commands:
             count = len(words)
-            if count < 2 or not 0 < len(key := words[1]) <= USER_KEY_LIMIT_BYTES:
+            if count < 2 or not (key := words[1]) or len(key) > USER_KEY_LIMIT_BYTES:
                 break
             if head:
                 key = head + key
             elif key[0] in _ESCAPED:
                 break
-            if words[0] in _ADDITIONS:
-                request = self._addition(slot, key, words)
-                if request is None:
+            if count == 2 and words[0] in _GET:
+                if has_pins and pins.has(key):
                     break
+                requests.append((GET, slot, key))
+                self._read_keys[slot] = key
+            elif count == 3 and words[0] in _SET:
+                if len(words[2]) > LARGE_BYTES or (has_pins and pins.has(key)):
+                    break
+                requests.append((SET, slot, key, PAYLOAD_RAW, words[2], 0, 0, 0, 0, 0, None, self._identity % slot))
+                self._last_write = slot
+            elif words[0] in _ADDITIONS and (request := self._addition(slot, key, words)) is not None:
                 requests.append(request)
                 self._additions[slot], self._last_write = (key, words), slot
                 if key != pinned:
                     pins.add(key)
                     pinned, has_pins = key, True
-                slot += 1
-                continue
-            if has_pins and pins.until_s[key_hash(key) & MASK] > pins.now_s:
-                break
-            if count == 2 and words[0] in _GET:
-                requests.append((GET, slot, key))
-                self._read_keys[slot] = key
-            elif count == 3 and words[0] in _SET and len(words[2]) <= LARGE_BYTES:
-                requests.append((SET, slot, key, PAYLOAD_RAW, words[2], 0, 0, 0, 0, 0, None, self._identity % slot))
-                self._last_write = slot
             else:
                 break
             slot += 1
         self._next_slot = slot
+        if slot - first >= _BATCH_COUNT and is_alone and self._last_write < first:
+            self._batch_reads()
         return slot - first
+
+    def _batch_reads(self) -> None:
+        """Replace ``requests``, which are plain gets, by one GET_HITS, unless that has lately found little."""
+        if self.client.token_id or self._window() != WINDOW or not fast_paths.enabled:
+            return  # a token's denials are logged by request, and a strong namespace has no hits
+        if self._unbatched_count:
+            self._unbatched_count -= 1
+            return
+        self._batch, self._batch_id = self.requests, self._next_job_id
+        self._next_job_id += 1
+        self.requests = [(GET_HITS, self._batch_id, [request[2] for request in self._batch], 0, 0, True)]
+
+    def _unbatched(self, replies: list[Message]) -> list[Message]:
+        """Replace the reply to the GET_HITS by one for each get that it answers, and send the other gets."""
+        others: list[Message] = []
+        for reply in replies:
+            if reply[1] != self._batch_id:
+                others.append(reply)
+                continue
+            gets, self._batch = self._batch, []
+            if reply[0] != HITS:
+                self.requests += gets
+            elif gets[0][1] == self._due_slot and reply[2].count(PAYLOAD_RAW) == len(gets):
+                self.output += [b"$%d\r\n%b\r\n" % (len(payload), payload) for payload in reply[3]]
+                self._due_slot = self._next_slot
+                self._read_keys.clear()
+            else:
+                for get, flags, payload in zip(gets, reply[2], reply[3], strict=True):
+                    if payload is not None:
+                        others.append((VALUE, get[1], flags, payload))
+                    elif flags == HIT_MISSED:
+                        others.append((MISS, get[1]))
+                    else:
+                        self.requests.append(get)
+            if 2 * len(self.requests) > len(gets):
+                self._unbatched_count = _UNBATCHED_COUNT
+        return others
 
     def _addition(self, slot: int, key: bytes, words: Sequence[bytes]) -> Request | None:
         """Return the request of a write that is one request and has a short reply, or None for any other."""
@@ -366,6 +427,7 @@ class Session:
         queue = self._queue
         is_full = self._early_bytes >= EARLY_LIMIT_BYTES
         room = 0 if is_full else max(self._due_slot + self._window() - self._next_slot, 0)
+        room = min(room, HITS_LIMIT_KEYS)
         started = self._start_plain(islice(queue, room)) if self._may_start_plain() else 0
         for _ in range(started):
             queue.popleft()

@@ -5,12 +5,12 @@ from unittest.mock import patch
 
 import pytest
 
+from dynacache import fast_paths
 from dynacache.client.bulk import LIMIT_BYTES, BulkWriter
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.results import error_of
 from dynacache.client.steps import perform
-from dynacache.coordinator.dispatch.plain import PlainPath
 from dynacache.errors import ConnectionLost, InvalidRequest, UnavailableError, UncertainError
 from dynacache.namespaces.names import qualify
 from dynacache.types import Level
@@ -183,5 +183,5 @@ def test_the_loop_over_alike_sets_answers_and_stores_as_single_sets_do():
         return seen
 
     short = history()
-    with patch.object(PlainPath, "set_alike", return_value=0):
+    with patch.object(fast_paths, "enabled", False):
         assert history() == short

@@ -1,17 +1,32 @@
 """Sessions on a node core, step by step."""
 
 from pathlib import Path
+from random import Random
+from unittest.mock import patch
 
 import pytest
 
-from dynacache.errors import ConnectionLost, NotEnoughReplicas, OutOfMemory
+from dynacache import fast_paths
+from dynacache.errors import ConnectionLost, NotEnoughReplicas, OutOfMemory, Overloaded
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.additions import SHORT_FORMS
 from dynacache.gateway.resp.manual import command_tables
 from dynacache.gateway.resp.routing import PIN_S, Pins
 from dynacache.gateway.resp.session import OUTPUT_LIMIT_BYTES, STRONG_WINDOW, WINDOW
 from dynacache.gateway.resp.table import lookup
-from dynacache.wire.messages import CALL, DELETE, DONE, ERROR, GET, MISS, PAYLOAD_RAW, VALUE
+from dynacache.wire.messages import (
+    CALL,
+    DELETE,
+    DONE,
+    ERROR,
+    GET,
+    GET_HITS,
+    HITS_LIMIT_KEYS,
+    MISS,
+    PAYLOAD_RAW,
+    SET,
+    VALUE,
+)
 from tests.fake_cluster import FakeCluster
 from tests.gateway.resp.local import LIMIT_BYTES, Local
 
@@ -56,11 +71,65 @@ def test_a_lost_read_is_repeated_unless_a_write_has_followed_it(local, session, 
 
 
 def test_requests_in_flight_and_output_are_bounded(local, session):
-    local.send(session, *["GET a"] * 3 * WINDOW)
+    local.send(session, *["SET a 1"] * 3 * WINDOW)
     assert len(session.requests) == WINDOW
+    assert local.settle(session) == b"+OK\r\n" * 3 * WINDOW
+    local.send(session, *["GET b"] * 3 * WINDOW)
+    assert [len(request[2]) for request in session.requests] == [HITS_LIMIT_KEYS]
     assert local.settle(session) == b"$-1\r\n" * 3 * WINDOW
     local.send(session, *["COMMAND"] * 1000)
     assert len(session.take_output()) < 2 * OUTPUT_LIMIT_BYTES
+
+
+def test_sets_that_are_confirmed_out_of_order_are_answered_in_order(local, session):
+    local.ask(session, "PING")
+    local.send(session, "SET a 1", "SET b 1", "GET c", "SET d 1")
+    a, b, c, d = (request[1] for request in session.requests)
+    for reply, output in (
+        ((DONE, b, True), b""),
+        ((DONE, d, True), b""),
+        ((DONE, a, True), b"+OK\r\n" * 2),
+        ((MISS, c, 0), b"$-1\r\n+OK\r\n"),
+    ):
+        session.answer([reply])
+        assert session.take_output() == output
+    assert (session.is_idle, session.waiting_bytes) == (True, 0)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_run_of_gets_is_answered_as_its_gets_would_be_one_by_one(seed):
+    def history():
+        local, random, seen = Local(), Random(seed), []
+        session, keys = local.open(), ["a", "b", "empty", "large", "count", "list", "packed", "absent"]
+        local.ask(session, f"SELECT {seed % 2}", f"HELLO {2 + seed // 2}", "SET a 1", "SET b 2", ["SET", "empty", ""])
+        local.ask(session, ["SET", "large", bytes(20_000)], "INCR count", "RPUSH list 1")
+        local.native([SET, 1, session.client.head + b"packed", 0, b"\x05"])
+        for _ in range(60):
+            local.now_s += PIN_S
+            read = random.sample(keys, random.randint(1, 3)) + ["a", "b"] * 2
+            local.send(session, *[f"GET {random.choice(read)}" for _ in range(random.randint(1, 20))])
+            seen.append(session.requests[0][0])
+            local.send(
+                session, *random.choice([[], [["SET", "large", random.randbytes(20_000)]], ["SET a 3", "GET a"]])
+            )
+            seen.append(local.settle(session))
+        return set(seen[::2]), seen[1::2], local.node.counters.hits, local.node.counters.misses
+
+    kinds, *batched = history()
+    with patch.object(fast_paths, "enabled", False):
+        assert history() == ({GET}, *batched)
+    assert kinds == {GET, GET_HITS}
+
+
+def test_gets_are_sent_singly_after_their_batch_is_refused_and_before_later_commands(local, session):
+    local.ask(session, "SET a 1")
+    local.send(session, *["GET a"] * 8)
+    local.send(session, "SET a 2")
+    (batch,), session.requests = session.requests, []
+    session.answer([(ERROR, batch[1], Overloaded.code, "busy")])
+    assert local.settle(session) == b"$1\r\n1\r\n" * 8 + b"+OK\r\n"
+    local.send(session, *["GET a"] * 8)
+    assert len(session.requests) == 8, "no batch is tried again so soon"
 
 
 def test_replies_and_transactions_have_a_size_limit(local, session):

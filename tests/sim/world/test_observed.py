@@ -15,6 +15,7 @@ from dynacache.errors import OutOfMemory
 from dynacache.node.clock_watch import ClockWatch
 from dynacache.repair.hints.store import HintStore
 from dynacache.storage.engine import REFUSED, Engine
+from dynacache.storage.merkle.contributions import key_hash
 from dynacache.types import Instant
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
@@ -148,7 +149,8 @@ def test_what_comes_from_elsewhere_is_no_mint() -> None:
     other = ActorIssuer(8)
     first, sent = record(other)
     node.engine.merge(1, KEY, sent, NOW_MS)
-    assert node.engine.merge_newer(1, KEY, record(other, first)[1], NOW_MS)
+    shift = key_hash(KEY).bit_length() - 1  # which gives partition 1
+    assert not list(node.engine.overwrites.merge([KEY, record(other, first)[1]], shift, len, NOW_MS))
     assert node.engine.merge(1, KEY, sent, NOW_MS) is not None, "what is already covered changes nothing"
     assert causes(events) == [("", StoreCause.MERGE, True)] * 2
     assert ["nobody minted" in breach.text for breach in Ledger.of(events).breaches] == [True, True]

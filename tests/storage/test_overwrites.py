@@ -1,0 +1,100 @@
+"""The short way of merging a plain successor gives exactly what merging gives."""
+
+from unittest.mock import patch
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from dynacache.errors import OutOfMemory
+from dynacache.storage import overwrites, tables
+from dynacache.versioning import packed
+from dynacache.versioning.actors import ActorIssuer
+from tests.storage.builders import START_MS, engine_of, timers_of, value
+
+KEYS = [b"\0\0key", b"\0\0key, longer"]
+_STEPS = st.lists(
+    st.tuples(
+        st.sampled_from([0, 0, 0, 1]),
+        st.sampled_from([0, 0, 0, 1, 2]),
+        st.sampled_from([0, 0, 0, 1_000, 60_000]),
+        st.sampled_from([b"a", b"b", b"c", b"longer"]),
+        st.sampled_from([True, True, True, False]),
+    ),
+    min_size=1,
+    max_size=16,
+)
+
+
+def left_by(engine, payload, now_ms=START_MS):
+    return engine.overwrites.merge(payload, 32, lambda _: 3, now_ms)
+
+
+def merge_all(engine, payload, now_ms):
+    for index, error in left_by(engine, payload, now_ms):
+        assert error is None
+        engine.merge(3, payload[index], payload[index + 1], now_ms)
+
+
+def state_of(engine):
+    engine.store.index.settle()
+    assert engine.store.usage() == engine.store.recount()
+    records = [engine.peek(3, key) for key in KEYS]
+    return records, timers_of(engine.store.live), list(engine.trees.roots), engine.store.usage()
+
+
+@given(_STEPS, st.integers(0, 15), st.sampled_from([0, 500, 5_000]), st.booleans())
+def test_the_short_way_of_merging_gives_what_merging_gives(steps, late, later_ms, collides) -> None:
+    """Records of three writers that follow or ignore their earlier ones. One arrives last."""
+    issuers, held, pairs = [ActorIssuer(number + 1) for number in range(3)], {}, []
+    for position, (key, writer, life_ms, payload, follows) in enumerate(steps):
+        old, expire_ms = held.get((key, writer)) if follows else None, START_MS + life_ms if life_ms else 0
+        time = (START_MS + position) << 16
+        held[key, writer], sent = packed.write(old, issuers[writer], time, expire_ms, 1, payload, START_MS)
+        pairs.append((KEYS[key], sent))
+    pairs.append(pairs.pop(late % len(pairs)))
+    hashed = (lambda _: 7) if collides else tables.key_hash
+    with patch.object(tables, "key_hash", hashed), patch.object(overwrites, "key_hash", hashed):
+        short, whole = engine_of(), engine_of()
+        merge_all(short, [field for pair in pairs for field in pair], START_MS + later_ms)
+        for key, record in pairs:
+            whole.merge(3, key, record, START_MS + later_ms)
+        assert state_of(short) == state_of(whole)
+
+
+def versions(*payloads):
+    issuer, old, sent = ActorIssuer(1), None, []
+    for position, payload in enumerate(payloads):
+        old, record = packed.write(old, issuer, (START_MS + position) << 16, 0, 1, payload, START_MS)
+        sent.append(record)
+    return sent
+
+
+def test_a_write_in_place_is_read_back_and_counts_as_a_use() -> None:
+    short, whole, key = engine_of(), engine_of(), KEYS[0]
+    for position, record in enumerate(versions(b"a", b"b", b"c", b"d")):
+        short.peek(3, key)
+        if position:
+            assert not list(left_by(short, [bytes(bytearray(key)), record]))
+        else:
+            short.merge(3, key, record, START_MS)
+        whole.merge(3, key, record, START_MS)
+        assert short.peek(3, key) == record
+        assert short.groups.default.cells == whole.groups.default.cells
+
+
+def test_a_record_without_room_is_reported_and_the_next_is_taken() -> None:
+    engine, key = engine_of(limit_bytes=1 << 20, eviction="noeviction"), KEYS[0]
+    first, large, last = versions(b"a", bytes(5_000), b"c")
+    engine.merge(3, key, first, START_MS)
+    engine.store.set_limit(engine.budget.used_bytes + 1_000)
+    assert [(index, type(error)) for index, error in left_by(engine, [key, large, key, last])] == [(0, OutOfMemory)]
+    assert engine.peek(3, key) == last
+
+
+@given(st.binary(max_size=80) | st.none() | st.text(max_size=80))
+def test_the_short_way_refuses_what_is_not_a_record(content) -> None:
+    engine = engine_of()
+    engine.put(3, KEYS[0], packed.strip_local(value()))
+    before = engine.peek(3, KEYS[0])
+    assert list(left_by(engine, [KEYS[0], content, content, before]))[-1] == (2, None)
+    assert engine.peek(3, KEYS[0]) == before or packed.is_well_formed(content)
