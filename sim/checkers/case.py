@@ -27,11 +27,11 @@ from ..scenario.frames import unframed
 from ..scenario.node_config import config
 from .conditions import EXITS, Conditions
 from .exemptions import Exemption
-from .invalidations import Invalidations, concerns
+from .invalidations import Invalidations, clock_doubt_s, concerns, lost_while_spreading
 from .last_writes import LastWrites
 from .lost_hints import lost_hints
 from .memory_losses import MemoryLosses
-from .ordering import Ordering
+from .ordering import Ordering, is_earlier
 
 SETTERS = frozenset({
     OperationKind.SET, OperationKind.SET_IF_ABSENT, OperationKind.SET_IF_PRESENT, OperationKind.SET_IF_VERSION,
@@ -218,12 +218,15 @@ class Case:
         form = version if version is not None else mint.version if mint is not None else None
         if form is None or not self.invalidations.epochs:
             return False
-        tags = self.invalidations.tags_of(None if mint is None else value_of(mint.version))
-        if form.kind in (COUNTER, COLLECTION):
-            tags = tags_of(form.flags, form.payload)  # no single writer gave them all
-            if ANY_TAG in tags:
-                tags = self.invalidations.all_tags()
-        return self.invalidations.ends(key, oldest_of(form), tags, kept=kept)
+        return self.invalidations.ends(key, oldest_of(form), self.tags(key, dot, form), kept=kept)
+
+    def tags(self, key: bytes, dot: Dot, form: Version) -> tuple[bytes, ...]:
+        """Return the tags whose invalidation concerns a form of a version."""
+        if form.kind not in (COUNTER, COLLECTION):
+            mint = self.ledger.mints.get((key, dot))
+            return self.invalidations.tags_of(None if mint is None else value_of(mint.version))
+        tags = tags_of(form.flags, form.payload)  # no single writer gave them all
+        return self.invalidations.all_tags() if ANY_TAG in tags else tags
 
     def expired(self, key: bytes, dot: Dot) -> bool:
         """Return whether a version's longest TTL had run out when the run ended."""
@@ -269,24 +272,38 @@ class Case:
         records = (each.after for each in self.events_of(key) if each.after is not None)
         return any(time_of(each) >> 16 in times_ms and dot in dots_of(each) for each in records)
 
-    def is_under_lapsed_invalidation(self, key: bytes, dot: Dot) -> bool:
-        """Return whether only unacknowledged invalidations cover a version, and faults outlasted their grace period."""
-        mint, evidence = self.ledger.mints.get((key, dot)), self.evidence
-        if mint is None:
-            return False
-        tags = self.invalidations.tags_of(value_of(mint.version))
+    def why_held(self, key: bytes, written_s: float, tags: tuple[bytes, ...]) -> Exemption | None:
+        """Return why every invalidation of a value or member may have been lost before it reached a replica."""
+        evidence = self.evidence
         covering = [
             each
             for each in self.invalidations.operations
-            if each.outcome is not Outcome.FAILED
-            and concerns(each, key, tags)
-            and (each.return_s or evidence.end_s) >= mint.event.at_s
+            if each.outcome is not Outcome.FAILED and concerns(each, key, tags) and (each.return_s or inf) >= written_s
         ]
+        acknowledged = [each for each in covering if each.outcome is Outcome.OK]
+        if acknowledged:
+            return Exemption.MEMORY_LOST if all(lost_while_spreading(evidence, each) for each in acknowledged) else None
         grace_s = config(evidence.options).storage.gc_grace_max_ms / 1000
         healed_s = max(evidence.faults_end_s, evidence.linked_s)
-        return bool(covering) and all(
-            each.outcome is Outcome.UNKNOWN and each.call_s + grace_s < healed_s for each in covering
-        )
+        has_lapsed = covering and all(each.call_s + grace_s < healed_s for each in covering)
+        return Exemption.LONG_ABSENCE if has_lapsed else None
+
+    def is_under_lapsed_invalidation(self, key: bytes, dot: Dot) -> bool:
+        """Return whether only unacknowledged invalidations cover a version, and faults outlasted their grace period."""
+        mint = self.ledger.mints.get((key, dot))
+        reason = mint and self.why_held(key, mint.event.at_s, self.tags(key, dot, mint.version))
+        return reason is Exemption.LONG_ABSENCE
+
+    def why_survived(self, invalidation: OperationRecord, writer: OperationRecord) -> Exemption | None:
+        """Return why an invalidation was lost, or could neither ask nor estimate the clock that dated a write."""
+        if lost_while_spreading(self.evidence, invalidation):
+            return Exemption.MEMORY_LOST
+        if any(self.conditions.wrong_clock(each.call_s, each.return_s) for each in (writer, invalidation)):
+            return Exemption.WRONG_CLOCK
+        if writer.outcome is Outcome.OK and writer.level >= Level.QUORUM and is_earlier(writer, invalidation):
+            return None
+        age_s = invalidation.call_s - max((mint.event.at_s for mint in self.mints_of(writer)), default=-inf)
+        return Exemption.UNMEASURED_CLOCK if max(0.0, age_s) < clock_doubt_s(self.evidence, invalidation) else None
 
 
 def value_of(version: Version) -> bytes | None:

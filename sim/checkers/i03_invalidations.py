@@ -13,10 +13,8 @@ Reads that a fallback node answered are not checked. ``i03_members`` checks the 
 """
 
 from collections.abc import Iterator, Mapping
-from math import inf
 
 from dynacache.types import Level
-from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import COLLECTION, COUNTER, TOMBSTONE
 from dynacache.wire.epoch_names import EPOCH_PREFIX, parse_epoch_name
 
@@ -27,7 +25,7 @@ from ..recording.states import decode
 from . import i03_members
 from .case import SETTERS, Case, value_of
 from .exemptions import Exemption, exempt
-from .invalidations import applies, clock_doubt_s, concerns, lost_while_spreading
+from .invalidations import applies, concerns
 from .ordering import is_earlier, named
 
 
@@ -59,25 +57,11 @@ def _reads(case: Case) -> Iterator[Violation]:
             if (each.return_sequence or 0) >= read.call_sequence or not concerns(each, read.key, tags):
                 continue
             if mints and all(_began(case, mint, value) < each.call_sequence for mint in mints):
-                if exempt("I3", _why_survived(case, each, case.writers[read.key, value], mints)):
+                if exempt("I3", case.why_survived(each, case.writers[read.key, value])):
                     continue
                 text = f"found {value[:40]!r}, which operation {each.number} ({each.kind.value}) had invalidated"
                 yield _violation(read, text, (each.return_sequence or 0, *(mint.event.sequence for mint in mints)))
                 break
-
-
-def _why_survived(
-    case: Case, invalidation: OperationRecord, writer: OperationRecord, mints: list[Mint]
-) -> Exemption | None:
-    """Return why an invalidation was lost, or could neither ask nor estimate the clock that dated a value."""
-    if lost_while_spreading(case.evidence, invalidation):
-        return Exemption.MEMORY_LOST
-    if any(case.conditions.wrong_clock(each.call_s, each.return_s) for each in (writer, invalidation)):
-        return Exemption.WRONG_CLOCK
-    is_replicated = writer.outcome is Outcome.OK and writer.level >= Level.QUORUM and is_earlier(writer, invalidation)
-    age_s = invalidation.call_s - max(mint.event.at_s for mint in mints)
-    is_unheard = not is_replicated and max(0.0, age_s) < clock_doubt_s(case.evidence, invalidation)
-    return Exemption.UNMEASURED_CLOCK if is_unheard else None
 
 
 def _values(case: Case) -> dict[bytes, bytes]:
@@ -124,21 +108,11 @@ def _held(case: Case) -> Iterator[Violation]:
         for place, key, record in places:
             for dot, version in decode(record).dots.items():
                 if version.kind not in (TOMBSTONE, COLLECTION) and case.invalidated(key, dot, version, kept=True):
-                    if exempt("I3", _why_held(case, key, dot)):
+                    minted = case.ledger.mints[key, dot].event
+                    if exempt("I3", case.why_held(key, minted.at_s, case.tags(key, dot, version))):
                         continue
                     text = f"{name} holds {dot}{place} at the end, which was invalidated"
-                    yield Violation("I3", key, text, (case.ledger.mints[key, dot].event.sequence,))
-
-
-def _why_held(case: Case, key: bytes, dot: Dot) -> Exemption | None:
-    if case.is_under_lapsed_invalidation(key, dot):
-        return Exemption.LONG_ABSENCE
-    mint = case.ledger.mints[key, dot]
-    tags = case.invalidations.tags_of(value_of(mint.version))
-    later = (each for each in case.invalidations.operations if (each.return_s or inf) >= mint.event.at_s)
-    covering = [each for each in later if each.outcome is Outcome.OK and concerns(each, key, tags)]
-    is_lost = bool(covering) and all(lost_while_spreading(case.evidence, each) for each in covering)
-    return Exemption.MEMORY_LOST if is_lost else None
+                    yield Violation("I3", key, text, (minted.sequence,))
 
 
 def _named(case: Case) -> Iterator[Violation]:

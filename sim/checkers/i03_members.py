@@ -11,12 +11,13 @@ from dynacache.versioning.attachments import ANY_TAG, tags_of
 from dynacache.versioning.cells import cell_dated_tags, listed
 from dynacache.versioning.collected import opened
 from dynacache.versioning.kernel import TAGGED
+from dynacache.versioning.packed import time_of
 
 from ..recording.evidence import Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome
 from .case import Case
-from .exemptions import Exemption, exempt
-from .invalidations import concerns, lost_while_spreading
+from .exemptions import exempt
+from .invalidations import concerns
 from .ordering import is_earlier
 from .type_models import Item, added, shown, type_of, written
 
@@ -42,7 +43,8 @@ def _shown(case: Case, records: Sequence[OperationRecord], binding: Sequence[Ope
             name = type_of(reading), item
             by = writers.get(name, []) if name not in numbers else []
             ends = [next((each for each in binding if _ended(writer, each, reading)), None) for writer in by]
-            if ends and all(ends) and not any(exempt("I3", _why_survived(case, each, by)) for each in ends if each):
+            reasons = (case.why_survived(each, writer) for each, writer in zip(ends, by, strict=True) if each)
+            if ends and all(ends) and not any(exempt("I3", reason) for reason in reasons):
                 text = f"operation {reading.number} shows {item!r}, which was invalidated"
                 sequences = [each.call_sequence for each in (*by, *ends) if each is not None]
                 yield Violation("I3", reading.key, text, (*sequences, reading.call_sequence))
@@ -56,12 +58,6 @@ def _ended(writer: OperationRecord, invalidation: OperationRecord, reading: Oper
     return in_order and are_acknowledged and concerns(invalidation, writer.key, tuple(writer.arguments.get("tags", ())))
 
 
-def _why_survived(case: Case, invalidation: OperationRecord, writers: Sequence[OperationRecord]) -> Exemption | None:
-    if any(case.conditions.wrong_clock(each.call_s, each.return_s) for each in (*writers, invalidation)):
-        return Exemption.WRONG_CLOCK
-    return Exemption.MEMORY_LOST if lost_while_spreading(case.evidence, invalidation) else None
-
-
 def _held(case: Case) -> Iterator[Violation]:
     all_tags = case.invalidations.all_tags()
     for name, snapshot in case.evidence.snapshots.items():
@@ -71,5 +67,12 @@ def _held(case: Case) -> Iterator[Violation]:
             for member, cells in opened(record).pages.items():
                 for oldest, block in [part for cell in listed(cells) for part in cell_dated_tags(cell)]:
                     tags = tags_of(TAGGED, block) if block else ()
-                    if case.invalidations.ends(key, oldest, all_tags if ANY_TAG in tags else tags, kept=True):
+                    tags = all_tags if ANY_TAG in tags else tags
+                    is_ended = case.invalidations.ends(key, oldest, tags, kept=True)
+                    if is_ended and not exempt("I3", case.why_held(key, _written_s(case, key, oldest), tags)):
                         yield Violation("I3", key, f"{name} holds {member!r}{place} at the end, which was invalidated")
+
+
+def _written_s(case: Case, key: bytes, time: int) -> float:
+    """Return when a store first held a key with a write of this hybrid time, or a later one."""
+    return next((each.at_s for each in case.events_of(key) if each.after and time_of(each.after) >= time), 0.0)

@@ -1,11 +1,14 @@
 """I3 of members, on made-up evidence: what a tag has ended is neither read nor held; what has another one may be."""
 
+import attrs
+import pytest
+
 from dynacache.types import Level
 from dynacache.wire.epoch_names import TAG, epoch_name
 from sim.checkers.case import Case
 from sim.checkers.i03_members import check
 from sim.recording.evidence import CatalogueEvent, Evidence
-from sim.recording.history import OperationKind
+from sim.recording.history import OperationKind, Outcome
 from tests.sim.story import PARTITION, Story
 
 
@@ -55,3 +58,15 @@ def test_a_member_that_is_held_at_the_end_is_found() -> None:
     for tag, found in ((b"t", ["a holds b'\\x01u1' at the end, which was invalidated"]), (b"x", [])):
         event = CatalogueEvent(story.sequence, story.now_s, "a", 100, epoch_name(TAG, b"", tag), stamp, b"")
         assert texts(story.evidence(catalogue=(event,), converged=True)) == found
+
+
+@pytest.mark.parametrize(("outcome", "faults_s", "found"), [("unknown", 1e6, 0), ("unknown", 1.0, 1), ("ok", 1e6, 1)])
+def test_a_member_may_outlive_an_unacknowledged_invalidation_that_lapsed(outcome, faults_s, found) -> None:
+    story = Story()
+    written(story, b"t")
+    invalidate(story)
+    name, stamp = epoch_name(TAG, b"", b"t"), story.now_ms() + 500 << 16
+    event = CatalogueEvent(story.sequence, story.now_s, "a", 100, name, stamp, b"")
+    evidence = story.evidence(catalogue=(event,), converged=True)
+    history = (*evidence.history[:-1], attrs.evolve(evidence.history[-1], outcome=Outcome(outcome)))
+    assert len(texts(attrs.evolve(evidence, history=history, faults_end_s=story.now_s + faults_s))) == found
