@@ -180,6 +180,9 @@ class Case:
         if not (self.losses.concern(key) or key in self.lost_hints or self._stale_s):
             return None
         until = read.return_sequence or inf
+        touches = self.losses.of_touch(write) if write.kind is OperationKind.TOUCH else ()
+        if any(losses and losses[-1].sequence < until for losses in touches):
+            return Exemption.MEMORY_LOST
         return next(filter(None, (self.unprotected(key, mint.dot, until) for mint in self.mints_of(write))), None)
 
     def unprotected(self, key: bytes, dot: Dot, until: float = inf) -> Exemption | None:

@@ -8,21 +8,23 @@ losses suffice as there are owners.
 What a node discards after its clock ran ahead, or after it left the ring, counts as lost there.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from math import inf
 
 import attrs
 
 from dynacache.versioning.actors import Dot
-from dynacache.versioning.kernel import COLLECTION
+from dynacache.versioning.kernel import COLLECTION, Version
 
 from ..options import write_quorum
 from ..recording.evidence import Evidence
-from ..recording.history import StoreCause, StoreEvent
+from ..recording.history import OperationRecord, StoreCause, StoreEvent
 from ..recording.ledger import Ledger, Seen, covered
 from ..recording.states import decode
 from .invalidations import namespace_of
+
+_State = tuple[Mapping[Dot, Version], Seen]
 
 
 @attrs.define(eq=False)
@@ -35,7 +37,7 @@ class MemoryLosses:
     """The sequence numbers of the events that are losses."""
     _events: dict[bytes, list[StoreEvent]] = attrs.field(factory=dict)
     """Of the keys that were lost at all, up to their last loss."""
-    _states: dict[bytes | None, tuple[Collection[Dot], Seen]] = attrs.field(factory=lambda: {None: ((), Seen({}))})
+    _states: dict[bytes | None, _State] = attrs.field(factory=lambda: {None: ({}, Seen({}))})
     _known: dict[tuple[bytes, Dot], tuple[StoreEvent, ...]] = attrs.field(factory=dict)
 
     @classmethod
@@ -66,7 +68,14 @@ class MemoryLosses:
             self._known[key, dot] = self._follow(key, dot)
         return self._known.get((key, dot), ())
 
-    def _follow(self, key: bytes, dot: Dot) -> tuple[StoreEvent, ...]:
+    def of_touch(self, touch: OperationRecord) -> Iterator[tuple[StoreEvent, ...]]:
+        """Yield the losses that took an expiry beyond the fault model. A touch sets it without a version of its own."""
+        for dot in self.ledger.dots(touch.key) if self.concern(touch.key) else ():
+            for event in self.ledger.touched.get((touch.key, dot), ()):
+                if touch.call_sequence < event.sequence < (touch.return_sequence or inf):
+                    yield self._follow(touch.key, dot, event)
+
+    def _follow(self, key: bytes, dot: Dot, touched: StoreEvent | None = None) -> tuple[StoreEvent, ...]:
         mint = self.ledger.mints[key, dot]
         if mint.event.sequence > self._events[key][-1].sequence:
             return ()
@@ -76,13 +85,15 @@ class MemoryLosses:
 
         def holds(record: bytes | None) -> bool:
             dots, seen = self._state(record)
+            if touched and dot in dots:
+                return dots[dot].expire_ms == self._state(touched.after)[0][dot].expire_ms
             return not line.isdisjoint(dots) or (is_delta and covered(seen, dot))
 
         stores: set[str] = set()
         losses: dict[tuple[str, int], tuple[StoreEvent, float]] = {}
         needed = write_quorum(self.evidence.options, namespace_of(key)[0].decode())
         for event in self._events[key]:
-            if event.sequence < mint.event.sequence:
+            if event.sequence < (touched or mint.event).sequence:
                 continue
             if not event.place:
                 (stores.add if holds(event.after) else stores.discard)(event.node_id)
@@ -97,7 +108,7 @@ class MemoryLosses:
                 losses.clear()
         return ()
 
-    def _state(self, record: bytes | None) -> tuple[Collection[Dot], Seen]:
+    def _state(self, record: bytes | None) -> _State:
         if record is not None and record not in self._states:
             state = decode(record)
             self._states[record] = state.dots, Seen(state.context, state.cloud)

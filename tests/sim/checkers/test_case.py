@@ -1,3 +1,5 @@
+from dataclasses import replace
+
 import attrs
 import msgpack
 import pytest
@@ -5,6 +7,7 @@ import pytest
 from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.versioning.kernel import EXPIRED, RAW, REGISTER, TOMBSTONE, Version
+from dynacache.versioning.layout import decode, encode
 from sim.checkers.case import Case, value_of
 from sim.checkers.exemptions import Exemption
 from sim.checkers.i01_acknowledged import fates
@@ -124,3 +127,19 @@ def test_an_owner_that_missed_a_delete_and_was_warming_throughout_counts_as_stal
     story.merge("c", "b")
     case = Case.of(story.evidence(machines=(crash,)))
     assert case.unprotected(KEY, case.ledger.dots(KEY)[-1]) is reason
+
+
+@pytest.mark.parametrize(("restarted", "reason"), [("ab", Exemption.MEMORY_LOST), ("a", None), ("ac", None)])
+def test_a_touch_is_forgotten_when_a_quorum_loses_the_expiry_that_it_set(restarted, reason) -> None:
+    story = Story()
+    story.set("a", b"1:", "b", "c", ttl_ms=5_000)
+    began = story.step()
+    state = decode(story.events[-1].after)
+    longer = {dot: replace(version, expire_ms=version.expire_ms + 9_000) for dot, version in state.dots.items()}
+    story.put("a", encode(replace(state, dots=longer), 0))
+    story.merge("a", "b")
+    touch = story.call(OperationKind.TOUCH, begun=began)
+    for node in restarted:
+        story.restart(node)
+    read = story.read(None)
+    assert Case.of(story.evidence()).forgotten(touch, read) is reason
