@@ -24,7 +24,7 @@ from dynacache.errors import DynacacheError, Overloaded, ProtocolError, error_fr
 from dynacache.wire.codec import KEPT_BYTES, Encoder, Message, frame_of_messages, frame_of_packed
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import HELLO_LIMIT_BYTES, Initiator
-from dynacache.wire.messages import ELEMENT_LIMIT_COUNT, ERROR, FRAME_LIMIT_BYTES, GET, STAMP, TIME, TOPOLOGY
+from dynacache.wire.messages import ELEMENT_LIMIT_COUNT, ERROR, FRAME_LIMIT_BYTES, GET, GET_HITS, STAMP, TIME, TOPOLOGY
 
 IN_FLIGHT_LIMIT: Final = 16_384
 """The most requests in flight on one connection."""
@@ -34,6 +34,7 @@ TIMEOUT_LIMIT_MS: Final = 60_000
 """The longest timeout a node accepts; the caller's own deadline may lie later."""
 _COMPACT_SLACK: Final = 256
 _PROGRESS_BYTES: Final = 64 * 1024
+_READS: Final = frozenset((GET, GET_HITS))
 _ASK_TIME_S: Final = 60.0
 _FORGET_TIME_S: Final = 90.0
 
@@ -119,7 +120,7 @@ class ClientProtocol:
         if timeout_position:
             left_ms = int((deadline_s - now_s) * 1000)
             message[timeout_position] = left_ms if 0 < left_ms < TIMEOUT_LIMIT_MS else bounded_ms(left_ms)
-        if message[0] != GET:
+        if message[0] not in _READS:
             self._has_write = True
         packed = self.encoder.pack(message)
         size = len(packed)
@@ -145,7 +146,7 @@ class ClientProtocol:
             message[1] = request_id
             if timeout_position:
                 message[timeout_position] = timeout_ms
-            if message[0] != GET:
+            if message[0] not in _READS:
                 self._has_write = True
         try:
             packed = list(map(Encoder().pack, messages))
