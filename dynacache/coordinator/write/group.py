@@ -1,7 +1,8 @@
 """A turn's writes, replicated in one ``WRITE`` message to each peer, whatever their partitions.
 
-One acknowledgement covers a message and lists the exceptions by position. Only the peers that a quorum needs
-acknowledge at once. The others may wait for later traffic, and are hurried if one of the former is slow or refuses.
+One acknowledgement covers a message and lists the exceptions by position. A lone write waits for whichever peers are
+fastest. Of several writes, only the peers that a quorum needs acknowledge at once. The others may wait for later
+traffic, and are hurried if one of the former is slow or refuses.
 
 A first owner that refuses or is slow is marked as lagging, and any quorum will do. If the owners change, the unanswered
 writes restart, so a quorum is always counted under one member table.
@@ -124,7 +125,9 @@ class WriteGroup(Pending):
         for quorum, writes in self.gathered.items():
             for node_id in quorum.others:
                 parts[node_id] = parts[node_id] + writes if node_id in parts else writes
-            if now_s < quorum.ranked_until_s:
+            if len(self.gathered) == len(writes) == 1 and len(writes[0].payload) == 2:
+                prompt.update(quorum.others)
+            elif now_s < quorum.ranked_until_s:
                 prompt.update(quorum.prompt)
             else:  # these writes measure them all again
                 prompt.update(quorum.others)

@@ -73,14 +73,25 @@ def test_each_peer_gets_one_message_whatever_the_sets_of_owners():
     assert all(cluster.holders(key) == sorted(cluster.owners(key)) for key in keys)
 
 
+def _pair(keys, level=Level.QUORUM):
+    return [_set(key, b"new", level) for key in keys[:2]]
+
+
+@pytest.mark.parametrize("slow", ["n2", "n3"])
+def test_a_lone_write_is_answered_after_the_faster_replica(slow):
+    cluster, keys = _busy(3)
+    cluster.paused = {slow}
+    assert cluster.ask("n1", _set(keys[0], b"new"), 0.003)[0] == DONE
+
+
 @pytest.mark.parametrize(("level", "prompt"), [(Level.ONE, 0), (Level.QUORUM, 1)])
 def test_an_acknowledgement_that_no_client_needs_comes_later(level, prompt):
     cluster, keys = _busy(3)
-    cluster.ask("n1", _set(keys[0], b"measures", level), 0.003)
+    cluster.ask_many("n1", [_set(key, b"measures", level) for key in keys], 0.003)
     cluster.run(0.15)
     cluster.seen.clear()
     for _ in range(3):
-        assert cluster.ask("n1", _set(keys[0], b"new", level), 0.003)[0] == DONE
+        assert [reply[0] for reply in cluster.ask_many("n1", _pair(keys, level), 0.003)] == [DONE, DONE]
     assert (len(_senders(cluster, WRITE)), len(_senders(cluster, WRITE_ACK))) == (6, 3 * prompt)
     cluster.run(0.11)
     assert len(_senders(cluster, WRITE_ACK)) == 6
@@ -94,7 +105,7 @@ def test_the_other_replica_is_hurried_when_the_prompt_one_fails(name, trouble):
     cluster, keys = _busy(3)
     cluster.nodes[name].turn.clock_safe = trouble != "unsafe"
     cluster.paused = set() if trouble == "unsafe" else {name}
-    cluster.ask("n1", _set(keys[0], b"new"), 0.0)
+    cluster.ask_many("n1", _pair(keys), 0.0)
     if trouble == "cut":
         cluster.cut_link("n1", name)
     cluster.run(0.01)
@@ -103,11 +114,11 @@ def test_the_other_replica_is_hurried_when_the_prompt_one_fails(name, trouble):
 
 def test_a_held_acknowledgement_does_not_count_after_the_disk_has_failed():
     cluster, keys = _busy(3)
-    cluster.ask("n1", _set(keys[0], b"new"), 0.003)
+    cluster.ask_many("n1", _pair(keys), 0.003)
     for name in ("n2", "n3"):
         cluster.nodes[name].turn.disk_failed = True
     cluster.run(0.11)
-    assert sum(cluster.nodes["n1"].hints.counts().values()) == 1
+    assert sum(cluster.nodes["n1"].hints.counts().values()) == 2
 
 
 def test_older_clusters_acknowledge_at_once():
@@ -115,7 +126,7 @@ def test_older_clusters_acknowledge_at_once():
     cluster.nodes["n1"].cluster.version = 2
     cluster.nodes["n1"].links.epoch += 1
     for _ in range(2):
-        cluster.ask("n1", _set(keys[0], b"new"), 0.003)
+        cluster.ask_many("n1", _pair(keys), 0.003)
     assert [len(content) for *_, content in cluster.seen if content[0] == WRITE] == [9] * 4
 
 
