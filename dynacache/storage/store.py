@@ -306,14 +306,15 @@ class Store:
 
     def replace(self, shard: int, key: bytes, old: bytes, record: bytes, cause: Cause, room: Room) -> None:
         """Store a live record in place of the live record ``old``, and count a use."""
-        live, growth = self.live, 0
+        live, growth, old_size = self.live, 0, 0
         segment, offset, start, size = live.place
-        if key is live.key and old is live.found and record_size(record) == size and type(record) is bytes:
+        if key is live.key and old is live.found and type(record) is bytes and record_size(record) == size:
             segment.data[start : start + size] = live.found = record
             if old[EXPIRY_AT:EXPIRY_END] != record[EXPIRY_AT:EXPIRY_END]:
                 self.wheel.change(segment, offset, old, record)
         else:
-            if growth := record_size(record) - record_size(old):
+            old_size = record_size(old)
+            if growth := record_size(record) - old_size:
                 room.admit(shard, key, record, growth)
                 self._resize(key, growth)
             live.replace(shard, key, record)
@@ -329,7 +330,7 @@ class Store:
         if self.budget.used_bytes > self.budget.limit_bytes:
             room.shrink(key)
         if growth:
-            self._clean_for(record_size(old))
+            self._clean_for(old_size)
 
     def put_tombstone(self, shard: int, key: bytes, record: bytes, cause: Cause) -> None:
         """Store a tombstone in place of whatever is held. The caller makes room."""

@@ -208,7 +208,7 @@ class Table:
         """Replace the record of a held key. If its length changes, it goes to the end of its queue."""
         old: Any = self.get(shard, key)
         segment, offset, start, size = self.place
-        if record_size(record) == size and type(record) is bytes:
+        if type(record) is bytes and record_size(record) == size:
             segment.data[start : start + size] = self.found = record
             if self.wheel is not None:
                 self.wheel.change(segment, offset, old, record)

@@ -359,20 +359,27 @@ def _join(first: Cells | None, first_state: State, second: Cells | None, second_
     if first is None and type(second) is bytes and fast_paths.enabled:
         return None if kernel.covers(first_state, cell_dot(second)) else second
     if type(first) is bytes and type(second) is bytes:
-        replaced = kernel.covers(second_state, cell_dot(first)) and not kernel.covers(first_state, cell_dot(second))
-        if replaced:
+        first_dot, second_dot = cell_dot(first), cell_dot(second)
+        if first_dot == second_dot:
+            return _later(first, second)
+        if kernel.covers(second_state, first_dot) and not kernel.covers(first_state, second_dot):
             return second
     mine = {cell_dot(cell): cell for cell in listed(first)}
     theirs = {cell_dot(cell): cell for cell in listed(second)}
     kept = [cell for dot, cell in theirs.items() if dot not in mine and not kernel.covers(first_state, dot)]
     for dot, cell in mine.items():
-        if dot in theirs:  # they differ only if increments were added to one
-            kept.append(max(cell, theirs[dot], key=lambda each: (cell_time(each), each)))
+        if dot in theirs:
+            kept.append(_later(cell, theirs[dot]))
         elif not kernel.covers(second_state, dot):
             kept.append(cell)
     if not kept:
         return None
     return kept[0] if len(kept) == 1 else sorted(kept)
+
+
+def _later(first: bytes, second: bytes) -> bytes:
+    """Choose between two cells of one dot. They differ only if increments were added to one."""
+    return second if (cell_time(second), second) > (cell_time(first), first) else first
 
 
 def is_hidden(cell: bytes, until: tuple[int, Dot]) -> bool:
