@@ -54,9 +54,11 @@ def _lost_on_the_way() -> Scenario:
     """A busy coordinator's messages are delayed, and then it loses its memory."""
     script = Script.of()
     first, *others = script.owners()
-    script.set(0.5)
+    for at_s in (0.3, 0.5, 1.05):  # Only a turn with several writes has held acknowledgements.
+        script.fault(at_s - 0.005, "pause", node=first, duration_s=0.05)
+        for client, key in enumerate(script.keys_of(script.owners(), 2)):
+            script.set(at_s, key=key, client=client)
     script.cut(1.0, 9.0, [first], others)
-    script.set(1.05)
     script.fault(1.3, "crash", node=first, down_s=10.0)
     return script.scenario(14.0)
 

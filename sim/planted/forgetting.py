@@ -13,7 +13,7 @@ from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 _HOT_KEYS = 24
-_TOUCHED_KEYS = 12
+_TOUCHED_KEYS = 24
 
 
 def _always_evict(original: Callable[..., Any]) -> Callable[..., Any]:
@@ -49,7 +49,7 @@ def _cut_off_during_touches(is_overwritten: bool) -> Scenario:
     for index, key in enumerate(script.keys_of(owners, _TOUCHED_KEYS)):
         about: dict[str, Any] = {"key": key, "client": index, "level": 3}
         script.set(1.0, ttl_s=1.5, **about)
-        script.at(2.0 - (index + 1) * script.options.delay_mean_s / 3, OperationKind.TOUCH, ttl_s=600.0, **about)
+        script.at(2.0 - (index + 1) * script.options.delay_mean_s / 5, OperationKind.TOUCH, ttl_s=600.0, **about)
         if is_overwritten:
             script.set(8.0, ttl_s=2.0, **about)
         else:

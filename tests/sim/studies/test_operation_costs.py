@@ -17,9 +17,7 @@ def costs(**options: int | Level) -> OperationCosts:
 def test_turns_and_messages_of_lone_operations() -> None:
     found = costs()
     assert (found.read.turns, found.read.messages) == (3.0, 2.0)
-    # The third owner's acknowledgement travels with later traffic, and seldom takes a turn of its own.
-    assert 4.0 <= found.write.turns < 4.2
-    assert 3.5 < found.write.messages <= 4.0
+    assert (found.write.turns, found.write.messages) == (5.0, 4.0)
     assert found.read.computing_s == 3.0
     assert found.write.computing_s == found.write.turns
 
@@ -45,9 +43,8 @@ def test_a_batch_shares_turns_and_messages() -> None:
 
 @pytest.mark.parametrize("nodes", [4, 12])
 def test_an_operation_concerns_its_owners_alone(nodes: int) -> None:
-    other, five = costs(nodes=nodes).write, costs(nodes=5).write  # only held acknowledgements group differently
-    assert other.turns == pytest.approx(five.turns, abs=0.25)
-    assert 3.0 <= other.messages <= 4.0  # two writes, one prompt acknowledgement, and at most one more
+    other, five = costs(nodes=nodes).write, costs(nodes=5).write
+    assert (other.turns, other.messages) == (five.turns, five.messages)
     assert other.peer_bytes == pytest.approx(five.peer_bytes, rel=0.01)
 
 
