@@ -70,10 +70,12 @@ class DynacacheDialect:
         return [SET, rid, request.key, PAYLOAD_RAW, self._payload, self._write_level]
 
     def is_suspect(self, data: bytes) -> bool:
-        """Whether replies of the expected length may hide an error, a miss or a refusal.
+        """Whether replies of the expected length may hide an error, a miss or a refusal, or be too few.
 
         Values are lower-case letters, so these bytes stand out. A false alarm only costs parsing the replies.
         """
+        if int.from_bytes(data[:LENGTH_BYTES]) != len(data) - LENGTH_BYTES:  # several frames, each with a header
+            return True
         return _ERROR_BYTE in data or _FALSE_BYTE in data or (self._short and _MISS_BYTE in data)
 
 

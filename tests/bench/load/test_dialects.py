@@ -66,6 +66,14 @@ def test_no_bad_answer_passes_as_served(requests: list[Request], size: int, at: 
     assert len(data) != dialect.batch(requests).reply_bytes or dialect.is_suspect(data)
 
 
+def test_too_few_answers_in_several_frames_do_not_pass_as_all():
+    dialect, replies = DynacacheDialect(JOB), answers([WRITTEN] * 16, b"")
+    data = b"".join(map(frame_of_messages, (replies[:5], replies[5:10], replies[10:14])))
+    assert len(data) == dialect.batch([WRITTEN] * 16).reply_bytes
+    assert dialect.is_suspect(data)
+    assert not dialect.is_suspect(frame_of_messages(replies))
+
+
 def test_frames_are_counted_by_what_they_hold() -> None:
     reader = FramesReader()
     frame = frame_of_messages([[TOPOLOGY, 0, [], {}], [VALUE, 3, 1, b""], [MISS, 4, 0], [DONE, 5, False]])
