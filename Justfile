@@ -1,4 +1,4 @@
-# Recipes for people and for CI. CI runs `just check check-slow check-compiled`, with 150 simulator seeds.
+# Recipes for people and for CI. CI runs `just check check-slow`, with 150 simulator seeds.
 # A `just` installed in a virtual environment (from PyPI as rust-just) uses the Python beside it.
 
 beside := parent_directory(just_executable()) / "python"
@@ -67,9 +67,9 @@ demo *arguments:
 bench *arguments:
     {{python}} -m dynacache bench {{arguments}}
 
-# Measure the manual's tables on an idle machine, with the wheel of `just wheel` and a folder of traces.
+# Measure the manual's tables on an idle machine, with a folder of traces.
 measure traces *arguments:
-    {{python}} -m docs.measure dist/dynacache-*.whl {{traces}} {{arguments}}
+    {{python}} -m docs.measure {{traces}} {{arguments}}
 
 # Build docs/_build/html, warnings as errors.
 docs:
@@ -88,15 +88,6 @@ check: fmt-check lint types test
 
 # Docs, fuzzing, the simulator, and the slow and service-backed tests.
 check-slow: docs-and-fuzz sim test-slow
-
-# Build a wheel with the compiled node in dist/. Needs a C compiler.
-wheel:
-    rm -f dist/dynacache-*.whl
-    DYNACACHE_COMPILE=1 {{python}} -m hatchling build --target wheel
-
-# Test the compiled node, and compare its simulator traces with pure Python's.
-check-compiled: wheel
-    PYTHON={{python}} .ci/compiled dist/dynacache-*.whl
 
 # Pin the versions installed here in .ci/constraints.txt: names and versions, no host, hash or path.
 constraints:

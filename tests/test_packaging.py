@@ -6,7 +6,6 @@ The wheel is built for real and run from another folder, with nothing of this ch
 import os
 import subprocess
 import sys
-import tomllib
 import zipfile
 from importlib.metadata import version
 from pathlib import Path
@@ -107,19 +106,5 @@ def test_the_source_archive_holds_the_simulator(tmp_path: Path) -> None:
     assert {"sim/__init__.py", "sim/runner/run.py", "dynacache/simulator/__init__.py", "pyproject.toml"} <= names
 
 
-def test_the_version_names_the_build(installed: Path, tmp_path: Path) -> None:
-    ran = ran_elsewhere(installed, tmp_path, "-m", "dynacache", "--version")
-    assert ran.stdout.split(maxsplit=1) == [version("dynacache"), "(pure Python)\n"]
-
-
-def test_every_pattern_of_the_compiled_build_names_a_module() -> None:
-    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"]["wheel"]
-    patterns = [*settings["hooks"]["custom"]["compiled"], *settings["hooks"]["custom"]["interpreted"]]
-    assert [each for each in patterns if not any(ROOT.glob(f"dynacache/{each}.py"))] == []
-
-
-def test_an_unclear_request_to_compile_is_refused(tmp_path: Path) -> None:
-    command = [sys.executable, "-c", BUILD.format("build_wheel"), str(tmp_path)]
-    environment = os.environ | {"DYNACACHE_COMPILE": "fast"}
-    ran = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
-    assert "DYNACACHE_COMPILE: got 'fast', expected 1 or 0" in ran.stderr
+def test_the_version_is_that_of_the_package(installed: Path, tmp_path: Path) -> None:
+    assert ran_elsewhere(installed, tmp_path, "-m", "dynacache", "--version").stdout.strip() == version("dynacache")

@@ -1,11 +1,9 @@
 # From the project's root: docker build -f docs/deploy/Dockerfile -t dynacache:0.3.0 .
 FROM python:3.11-slim AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev
 WORKDIR /source
-COPY pyproject.toml hatch_build.py README.md LICENSE .ci/constraints.txt ./
+COPY pyproject.toml README.md LICENSE .ci/constraints.txt ./
 COPY dynacache dynacache
 COPY sim sim
-ENV DYNACACHE_COMPILE=1
 RUN python -m venv /opt/dynacache && /opt/dynacache/bin/pip install --no-cache-dir --constraint constraints.txt '.[s3]'
 
 FROM python:3.11-slim

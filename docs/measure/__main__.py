@@ -1,11 +1,10 @@
-"""Measures the manual's tables afresh: ``python -m docs.measure WHEEL TRACES``. Run it on an idle machine.
+"""Measures the manual's tables afresh: ``python -m docs.measure TRACES``. Run it on an idle machine.
 
 Each table replaces the text between ``<!-- measured: NAME -->`` and ``<!-- end -->`` as soon as it is complete.
 """
 
 import argparse
 import importlib.metadata
-import itertools
 import os
 import platform
 import re
@@ -20,23 +19,22 @@ import attrs
 from docs.measure.features import measure_features
 from docs.measure.redis_protocol import measure_commands
 from dynacache.bench.application import NEAR, TARGETS, run_calls
-from dynacache.bench.capacity import capacity_jobs, cpu_us_of, nodes_for
+from dynacache.bench.capacity import capacity_job, cpu_us_of, nodes_for
 from dynacache.bench.hit_ratio import measure_hit_ratio
 from dynacache.bench.http_api import measure_http
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.replay import run_replay
 from dynacache.bench.report import log
-from dynacache.bench.rounds import COMPILED, OURS, Spread, changed, comparison, run_checked, run_rounds
-from dynacache.bench.running import run_tool, using_build
+from dynacache.bench.rounds import changed, comparison, run_checked, run_rounds
+from dynacache.bench.running import run_tool
 from dynacache.bench.server_overhead import measure_servers
-from dynacache.bench.systems import builds
 from dynacache.bench.throughput import filled_jobs
 from dynacache.cli.output import plural
 from dynacache.errors import DynacacheError
 from dynacache.harness.processes import StartFailed, terminate_as_exit
 
 PAGES = [Path(__file__).parents[1] / name for name in ("benchmarks.md", "operations/memory.md")]
-_NAMES = {OURS: "Pure Python", COMPILED: "Compiled", "redis": "Redis", "valkey": "Valkey"}
+_NAMES = {"redis": "Redis", "valkey": "Valkey"}
 _TRACES = {"web07": "Web application", "cdn": "CDN", "sprite": "File system", "two-pools": "Two pools", "loop": "Loop"}
 _POLICIES = ("s3fifo", "lru", "lfu")
 _QUICK = {"rounds": 1, "seconds": 0.1, "keys": 500, "entries": 5000, "requests": 200, "connections": 4}
@@ -50,13 +48,12 @@ _Tables = Iterator[tuple[str, str]]
 class Run:
     """What the command line asks for."""
 
-    wheel: Path
     traces: Path
     is_quick: bool
 
     def options(self, **fields: Any) -> BenchOptions:
         """Return the options of one benchmark."""
-        return BenchOptions(compiled=self.wheel, **fields | (_QUICK if self.is_quick else {}))
+        return BenchOptions(**fields | (_QUICK if self.is_quick else {}))
 
 
 def machine(_: Run) -> _Tables:
@@ -115,8 +112,8 @@ def http(run: Run) -> _Tables:
     cells = []
     for row in rows:
         case = f"{row['operation']}, {plural(row['connections'], 'connection')}"
-        cells.append((case, row["system"], _number(row["requests_per_s"]), _number(row["p99_ms"])))
-    yield "http", _by_build("Request", ["per second", "p99 in ms"], cells)
+        cells.append((case, _number(row["requests_per_s"]), _number(row["p99_ms"])))
+    yield "http", _markdown(["Request", "Per second", "p99, ms"], cells)
 
 
 def replay(run: Run) -> _Tables:
@@ -129,7 +126,7 @@ def replay(run: Run) -> _Tables:
 def features(run: Run) -> _Tables:
     """What TLS, a data directory and a strong namespace cost."""
     cells = measure_features(run.options(rounds=3, seconds=0.6, keys=2000))
-    yield "features", _by_build("Feature", ["share of the plain rate"], cells)
+    yield "features", _markdown(["Feature", "Share of the plain rate"], cells)
 
 
 def capacity(run: Run) -> _Tables:
@@ -137,22 +134,21 @@ def capacity(run: Run) -> _Tables:
     small, large = (1, 4) if run.is_quick else (3, 16)
     options = run.options(rounds=3, seconds=1.0, read_level="one")
     cpu_us = {}
-    with builds(options) as folders:
-        for build, size in itertools.product(folders, (small, large)):  # one cluster at a time: they share the cores
-            with using_build(folders[build]), capacity_jobs(attrs.evolve(options, compiled=None, nodes=size)) as jobs:
-                cases = {
-                    load: changed(jobs, read_share=0.8, connections=per_node * size or 1, depth=depth)
-                    for load, (per_node, depth) in _LOADS.items()
-                }
-                for load, sides in run_rounds(cases, options.rounds_wanted, run_checked).items():
-                    cpu_us[load, build, size] = cpu_us_of(sides[OURS])
+    for size in (small, large):  # one cluster at a time, because they would share the cores
+        with capacity_job(attrs.evolve(options, nodes=size)) as job:
+            jobs = {
+                load: attrs.evolve(job, read_share=0.8, connections=per_node * size or 1, depth=depth)
+                for load, (per_node, depth) in _LOADS.items()
+            }
+            (found,) = run_rounds({f"{size} nodes": jobs}, options.rounds_wanted, run_checked).values()
+        cpu_us[size] = {load: cpu_us_of(outcomes) for load, outcomes in found.items()}
     costs, needed = [], []
-    for load, build in itertools.product(_LOADS, folders):
-        small_us, large_us = cpu_us[load, build, small], cpu_us[load, build, large]
-        costs.append((load, build, _number(small_us), _number(large_us), f"{large_us / small_us:.1f}"))
-        needed.append((load, build, nodes_for(100_000, large_us), nodes_for(1_000_000, large_us)))
-    yield "cpu", _by_build("Load", [f"µs on {small} nodes", f"µs on {large} nodes", "ratio"], costs)
-    yield "nodes", _by_build("Load", ["nodes for 100,000/s", "nodes for 1,000,000/s"], needed)
+    for load in _LOADS:
+        small_us, large_us = cpu_us[small][load], cpu_us[large][load]
+        costs.append((load, _number(small_us), _number(large_us), f"{large_us / small_us:.1f}"))
+        needed.append((load, nodes_for(100_000, large_us), nodes_for(1_000_000, large_us)))
+    yield "cpu", _markdown(["Load", f"µs on {small} nodes", f"µs on {large} nodes", "Ratio"], costs)
+    yield "nodes", _markdown(["Load", "Nodes for 100,000/s", "Nodes for 1,000,000/s"], needed)
 
 
 def memory(run: Run) -> _Tables:
@@ -197,23 +193,10 @@ def _markdown(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
 
 
 def _compared(unit: str, found: Mapping[str, Mapping[str, Sequence[float]]], baseline: str = "redis") -> str:
-    records: list[dict[str, Any]] = [{"case": case} | comparison(sides, baseline) for case, sides in found.items()]
-    names = [_NAMES.get(side, side) for side in records[0]["medians"]]
-    names += [f"{_NAMES[side]} / {_NAMES.get(baseline, baseline)}" for side in records[0]["ratios"]]
-    rows = [
-        [row["case"], *map(_number, row["medians"].values()), *(Spread(**each) for each in row["ratios"].values())]
-        for row in records
-    ]
-    return _markdown([unit, *names], rows)
-
-
-def _by_build(first: str, figures: Sequence[str], cells: Iterable[Sequence[Any]]) -> str:
-    """Tabulate (case, build, figures...), with a row for each case and the builds side by side."""
-    rows: dict[str, list[object]] = {}
-    for case, _, *values in sorted(cells, key=lambda cell: cell[1] != OURS):
-        rows.setdefault(case, [case]).extend(values)
-    names = [f"{_NAMES[build]}, {figure}" for build in (OURS, COMPILED) for figure in figures]
-    return _markdown([first, *names], rows.values())
+    compared = {case: comparison(sides, baseline) for case, sides in found.items()}
+    names = [_NAMES.get(side, side) for side in next(iter(found.values()))]
+    rows = [[case, *map(_number, medians.values()), ratio] for case, (medians, ratio) in compared.items()]
+    return _markdown([unit, *names, f"Ratio to {_NAMES.get(baseline, baseline)}"], rows)
 
 
 def _write(name: str, text: str) -> None:
@@ -225,12 +208,11 @@ def _write(name: str, text: str) -> None:
 def main() -> None:
     """Run the sections. One that fails does not stop the others."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("wheel", type=Path, help="the compiled build of this checkout, as a wheel or a folder")
     parser.add_argument("traces", type=Path, help=f"a folder with NAME.txt.xz for each of {', '.join(_TRACES)}")
     parser.add_argument("--only", nargs="+", choices=SECTIONS, default=list(SECTIONS), help="the sections to run")
     parser.add_argument("--quick", action="store_true", help="try everything at a tiny size, and change no page")
     arguments, failed = parser.parse_args(), []
-    run = Run(arguments.wheel, arguments.traces, arguments.quick)
+    run = Run(arguments.traces, arguments.quick)
     with terminate_as_exit():
         for section in arguments.only:
             began_s = time.monotonic()

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from functools import partial
 
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.rounds import run_rounds
+from dynacache.bench.rounds import OURS, run_rounds
 from dynacache.bench.running import run_tool
-from dynacache.bench.systems import clusters, rivals
+from dynacache.bench.systems import our_cluster, rivals
 
 _COMMANDS = (
     "SET k:__rand_int__ {value}",
@@ -22,9 +22,8 @@ _COMMANDS = (
 
 def measure_commands(options: BenchOptions) -> dict[str, dict[str, list[float]]]:
     """Return the rates by case and system. Raises StartFailed if a request fails."""
-    with clusters(options, resp=True) as ours, rivals() as theirs:
-        ports = {name: cluster.resp_ports[0] for name, (_, cluster) in ours.items()}
-        ports |= {name: servers.ports[0] for name, servers in theirs.items()}
+    with our_cluster(options, resp=True) as cluster, rivals() as theirs:
+        ports = {OURS: cluster.resp_ports[0]} | {name: servers.ports[0] for name, servers in theirs.items()}
         cases = {
             f"{command.split()[0]}, depth {depth}": {
                 name: _calibrated(options, port, command, depth) for name, port in ports.items()

@@ -18,9 +18,9 @@ from typing import Any, Final
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.redis_servers import RedisServers
 from dynacache.bench.report import Record, describe, table
-from dynacache.bench.rounds import OURS, REDIS, Calls, comparison, measure_calls, median_of, ratio_of, run_rounds
-from dynacache.bench.running import using_build, worker
-from dynacache.bench.systems import clusters, rivals
+from dynacache.bench.rounds import OURS, REDIS, Calls, measure_calls, median_of, ratio_of, run_rounds
+from dynacache.bench.running import worker
+from dynacache.bench.systems import our_cluster, rivals
 from dynacache.cli.output import Result
 from dynacache.client.io.asynchronous.client import connect
 from dynacache.client.io.blocking.client import Client
@@ -94,30 +94,22 @@ def _redis_calls(redis: Any, value: bytes) -> _Calls:
 def measure_application(options: BenchOptions) -> Result:
     """Run the benchmark. Raises ValueError without redis-py."""
     found, versions = run_calls(options, list(TARGETS))
-    records, rows = [], []
-    for name, sides in found.items():
-        row = _row(name, sides[OURS], sides[REDIS])
-        compared = comparison({side: [each.rate for each in rounds] for side, rounds in sides.items()})
-        records.append(row | compared)
-        rows.append(
-            row | {f"{side}/s": rate for side, rate in compared["medians"].items() if side not in (OURS, REDIS)}
-        )
+    rows = [
+        _row(name, sides[OURS], sides[REDIS])
+        | {f"{side}_calls_per_s": round(median_of(sides[side], "rate")) for side in sides.keys() - {OURS, REDIS}}
+        for name, sides in found.items()
+    ]
     title = describe(versions | {"redis-py": importlib.import_module("redis").__version__})
-    return Result({"application": records, **versions}, tables=(table(title, rows),))
+    return Result({"application": rows, **versions}, tables=(table(title, rows),))
 
 
 def run_calls(options: BenchOptions, calls: Sequence[str]) -> tuple[dict[str, dict[str, list[Calls]]], Record]:
-    """Return the rounds by call and system, and the versions. Each system has a client process of its own build."""
+    """Return the rounds by call and system, and the versions. Each system has a client process of its own."""
     require("--application", "redis")
     value, seconds = b"v" * options.value_size(), options.seconds or 0.3
-    with clusters(options) as ours, rivals() as theirs, contextlib.ExitStack() as stack:
-        clients = {}
-        for system, (folder, cluster) in ours.items():
-            with using_build(folder):
-                pids = [child.pid for child in cluster.children]
-                clients[system] = stack.enter_context(
-                    worker(_our_client, cluster.addresses, pids, value, NEAR in calls)
-                )
+    with our_cluster(options) as cluster, rivals() as theirs, contextlib.ExitStack() as stack:
+        pids = [child.pid for child in cluster.children]
+        clients = {OURS: stack.enter_context(worker(_our_client, cluster.addresses, pids, value, NEAR in calls))}
         for system, servers in theirs.items():
             pids = [child.pid for child in servers.children]
             clients[system] = stack.enter_context(worker(_redis_client, servers.ports[0], pids, value))

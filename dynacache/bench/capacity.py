@@ -5,7 +5,6 @@ background work. It depends on how many requests share a turn, so three kinds of
 """
 
 import contextlib
-import itertools
 import math
 from collections.abc import Iterator, Sequence
 
@@ -16,7 +15,7 @@ from dynacache.bench.load.job import Job, Outcome
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.report import table
 from dynacache.bench.rounds import changed, cluster_job, run_checked, run_rounds, summarise
-from dynacache.bench.systems import clusters
+from dynacache.bench.systems import our_cluster
 from dynacache.bench.throughput import level_fields
 from dynacache.cli.output import Result
 
@@ -38,31 +37,28 @@ def measure_capacity(options: BenchOptions) -> Result:
     """Run the benchmark. Raises ValueError if a request fails or CPU time cannot be read."""
     share, many = 0.8 if options.read_share is None else options.read_share, options.connections
     loads = {"one request at a time": (1, 1), f"{many} connections": (many, 1), f"{many} pipelines of 16": (many, 16)}
-    with capacity_jobs(options) as jobs:
-        sides = {f"{name} write": job for name, job in jobs.items()}
-        sides |= {f"{name} read": attrs.evolve(job, read_share=1.0) for name, job in jobs.items()}
+    with capacity_job(options) as job:
+        sides = {"write": job, "read": attrs.evolve(job, read_share=1.0)}
         cases = {load: changed(sides, connections=count, depth=depth) for load, (count, depth) in loads.items()}
         found = run_rounds(cases, options.rounds_wanted, run_checked)
     rows = []
-    for load, name in itertools.product(loads, jobs):
-        read_us, write_us = (cpu_us_of(found[load][f"{name} {kind}"]) for kind in ("read", "write"))
+    for load in loads:
+        read_us, write_us = (cpu_us_of(found[load][kind]) for kind in ("read", "write"))
         mix_us = share * read_us + (1 - share) * write_us
         costs = {"read_cpu_us": read_us, "write_cpu_us": write_us, "mix_cpu_us": mix_us}
         sizes = {f"nodes_for_{rate:.0f}": nodes_for(rate, mix_us) for rate in options.rate or _RATES}
-        rows.append({"load": load, "system": name, **{what: round(us, 1) for what, us in costs.items()}, **sizes})
+        rows.append({"load": load, **{what: round(us, 1) for what, us in costs.items()}, **sizes})
     title = f"CPU time of all nodes per request; the mix has {share:.0%} reads"
     return Result({"capacity": rows}, tables=(table(title, rows),))
 
 
 @contextlib.contextmanager
-def capacity_jobs(options: BenchOptions) -> Iterator[dict[str, Job]]:
-    """Start a cluster of each build, write every key, and yield their jobs."""
-    fields = level_fields(options) | {"value_bytes": options.value_size(1024)}
-    with clusters(options) as ours:
-        jobs = {name: cluster_job(options, cluster, **fields) for name, (_, cluster) in ours.items()}
-        for job in jobs.values():
-            fill(job)
-        yield jobs
+def capacity_job(options: BenchOptions) -> Iterator[Job]:
+    """Start a cluster, write every key, and yield its job."""
+    with our_cluster(options) as cluster:
+        job = cluster_job(options, cluster, value_bytes=options.value_size(1024), **level_fields(options))
+        fill(job)
+        yield job
 
 
 def cpu_us_of(outcomes: Sequence[Outcome]) -> float:

@@ -9,9 +9,9 @@ from functools import partial
 
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.report import Record, table
-from dynacache.bench.rounds import compare
+from dynacache.bench.rounds import OURS, compare
 from dynacache.bench.running import run_tool
-from dynacache.bench.systems import clusters
+from dynacache.bench.systems import our_cluster
 from dynacache.cli.output import Result
 from dynacache.harness.local_cluster import LocalCluster
 
@@ -50,16 +50,15 @@ def measure_http(options: BenchOptions) -> Result:
         "get": [f"GET /api/v1/cache/{key}?consistency_level={options.read_level} \n" for key in keys],
     }
     settings, seconds = [f"http.connection_limit={2 * options.connections + 2}"], options.seconds or 3
-    with clusters(options, settings, http=True) as ours:
-        for _, cluster in ours.values():
-            with cluster.connect() as client:
-                client.set_many(dict.fromkeys(keys, value), level="all")
+    with our_cluster(options, settings, http=True) as cluster:
+        with cluster.connect() as client:
+            client.set_many(dict.fromkeys(keys, value), level="all")
         rows = []
         for operation, count in itertools.product(requests, sorted({1, options.connections})):
-            sides = {side: partial(_wrk, each, requests[operation], count, seconds) for side, (_, each) in ours.items()}
-            for side, rounds in compare(f"{operation}, connections: {count}", sides, options.rounds or 1).items():
-                figures = {name: statistics.median_low(one[name] for one in rounds) for name in rounds[0]}
-                rows.append({"operation": operation, "connections": count, "system": side, **figures})
+            run = partial(_wrk, cluster, requests[operation], count, seconds)
+            rounds = compare(f"{operation}, connections: {count}", {OURS: run}, options.rounds or 1)[OURS]
+            figures = {name: statistics.median_low(one[name] for one in rounds) for name in rounds[0]}
+            rows.append({"operation": operation, "connections": count, **figures})
     return Result({"http": rows}, tables=(table("HTTP API of one node", rows),))
 
 

@@ -106,10 +106,6 @@ class BenchOptions:
     """Number of entries for --memory, --exchange, --expiry and --invalidate."""
     against: Literal["redis"] | None = None
     """Also measure Redis and, if installed, Valkey, as one primary and two replicas with WAIT 1 after each SET."""
-    compiled: Path | None = None
-    """Also measure the compiled build in this wheel or folder, for throughput, --application, --capacity, --http,
-    --memory and --replay.
-    """
     connections: int = 50
     """Total number of client connections."""
     depth: Annotated[tuple[int, ...], Parameter(negative=(), show_default=False)] = ()

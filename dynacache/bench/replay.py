@@ -21,9 +21,9 @@ from dynacache.bench.application import require
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.redis_servers import start_redis
 from dynacache.bench.report import Record, describe, table
-from dynacache.bench.rounds import COMPILED, OURS, compare
-from dynacache.bench.running import using_build, worker
-from dynacache.bench.systems import clusters
+from dynacache.bench.rounds import OURS, compare
+from dynacache.bench.running import worker
+from dynacache.bench.systems import our_cluster
 from dynacache.cli.output import Result
 from dynacache.client.io.asynchronous.client import connect
 from dynacache.client.io.blocking.client import Client
@@ -44,7 +44,7 @@ def measure_replay(options: BenchOptions) -> Result:
     medians = {}
     for side in sides:
         totals = [_total(found[side]) for _, found, _ in rounds]
-        name = f"{side}, asyncio" if side in (OURS, COMPILED) else side
+        name = f"{side}, asyncio" if side == OURS else side
         medians[name] = {figure: statistics.median(one[figure] for one in totals) for figure in totals[0]}
     rows = [
         {"cache": name, "ratio": round(figures["calls_per_s"] / medians[_BASELINE]["calls_per_s"], 2)}
@@ -64,16 +64,14 @@ def run_replay(options: BenchOptions, with_synchronous: bool = True) -> tuple[st
         raise ValueError(f"--replay: {options.replay} has no keys")
     parts, case = min(_PARTS, len(keys)), f"{len(keys):,} calls of {len(set(keys)):,} keys"
     replaying, sides = partial(worker, _replaying, options.replay, len(keys), parts, "v" * options.value_size()), {}
-    with clusters(options) as ours, ProcessGroup() as group, contextlib.ExitStack() as stack:
+    with our_cluster(options) as cluster, ProcessGroup() as group, contextlib.ExitStack() as stack:
 
         def add(name: str, servers: Sequence[Child], *opening: Any) -> None:
             sides[name] = stack.enter_context(replaying([server.pid for server in servers], *opening))
 
-        for name, (folder, cluster) in ours.items():
-            with using_build(folder):
-                add(name, cluster.children, _ours, cluster.addresses)
-                if with_synchronous:
-                    add(f"{name}, synchronous", cluster.children, _ours_synchronous, cluster.addresses)
+        add(OURS, cluster.children, _ours, cluster.addresses)
+        if with_synchronous:
+            add(f"{OURS}, synchronous", cluster.children, _ours_synchronous, cluster.addresses)
         for name, client_side in ((_BASELINE, False), ("cashews, client-side cache", True)):
             redis = start_redis(group, replicas=0)
             add(name, redis.children, _cashews, redis.ports[0], client_side)

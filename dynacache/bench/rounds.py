@@ -15,7 +15,7 @@ from dynacache.bench.load.connect import routed
 from dynacache.bench.load.generator import run_generator
 from dynacache.bench.load.job import Job, Outcome
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.report import Record, log
+from dynacache.bench.report import log
 from dynacache.harness.local_cluster import LocalCluster
 from dynacache.harness.processes import Child
 from dynacache.harness.resources import cpu_seconds
@@ -25,7 +25,6 @@ S = TypeVar("S")
 T = TypeVar("T")
 
 OURS = "dynacache"
-COMPILED = "compiled"
 REDIS = "redis"
 
 
@@ -174,11 +173,7 @@ def run_checked(job: Job) -> Outcome:
     return outcome
 
 
-def comparison(sides: Mapping[str, Sequence[float]], baseline: str = REDIS) -> Record:
-    """Return each side's median, and the ratios of dynacache's builds to the baseline, round by round."""
-    ratios = {
-        side: attrs.asdict(spread_of(list(map(operator.truediv, figures, sides[baseline]))))
-        for side, figures in sides.items()
-        if side in (OURS, COMPILED)
-    }
-    return {"medians": {side: statistics.median(figures) for side, figures in sides.items()}, "ratios": ratios}
+def comparison(sides: Mapping[str, Sequence[float]], baseline: str = REDIS) -> tuple[dict[str, float], Spread]:
+    """Return each side's median, and the ratio of dynacache to the baseline, round by round."""
+    medians = {side: statistics.median(figures) for side, figures in sides.items()}
+    return medians, spread_of(list(map(operator.truediv, sides[OURS], sides[baseline])))

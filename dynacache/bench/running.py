@@ -76,17 +76,6 @@ def worker(
             child.kill()
 
 
-@contextlib.contextmanager
-def using_build(folder: str) -> Iterator[None]:
-    """Make the processes that are started in the block import dynacache from a folder, unless it is empty."""
-    before = sys.path
-    sys.path = [folder, *before] if folder else before
-    try:
-        yield
-    finally:
-        sys.path = before
-
-
 def run_tool(*command: object, timeout_s: float) -> str:
     """Run a program and return its output. Raises StartFailed if it fails or times out."""
     return _run(str(command[0]), list(map(str, command)), b"", timeout_s).decode(errors="replace")

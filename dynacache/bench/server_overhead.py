@@ -10,8 +10,6 @@ from dynacache.bench.load.resp import encode_command
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.redis_servers import is_installed
 from dynacache.bench.report import Record, log
-from dynacache.bench.running import using_build
-from dynacache.bench.systems import builds
 from dynacache.harness.local_cluster import running_cluster
 from dynacache.harness.processes import ProcessGroup, StartFailed, free_ports, wait_until
 from dynacache.harness.resources import resident_bytes
@@ -33,11 +31,8 @@ def room(entries: int, value_bytes: int) -> int:
 
 def measure_servers(options: BenchOptions) -> list[Record]:
     """Fill one server after another. Raises StartFailed."""
-    entries, value_bytes, rows = options.entries, options.value_size(64), []
-    with builds(options) as folders:
-        for name, folder in folders.items():
-            with using_build(folder):
-                rows.append(_fill_node(name, entries, value_bytes))
+    entries, value_bytes = options.entries, options.value_size(64)
+    rows = [_fill_node("dynacache", entries, value_bytes)]
     others = filter(is_installed, ("redis-server", "valkey-server", "memcached"))
     return rows + [_fill_other(program, entries, value_bytes) for program in others]
 

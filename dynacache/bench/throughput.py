@@ -16,7 +16,7 @@ from dynacache.bench.load.job import Job, Outcome
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.report import Record, describe, log, table, with_errors
 from dynacache.bench.rounds import OURS, REDIS, Summary, changed, cluster_job, job_for, ratio_of, run_rounds, summarise
-from dynacache.bench.systems import clusters, rivals
+from dynacache.bench.systems import our_cluster, rivals
 from dynacache.cli.output import Result
 from dynacache.parsing import parse_address
 from dynacache.types import Level
@@ -37,7 +37,7 @@ def filled_jobs(options: BenchOptions) -> Iterator[tuple[dict[str, Job], dict[st
     """Start the systems and write every key. Yield a job for each, and the versions of those that are not dynacache."""
     fields = load_fields(options)
     with contextlib.ExitStack() as stack:
-        jobs = our_jobs(options, stack)
+        jobs = {OURS: our_job(options, stack)}
         theirs = stack.enter_context(rivals()) if options.against else {}
         for name, servers in theirs.items():
             jobs[name] = job_for(options, servers.ports[0], servers.children, dialect="redis", **fields)
@@ -47,15 +47,14 @@ def filled_jobs(options: BenchOptions) -> Iterator[tuple[dict[str, Job], dict[st
         yield jobs, {name: servers.version for name, servers in theirs.items()}
 
 
-def our_jobs(options: BenchOptions, stack: contextlib.ExitStack) -> dict[str, Job]:
-    """Return the job for the cluster at --server, or start a cluster of each build, which the stack stops."""
+def our_job(options: BenchOptions, stack: contextlib.ExitStack) -> Job:
+    """Return the job for the cluster at --server, or start a cluster, which the stack stops."""
     fields = load_fields(options)
     if options.server:
         access = {"secret": options.read_secret(), "tls_ca": str(options.tls_ca or "")}
         targets = (parse_address(options.address, "--server"),)
-        return {OURS: routed(job_for(options, 0, (), targets=targets, **access, **fields))}
-    ours = stack.enter_context(clusters(options))
-    return {name: cluster_job(options, cluster, **fields) for name, (_, cluster) in ours.items()}
+        return routed(job_for(options, 0, (), targets=targets, **access, **fields))
+    return cluster_job(options, stack.enter_context(our_cluster(options)), **fields)
 
 
 def settings_of(options: BenchOptions) -> Record:

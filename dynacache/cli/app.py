@@ -83,20 +83,11 @@ _SECTIONS: dict[str, dict[str, Any]] = {
 """The sections of ``--help``. A command is a function, an App, or an import path with its summary."""
 
 
-def _version() -> str:
-    from importlib.metadata import version
-
-    from dynacache import events
-
-    return f"{version('dynacache')} ({'pure Python' if events.__file__.endswith('.py') else 'compiled'})"
-
-
 def _build_app() -> App:
     root = App(
         name="dynacache",
         help="A distributed, replicated in-memory cache.\n\nExit codes: 0 success, 1 other failure, 2 invalid usage,"
         " 3 not found or condition not met, 4 unavailable, 5 outcome unknown.",
-        version=_version,
         suppress_keyboard_interrupt=False,
         config=check_integers,
     )

@@ -4,8 +4,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from mypy_extensions import mypyc_attr
-
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.quorum.timeline import Timeline, timeout_class_ms
 from dynacache.coordinator.turn import Turn
@@ -15,7 +13,6 @@ from dynacache.events import ConnectionId, Message
 _PAUSE_MS: Final = 1
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class Pending:
     """A request in flight. Subclasses override the events they care about."""
 

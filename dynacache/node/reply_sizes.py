@@ -15,7 +15,6 @@ from dynacache.datatypes.operations import OPERATIONS, is_read
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.storage.engine import Engine
-from dynacache.versioning.collected import record_size
 from dynacache.wire.messages import (
     BATCH,
     BATCH_LIMIT_BYTES,
@@ -72,7 +71,7 @@ class ReplySizes:
                     and (key := message[2])[0]
                     and (record := peek(key_hash(key) >> shift, key))
                 ):
-                    size = record_size(record)
+                    size = len(record)
                 elif kind == SET and (
                     len(message) <= _SET_FLAGS or not message[_SET_FLAGS] or message[_SET_FLAGS] == FLAG_METADATA
                 ):
@@ -127,7 +126,7 @@ class ReplySizes:
             return 0
         record = self.store.peek(partition, key)
         if record is not None:
-            return record_size(record)
+            return len(record)
         route = self.cluster.routes.route(partition)
         return 0 if route.complete and (route.is_alone or self.store.absence.missing(partition, key) is None) else None
 

@@ -16,7 +16,7 @@ after each turn, or at least every `linger_s`.
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 import trio
 
@@ -116,7 +116,7 @@ class DataLoop:
     Peers are not throttled, because one link carries the replication traffic of all clients.
     """
 
-    _buffer: Any = field(init=False)  # a memoryview, which mypyc cannot name here
+    _buffer: memoryview = field(init=False)
     """The shared receive buffer."""
     _encoder: Encoder = field(default_factory=Encoder, init=False)
     _sleep: trio.CancelScope = field(default_factory=trio.CancelScope, init=False)

@@ -9,8 +9,6 @@ import enum
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 
-from mypy_extensions import mypyc_attr
-
 from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.merkle.listing import ListedGhost
 from dynacache.storage.records import expired_before, is_tombstone
@@ -51,7 +49,6 @@ class Cause(enum.Enum):
 Listener = Callable[[int, bytes, bytes | None, bytes | None, Cause], None]
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class Hooks:
     """Reports the rare outcomes that change no record. These do nothing; the simulator sets a subclass."""
 

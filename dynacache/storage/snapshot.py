@@ -14,7 +14,6 @@ from typing import Final
 from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.merkle.contributions import REST_BITS
 from dynacache.storage.store import Store
-from dynacache.versioning.collected import record_size
 from dynacache.versioning.packed import wire
 
 _GHOST: Final = struct.Struct(">QQQI")
@@ -87,9 +86,7 @@ class Snapshot:
                 record = None
                 if is_wanted := self.is_wanted(number):
                     record = store.peek(shard, item) if isinstance(item, bytes) else None
-                    limit_bytes -= (
-                        PACKED_GHOST_BYTES if record is None else len(item) + record_size(record) + _PAIR_BYTES
-                    )
+                    limit_bytes -= PACKED_GHOST_BYTES if record is None else len(item) + len(record) + _PAIR_BYTES
                 if looks >= PAGE_LOOKS_COUNT or (limit_bytes < 0 and (records or ghosts)):
                     return self._cut(records, ghosts, number)
                 looks += 1

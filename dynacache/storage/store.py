@@ -50,7 +50,6 @@ from dynacache.storage.records import EXPIRY_AT, EXPIRY_END, HEAD_END, deleted_s
 from dynacache.storage.segments import Entry, Log, Queue, Segment, segment_bytes_for
 from dynacache.storage.tables import PREFIX_END, Table
 from dynacache.types import MissReason
-from dynacache.versioning.collected import record_size
 from dynacache.versioning.packed import MANY
 
 DEAD_LOG: Final = 4
@@ -264,8 +263,8 @@ class Store:
 
     def insert(self, shard: int, key: bytes, record: bytes, cause: Cause, room: Room, buried: bool = False) -> None:
         """Store a live record under a key that has none. ``buried`` says that the key has a tombstone."""
-        size, budget = len(key) + record_size(record) + ENTRY_BYTES, self.budget
-        if record_size(record) > self._unchecked_bytes or budget.used_bytes + size > budget.limit_bytes:
+        size, budget = len(key) + len(record) + ENTRY_BYTES, self.budget
+        if len(record) > self._unchecked_bytes or budget.used_bytes + size > budget.limit_bytes:
             room.admit(shard, key, record, size)
         hashed, trees, growth, returned = key_hash(key), self.trees, size, 0
         prefix = hashed >> trees.prefix_shift & PREFIX_MASK
@@ -308,13 +307,13 @@ class Store:
         """Store a live record in place of the live record ``old``, and count a use."""
         live, growth, old_size = self.live, 0, 0
         segment, offset, start, size = live.place
-        if key is live.key and old is live.found and type(record) is bytes and record_size(record) == size:
+        if key is live.key and old is live.found and type(record) is bytes and len(record) == size:
             segment.data[start : start + size] = live.found = record
             if old[EXPIRY_AT:EXPIRY_END] != record[EXPIRY_AT:EXPIRY_END]:
                 self.wheel.change(segment, offset, old, record)
         else:
-            old_size = record_size(old)
-            if growth := record_size(record) - old_size:
+            old_size = len(old)
+            if growth := len(record) - old_size:
                 room.admit(shard, key, record, growth)
                 self._resize(key, growth)
             live.replace(shard, key, record)
@@ -346,7 +345,7 @@ class Store:
         index.toggle(shard, key, difference)
         if self.on_change is not None:
             self.on_change(shard, key, old, record, cause)
-        self._clean_for(record_size(record))
+        self._clean_for(len(record))
 
     # Removing.
 
@@ -359,7 +358,7 @@ class Store:
         if record is not None and left is not None and not is_tombstone(left):
             if key in index.pending:
                 index.settle_key(key)
-            self._resize(key, record_size(left) - record_size(record))
+            self._resize(key, len(left) - len(record))
             self.live.replace(shard, key, left)
         else:
             if record is None:
@@ -432,7 +431,7 @@ class Store:
         key = entry[3]
         if key in self.index.pending:
             self.index.settle_key(key, record)
-        size = len(key) + record_size(record) + ENTRY_BYTES
+        size = len(key) + len(record) + ENTRY_BYTES
         self.live.drop(entry, record)
         self.budget.used_bytes -= size
         if not key[0]:
@@ -514,7 +513,7 @@ class Store:
             self.tombstones.insert(shard, key, record, self.tombstone_queue)
         else:
             self.tombstones.replace(shard, key, record)
-        self.budget.used_bytes += stored_bytes(key, record) if old is None else record_size(record) - record_size(old)
+        self.budget.used_bytes += stored_bytes(key, record) if old is None else len(record) - len(old)
         self.reaper.note(shard, record)
 
     def _drop_tombstone(self, shard: int, key: bytes) -> bytes:

@@ -20,7 +20,6 @@ from dynacache.storage.records import EXPIRY_AT, EXPIRY_END, NEVER, due_of
 from dynacache.storage.segments import HEADER, HEADER_BYTES, WORK_BYTES_LOG, Entry, Log, Queue, Segment
 from dynacache.versioning import layout
 from dynacache.versioning.attachments import ATTACHED, value_start
-from dynacache.versioning.collected import record_size
 from dynacache.versioning.kernel import COMPRESSED, RAW, SLIDING
 from dynacache.versioning.layout import VALUE
 
@@ -195,7 +194,7 @@ class Table:
             index.slots[number] = bucket + slot
         else:
             index.spill(hashed, key, slot)
-        size, self.key = len(key) + record_size(record) + ENTRY_BYTES, None
+        size, self.key = len(key) + len(record) + ENTRY_BYTES, None
         queue.count += 1
         queue.size_bytes += size
         self.count += 1
@@ -208,12 +207,12 @@ class Table:
         """Replace the record of a held key. If its length changes, it goes to the end of its queue."""
         old: Any = self.get(shard, key)
         segment, offset, start, size = self.place
-        if type(record) is bytes and record_size(record) == size:
+        if type(record) is bytes and len(record) == size:
             segment.data[start : start + size] = self.found = record
             if self.wheel is not None:
                 self.wheel.change(segment, offset, old, record)
             return
-        growth = record_size(record) - record_size(old)
+        growth = len(record) - len(old)
         segment.queue.size_bytes += growth
         self.size_bytes += growth
         if type(old) is not bytes and type(record) is not bytes:
@@ -259,7 +258,7 @@ class Table:
         index.count -= 1
         if 8 * index.count < SPLIT_COUNT * (index.end - 2):
             index.shrink()
-        size, queue = len(key) + record_size(record) + ENTRY_BYTES, segment.queue
+        size, queue = len(key) + len(record) + ENTRY_BYTES, segment.queue
         queue.count -= 1
         queue.size_bytes -= size
         self.count -= 1
@@ -279,7 +278,7 @@ class Table:
             self.log.requeue(segment, queue)
         else:
             record = self.record(entry)
-            length = record_size(record)
+            length = len(record)
             self._rewrite(entry, record, record, queue)
         if queue is not source:
             size = len(key) + length + ENTRY_BYTES
@@ -315,8 +314,8 @@ class Table:
     def _append(self, shard: int, key: bytes, hashed: int, record: bytes, queue: Queue) -> bytes:
         """Write an entry; return its slot."""
         stored = record if type(record) is bytes else b""
-        header = _pack_header(1, shard, len(key), record_size(stored))
-        segment, size = queue.head, HEADER_BYTES + len(key) + record_size(stored)
+        header = _pack_header(1, shard, len(key), len(stored))
+        segment, size = queue.head, HEADER_BYTES + len(key) + len(stored)
         if segment is None or size > segment.room or size > self.log.large_bytes:
             segment = self.log.open(queue, size)
         if stored is not record:
@@ -377,4 +376,4 @@ class Table:
     def recount_bytes(self) -> int:
         """Return ``size_bytes`` by visiting every entry."""
         used = [shard for shard, index in enumerate(self.shards) if index.count]
-        return sum(len(key) + record_size(record) + ENTRY_BYTES for shard in used for key, record in self.items(shard))
+        return sum(len(key) + len(record) + ENTRY_BYTES for shard in used for key, record in self.items(shard))

@@ -15,12 +15,11 @@ compare heads. A record of several pages is kept as a ``Collected``, so that a w
 """
 
 import hashlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
 import msgpack
-from mypy_extensions import mypyc_attr
 
 from dynacache import fast_paths
 from dynacache.versioning.actors import Dot
@@ -65,8 +64,6 @@ _recent: "dict[bytes, Collection]" = {}
 
 _unpack = msgpack.unpackb
 _length: Final = bytes.__len__
-record_size: Final[Callable[[bytes], int]] = len
-"""The size of a record that may be a ``Collected``. In compiled code, ``len`` would ignore its pages."""
 
 
 @dataclass(eq=False, slots=True)
@@ -80,7 +77,6 @@ class Collection:
     is_partial: bool = False
 
 
-@mypyc_attr(native_class=False)
 class Collected(bytes):
     """A record whose bytes are only the head.
 
@@ -115,7 +111,7 @@ def opened(record: bytes) -> Collection:
         return record.content
     if not is_collected(record):
         return Collection(decode(record))
-    if record_size(record) <= _RECENT_BYTES and (known := _recent.get(record)) is not None:
+    if len(record) <= _RECENT_BYTES and (known := _recent.get(record)) is not None:
         return known
     end = HEADER_BYTES + ENTRY_BYTES * record[3]
     own_members, count, length, digest = COLLECTED_HEAD.unpack_from(record, end)
@@ -128,7 +124,7 @@ def opened(record: bytes) -> Collection:
 
 
 def _remember(record: bytes, collection: Collection) -> None:
-    if record_size(record) <= _RECENT_BYTES:
+    if len(record) <= _RECENT_BYTES:
         if len(_recent) >= _RECENT_COUNT:
             _recent.clear()
         _recent[record] = collection

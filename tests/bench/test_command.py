@@ -132,7 +132,6 @@ def test_application(bench, redis_server_path):
     rows = bench(f"--application {SMALL}")[0]["application"]
     assert {row["call"]: row["target"] for row in rows} == TARGETS
     assert all(row["calls_per_s"] > 0 and row["redis_calls_per_s"] > 0 for row in rows)
-    assert all(row["ratio"] == round(row["ratios"]["dynacache"]["median"], 2) for row in rows)
     assert all(row["client_cpu_us"] > 0 and row["server_cpu_us"] >= 0 for row in rows)
 
 
@@ -185,13 +184,6 @@ def test_types(bench, monkeypatch):
     assert len(report["operations"]) == 11
     assert all(rate["median"] > 0 for each in report["operations"] for rate in each["rates"].values())
     assert [each["after_horizon"] for each in report["members"]] == [0] * 6
-
-
-@slow
-def test_a_pure_build_is_not_measured_as_compiled(command):
-    ran = command(f"bench --compiled {ROOT}")
-    assert (ran.code, ran.out) == (1, "")
-    assert "expected a wheel or folder with a compiled build" in ran.err
 
 
 def test_a_worker_keeps_its_state_and_names_its_failure():

@@ -19,7 +19,7 @@ from dynacache.bench.redis_servers import RedisLink, has_redis, start_redis
 from dynacache.bench.report import Record, describe, log, table, with_errors
 from dynacache.bench.rounds import OURS, REDIS, Spread, compare, spread_of
 from dynacache.bench.running import run_isolated
-from dynacache.bench.throughput import our_jobs, settings_of
+from dynacache.bench.throughput import our_job, settings_of
 from dynacache.cli.output import Result
 from dynacache.harness.processes import ProcessGroup
 
@@ -33,10 +33,10 @@ _Cycles = Iterator[dict[str, list[Call]]]
 
 def measure_types(options: BenchOptions) -> Result:
     """Run the benchmark. The exit code is 1 if data outlives the tombstone grace period."""
-    options = attrs.evolve(options, seconds=options.seconds or 1.0, rounds=options.rounds or 3, compiled=None)
+    options = attrs.evolve(options, seconds=options.seconds or 1.0, rounds=options.rounds or 3)
     cases, operations = list(itertools.product(PAYLOAD_BYTES, SIZES)), []
     with ProcessGroup() as group, contextlib.ExitStack() as stack:
-        job, redis = our_jobs(options, stack)[OURS], start_redis(group) if has_redis() else None
+        job, redis = our_job(options, stack), start_redis(group) if has_redis() else None
         link = stack.enter_context(contextlib.closing(RedisLink(redis.ports[0]))) if redis else None
         for depth, type_name, size in itertools.product(options.depth or (16,), SPEED_TYPES, SIZES):
             key = f"bench:{type_name}:{size}:{depth}".encode()

@@ -15,7 +15,7 @@ from dynacache.datatypes.reading import View, read
 from dynacache.errors import NotEnoughReplicas, WrongType
 from dynacache.events import Message
 from dynacache.types import MissReason, NodeId
-from dynacache.versioning.collected import is_partial, member_count, record_size
+from dynacache.versioning.collected import is_partial, member_count
 from dynacache.versioning.context import make_context
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.kernel import EXPIRED, SLIDING
@@ -72,7 +72,7 @@ def _reply_with_record(operation: ReadOperation, outcome: Concluded) -> None:
     if outcome.degraded or (record is not None and is_partial(record)):
         turn.fail(operation.connection, operation.rid, NotEnoughReplicas("too few complete replicas answered"))
         return
-    turn.reply_bytes += record_size(record or b"")
+    turn.reply_bytes += len(record or b"")
     turn.effects.send(operation.connection, (RESULT, operation.rid, record))
 
 
@@ -114,7 +114,7 @@ def metadata_of(record: bytes, view: View, key: bytes) -> dict[str, Any]:
         "t": milliseconds(view.time),
         "b": min(view.created_ms, milliseconds(view.time)),  # a fill is dated by its miss
         "e": view.expire_ms,
-        "n": len(key) + record_size(record),
+        "n": len(key) + len(record),
     }
     if view.collection:
         metadata["m"] = [view.collection, member_count(record)]

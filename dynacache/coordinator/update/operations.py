@@ -36,7 +36,6 @@ from dynacache.types import WriteCondition
 from dynacache.versioning import packed
 from dynacache.versioning.actors import active_since
 from dynacache.versioning.attachments import attach_life, join_tags
-from dynacache.versioning.collected import record_size
 from dynacache.versioning.context import Context, current, make_context, may_end, parse_context
 from dynacache.versioning.fill_tokens import FillToken
 from dynacache.versioning.kernel import FILL, REGISTER, clock_covers, longest
@@ -346,8 +345,8 @@ class Operations:
                 return Change(None, None, (RESULT, request.rid, reason))
         has_history = old is not None or update.evicted or self._history_unknown(update, route, old)
         record = record_of(entry, old, self.local.issuer, now, time, packed.MAY_BE_OUTLIVED if has_history else 0)
-        if entry.members and record_size(record) > turn.value_limit_bytes:
-            raise turn.too_large("the collection", record_size(record))
+        if entry.members and len(record) > turn.value_limit_bytes:
+            raise turn.too_large("the collection", len(record))
         return Change(record, packed.wire(record), (RESULT, request.rid, RESTORED))
 
     def _write(
@@ -398,7 +397,7 @@ class Operations:
             protocol=self.cluster.version,
         )
         if performed.local is not None:
-            if (size := record_size(performed.local)) > max(self.turn.value_limit_bytes, record_size(old or b"")):
+            if (size := len(performed.local)) > max(self.turn.value_limit_bytes, len(old or b"")):
                 raise self.turn.too_large("the collection", size)
             self.local.count_resolved(old)
         return performed

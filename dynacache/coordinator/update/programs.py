@@ -12,8 +12,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from mypy_extensions import mypyc_attr
-
 from dynacache.coordinator.push.channels import Channels
 from dynacache.coordinator.turn import NO_CLIENT
 from dynacache.coordinator.update.transaction import Interrupted
@@ -84,7 +82,6 @@ class Programs:
         return Program(keys, self.interpreters[language], description, grant, self.channels, level, timeout_ms)
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class Scope:
     """One attempt of a program. Subclasses hold the working copies.
 

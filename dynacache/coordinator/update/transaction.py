@@ -38,7 +38,7 @@ from dynacache.errors import DynacacheError, NotEnoughReplicas, NotReady, Transa
 from dynacache.events import ConnectionId, Message
 from dynacache.types import KeyChange, Level
 from dynacache.versioning import packed
-from dynacache.versioning.collected import is_emptied, member_count, record_size
+from dynacache.versioning.collected import is_emptied, member_count
 from dynacache.versioning.deltas import joined
 from dynacache.versioning.extension import extends, lacks_mark
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, CALL, DELETE, FLAG_APPEND, INCREMENT, SET, TOUCH
@@ -348,7 +348,7 @@ class Transaction:
             if update.sent:
                 record = update.sent[0] if len(update.sent) == 1 else _merged(update)
                 payload += (key, record)
-                size += record_size(record)
+                size += len(record)
                 if update.stored is not None:
                     records.append((key, update.stored))
         if size > BATCH_LIMIT_BYTES and (len(payload) > 2 or len(self.copies[payload[0]].sent) > 1):
@@ -374,7 +374,7 @@ class Transaction:
             site.writer.replicate(
                 self.route, self.partition, key, record, self.level, self.timeout_ms, answer, must_win
             )
-            return len(key) + record_size(record) <= BULK_BYTES
+            return len(key) + len(record) <= BULK_BYTES
         if payload:
             site.writer.replicate_batch(self.route, self.partition, payload, self.level, self.timeout_ms, answer)
         else:

@@ -101,7 +101,7 @@ class Cost:
 
 
 def is_script(plan: Plan) -> bool:
-    """Return whether a plan is a generator. Compiled ones have no common type."""
+    """Return whether a plan is a generator."""
     return hasattr(plan, "throw")
 
 

@@ -9,8 +9,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from mypy_extensions import mypyc_attr
-
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import (
     AuthenticationFailed,
@@ -51,7 +49,6 @@ _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udc7f\udd00-\udfff]")
 """Control characters, and the surrogates that do not stand for a byte of a script's text."""
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class CommandError(Exception):
     """An error reply. Its text begins with the prefix, such as ``ERR``."""
 
@@ -64,22 +61,18 @@ class CommandError(Exception):
         """The command has taken back what it wrote before this error."""
 
 
-@mypyc_attr(native_class=False)
 class Unordered(list[Any]):
     """A set in RESP3, an array in RESP2."""
 
 
-@mypyc_attr(native_class=False)
 class Pairs(list[tuple[Any, Any]]):
     """An array of pairs in RESP3, a flat array in RESP2."""
 
 
-@mypyc_attr(native_class=False)
 class Push(list[Any]):
     """An out-of-band message in RESP3, an array in RESP2."""
 
 
-@mypyc_attr(native_class=False)
 class Several(list[Any]):
     """Several replies to one command."""
 

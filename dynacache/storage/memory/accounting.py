@@ -3,8 +3,6 @@
 from dataclasses import dataclass
 from typing import Final
 
-from dynacache.versioning.collected import record_size
-
 ENTRY_BYTES: Final = 32
 """What an entry takes beside its key and record: a header, a slot in the index, a share of its bucket, and a timer."""
 
@@ -13,7 +11,7 @@ TIMER_BYTES: Final = 8
 
 def stored_bytes(key: bytes, record: bytes) -> int:
     """Return the memory that an entry takes."""
-    return len(key) + record_size(record) + ENTRY_BYTES
+    return len(key) + len(record) + ENTRY_BYTES
 
 
 @dataclass(eq=False, slots=True)

@@ -17,7 +17,6 @@ from dynacache.storage.memory.accounting import Budget, stored_bytes
 from dynacache.storage.records import is_tombstone, value_bytes
 from dynacache.storage.store import Store
 from dynacache.storage.tables import Table
-from dynacache.versioning.collected import record_size
 
 ADMIT_SHARE: Final = 0.85
 """Above this share of the limit, records from repair are kept only as ghosts."""
@@ -66,7 +65,7 @@ class Admission:
     def admit(self, shard: int, key: bytes, record: bytes, growth: int) -> None:
         """Make room for a live record. Raises ``InvalidRequest`` if it is too large, or ``OutOfMemory``."""
         store = self._store
-        if record_size(record) > store.settings.largest_value_bytes:
+        if len(record) > store.settings.largest_value_bytes:
             self._check_size(record)
         groups = store.groups
         if groups.routed and growth > 0:
@@ -87,7 +86,7 @@ class Admission:
 
     def _check_size(self, record: bytes) -> None:
         largest = self._store.settings.largest_value_bytes
-        if record_size(record) > largest and value_bytes(record) > largest:
+        if len(record) > largest and value_bytes(record) > largest:
             self.refused += 1
             raise InvalidRequest(f"value is too large: {value_bytes(record)} bytes, the limit is {largest}")
 

@@ -249,7 +249,7 @@ def _only_reads(queued: Command) -> bool:
 def _rounds(client: Client, commands: Sequence[Queued]) -> Iterator[tuple[Command, list[Plan]]]:
     """Yield several Asks or one other plan at a time."""
     for queued, same in groupby(commands, key=lambda each: each[0]):
-        plans = map(lambda one: plan_of(client, one[0], one[1]), same)  # noqa: C417 - compiled, only this is lazy
+        plans = (plan_of(client, one[0], one[1]) for one in same)
         for is_ask, group in groupby(plans, key=lambda plan: type(plan) is Ask):
             while part := list(islice(group, _ROUND_COUNT if is_ask else 1)):
                 yield queued, part
