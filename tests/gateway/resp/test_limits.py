@@ -5,6 +5,7 @@ import tracemalloc
 import attrs
 import pytest
 
+from dynacache.bench.running import run_isolated
 from dynacache.datatypes import collections
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.errors import OutOfMemory
@@ -211,8 +212,10 @@ def test_a_long_reply_is_encoded_over_several_turns(
         assert whole.removesuffix(b"+PONG\r\n") in local.ask(session, "MULTI", *commands, "EXEC")
 
 
-def test_a_whole_read_sees_one_version_and_takes_less_memory_than_its_collection(local, session):
-    count = 20_000
+def read_while_deleting(count):
+    """Return the reply to HGETALL of a hash that changes meanwhile, and the peak of allocated memory."""
+    local = Local(value_limit_bytes=LIMIT_BYTES)
+    session = local.open()
     local.ask(session, ["HSET", "k", *[name for name in members(count) for _ in range(2)]])
     local.send(session, "HGETALL k")
     tracemalloc.start()
@@ -220,11 +223,15 @@ def test_a_whole_read_sees_one_version_and_takes_less_memory_than_its_collection
         local.turn()
         assert local.ask(local.open(), ["HDEL", "k", *members(10)]) == b":10\r\n"
         assert not session.is_idle
-        output = local.settle(session)
-        peak_bytes = tracemalloc.get_traced_memory()[1]
+        return local.settle(session), tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert sorted(output.split()[2::4]) == sorted(members(count))
+
+
+def test_a_whole_read_sees_one_version_and_takes_less_memory_than_its_collection():
+    # tracemalloc counts the whole process, so earlier tests must not have run in it.
+    output, peak_bytes = run_isolated(read_while_deleting, 20_000)
+    assert sorted(output.split()[2::4]) == sorted(members(20_000))
     assert peak_bytes < 1.5 * LIMIT_BYTES
 
 
