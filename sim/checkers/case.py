@@ -213,6 +213,8 @@ class Case:
         stale |= {node_id for at_s, node_id, _, fields in warmed if at_s - fields["seconds"] < minted_s}
         down = {e.node_id for e in self.evidence.machines if e.kind in EXITS and minted_s < e.at_s < next_s}
         owners, holders = set(self.evidence.owners.get(key, ())), {each.event.node_id for each in changes}
+        # An owner that got the tombstone only after the key had returned elsewhere had missed it too.
+        holders &= {each.node_id for each in self.events_of(key) if minted_s <= each.at_s <= next_s}
         return owners <= stale | down and not (owners - holders).isdisjoint(stale)
 
     def invalidated(self, key: bytes, dot: Dot, version: Version | None = None, *, kept: bool = False) -> bool:
