@@ -5,7 +5,7 @@ needs the whole collection: the deltas in a fallback node's hints are not enough
 turns, from the version that the operation found.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from operator import length_hint
 from random import Random
@@ -44,8 +44,10 @@ class Caller:
     settings: CoordinationConfig
     random: Random
     reader: Reader
+    _unfinished: dict[Listing, None] = field(default_factory=dict)
+    """The listings that are being packed, oldest first."""
     _packed_bytes: int = 0
-    """What the unfinished listings hold."""
+    """What they hold."""
 
     def read(self, connection: ConnectionId, request: Request, partition: int, route: Route) -> None:
         """Answer now, or once enough replicas have. Raises ``DynacacheError``."""
@@ -107,16 +109,24 @@ class Caller:
         if request.seen is not None:
             reply = (*reply, {"v": mark_of(turn, record)})
         if type(result) is Listing:
+            self.in_flight.require_room()
+            self._unfinished[result] = None
             self._pack(connection, reply, result)
         else:
             turn.reply_bytes += _size(result)
             turn.effects.send(connection, reply)
 
     def _pack(self, connection: ConnectionId, reply: Message, listing: Listing) -> None:
+        """Pack a slice. While the unfinished listings hold too much, all but the oldest wait."""
+        is_oldest = next(iter(self._unfinished)) is listing
         self._packed_bytes -= listing.size_bytes
-        if self._packed_bytes > self.settings.turn_reply_limit_bytes:  # admission control has guessed too little
-            self.reader.refuse()
-        if listing.pack():
+        try:
+            is_done = (is_oldest or self._packed_bytes <= self.settings.turn_reply_limit_bytes) and listing.pack()
+        except BaseException:
+            del self._unfinished[listing]
+            raise
+        if is_done:
+            del self._unfinished[listing]
             self.turn.reply_bytes += listing.size_bytes
             self.turn.effects.send(connection, reply)
         else:

@@ -235,7 +235,7 @@ def test_a_whole_read_sees_one_version_and_takes_less_memory_than_its_collection
     assert peak_bytes < 1.5 * LIMIT_BYTES
 
 
-def test_unfinished_reads_hold_no_more_than_the_replies_of_a_turn(local, session):
+def test_long_reads_wait_while_unfinished_ones_hold_too_much(local, session):
     local.ask(session, ["RPUSH", "k", *members(90, 10_000)])
     caller = local.node.gate.caller
     caller.settings = attrs.evolve(caller.settings, turn_reply_limit_bytes=LIMIT_BYTES)
@@ -243,8 +243,13 @@ def test_unfinished_reads_hold_no_more_than_the_replies_of_a_turn(local, session
         readers = [local.open() for _ in range(10)]
         for reader in readers:
             local.send(reader, "LRANGE k 1 -1")
-        assert {local.settle(reader).split()[0] for reader in readers} == {b"*89", b"-TRYAGAIN"}
-        assert caller._packed_bytes == 0
+        held = []
+        while not all(reader.is_idle for reader in readers) and len(held) < 1000:
+            local.turn()
+            held.append(caller._packed_bytes)
+        assert {local.settle(reader).split()[0] for reader in readers} == {b"*89"}
+        assert LIMIT_BYTES < max(held) < LIMIT_BYTES + 2 * 900_000  # the oldest, and one that began below the limit
+        assert (caller._packed_bytes, caller._unfinished) == (0, {})
 
 
 def test_a_native_read_cannot_repeat_a_field_without_bound(local, session):
