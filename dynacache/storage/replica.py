@@ -5,8 +5,10 @@ whatever each has evicted, expired or reaped.
 """
 
 from array import array
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import groupby
+from typing import Final
 
 from pyroaring import BitMap
 
@@ -22,6 +24,9 @@ from dynacache.storage.records import is_tombstone, read_times
 from dynacache.storage.snapshot import Snapshot, unpack_ghosts
 from dynacache.storage.store import Store
 from dynacache.versioning import packed
+
+_GHOST_COST: Final = 8
+"""Work units for keeping a ghost. Examining a key costs 1."""
 
 
 @dataclass(eq=False, slots=True)
@@ -113,11 +118,13 @@ class Replica:
             self._admission.shrink(None)
         return is_kept
 
-    def witness_many(self, partition: int, versions: Iterable[ListedGhost], superseding: bool = False) -> int:
+    def witness_many(
+        self, partition: int, versions: Iterable[ListedGhost], superseding: bool = False, confirmed: bool = True
+    ) -> int:
         """Keep ghosts of versions given as (fingerprint, hash, timestamp, due second or 0, deleted); return how many.
 
         If a key is held, a deleted or ``superseding`` version discards its older versions. Other versions of held keys
-        are ignored.
+        are ignored. Unless they are ``confirmed``, the watermark applies to versions of unknown keys.
         """
         versions = list(versions)
         if not superseding:
@@ -126,26 +133,26 @@ class Replica:
         stored = self.find_fingerprint(partition, set(wanted))
         taken = 0
         for number, version_hash, time, second, deleted in wanted.values():
-            supersedes = deleted or superseding
-            if number not in stored or (supersedes and self._discard_before(partition, stored[number], time)):
+            if number in stored:
+                is_wanted = (deleted or superseding) and self._discard_before(partition, stored[number], time)
+            else:
+                is_wanted = confirmed or not self._absence.doubts_ghost(partition, number, time)
+            if is_wanted:
                 added = version_hash & ~DELETED | (DELETED if deleted else 0)
                 taken += self.witness(partition, (number, time, added, second))
         return taken
 
-    def take_ghosts(self, partition: int, ghosts: bytes, confirmed: bool = True) -> None:
-        """Keep the packed ghosts of a state transfer's source. Raises ValueError if they are malformed.
+    def take_ghosts(self, partition: int, ghosts: bytes, confirmed: bool = True) -> Iterator[int]:
+        """Return a walk that keeps the packed ghosts of a transfer's source, or raises as ``unpack_ghosts``.
 
-        Unless they are ``confirmed``, the watermark applies to ghosts of unknown keys. A ghost discards older versions
-        that came from another source, so that the order of the pages does not matter.
+        The index cannot find a fingerprint, so each step examines the keys at one tree position. A ghost discards older
+        versions that came from another source, so that the order of the pages does not matter.
         """
-        listed = unpack_ghosts(ghosts)
-        stored = set() if confirmed else self.find_fingerprint(partition, {ghost[0] for ghost in listed})
-        versions = [
-            (number, added & ~DELETED, time, second, bool(added & DELETED))
-            for number, time, added, second in listed
-            if confirmed or number in stored or not self._absence.doubts_ghost(partition, number, time)
-        ]
-        self.witness_many(partition, versions, superseding=True)
+        live, tombstones = self._store.live.shards[partition], self._store.tombstones.shards[partition]
+        for _, group in groupby(unpack_ghosts(ghosts), lambda ghost: ghost[0] >> REST_BITS):
+            versions = [(number, added, time, second, bool(added & DELETED)) for number, time, added, second in group]
+            self.witness_many(partition, versions, superseding=True, confirmed=confirmed)
+            yield _GHOST_COST * len(versions) + (live.count + tombstones.count >> PREFIX_BITS)
 
     # Whole partitions, by ``purges``.
 

@@ -8,7 +8,8 @@ from pyroaring import BitMap
 
 from dynacache.storage.buckets import FULL_BYTES
 from dynacache.storage.cleanup import SETTLED_PER_SLICE
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.merkle.contributions import REST_BITS, key_hash
+from dynacache.storage.snapshot import pack_ghosts
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.wire.epoch_names import FLUSH, epoch_name
 from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
@@ -139,6 +140,23 @@ def test_a_purge_spares_the_ghosts_of_what_arrives_later(name):
     assert engine.ghosts.count == 40
     assert {engine.absence.missing(0, key_of(number)) for number in range(40)} == {time}
     assert engine.replica.check_trees(0)
+
+
+@pytest.mark.parametrize("confirmed", [True, False])
+def test_scattered_ghosts_are_taken_in_bounded_steps(confirmed):
+    engine = filled()
+    numbers = sorted(engine.store.fingerprint(key_of(number)) for number in range(COUNT - 1_024, COUNT + 1_024))
+    walk = engine.replica.take_ghosts(0, pack_ghosts([(number, LATER, 8, 0) for number in numbers]), confirmed)
+    while engine.ghosts.count < len(numbers):
+        assert 0 < calls(next, walk) < 400
+    assert engine.store.live.count == COUNT - 1_024
+    assert engine.replica.check_trees(0)
+
+
+def test_a_step_of_taking_ghosts_reports_the_keys_that_it_examines():
+    engine = filled(keys=map(key_of, range(10 * COUNT)))
+    ghosts = pack_ghosts([(prefix << REST_BITS, LATER, 8, 0) for prefix in range(0, 16_384, 8)])
+    assert sum(engine.replica.take_ghosts(0, ghosts)) - sum(engine_of(1).replica.take_ghosts(0, ghosts)) > COUNT
 
 
 def test_a_purged_ghost_still_hides_older_versions():

@@ -323,9 +323,9 @@ def test_ghosts_travel_with_a_partition_and_malformed_ones_change_nothing() -> N
         evict(source, 1, key_of(number))
     ghosts = pack_ghosts(sorted(source.store.ghosts.between(1)))
     with pytest.raises(ValueError, match="ghosts"):
-        target.replica.take_ghosts(1, ghosts[:-1])
+        list(target.replica.take_ghosts(1, ghosts[:-1]))
     assert target.statistics().ghosts == 0
-    target.replica.take_ghosts(1, ghosts)
+    list(target.replica.take_ghosts(1, ghosts))
     assert target.replica.root(1) == source.replica.root(1)
     assert target.statistics().ghosts == 6
     assert sound(target)

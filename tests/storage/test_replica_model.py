@@ -197,7 +197,7 @@ class Replicas(RuleBasedStateMachine):
                 records, ghosts, cursor = snapshot.page(cursor, limit_bytes)
                 for index in range(0, len(records), 2):
                     assert filled.merge_cold(partition, records[index], records[index + 1], self.now_ms) == 0
-                filled.replica.take_ghosts(partition, ghosts)
+                list(filled.replica.take_ghosts(partition, ghosts))
         compare(filled, source, self.now_ms)
 
     @invariant()

@@ -2,14 +2,15 @@
 
 It marks partitions as warming, pulls them page by page from other owners (PULL, PAGE), and completes each by the rules
 in ``warming``. A gained partition is marked before anything else happens under the new table. Pages are only merged, so
-they may be repeated, late or reordered while writes continue. The rate falls as client load rises.
+they may be repeated, late or reordered while writes continue. The rate falls as client load rises. A page's ghosts may
+take several turns, and its pull stays pending until the whole page is merged.
 
 A transfer counts only if it started behind the fence, that is, under the partition's current owners. A restart changes
 no owners, so the node instead waits ``settle_s`` for the writes that its previous process acknowledged to reach the
 others.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import attrs
 from pyroaring import BitMap
@@ -30,6 +31,7 @@ from dynacache.repair.transfer.source import PartialTransfer, PendingPull, Sourc
 from dynacache.repair.transfer.warming import Ending, owner_sets
 from dynacache.repair.transfer.warming_plan import WarmingPlan
 from dynacache.storage.engine import Engine
+from dynacache.storage.walks import advance
 from dynacache.types import NodeId
 from dynacache.versioning import packed
 from dynacache.wire.messages import PULL
@@ -46,6 +48,8 @@ _MIN_PAGE_BYTES = 1_024
 """The smallest page requested, however low the rate."""
 _MIN_SHARE = 0.05
 """The share of the rate that even a busy node uses, so that every transfer finishes."""
+_MERGE_COUNT = 1_000
+"""The work units that one turn spends on a source's ghosts."""
 _WAITING_S = 60.0
 """The interval between warnings that partitions are waiting for an unreachable node."""
 _MALFORMED = (DynacacheError, LookupError, TypeError, ValueError, ArithmeticError, AttributeError)
@@ -201,7 +205,7 @@ class Transfer:
         due_s = self.server.next_due_s()
         if not self.store.warming:
             return due_s
-        if self.plan.is_behind:
+        if self.plan.is_behind or any(each.asked and each.asked.merging for each in self.sources.values()):
             return self.port.now_s
         return min(due_s, self.port.now_s + self._pause_s())
 
@@ -230,6 +234,9 @@ class Transfer:
     # Requests
 
     def _advance(self) -> None:
+        for source in self.sources.values():
+            if source.asked and source.asked.merging and advance(source.asked.merging, _MERGE_COUNT) < _MERGE_COUNT:
+                source.asked = None
         if not self.store.warming:
             return
         self.plan.step()
@@ -341,11 +348,16 @@ class Transfer:
         source.bytes_in += page.size_bytes
         source.served(len(asked.named), page)
         self.plan.heard(*source.heard(page, self.port.now_s))
-        for part in page.parts:
-            if part.partition in asked.counted:
-                self._take_part(source, asked, page, part)
+        source.asked, asked.merging = asked, self._take_parts(source, asked, page)
 
-    def _take_part(self, source: Source, asked: PendingPull, page: Page, part: Part) -> None:
+    def _take_parts(self, source: Source, asked: PendingPull, page: Page) -> Iterator[int]:
+        """Merge a page in steps. A part is abandoned as soon as its partition restarts or stops warming."""
+        for part in page.parts:
+            steps = self._take_part(source, asked, page, part)
+            while part.partition in asked.counted and (work := next(steps, None)) is not None:
+                yield work
+
+    def _take_part(self, source: Source, asked: PendingPull, page: Page, part: Part) -> Iterator[int]:
         partition = part.partition
         if part.outcome is Outcome.LOST:
             self.begun_again += 1
@@ -360,10 +372,10 @@ class Transfer:
             begun = PartialTransfer(0, complete, asked.since_ms)
         if partition in page.stale and partition in self.plan.recent and partition not in self.store.stale:
             part = attrs.evolve(part, records=_since(part.records, self.port.now_ms - self.stale_after_ms << 16))
-        refused = self.merger.refused
         earlier = (self.plan.loaded, *(each.complete for each in self.sources.values()))
         is_first = not any(partition in each for each in earlier)
-        is_handover = source.node_id not in self.port.placement.new(partition)
+        yield from self.store.replica.take_ghosts(partition, part.ghosts, is_first)
+        refused, is_handover = self.merger.refused, source.node_id not in self.port.placement.new(partition)
         merged = self.merger.merge(part, begun, is_first=is_first, is_handover=is_handover)
         if self.merger.refused > refused and partition in page.stale:
             begun = attrs.evolve(begun, lacking=True)

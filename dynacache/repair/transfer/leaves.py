@@ -15,7 +15,7 @@ from dynacache.storage.snapshot import Snapshot
 
 LEVEL_LIMIT = 11
 LEAVES_PER_PULL = 1 << LEVEL_LIMIT
-"""Bounds a pull's size, and the number of keys that the source examines in one turn."""
+"""Bounds a pull's size."""
 
 
 def leaf_digests(store: Engine, partition: int) -> bytes:

@@ -39,10 +39,11 @@ class Merger:
     """Those of them that had no room for a ghost either."""
 
     def merge(self, part: Part, begun: PartialTransfer, *, is_first: bool = True, is_handover: bool = False) -> bool:
-        """Merge a part. Return False if it must come again, because a record that cannot be left out did not fit."""
+        """Merge a part whose ghosts have been taken.
+
+        Return False if it must come again, because a record that cannot be left out did not fit.
+        """
         partition, records, fresh = part.partition, part.records, self.fresh
-        if part.ghosts:
-            self.store.replica.take_ghosts(partition, part.ghosts, is_first)
         for key in records[::2]:
             begun.listed.add(self.store.store.fingerprint(key))
         for number, *_ in unpack_ghosts(part.ghosts):

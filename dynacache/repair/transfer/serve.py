@@ -19,7 +19,7 @@ from dynacache.repair.transfer.leaves import EqualLeaves
 from dynacache.repair.transfer.messages import RECORD_COST_BYTES, Outcome, Part, Pull, Wanted, part_bytes, read_pull
 from dynacache.repair.transfer.rate import TokenBucket
 from dynacache.storage.engine import Engine
-from dynacache.storage.snapshot import Snapshot
+from dynacache.storage.snapshot import PAGE_LOOKS_COUNT, Snapshot
 from dynacache.types import NodeId
 from dynacache.wire.messages import PAGE
 
@@ -101,11 +101,14 @@ class Server:
         if not self.bucket.available(self.port.now_s):
             return [Part(each.partition, Outcome.BUSY) for each in pull.wanted[:1]]
         parts: list[Part] = []
+        looks = 0  # Keys that are left out take time, but no room.
         for wanted in pull.wanted:
+            count = self.store.store.count_of(wanted.partition)
             part = self._part(node_id, wanted, budget)
             parts.append(part)
             budget -= part_bytes(part)
-            if budget <= 0 or part.outcome is not Outcome.LAST:
+            looks += 0 if part.equal else count
+            if budget <= 0 or looks >= PAGE_LOOKS_COUNT or part.outcome is not Outcome.LAST:
                 break
         return parts
 

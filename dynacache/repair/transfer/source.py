@@ -8,7 +8,7 @@ The puller backs off after a slower reply than usual, which suggests that one of
 LEDBAT, RFC 6817).
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import attrs
 from pyroaring import BitMap
@@ -169,7 +169,7 @@ class Source:
 
 @attrs.define(eq=False)
 class PendingPull:
-    """A PULL in flight, and its ``ports.Waiter``. Only the first reply or failure is passed on."""
+    """A PULL in flight or being merged, and its ``ports.Waiter``. Only the first reply or failure is passed on."""
 
     source: Source
     named: frozenset[int]
@@ -180,6 +180,8 @@ class PendingPull:
     asked_s: float
     on_answer: Callable[["PendingPull", Message], None]
     on_failure: Callable[["PendingPull"], None]
+    merging: Iterator[int] | None = None
+    """The walk that merges its page, once that has arrived."""
 
     def answered(self, message: Message) -> None:
         if self._end():
@@ -190,7 +192,7 @@ class PendingPull:
             self.on_failure(self)
 
     def _end(self) -> bool:
-        if self.source.asked is not self:
+        if self.source.asked is not self or self.merging is not None:
             return False
         self.source.asked = None
         return True

@@ -6,10 +6,11 @@ from typing import Any
 import attrs
 import pytest
 
+from dynacache.cluster.placement.partitions import key_hash
 from dynacache.cluster.placement.table import MemberState
 from dynacache.config.transfer import TransferConfig
 from dynacache.errors import InvalidOption
-from dynacache.repair.transfer.messages import RECORD_COST_BYTES
+from dynacache.repair.transfer.messages import GHOST_BYTES, RECORD_COST_BYTES
 from dynacache.repair.transfer.warming import Ending
 from dynacache.versioning import packed
 from dynacache.wire.messages import PAGE
@@ -252,3 +253,57 @@ def test_a_replica_inherits_the_watermark_of_its_source() -> None:
     store = world.members["c"].store
     assert store.watermark(5) == 77
     assert not store.watermark(6)
+
+
+GHOSTS = b"".join(number.to_bytes(GHOST_BYTES) for number in range(20))
+HAUNTED = key_hash(b"key") >> 28
+
+
+def world_taking_ghosts() -> World:
+    """Return a world in which c has taken the first ghost of a last page, and takes one more in each turn."""
+    world = World(table_of(THREE, partition_count=16))
+    for name in "ab":
+        world.members[name].store.put(b"key", record_of())
+        world.members[name].store.ghosts[HAUNTED] = GHOSTS
+    c = world.restart("c")
+    c.store.ghost_cost = 1 << 20
+    while not any(c.store.ghosts):
+        world.run(0.001)
+    return world
+
+
+def test_a_partition_stays_warming_until_its_ghosts_are_taken_and_no_page_is_pulled_again() -> None:
+    world = world_taking_ghosts()
+    c = world.members["c"]
+    while (before := len(c.store.ghosts[HAUNTED])) < 2 * len(GHOSTS):
+        assert HAUNTED in c.store.warming
+        c.core.tick()
+        assert len(c.store.ghosts[HAUNTED]) <= before + GHOST_BYTES
+        if len(c.store.ghosts[HAUNTED]) % len(GHOSTS):
+            assert c.core.next_due_s() == world.now_s
+        else:
+            world.run(0.003)
+    world.run_until_complete("c", 1.0)
+    assert c.store.ghosts[HAUNTED] == 2 * GHOSTS, "once from each source"
+    assert c.store.get(b"key")
+
+
+def test_a_page_that_is_being_merged_does_not_count_after_its_partition_restarts() -> None:
+    world = world_taking_ghosts()
+    c = world.members["c"]
+    taken = c.store.ghosts[HAUNTED]
+    c.core.plan.forget(HAUNTED)
+    world.run_until_complete("c", 5.0)
+    assert c.store.ghosts[HAUNTED] == taken + 2 * GHOSTS
+
+
+def test_a_page_that_has_arrived_is_merged_although_its_source_dies() -> None:
+    world = world_taking_ghosts()
+    c = world.members["c"]
+    (name,) = [name for name, source in c.core.sources.items() if source.asked and HAUNTED in source.asked.counted]
+    c.core.sources[name].asked.failed()
+    world.kill(name)
+    world.run(3.0)
+    assert HAUNTED in c.core.sources[name].complete or HAUNTED not in c.store.warming
+    assert c.store.ghosts[HAUNTED] == 2 * GHOSTS
+    assert not c.core.failures

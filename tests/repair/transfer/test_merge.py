@@ -21,11 +21,12 @@ def part_of(*keys: bytes, ghosts: bytes = b"") -> Part:
     return Part(3, Outcome.LAST, 0, [each for key in keys for each in (key, record_of())], ghosts)
 
 
-def test_records_and_ghosts_reach_the_store() -> None:
+def test_records_reach_the_store_and_are_listed_with_the_ghosts() -> None:
     merger, store, _ = merger_of()
-    assert merger.merge(part_of(b"one", b"two", ghosts=GHOSTS), PartialTransfer(0, True, 0))
+    begun = PartialTransfer(0, True, 0)
+    assert merger.merge(part_of(b"one", b"two", ghosts=GHOSTS), begun)
     assert list(store.records[3]) == [b"one", b"two"]
-    assert store.ghosts[3] == GHOSTS
+    assert all(number in begun.listed for number in (0, store.fingerprint(b"one"), store.fingerprint(b"two")))
 
 
 def test_a_superseded_record_is_not_merged() -> None:

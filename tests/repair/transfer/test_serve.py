@@ -9,6 +9,7 @@ from dynacache.cluster.placement.partitions import key_hash
 from dynacache.cluster.placement.table import MemberState
 from dynacache.config.transfer import TransferConfig
 from dynacache.repair.transfer.messages import Outcome
+from dynacache.storage.snapshot import PAGE_LOOKS_COUNT
 from dynacache.wire.messages import PULL
 from tests.repair.transfer.world import Member, World, record_of, table_of
 
@@ -51,6 +52,14 @@ def test_a_page_continues_with_the_next_partition_while_there_is_room() -> None:
     assert [part[:2] for part in parts] == [[partition, LAST] for partition in range(16)]
     parts = pull(a, *([partition, 0, 0] for partition in range(16)), limit=200)[5]
     assert 1 <= len(parts) < 16
+
+
+def test_a_page_ends_once_it_has_examined_enough_keys_however_few_bytes_it_has(monkeypatch) -> None:
+    _, a = world_of(count=32, size=10)
+    monkeypatch.setattr(a.store, "count_of", lambda partition: PAGE_LOOKS_COUNT // 2)
+    assert len(pull(a, *([partition, 0, 0] for partition in range(16)), limit=65_536)[5]) == 2
+    equal = [[partition, 0, a.store.root(partition)] for partition in range(16) if a.store.records[partition]]
+    assert len(pull(a, *equal)[5]) == len(equal) > 2
 
 
 def test_equal_roots_finish_a_partition_without_its_content() -> None:

@@ -4,6 +4,7 @@ A test can cut links, kill or restart nodes, and change the member table at one 
 arrive after ``delay_s``. A request is answered, fails or times out exactly once. Time moves only in ``run``.
 """
 
+from collections.abc import Iterator
 from heapq import heappop, heappush
 from random import Random
 from typing import Any
@@ -20,6 +21,7 @@ from dynacache.config.transfer import TransferConfig
 from dynacache.errors import OutOfMemory
 from dynacache.repair.ports import Waiter
 from dynacache.repair.transfer.core import Transfer
+from dynacache.repair.transfer.messages import GHOST_BYTES
 from dynacache.repair.transfer.warming import Ending
 from dynacache.storage.engine import REFUSED
 from dynacache.versioning import packed
@@ -63,6 +65,7 @@ class FakeStore:
         self.absence = self.replica = self.store = self.purges = self
         self.running = {}
         self.snapshots = self.deferred_slices = 0
+        self.ghost_cost = 1
         self.is_full = False
         self.refused: set[bytes] = set()
 
@@ -126,8 +129,10 @@ class FakeStore:
             key: each for key, each in held if is_listed(self.fingerprint(key)) or packed.time_of(each) >= watermark
         }
 
-    def take_ghosts(self, partition: int, ghosts: bytes, confirmed: bool) -> None:
-        self.ghosts[partition] += ghosts
+    def take_ghosts(self, partition: int, ghosts: bytes, confirmed: bool) -> Iterator[int]:
+        for at in range(0, len(ghosts), GHOST_BYTES):
+            self.ghosts[partition] += ghosts[at : at + GHOST_BYTES]
+            yield self.ghost_cost
 
     def discard_older(self, partition: int, before_ms: int) -> None:
         kept = self.records[partition]
