@@ -11,6 +11,7 @@ from typing import Final
 
 from dynacache.storage.changes import Cause
 from dynacache.storage.eviction.ghost_shard import Ghost
+from dynacache.storage.fingerprints import Fingerprints
 from dynacache.storage.store import Store
 from dynacache.storage.walks import advance
 
@@ -35,7 +36,7 @@ class Purge:
     for_suspects: bool = False
     """Set if it evicts what a missed epoch may have invalidated."""
 
-    spared: set[int] = field(default_factory=set)
+    spared: Fingerprints = field(default_factory=Fingerprints)
     """The fingerprints of what has arrived since the start."""
 
 
@@ -73,7 +74,7 @@ class Purges:
         """Apply a partition's purges to some ghosts; return how many they removed."""
         before = self._store.ghosts.count
         for purge in self.running.get(shard, ()):
-            numbers = [ghost[0] for ghost in ghosts if ghost[0] not in purge.spared and purge.condemns_ghost(ghost)]
+            numbers = [ghost[0] for ghost in ghosts if purge.condemns_ghost(ghost) and ghost[0] not in purge.spared]
             self._store.drop_ghosts(shard, numbers, covered=not purge.is_clear)
         return before - self._store.ghosts.count
 

@@ -39,22 +39,6 @@ def unpack_ghosts(content: object) -> list[Ghost]:
     return list(_GHOST.iter_unpack(content))
 
 
-class Fingerprints:
-    """A set of fingerprints at eight bytes each, which never pauses to resize."""
-
-    __slots__ = ("_parts",)
-
-    def __init__(self) -> None:
-        self._parts: dict[int, bytearray] = {}
-
-    def add(self, number: int) -> None:
-        """Add a fingerprint."""
-        self._parts.setdefault(number >> REST_BITS, bytearray()).extend(number.to_bytes(8))
-
-    def __contains__(self, number: int) -> bool:
-        return number.to_bytes(8) in self._parts.get(number >> REST_BITS, b"")
-
-
 @dataclass(eq=False, slots=True)
 class Snapshot:
     """One partition. The first page's cursor is 0."""

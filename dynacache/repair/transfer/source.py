@@ -17,7 +17,7 @@ from dynacache.events import Message
 from dynacache.repair.transfer.messages import PARTITIONS_PER_PULL, RECORD_COST_BYTES, Page
 from dynacache.repair.transfer.rate import TokenBucket
 from dynacache.repair.transfer.warming import ReplicaState
-from dynacache.storage.snapshot import Fingerprints
+from dynacache.storage.fingerprints import Fingerprints
 from dynacache.types import NodeId
 
 _LEAST_WINDOW = 8

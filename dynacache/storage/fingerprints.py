@@ -1,0 +1,36 @@
+"""A set of fingerprints at eight bytes each, in sorted blocks that split one at a time."""
+
+from array import array
+from bisect import bisect_left, bisect_right
+from dataclasses import dataclass, field
+from typing import Final
+
+_HALF_COUNT: Final = 1_024
+
+
+@dataclass(eq=False, slots=True)
+class Fingerprints:
+    """A set that only grows."""
+
+    _blocks: "list[array[int]]" = field(default_factory=lambda: [array("Q")])
+    _bounds: list[int] = field(default_factory=list)
+    """The least number of each block but the first."""
+
+    def add(self, number: int) -> None:
+        """Add a fingerprint."""
+        place = bisect_right(self._bounds, number)
+        block = self._blocks[place]
+        at = bisect_left(block, number)
+        if at == len(block) or block[at] != number:
+            block.insert(at, number)
+        if len(block) >= 2 * _HALF_COUNT:
+            self._blocks[place : place + 1] = block[:_HALF_COUNT], block[_HALF_COUNT:]
+            self._bounds.insert(place, block[_HALF_COUNT])
+
+    def __contains__(self, number: int) -> bool:
+        block = self._blocks[bisect_right(self._bounds, number)]
+        at = bisect_left(block, number)
+        return at < len(block) and block[at] == number
+
+    def __bool__(self) -> bool:
+        return bool(self._blocks[0])
