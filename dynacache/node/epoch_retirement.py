@@ -26,7 +26,7 @@ from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.turn import Turn
 from dynacache.errors import Overloaded
-from dynacache.repair.hints.store import HintStore
+from dynacache.repair.hints.store import Hint, HintStore
 from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 from dynacache.wire.epoch_names import ALL_TAGS, FLUSH, PATTERN, TAG, epoch_name, parse_epoch_name
@@ -39,6 +39,9 @@ _ROUND_S: Final = 1.0
 """The least duration of a round, which lets the peers report their progress first."""
 _SLICE_COUNT: Final = 2_000
 """Epochs dropped or hints checked per tick."""
+
+_DISTRUSTED_COUNT: Final = 500
+"""Hints per tick that are checked against missed epochs."""
 
 _PREFIX, _KEPT = -1, 0
 
@@ -96,8 +99,8 @@ class Retirement:
 
     @property
     def is_busy(self) -> bool:
-        """Whether a round is under way."""
-        return self._round is not None
+        """Whether a round, or a check of the hints, is under way."""
+        return self._round is not None or self.hints.unchecked is not None
 
     def add(self, name: bytes, value: bytes, generation: int) -> None:
         """Track a new or renewed epoch, which the sweep of ``generation`` applies."""
@@ -125,6 +128,7 @@ class Retirement:
     def tick(self, drop: Callable[[bytes], None], finished: Callable[[], None]) -> None:
         """Do the next step of retiring. ``drop`` removes an epoch, and ``finished`` follows the last of a round."""
         self._settle()
+        self.hints.check(_DISTRUSTED_COUNT)
         current = self._round = self._round or self._begin_round()
         if current is None:
             return
@@ -147,17 +151,18 @@ class Retirement:
         if self.engine.invalidation.distrust():
             self.missed += 1
             self.turn.note("invalidations.missed", "warning", watermarks=len(self.log.watermarks))
-        is_suspect = self.engine.invalidation.is_suspect
-        self._drop_hints(is_suspect)
-        self.abort_requests(is_suspect)  # reads start again, so nothing suspect may be left for them to find
-        self._drop_hints(is_suspect)  # aborted writes leave hints
+        self.hints.distrust(self._is_lost)  # reads start again, so nothing suspect may be left for them to find
+        self.abort_requests(self.engine.invalidation.is_suspect)
+        self.hints.distrust(self._is_lost)  # aborted writes leave hints
+        self.hints.check(_DISTRUSTED_COUNT)
 
-    def _drop_hints(self, is_suspect: Callable[[bytes, bytes], bool]) -> None:
-        for target, key, hint in [each for each in self.hints.items() if is_suspect(each[1], each[2].record)]:
-            self.hints.remove(target, key)
-            if hint.counted:
-                self.turn.counters.hints_lost += 1
-                self.turn.note("hint.lost", "warning", target=target, partition=hint.partition)
+    def _is_lost(self, target: NodeId, key: bytes, hint: Hint) -> bool:
+        """Return whether a hint is suspect, and if so report its loss."""
+        is_suspect = self.engine.invalidation.is_suspect(key, hint.record)
+        if is_suspect and hint.counted:
+            self.turn.counters.hints_lost += 1
+            self.turn.note("hint.lost", "warning", target=target, partition=hint.partition)
+        return is_suspect
 
     def expire(self, retention_ms: int) -> None:
         """Forget watermarks and authors that are older than any epoch."""
@@ -193,8 +198,7 @@ class Retirement:
         if not chosen:
             return None
         self.poll_peers()
-        hints = ((target, key) for target in self.hints.targets() for key in self.hints.keys(target))
-        return _Round(sorted(chosen, key=lambda epoch: -epoch[1]), hints, self._next_round_s)
+        return _Round(sorted(chosen, key=lambda epoch: -epoch[1]), self.hints.walk(), self._next_round_s)
 
     def _oldest(self, group: _Group) -> list[tuple[bytes, int]]:
         """Return the epochs to retire so that a group is left with three quarters of its limit."""

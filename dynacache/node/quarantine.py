@@ -26,6 +26,7 @@ from dynacache.node.clock_watch import ClockWatch, Trust
 from dynacache.repair.hints.store import HintStore
 from dynacache.storage.engine import Engine
 from dynacache.storage.records import deleted_ms, is_tombstone
+from dynacache.storage.walks import advance
 from dynacache.types import Instant, NodeId
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
@@ -71,8 +72,8 @@ class Quarantine:
     times: int = 0
     """How often the node has quarantined itself."""
     _ran_ahead: bool = False
-    _cleansed: Iterator[tuple[int, list[tuple[bytes, bytes]]]] | None = None
-    """The records that are still to be examined, with their partitions. None outside a clean-up."""
+    _cleansed: Iterator[int] | None = None
+    """The walk through the records and hints. None outside a clean-up."""
     _logged: set[NodeId] = field(default_factory=set)
 
     def look(self, now: Instant) -> bool:
@@ -94,8 +95,9 @@ class Quarantine:
             self.turn.effects.send(self.links.link(node_id).connection, (CLOCK, sequence))
         if questions or self.watch.trust is not Trust.SAFE:
             self._assess(now)
-        if self._cleansed is not None and self.watch.trust is Trust.SAFE:
-            self._cleanse(now)
+        walk = self._cleansed if self.watch.trust is Trust.SAFE else None
+        if walk is not None and advance(walk, _CLEANSED_PER_TICK) < _CLEANSED_PER_TICK:
+            self._return(now)
 
     def next_due_s(self) -> float:
         """Return when ``tick`` is due."""
@@ -146,8 +148,7 @@ class Quarantine:
         else:
             self._log_skewed(now, linked)
         if trust is Trust.SAFE and self._ran_ahead and self._cleansed is None:
-            store = self.engine.store
-            self._cleansed = ((shard, items) for shard in range(store.shard_count) for items in store.batches(shard))
+            self._cleansed = self._cleanse()
             self.give_up_writes()
         self._set(trust is Trust.SAFE and self._cleansed is None)
 
@@ -164,28 +165,31 @@ class Quarantine:
         self.turn.clock_safe = safe
         self.turn.note("clock.safe" if safe else "clock.doubted", "info")
 
-    def _cleanse(self, now: Instant) -> None:
-        """Remove one slice of the records dated in the future, and serve again after the last."""
-        limit_ms = now.wall_ms + self.turn.clock.max_skew_ms
-        looked = 0
-        for partition, items in self._cleansed or ():
-            for key, record in items:
-                if is_dated_after(record, limit_ms):
-                    self.engine.store.remove(partition, key)
-                    looked += _REMOVAL_COST
-            looked += len(items)
-            if looked >= _CLEANSED_PER_TICK:
-                return
-        self._return(now, limit_ms)
+    def _cleanse(self) -> Iterator[int]:
+        """Return a walk that removes the records and hints dated in the future."""
+        turn, store = self.turn, self.engine.store
+        for partition in range(store.shard_count):
+            for items in store.batches(partition):
+                future = [key for key, record in items if is_dated_after(record, self._limit_ms)]
+                for key in future:
+                    store.remove(partition, key)
+                yield len(items) + _REMOVAL_COST * len(future)
+        for target, key in self.hints.walk():
+            hint = self.hints.get(target, key)
+            if hint is not None and hint.record and is_dated_after(hint.record, self._limit_ms):
+                self.hints.remove(target, key)
+                if hint.counted:
+                    turn.counters.hints_lost += 1
+                    turn.note("hint.lost", "warning", target=target, partition=hint.partition)
+            yield _REMOVAL_COST
 
-    def _return(self, now: Instant, limit_ms: int) -> None:
-        turn = self.turn
-        suspect = [each for each in self.hints.items() if is_dated_after(each[2].record, limit_ms)]
-        for target, key, hint in suspect:
-            self.hints.remove(target, key)
-            if hint.counted:
-                turn.counters.hints_lost += 1
-                turn.note("hint.lost", "warning", target=target, partition=hint.partition)
+    @property
+    def _limit_ms(self) -> int:
+        return self.turn.wall_ms + self.turn.clock.max_skew_ms
+
+    def _return(self, now: Instant) -> None:
+        """Serve again."""
+        turn, limit_ms = self.turn, self._limit_ms
         self.forget_after((limit_ms + turn.clock.max_skew_ms) << 16)  # an epoch may lie in the future by the skew
         turn.clock.set_back(now.wall_ms)
         self.issuer.set_back((limit_ms + 1) << 16)

@@ -126,7 +126,7 @@ class StateChanges:
         """Return the rows of a frame, and start anew. State that may safely lag behind is compared only here."""
         node, rows, self._rows = self.node, self._rows, {}
         log, watermarks = node.epoch_log, node.engine.ghosts.watermarks.highest
-        is_distrusting = node.engine.invalidation.distrusted
+        is_distrusting = node.engine.invalidation.distrusted or node.hints.unchecked is not None
         lazy = {b"epochs": [log.rows(), dict(log.watermarks), is_distrusting], b"known": node.namespaces.is_known}
         purges = node.engine.purges.running.items()
         lazy[b"purges"] = [[shard, each.before_ms] for shard, some in purges for each in some if not each.for_suspects]
@@ -154,10 +154,9 @@ class StateChanges:
                 if (value := table.entries.get(key)) is not None:
                     self._add(_TABLE_PREFIX + table.name, key, value, len(key) + len(value))
                 yield
-        for target in node.hints.targets():
-            for key in node.hints.keys(target):
-                self._hint_changed(target, key, node.hints.get(target, key))
-                yield
+        for target, key in node.hints.walk():
+            self._hint_changed(target, key, node.hints.get(target, key))
+            yield
 
     def _log_cluster(self) -> None:
         node, outcome = self.node, self.node.members.bootstrap.outcome

@@ -225,6 +225,23 @@ def test_a_clock_that_had_run_ahead_leaves_no_traces() -> None:
     assert cluster.ask("n3", [SET, b"stays", RAW, b"now", Level.ALL])[0] == DONE, "others take what it writes"
 
 
+def test_hints_dated_in_the_future_are_removed_in_slices_before_the_node_serves() -> None:
+    cluster = _ran_ahead()
+    node, issuer = cluster.nodes["n3"], ActorIssuer(9)
+    for number in range(2_000):
+        time_ms = cluster.instant("n1").wall_ms + HOUR_MS * (number > 0)
+        record = packed.write(None, issuer, time_ms << 16, 0, RAW, b"value", time_ms)[1]
+        assert node.hints.add("absent", 0, b"%d" % number, record, node.turn.now_ms, counted=True)
+    cluster.wall_offset_ms["n3"] = 0
+    counts = [2_000]
+    while not node.turn.clock_safe:
+        cluster.run(0.001)
+        counts.append(node.hints.counts().get("absent", 0))
+    assert len(set(counts)) > 3
+    lost = [note for _, note in cluster.notes if note.event == "hint.lost" and note.fields["target"] == "absent"]
+    assert len(lost) == 1_999
+
+
 def test_a_node_that_had_run_ahead_comes_back_warming() -> None:
     cluster = _ran_ahead()
     cluster.wall_offset_ms["n3"] = 0

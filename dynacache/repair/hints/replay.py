@@ -10,7 +10,6 @@ hint counted toward a write quorum and never reached enough owners. It is logged
 partition first.
 """
 
-from collections import deque
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
@@ -27,6 +26,7 @@ from dynacache.coordinator.watermarks import BELOW_WATERMARK
 from dynacache.errors import DynacacheError, NeedsWhole
 from dynacache.events import ConnectionId, Message
 from dynacache.repair.hints.offer import Offer, OfferedHint
+from dynacache.repair.hints.offer_queue import OfferQueue
 from dynacache.repair.hints.store import Hint, HintStore
 from dynacache.types import NodeId
 from dynacache.versioning import packed
@@ -91,8 +91,7 @@ class HintReplay:
     _not_before_s: dict[NodeId, float] = field(default_factory=dict)
     _to_check: Iterator[tuple[NodeId, bytes]] = field(default_factory=lambda: iter(()))
     """Hints to check after a change of owners."""
-    _queue: deque[tuple[float, NodeId, bytes]] = field(default_factory=deque)
-    """Hints to offer, each with the earliest time to do so."""
+    _queue: OfferQueue = field(default_factory=OfferQueue)
     _offers: int = 0
     _is_stopping: bool = False
     _check_again_s: float = float("inf")
@@ -121,7 +120,7 @@ class HintReplay:
         self._check_again_s = self.turn.now_s + self.in_flight.settings.longest_timeout_ms / 1000
 
     def _check_all(self) -> None:
-        self._to_check = ((target, key) for target in self.hints.targets() for key in self.hints.keys(target))
+        self._to_check = self.hints.walk()
 
     def hand_over(self) -> bool:
         """Like ``offer_all``, for a stopping node: a hint whose offer fails is dropped, unless it is durable."""
@@ -281,18 +280,18 @@ class HintReplay:
         """Queue a hint to be offered to all owners."""
         if not hint.queued:
             self.hints.set_queued(target, key, hint, True)
-            self._queue.append((self.turn.now_s + pause_s, target, key))
+            self._queue.append(self.turn.now_s + pause_s, target, key)
 
     def _offer_due(self) -> None:
         """Offer hints that are due, those of one route together."""
         by_route: dict[Route, list[OfferedHint]] = {}
-        for _ in range(min(_OFFERS_PER_TICK, len(self._queue))):
+        for _ in range(min(_OFFERS_PER_TICK, self._queue.count)):
             due_s, target, key = self._queue.popleft()
             hint = self.hints.get(target, key)
             if hint is None or not hint.queued:
                 continue
             if due_s > self.turn.now_s and not self._is_stopping:
-                self._queue.append((due_s, target, key))
+                self._queue.append(due_s, target, key)
                 continue
             route = self.cluster.routes.route(hint.partition)
             if self.turn.now_ms >= hint.stored_ms + self.settings.lifetime_ms:

@@ -35,7 +35,7 @@ HINT_OVERHEAD_BYTES: Final = 96
 SCAN_LIMIT: Final = 2_000
 """Hints per target that one call of ``ending`` examines."""
 
-_MARK: Final = struct.Struct("<8sIq???")
+_MARK: Final = struct.Struct("<8sIq???I")
 """The fields of a ``Hint`` before its record."""
 
 _SEGMENT_BYTES: Final = 1 << 17
@@ -55,6 +55,8 @@ class Hint:
     """It waits to be offered to all owners."""
     by_key: bool
     """It has no copy: ``record`` is the store's, or empty if the store has none."""
+    checked: int
+    """The number of the last ``HintStore.distrust`` that it has passed, or that came before it."""
     record: bytes = b""
 
     def size_bytes(self, key: bytes) -> int:
@@ -82,6 +84,10 @@ class HintStore:
     _marks_log: Log = field(default_factory=lambda: Log(_SEGMENT_BYTES))
     _copies: Queue = field(default_factory=_new_queue)
     _serial: int = 0
+    _distrusts: int = 0
+    _condemns: Callable[[NodeId, bytes, Hint], bool] = lambda target, key, hint: False
+    unchecked: Iterator[tuple[NodeId, bytes]] | None = None
+    """The rest of the walk that follows ``distrust``."""
     total_bytes: int = 0
     on_change: Callable[[NodeId, bytes, Hint | None], None] | None = None
     """Called with the target, the key and the hint, or None, after each change."""
@@ -115,7 +121,8 @@ class HintStore:
             return False
         if known is None:
             self._serial += 1
-            hint = Hint(self._serial.to_bytes(8), partition, now_ms - age_ms, counted, False, by_key, merged)
+            serial = self._serial.to_bytes(8)
+            hint = Hint(serial, partition, now_ms - age_ms, counted, False, by_key, self._distrusts, merged)
         else:
             hint = replace(known, counted=known.counted or counted, by_key=by_key, record=merged)
         grown = hint.size_bytes(key) - (0 if known is None else known.size_bytes(key))
@@ -249,12 +256,30 @@ class HintStore:
     def get(self, target: NodeId, key: bytes) -> Hint | None:
         """Return one hint, None if there is none."""
         marks = self._by_target.get(target)
-        mark = None if marks is None else marks.table.get(0, key)
-        return None if mark is None else self._with_record(key, Hint(*_MARK.unpack(mark)))
+        if marks is None or (mark := marks.table.get(0, key)) is None:
+            return None
+        hint = self._with_record(key, Hint(*_MARK.unpack(mark)))
+        if hint.checked != self._distrusts:
+            if hint.record and self._condemns(target, key, hint):
+                self.remove(target, key)
+                return None
+            hint.checked = self._distrusts
+            marks.table.replace(0, key, _mark(hint))
+        return hint
+
+    def distrust(self, condemns: Callable[[NodeId, bytes, Hint], bool]) -> None:
+        """Remove the present hints that a function condemns: each when it is next used, or else in ``check``."""
+        self._distrusts += 1
+        self._condemns, self.unchecked = condemns, self.walk()
+
+    def check(self, count: int) -> None:
+        """Apply ``distrust`` to the next hints."""
+        if len([self.get(*each) for each in islice(self.unchecked or (), count)]) < count:
+            self.unchecked = None
 
     def of_key(self, key: bytes) -> list[tuple[NodeId, Hint]]:
         """Return the hints of a key by target."""
-        return [(target, hint) for target in self._by_target if (hint := self.get(target, key))]
+        return [(target, hint) for target in list(self._by_target) if (hint := self.get(target, key))]
 
     def left(self, key: bytes, record: bytes, now_ms: int) -> bytes | None:
         """Return a record without its invalidated versions, or None.
@@ -288,6 +313,10 @@ class HintStore:
         if target in self._by_target:
             yield from self._by_target[target].table.walk(0)
 
+    def walk(self) -> Iterator[tuple[NodeId, bytes]]:
+        """As ``keys``, for all targets."""
+        return ((target, key) for target in self.targets() for key in self.keys(target))
+
     def marks(self, target: NodeId) -> Iterator[tuple[bytes, Hint]]:
         """Yield the keys and hints of a target, oldest first and without their records."""
         for entry in self._by_target.get(target, ()):
@@ -314,7 +343,7 @@ class HintStore:
         return {target: marks.count for target, marks in self._by_target.items()}
 
     def items(self) -> Iterator[tuple[NodeId, bytes, Hint]]:
-        """Yield every hint that has a record."""
+        """Yield every hint that has a record. For checkers."""
         for target in self._by_target:
             for key, hint in self.marks(target):
                 if self._with_record(key, hint).record:
@@ -381,7 +410,7 @@ class HintStore:
 
 
 def _mark(hint: Hint) -> bytes:
-    return _MARK.pack(hint.serial, hint.partition, hint.stored_ms, hint.counted, hint.queued, hint.by_key)
+    return _MARK.pack(hint.serial, hint.partition, hint.stored_ms, hint.counted, hint.queued, hint.by_key, hint.checked)
 
 
 def _would_resurrect(hinted: bytes, record: bytes, held: bytes) -> bool:

@@ -30,7 +30,7 @@ def _offer(cluster: FakeCluster, name: str, count: int = 3, level: int = Level.A
         record = packed.strip_local(cluster.record("n1", key) or b"")
         for each in cluster.nodes.values():
             each.engine.store.remove(cluster.partition(key), key)
-        hint = Hint(b"", cluster.partition(key), node.turn.now_ms, True, False, False, record)
+        hint = Hint(b"", cluster.partition(key), node.turn.now_ms, True, False, False, 0, record)
         hints.append(OfferedHint("n9", key, hint, record))
     cluster._turn(name, [], [])
     Offer(

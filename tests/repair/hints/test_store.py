@@ -334,3 +334,24 @@ def _never_outlived(record: bytes) -> bytes:
     collection = opened(record)
     dots = {dot: replace(version, flags=0) for dot, version in collection.state.dots.items()}
     return sealed(replace(collection, state=replace(collection.state, dots=dots)), 0)
+
+
+def test_distrusted_hints_go_at_once_for_readers_and_in_slices_from_memory() -> None:
+    store, asked = HintStore(HintConfig()), []
+    keys = [b"%d" % number for number in range(100)]
+    for key in keys:
+        assert store.add("a", 5, key, _record(b"old"), 10, counted=True)
+    assert store.add("b", 5, b"1", _record(b"old"), 10, counted=True)
+    store.distrust(lambda target, key, hint: asked.append((target, key)) or int(key) % 2 == 1)
+    assert not asked
+    assert [bool(store.find(key, 10)) for key in keys[:4]] == [True, False, True, False]
+    assert store.add("a", 5, b"5", newer := _record(b"new", 2), 10, counted=True)
+    assert store.add("a", 5, b"101", newer, 10, counted=True)
+    while store.unchecked is not None:
+        before = len(asked)
+        store.check(10)
+        assert len(asked) <= before + 10
+    assert len(asked) == len(set(asked)) == 101
+    assert {key for _, key, _ in store.items()} == {*keys[::2], b"5", b"101"}
+    assert store.find(b"5", 10) == newer, "it merged with nothing"
+    assert store.total_bytes == store.recount_bytes()
