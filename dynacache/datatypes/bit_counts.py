@@ -11,8 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from dynacache.datatypes.bit_chunks import CHUNK_BITS, count_bits, unpack_bits
-from dynacache.versioning.cells import Cells, cell_payload, listed
+from dynacache.datatypes.bit_chunks import CHUNK_BITS, count_bits
+from dynacache.datatypes.bit_layers import bits_of, is_plain
+from dynacache.versioning.cells import Cells, cell_payload
 
 BLOCK_CHUNKS: Final = 1_024
 """The initial number of chunks in a block. It is split at twice as many."""
@@ -45,8 +46,8 @@ class BitCounts:
 
     @classmethod
     def of(cls, counts: Mapping[int, int]) -> "BitCounts":
-        """Build the index from nonzero counts."""
-        numbers = sorted(counts)
+        """Build the index from counts."""
+        numbers = sorted(filter(counts.__getitem__, counts))
         parts = [numbers[start : start + BLOCK_CHUNKS] for start in range(0, len(numbers), BLOCK_CHUNKS)]
         return cls([_Block.of(part, map(counts.__getitem__, part)) for part in parts], [part[0] for part in parts])
 
@@ -133,8 +134,6 @@ BY_NUMBER: Final = ByNumber()
 
 
 def _count(cells: Cells) -> int:
-    """Return the number of bits in the union of a chunk's cells."""
-    if type(cells) is bytes:
-        return count_bits(cell_payload(cells))
-    first, *others = [unpack_bits(cell_payload(cell)) for cell in listed(cells)]
-    return len(first.union(*others))
+    if type(cells) is bytes and is_plain(payload := cell_payload(cells)):
+        return count_bits(payload)
+    return len(bits_of(cells))

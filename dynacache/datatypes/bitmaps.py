@@ -1,24 +1,21 @@
 """The sparse bitmap.
 
-A member is a non-empty chunk of 4,096 bits (``bit_chunks``), named by its number as 8 big-endian bytes. Concurrent
-cells of a chunk are read as their union, so a newly set bit is never lost. Setting a bit to its current value writes
-nothing.
+A member is a chunk of 4,096 bits (``bit_chunks``), named by its number as 8 big-endian bytes. Its cells are layers
+(``bit_layers``), so concurrent changes to different bits all count. Setting a bit to its current value writes nothing.
 
-A concurrent change to any bit of the same chunk can undo a clear, because that writer's cell still has the bit. A
-timestamp per bit would prevent this, but would be larger than most bitmaps.
+An emptied chunk stays while it has a mask. A bitmap with only such chunks counts as missing (``emptiness``).
 """
 
 from collections.abc import Sequence
-from functools import reduce
 from itertools import islice
-from operator import or_
 from typing import Any, Final
 
 from pyroaring import BitMap
 
 from dynacache.datatypes.bit_chunks import CHUNK_BITS, OFFSET_LIMIT, inverted, pack_bits, unpack_bits
 from dynacache.datatypes.bit_counts import BY_NUMBER
-from dynacache.datatypes.members import Call, MemberCell, Members, Outcome, cells_of, extended, removed
+from dynacache.datatypes.bit_layers import applied, bits_of, is_plain, is_settled, rewritten
+from dynacache.datatypes.members import Call, Change, Members, Outcome, removed
 from dynacache.versioning.cells import Cells, cell_payload
 
 POSITIONS_LIMIT: Final = 1 << 20
@@ -30,15 +27,16 @@ def set_bit(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     offset, bit = arguments
     number, position = divmod(offset, CHUNK_BITS)
     name = _name(number)
-    bits = _bits(members, name)
+    cells = members.cells(name)
+    bits = applied([cell.payload for cell in cells])
     if (position in bits) == bit:
         return Outcome(bit)
     if bit:
         bits.add(position)
     else:
         bits.remove(position)
-    changes = [extended(members, name, pack_bits(bits))] if bits else removed(members, [name])
-    return Outcome(not bit, changes)
+    changes = rewritten(name, cells, bits, call)
+    return Outcome(not bit, changes if bits else changes + _swept(members, name, call))
 
 
 def get(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
@@ -81,7 +79,8 @@ def get_positions(members: Members, arguments: Sequence[Any], call: Call) -> Out
 def list_chunks(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return the chunk list, for combining with other bitmaps."""
     packed, _ = members.part(None, len(members))
-    return Outcome([part for name in sorted(packed) for part in (int.from_bytes(name, "big"), _payload(packed[name]))])
+    chunks = [(int.from_bytes(name, "big"), chunk_of(packed[name])) for name in sorted(packed)]
+    return Outcome([part for chunk in chunks if chunk[1] for part in chunk])
 
 
 def merge_in(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
@@ -96,23 +95,31 @@ def merge_in(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
         if len(union) > len(held):
             total += len(union) - len(held)
             merged[name] = union
-    return Outcome(total, [extended(members, name, pack_bits(bits)) for name, bits in merged.items()])
+    changes = [rewritten(name, members.cells(name), bits, call) for name, bits in merged.items()]
+    return Outcome(total, [change for some in changes for change in some])
+
+
+def chunk_of(cells: Cells) -> bytes:
+    """Return the plain payload of a chunk, which is empty if no bit is set."""
+    if type(cells) is bytes and is_plain(payload := cell_payload(cells)):
+        return payload
+    return pack_bits(bits) if (bits := bits_of(cells)) else b""
+
+
+def _swept(members: Members, emptied: bytes, call: Call) -> list[Change]:
+    """Remove one other chunk, drawn at random, if only old masks are left of it. This keeps their number small."""
+    name = members.sample(call.random)
+    if name is None or name == emptied or _bits(members, name) or not is_settled(members.cells(name), call):
+        return []
+    return removed(members, [name])
 
 
 def _name(number: int) -> bytes:
     return number.to_bytes(8, "big")
 
 
-def _payload(cells: Cells) -> bytes:
-    return cell_payload(cells) if type(cells) is bytes else pack_bits(_union(cells_of(cells)))
-
-
 def _bits(members: Members, name: bytes) -> BitMap:
-    return _union(members.cells(name))
-
-
-def _union(cells: Sequence[MemberCell]) -> BitMap:
-    return reduce(or_, [unpack_bits(cell.payload) for cell in cells], BitMap())
+    return applied([cell.payload for cell in members.cells(name)])
 
 
 def _count_below(members: Members, number: int, position: int) -> int:

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from dynacache import fast_paths
 from dynacache.datatypes.elements import Elements
+from dynacache.datatypes.emptiness import is_empty
 from dynacache.datatypes.members import Call, Index, MemberCell, Operate, Outcome, cells_of
 from dynacache.datatypes.operations import BITMAP, HASH, HYPERLOGLOG, LIST, SET, SORTED_SET
 from dynacache.datatypes.orders import Orders
@@ -158,6 +159,8 @@ class Performed:
     local: bytes | None = None
     replica: bytes | None = None
     rest: Operate | None = None
+    is_removal: bool = False
+    """Whether the record grew only to remove something, which no size limit may refuse."""
 
 
 def type_code_of(state: State, seen: Resolution) -> int:
@@ -208,26 +211,26 @@ def perform(
     is_own = record is not None and record[0] & OWN_BASE != 0
     if record is not None:
         collection = resumed(collection, record[0])
-    call = Call(time, now_ms, issuer.incarnation, member_actor(collection, is_own, issuer), random)
+    call = Call(time, now_ms, issuer.incarnation, member_actor(collection, is_own, issuer), random, protocol)
     outcome = _run(operate, members, arguments, call)
-    is_empty = not len(members)
-    if not outcome.changes and (is_empty or (terms.expire_ms is None and not terms.tags)):
+    creates = not len(members) or (type_code == BITMAP and is_empty(Collection(collection.state, members.pages)))
+    if not outcome.changes and (creates or (terms.expire_ms is None and not terms.tags)):
         return Performed(outcome.result, rest=outcome.rest)
     code = members.type_code
-    gone = [code + member for member, _, replaces, _, _ in outcome.changes if replaces is None]
+    gone = [code + change.member for change in outcome.changes if change.replaces is None]
     edits = [
-        Edit(code + member, payload, replaces, is_cumulative, is_subtotal and protocol >= 3)
-        for member, payload, replaces, is_cumulative, is_subtotal in outcome.changes
+        Edit(code + member, payload, replaces, is_cumulative, is_subtotal and protocol >= 3, is_mask)
+        for member, payload, replaces, is_cumulative, is_subtotal, is_mask in outcome.changes
         if replaces is not None
     ]
     if members.is_mixed:
         edits += _removals(members)
-    creates = is_empty
-    if is_empty and may_lack_members(collection, is_own, issuer, unasked):
+    if creates and may_lack_members(collection, is_own, issuer, unasked):
         creates = not _is_live(collection.state, type_code)
     shape = _shape(collection.state, type_code, terms, creates)
     local, replica = write(collection, is_own, issuer, time, now_ms, shape, edits, history_unknown, unasked, gone)
-    return Performed(outcome.result, local, replica, outcome.rest)
+    is_removal = type_code == BITMAP and any(change.is_mask for change in outcome.changes)
+    return Performed(outcome.result, local, replica, outcome.rest, is_removal)
 
 
 def _run(operate: Operate, members: VisibleMembers, arguments: Sequence[Any], call: Call) -> Outcome:
@@ -255,10 +258,10 @@ def _visible(
     if seen.winner is None:
         return collection, VisibleMembers(key, code, NO_PAGES, orders)
     found = type_code_of(state, seen)
-    if found != type_code and (not found or collection.pages.count):
+    if found != type_code and (not found or not is_empty(collection)):
         raise WrongType(f"the key holds {_TYPE_NAMES.get(found, 'a plain value')}, not {_TYPE_NAMES[type_code]}")
     types = {version.payload[-1] for version in state.dots.values() if version.kind == COLLECTION}
-    return collection, VisibleMembers(key, code, without_hidden(collection).pages, orders, len(types) > 1)
+    return collection, VisibleMembers(key, code, without_hidden(collection).pages, orders, types != {type_code})
 
 
 def _is_live(state: State, type_code: int) -> bool:

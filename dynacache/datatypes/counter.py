@@ -19,13 +19,13 @@ from typing import Any, Final
 
 import msgpack
 
+from dynacache.datatypes.emptiness import is_emptied
 from dynacache.datatypes.register import number_of
 from dynacache.datatypes.sums import bounded, bounded_total, check_increment
 from dynacache.errors import WrongType
 from dynacache.versioning import kernel
 from dynacache.versioning.actors import ActorIssuer, Dot
 from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, tags_of, union_tags, value_start
-from dynacache.versioning.collected import member_count
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.fates import oldest_of
 from dynacache.versioning.kernel import (
@@ -87,7 +87,7 @@ def increment(
             return counted
     state = EMPTY if old is None else decode(old)
     seen = kernel.resolve(state.dots, now_ms)
-    if old is not None and seen.winner in seen.collections and (member_count(old) or state.cloud):
+    if seen.winner in seen.collections and (state.cloud or not is_emptied(old)):
         raise WrongType("cannot increment: the key holds a collection")
     below = _base_number(state, seen, digits=protocol >= 2)
     dot = mint(old, state, None, issuer, time)

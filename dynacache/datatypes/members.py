@@ -7,8 +7,8 @@ replicates. A result consists of bytes, numbers, bools, None, lists and maps. A 
 A type resolves concurrent cells on reading, never in a merge, so replicas agree in any merge order. See Almeida et al.,
 "Delta State Replicated Data Types" (arXiv 1603.01529), and riak_dt's maps and sets.
 
-A change replaces only the cells that it saw, so a concurrent write survives (add wins). An operation may change each
-member only once, because a second change could not name the dot of the first.
+A change replaces only the cells that it saw, so a concurrent write survives (add wins). An operation may replace each
+cell only once, because a second change could not name the dot of the first.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -176,13 +176,16 @@ class Call:
     actor: Actor | None
     """The actor of this node's cells in this collection, if any. An increment replaces only this actor's subtotal."""
     random: Random
+    protocol: int = 3
+    """The protocol version of the cluster."""
 
 
 class Change(NamedTuple):
     """A member's new payload (None adds no cell), and the dots of the cells it replaces.
 
     A ``replaces`` of None removes the member with all its cells. ``is_cumulative`` means that the payload builds on the
-    replaced cells, and ``is_subtotal`` that these are its actor's own increments, newest first.
+    replaced cells, and ``is_subtotal`` that these are its actor's own increments, newest first. ``is_mask`` means that
+    it only hides content of other cells.
     """
 
     member: bytes
@@ -190,6 +193,7 @@ class Change(NamedTuple):
     replaces: tuple[Dot, ...] | None
     is_cumulative: bool = False
     is_subtotal: bool = False
+    is_mask: bool = False
 
 
 class Outcome(NamedTuple):

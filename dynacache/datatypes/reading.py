@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from functools import reduce
 
 from dynacache.datatypes.counter import payload_of, plain_sum
+from dynacache.datatypes.emptiness import is_empty
 from dynacache.datatypes.register import number_of
 from dynacache.versioning import kernel
 from dynacache.versioning.attachments import ATTACHED, SLIDING_BYTES, packed_tags, tags_of, union_tags, value_start
@@ -93,7 +94,7 @@ def _read_collected(record: bytes, now_ms: int) -> View:
     if seen.winner is None or seen.winner in versions:
         return _read_many(State(state.context, state.cloud, versions), now_ms)
     newest = state.dots[seen.winner]
-    if not without_hidden(collection).pages.count:
+    if is_empty(without_hidden(collection)):
         return View(False, True, 0, b"", newest.time, 0, newest.created_ms)
     live = [state.dots[dot] for dot in seen.collections]
     others = {version.payload[-1:]: version for version in live}

@@ -138,11 +138,6 @@ def member_count(record: bytes) -> int:
     return count
 
 
-def is_emptied(record: bytes | None) -> bool:
-    """Return whether a record is a live collection with no members here. Other replicas may have some."""
-    return record is not None and is_collected(record) and not member_count(record)
-
-
 def sealed(collection: Collection, local: int) -> bytes:
     """Encode a collection. Without members or a COLLECTION version, it becomes an ordinary record.
 

@@ -35,7 +35,7 @@ from dynacache.versioning.kernel import (
 )
 from dynacache.versioning.layout import ENTRY, ENTRY_BYTES, ENTRY_LIMIT, N_LIMIT, OWN_BASE, OWN_MEMBERS
 
-_HIDES_FOR_MS: Final = 24 * 3600 * 1000
+HIDES_FOR_MS: Final = 24 * 3600 * 1000
 """The longest time that a tombstone is kept."""
 
 
@@ -43,7 +43,8 @@ class Edit(NamedTuple):
     """A member's new payload (None removes it) and the dots of the cells it replaces.
 
     ``is_cumulative`` means that the payload builds on those cells. With ``keeps_dot`` it takes the dot of the first, so
-    that whatever has superseded that cell supersedes this one.
+    that whatever has superseded that cell supersedes this one. A mask gets no tags: an invalidation that removed it
+    would bring back what it hides.
     """
 
     member: bytes
@@ -51,6 +52,7 @@ class Edit(NamedTuple):
     replaces: tuple[Dot, ...]
     is_cumulative: bool = False
     keeps_dot: bool = False
+    is_mask: bool = False
 
 
 @dataclass(unsafe_hash=True, slots=True)
@@ -183,7 +185,7 @@ def _cell(dot: Dot, time: int, edit: Edit, held: list[bytes], tags: bytes) -> by
     """Return a new cell. If it builds on ``held`` cells, it keeps their oldest time and their tags."""
     assert edit.payload is not None, "only a payload has a dot"
     if not (edit.is_cumulative and edit.replaces):
-        return make_cell(dot, time, edit.payload, tags)
+        return make_cell(dot, time, edit.payload, b"" if edit.is_mask else tags)
     return continued_cell(dot, time, edit.payload, tags, [cell for cell in held if cell_dot(cell) in edit.replaces])
 
 
@@ -194,7 +196,7 @@ def _hiding_tombstones(state: State, now_ms: int) -> dict[Dot, Version]:
     hiding = [
         (v.time, dot)
         for dot, v in state.dots.items()
-        if v.kind == TOMBSTONE and v.flags & BLIND and now_ms - (v.time >> 16) <= _HIDES_FOR_MS
+        if v.kind == TOMBSTONE and v.flags & BLIND and now_ms - (v.time >> 16) <= HIDES_FOR_MS
     ]
     newest = {state.dots[dot].flags & EXPIRED: dot for _, dot in sorted(hiding)}
     return {dot: state.dots[dot] for dot in newest.values()}

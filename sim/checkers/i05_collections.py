@@ -6,8 +6,8 @@
 - Every item was written by some call and appears once. A list keeps the order of each push, the side of an insert's
   pivot, and the order of the previous read.
 
-A cleared bit or a deleted register may return, because writing one writes its whole chunk. ``type_models`` says what
-each call does. The stores are checked for two things: no replica holds a delta alone, and only a touch changes the TTL.
+A deleted register may return, because writing one writes its whole block. ``type_models`` says what each call does.
+The stores are checked for two things: no replica holds a delta alone, and only a touch changes the TTL.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -17,6 +17,7 @@ from typing import Any
 import attrs
 import msgpack
 
+from dynacache.datatypes.emptiness import is_empty
 from dynacache.versioning.collected import is_partial, opened
 from dynacache.versioning.kernel import COLLECTION, RAW
 
@@ -158,6 +159,8 @@ class _Collection:
         for each in (*self._removers.get(item, ()), *self._removers.get(None, ())):
             if each.kind is OperationKind.DELETE:
                 is_over = order.long_before(each, writer) or order.finished_before(each, writer)
+            elif self.type_name == "bitmap":  # of a concurrent set and clear, either can win
+                is_over = order.finished_before(each, writer)
             else:
                 is_over = not may_be_late(each) and is_earlier(each, writer)
             if not is_over and not is_earlier(read, each):
@@ -172,7 +175,7 @@ class _Collection:
 
     def _back(self, read: OperationRecord, there: Mapping[Item, Any], seen: set[int]) -> Iterator[Violation]:
         deletes = [each for each in self._removers.get(None, ()) if each.kind is OperationKind.DELETE]
-        for item in there if self.type_name not in _CHUNKED else ():
+        for item in there if self.type_name != "hyperloglog" else ():
             removers = [each for each in (*self._removers.get(item, ()), *deletes) if each.number in seen]
             writers = [each for each, _ in self._writers.get(item, ()) if not is_earlier(read, each)]
             for remover in removers if writers else ():
@@ -187,7 +190,7 @@ class _Collection:
         order = self.case.order
         if remover.kind is OperationKind.DELETE:
             return order.long_before(writer, remover) or order.finished_before(writer, remover)
-        if remover.arguments["call"].endswith(".remove") and order.finished_before(writer, remover):
+        if remover.arguments["call"].endswith((".remove", "bitmap.set")) and order.finished_before(writer, remover):
             return True
         return is_only and _found_all(remover) and (not may_be_late(writer) or len(self.case.mints_of(writer)) == 1)
 
@@ -261,7 +264,7 @@ def _replaced_expiries_ms(mint: Mint) -> list[int]:
     before = opened(event.before)
     versions = before.state.dots.values()
     types = {(each.kind, each.payload[-1:]) for each in versions}
-    if not before.pages.count or types != {(COLLECTION, mint.version.payload[-1:])}:
+    if is_empty(before) or types != {(COLLECTION, mint.version.payload[-1:])}:
         return []  # with another type or a tombstone beside it, nothing may have been visible
     return [each.expire_ms for each in versions if not 0 < each.expire_ms <= event.hybrid_ms]
 

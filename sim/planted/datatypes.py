@@ -5,6 +5,7 @@ writer comes later.
 """
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, Final
 
 from dynacache.datatypes import bitmaps, collections, hashes, hyperloglogs, lists
@@ -38,7 +39,11 @@ def _newest_block(original: Callable[..., bytes]) -> Callable[..., bytes]:
 
 
 def _newest_chunk(original: Callable[..., Any]) -> Callable[..., Any]:
-    return lambda join, chunks, none: chunks[0] if chunks else none
+    return lambda payloads: original(payloads[:1])
+
+
+def _whole_chunk(original: Callable[..., Any]) -> Callable[..., Any]:
+    return lambda name, cells, bits, call: original(name, cells, bits, replace(call, protocol=2))
 
 
 BUGS = (
@@ -84,12 +89,20 @@ BUGS = (
     Bug(
         "a clear hides what others set", "I5",
         "of two writers of 4,096 bits the newer counts alone",
-        (Patch(bitmaps, "reduce", _newest_chunk),),
+        (Patch(bitmaps, "applied", _newest_chunk),),
         lambda: apart(
             [("bitmap.set", 7, True), ("bitmap.set", 8, True)],
             [("bitmap.set", 7, False)],
             [("bitmap.set", 9, True)],
             here_s=5.0,
+        ),
+    ),
+    Bug(
+        "a write carries the bits of others", "I5",
+        "a cleared bit returns with a concurrent write to its chunk",
+        (Patch(bitmaps, "rewritten", _whole_chunk),),
+        lambda: apart(
+            [("bitmap.set", 7, True), ("bitmap.set", 8, True)], [("bitmap.set", 9, True)], [("bitmap.set", 7, False)]
         ),
     ),
 )  # fmt: skip

@@ -1,4 +1,4 @@
-"""The bitmap acts like a set of offsets for one writer, and set bits survive concurrent writes."""
+"""The bitmap acts like a set of offsets for one writer, and concurrent changes to different bits all count."""
 
 from typing import Any
 
@@ -6,8 +6,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.datatypes.bit_chunks import CHUNK_BITS, chunks_of, positions
-from tests.datatypes.calls import CallOf, follow, offsets, traces
+from tests.datatypes.calls import UPDATES, CallOf, follow, offsets, traces
 from tests.datatypes.replicas import Replica, Trio
+
+DAY = 86_402_000 << 16
 
 
 class Model:
@@ -70,24 +72,56 @@ def test_no_bit_that_was_set_is_lost(steps: list[tuple[int, int | None]]) -> Non
     assert trio.settle().call("bitmap.positions") == written
 
 
-def test_a_bit_that_is_set_wins_over_a_concurrent_clear_and_other_chunks_are_left_alone() -> None:
-    trio = Trio()
-    trio.call(0, "bitmap.merge_in", chunks_of([1, CHUNK_BITS]))
-    trio.settle()
-    assert trio.call(0, "bitmap.set", 1, False) is True
-    assert trio.call(0, "bitmap.set", 1, True) is False
-    assert trio.call(1, "bitmap.set", 1, False) is True
-    assert trio.call(2, "bitmap.set", CHUNK_BITS, False) is True
-    assert trio.settle().call("bitmap.positions") == [1]
+@given(st.lists(st.tuples(st.integers(0, 2), UPDATES["bitmap"], st.booleans()), max_size=30))
+def test_coordinators_that_take_turns_see_one_bitmap_in_few_cells(steps):
+    trio, model = Trio(), Model()
+    for number, (name, arguments), is_next_day in steps:
+        replica = trio.replicas[number]
+        replica.time += is_next_day * DAY
+        assert trio.call(number, name, *arguments) == getattr(model, name.removeprefix("bitmap."))(*arguments)
+        trio.settle()
+        assert replica.call("bitmap.chunks") == model.chunks()
+        assert replica.call("bitmap.count", 0, None) == len(model.held)
+        assert all(len(cells) <= 7 for cells in replica.held.values())
 
 
-def test_known_limit_a_clear_is_undone_by_a_concurrent_write_to_the_same_chunk() -> None:
+changes = st.tuples(st.integers(0, 5), st.booleans())
+
+
+@given(
+    st.lists(st.tuples(st.integers(0, 2), changes), max_size=12),
+    st.lists(changes, max_size=6),
+    st.lists(st.tuples(st.integers(1, 2), st.lists(changes, max_size=5)), max_size=3),
+)
+def test_a_bit_that_one_side_alone_changes_keeps_its_value(before, here, there):
     trio = Trio()
-    trio.call(0, "bitmap.set", 1)
+    for replica, change in before:
+        trio.call(replica, "bitmap.set", *change)
+        trio.settle()
+    changed_here = {offset for offset, bit in here if trio.call(0, "bitmap.set", offset, bit) != bit}
+    changed_there = set()
+    for replica, run in there:
+        changed_there |= {offset for offset, bit in run if trio.call(replica, "bitmap.set", offset, bit) != bit}
+        trio.synchronise(1, 2)
+    ours, theirs = (set(replica.call("bitmap.positions")) for replica in trio.replicas[:2])
+    expected = ours & changed_here | theirs - changed_here
+    assert set(trio.settle().call("bitmap.positions")) ^ expected <= changed_here & changed_there
+
+
+def test_a_day_later_a_chunk_is_one_plain_cell_again_and_old_masks_go():
+    trio = Trio()
+    trio.call(0, "bitmap.merge_in", chunks_of([1, 2, CHUNK_BITS]))
     trio.settle()
-    trio.call(0, "bitmap.set", 1, False)
-    trio.call(1, "bitmap.set", 2)
-    assert trio.settle().call("bitmap.positions") == [1, 2]
+    second = trio.replicas[1]
+    for offset in (1, CHUNK_BITS):
+        second.call("bitmap.set", offset, False)
+    assert [len(cells) for cells in second.held.values()] == [2, 1]
+    second.time += DAY
+    second.call("bitmap.set", 3)
+    for _ in range(30):
+        for bit in (True, False):
+            second.call("bitmap.set", 2**40, bit)
+    assert [[cell.payload for cell in cells] for _, cells in second.items()] == [chunks_of([2, 3])[1:]]
 
 
 def test_a_no_op_writes_nothing_and_an_empty_chunk_is_removed() -> None:

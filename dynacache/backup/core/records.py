@@ -5,8 +5,7 @@ from random import Random
 from typing import Any, Final
 
 from dynacache.backup.core.entries import PLAIN, VALUES_LIMIT, Entry, Member, Value
-from dynacache.datatypes import hashes, registers, sorted_sets
-from dynacache.datatypes.bit_chunks import combined
+from dynacache.datatypes import bitmaps, hashes, registers, sorted_sets
 from dynacache.datatypes.collections import inspect
 from dynacache.datatypes.members import Call, Members, Outcome
 from dynacache.datatypes.operations import BITMAP, HASH, HYPERLOGLOG, LIST, SORTED_SET
@@ -66,6 +65,8 @@ def _list_members(members: Members, arguments: Sequence[Any], call: Call) -> Out
     found: list[Member] = []
     for name, cells in sorted(members.part(None, len(members))[0].items()):
         value = newest_payload(cells) if resolve is None else resolve(members, name, cells, call)
+        if type_code == BITMAP and not value:
+            continue
         tags = (
             cell_origin(cells)[1]
             if type(cells) is bytes
@@ -88,8 +89,7 @@ def _score(members: Members, name: bytes, cells: Cells, call: Call) -> bytes:
 
 
 def _chunk(members: Members, name: bytes, cells: Cells, call: Call) -> bytes:
-    chunk: bytes = combined("or", [(0, cell_payload(cell)) for cell in listed(cells)])[1]
-    return chunk
+    return bitmaps.chunk_of(cells)
 
 
 def _block(members: Members, name: bytes, cells: Cells, call: Call) -> bytes:

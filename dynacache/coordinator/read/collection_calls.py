@@ -22,6 +22,7 @@ from dynacache.coordinator.read.reply import note_miss
 from dynacache.coordinator.read.sessions import follow, level_for, mark_of
 from dynacache.coordinator.turn import Turn
 from dynacache.datatypes.collections import inspect
+from dynacache.datatypes.emptiness import is_emptied
 from dynacache.datatypes.listings import Listing
 from dynacache.datatypes.members import Call, NotYet
 from dynacache.datatypes.operations import OPERATIONS
@@ -30,7 +31,7 @@ from dynacache.errors import DynacacheError, NotEnoughReplicas
 from dynacache.events import ConnectionId, Message
 from dynacache.types import Level
 from dynacache.versioning import packed
-from dynacache.versioning.collected import SLIDES, member_count
+from dynacache.versioning.collected import SLIDES
 from dynacache.wire.messages import RESULT
 
 
@@ -136,7 +137,8 @@ class Caller:
 
 def _has_members(record: bytes, now_ms: int) -> bool:
     """Return cheaply whether a record is an unexpired collection with members."""
-    return member_count(record) > 0 and not 0 < packed.HEADER.unpack_from(record)[6] <= now_ms
+    is_expired = 0 < packed.HEADER.unpack_from(record)[6] <= now_ms
+    return packed.is_collected(record) and not (is_expired or is_emptied(record))
 
 
 def _size(result: Any) -> int:

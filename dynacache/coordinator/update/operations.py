@@ -27,7 +27,7 @@ from dynacache.coordinator.update.fills import FillLimits, may_fill, parse_fill
 from dynacache.datatypes.collections import Performed, Terms, perform
 from dynacache.datatypes.counter import increment
 from dynacache.datatypes.members import Operate, Outcome
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.datatypes.operations import BITMAP, HYPERLOGLOG, OPERATIONS
 from dynacache.datatypes.reading import View, read
 from dynacache.datatypes.text import joined
 from dynacache.errors import InvalidContext, WrongType
@@ -233,8 +233,12 @@ class Operations:
         return change
 
     def _delete(self, update: Update, route: Route) -> Change:
-        """Without a version, the tombstone competes by timestamp: a replica outside the quorum may hold a value."""
-        blind = update.blind or update.context is None
+        """Without a version, the tombstone competes by timestamp: a replica outside the quorum may hold a value.
+
+        So does that of a conditional delete of chunks, which a delayed write would bring back with all their content.
+        """
+        is_chunked = update.view is not None and update.view.collection in (BITMAP, HYPERLOGLOG)
+        blind = update.blind or update.context is None or (is_chunked and bool(update.request.condition))
         time = update.time or self.turn.timestamp()
         spared = self._spared_time(update)
         if spared:
@@ -397,7 +401,8 @@ class Operations:
             protocol=self.cluster.version,
         )
         if performed.local is not None:
-            if (size := len(performed.local)) > max(self.turn.value_limit_bytes, len(old or b"")):
+            size = len(performed.local)
+            if size > max(self.turn.value_limit_bytes, len(old or b"")) and not performed.is_removal:
                 raise self.turn.too_large("the collection", size)
             self.local.count_resolved(old)
         return performed

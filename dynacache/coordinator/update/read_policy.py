@@ -11,11 +11,11 @@ from dynacache.coordinator.dispatch.requests import Request
 from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.read.operation import STRICT_LEVELS
 from dynacache.coordinator.read.sessions import has_seen
+from dynacache.datatypes.emptiness import is_emptied
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.datatypes.sorted_sets import COUNT_CHANGED
 from dynacache.types import Level
 from dynacache.versioning import packed
-from dynacache.versioning.collected import is_emptied
 from dynacache.versioning.extension import may_be_revived
 from dynacache.wire.messages import CALL, DELETE, FLAG_APPEND, FLAG_PREVIOUS, INCREMENT, SET, TOUCH
 from dynacache.wire.requests import ACCUMULATING

@@ -33,12 +33,13 @@ from dynacache.coordinator.update.watches import Watches
 from dynacache.coordinator.write.group import BULK_BYTES
 from dynacache.coordinator.write.writer import Writer
 from dynacache.datatypes import reading
+from dynacache.datatypes.emptiness import is_emptied, is_ended
 from dynacache.datatypes.members import NotYet
 from dynacache.errors import DynacacheError, NotEnoughReplicas, NotReady, TransactionTooLarge
 from dynacache.events import ConnectionId, Message
 from dynacache.types import KeyChange, Level
 from dynacache.versioning import packed
-from dynacache.versioning.collected import is_emptied, member_count
+from dynacache.versioning.collected import member_count
 from dynacache.versioning.deltas import joined
 from dynacache.versioning.extension import extends, lacks_mark
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, CALL, DELETE, FLAG_APPEND, INCREMENT, SET, TOUCH
@@ -329,7 +330,7 @@ class Transaction:
         if operation == DELETE:
             if (update.found or update.blind) and not change.spares_value:
                 self.events.append((KeyChange.DELETE, key))
-        elif operation == CALL and change.stored is not None and not packed.is_collected(change.stored):
+        elif operation == CALL and change.stored is not None and is_ended(change.stored):
             self.events.append((KeyChange.DELETE, key))
         elif operation != TOUCH:
             self.events.append((KeyChange.SET, key))

@@ -1,0 +1,32 @@
+"""Whether a collection has anything to show. A bitmap can have members and yet no set bit (``bit_layers``)."""
+
+from typing import Final
+
+from dynacache.datatypes.bit_layers import has_bits
+from dynacache.datatypes.operations import BITMAP
+from dynacache.versioning.collected import Collection, is_collected, member_count, opened
+from dynacache.versioning.kernel import COLLECTION
+
+_CODE: Final = bytes((BITMAP,))
+
+
+def is_empty(collection: Collection) -> bool:
+    """Return whether a collection has no members, or only chunks without a set bit."""
+    pages = collection.pages
+    for version in collection.state.dots.values():
+        if version.kind == COLLECTION and version.payload[-1] != BITMAP:
+            return not pages.count
+    try:
+        return all(name.startswith(_CODE) and not has_bits(cells) for name, cells in pages.items())
+    except (LookupError, ValueError):  # a malformed cell, which the operation that reads it reports
+        return False
+
+
+def is_emptied(record: bytes | None) -> bool:
+    """Return whether a record is a live collection that is empty here. Other replicas may have members."""
+    return record is not None and is_collected(record) and (not member_count(record) or is_empty(opened(record)))
+
+
+def is_ended(record: bytes) -> bool:
+    """Return whether a collection write left a tombstone, or the masks that a bitmap keeps in its place."""
+    return not is_collected(record) or (member_count(record) > 0 and is_emptied(record))
