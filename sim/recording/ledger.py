@@ -14,7 +14,7 @@ from typing import NamedTuple
 import attrs
 
 from dynacache.versioning.actors import WRITER_LIMIT, WRITER_STEP, Actor, Dot
-from dynacache.versioning.kernel import COUNTER, EXPIRED, REGISTER, TOMBSTONE, Version, longest
+from dynacache.versioning.kernel import COLLECTION, COUNTER, EXPIRED, REGISTER, TOMBSTONE, Version, longest
 
 from .history import StoreCause, StoreEvent
 from .states import decode
@@ -101,6 +101,7 @@ class Ledger:
     _forms: dict[Name, Version] = attrs.field(factory=dict)
     _made_way_s: dict[tuple[str, str, bytes], float] = attrs.field(factory=dict)
     """When a record was last removed to make room, by (node, place, key)."""
+    _collections: set[Dot] = attrs.field(factory=set)
     _decoded: dict[bytes, tuple[Mapping[Dot, Version], Seen]] = attrs.field(factory=dict)
 
     @classmethod
@@ -298,7 +299,8 @@ class Ledger:
             return {}, _NOTHING_SEEN
         known = self._decoded.get(record)
         if known is None:
-            state = decode(record)
+            state = decode(record, self._collections)
+            self._collections.update(dot for dot, each in state.dots.items() if each.kind == COLLECTION)
             known = self._decoded[record] = (state.dots, Seen(state.context, state.cloud))
         return known
 

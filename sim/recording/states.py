@@ -1,5 +1,6 @@
 """Records as the checkers read them, with a dot for each write."""
 
+from collections.abc import Container
 from dataclasses import replace
 
 from dynacache.versioning import layout
@@ -7,15 +8,17 @@ from dynacache.versioning.actors import FLOOR, Dot
 from dynacache.versioning.kernel import BLIND, COUNTER, EXPIRED, YIELDING, State, Version
 
 
-def decode(record: bytes) -> State:
+def decode(record: bytes, collections: Container[Dot] = ()) -> State:
     """Decode a record, and name each counter cell after its latest increment.
 
-    A cell keeps the dot of its first increment, while its actor's entry in the clock advances.
+    A cell keeps the dot of its first increment, while its actor's entry in the clock advances. The tombstone of a
+    collection version can look like that of a cell, so the caller may name the dots of ``collections``.
     """
     state = layout.decode(record)
     if record[1] != layout.MANY:
         return state
-    return replace(state, dots={_latest(state, dot, each): each for dot, each in state.dots.items()})
+    dots = {dot if dot in collections else _latest(state, dot, each): each for dot, each in state.dots.items()}
+    return replace(state, dots=dots)
 
 
 def _latest(state: State, dot: Dot, version: Version) -> Dot:
