@@ -137,6 +137,9 @@ class Stopped:
 class TrimMemory:
     """Return the allocator's free memory to the operating system, unless that was just done."""
 
+    is_thorough: bool = False
+    """Much was freed. Collect garbage first: a few objects in cycles or free lists can keep all of it resident."""
+
 
 @dataclass(frozen=True, slots=True)
 class Halt:

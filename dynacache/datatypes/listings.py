@@ -15,6 +15,9 @@ from dynacache.errors import InvalidRequest
 TURN_PARTS: Final = 4
 """The parts that are packed in one turn. A list of no more parts than this needs no listing."""
 
+MEMBER_OVERHEAD_BYTES: Final = 28
+"""At least this much of each member's bytes in a record is not in a listing."""
+
 _HEADER_BYTES: Final = {0xDC: 3, 0xDD: 5}
 
 
@@ -23,9 +26,19 @@ class Listing:
 
     def __init__(self, source: Iterator[list[Any]]) -> None:
         self._source = source
-        self._packed: list[bytes] = []
+        self.packed: list[bytes] = []
         self._count = 0
         self.size_bytes = 0
+
+    @classmethod
+    def of_packed(cls, parts: list[bytes]) -> "Listing":
+        """Return the listing with these `packed` parts. Raises ValueError unless they begin as arrays."""
+        listing = cls(iter(()))
+        for part in parts:
+            if type(part) is not bytes or not (part[:1] in (b"\xdc", b"\xdd") or b"\x90" <= part[:1] <= b"\x9f"):
+                raise ValueError("a part of a list must be a packed array")
+            listing._add(part, int.from_bytes(part[1 : _header_bytes(part)]) if part[0] > 0x9F else part[0] & 15)
+        return listing
 
     def __len__(self) -> int:
         return self._count
@@ -42,23 +55,26 @@ class Listing:
                 raise InvalidRequest(f"the collection has a member that cannot be read: {error}") from error
             if part is None:
                 return True
-            self._packed.append(msgpack.packb(part))
-            self._count += len(part)
-            self.size_bytes += len(self._packed[-1])
+            self._add(msgpack.packb(part), len(part))
         return False
+
+    def _add(self, part: bytes, count: int) -> None:
+        self.packed.append(part)
+        self._count += count
+        self.size_bytes += len(part)
 
     def parts(self) -> Iterator[list[Any]]:
         """Decode one part at a time."""
-        return map(msgpack.unpackb, self._packed)
+        return map(msgpack.unpackb, self.packed)
 
     def take_parts(self) -> Iterator[list[Any]]:
         """Like `parts`, but free each one. The listing cannot be read again."""
-        while self._packed:
-            yield msgpack.unpackb(self._packed.pop(0))
+        while self.packed:
+            yield msgpack.unpackb(self.packed.pop(0))
 
     def pieces(self) -> list[Any]:
         """Return the encoding of the whole array, in pieces."""
-        bodies = [memoryview(part)[_header_bytes(part) :] for part in self._packed]
+        bodies = [memoryview(part)[_header_bytes(part) :] for part in self.packed]
         return [b"\xdd" + self._count.to_bytes(4, "big"), *bodies]
 
 

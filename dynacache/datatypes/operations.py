@@ -142,6 +142,7 @@ _TABLE: Final[dict[int, tuple[_Row, ...]]] = {
         ("pop_max", _WRITES, sorted_sets.pop_max, (_taken,)),
         ("remove_range", _WRITES, sorted_sets.remove_range, _slice),
         ("remove_by_score", _WRITES, sorted_sets.remove_by_score, _scores),
+        ("entries", _READS, sorted_sets.list_entries, ()),  # from protocol 3
     ),
     LIST: (
         ("push_left", _WRITES, lists.push_left, (_values,)),

@@ -5,12 +5,14 @@ Pages are immutable, so a view is updated by comparing its pages with the curren
 writes.
 
 A view with many changed pages takes several turns to update (``NotYet``). Each turn advances at most one such view, and
-at most ``_UNFINISHED_LIMIT`` are in progress.
+at most ``_UNFINISHED_LIMIT`` are in progress. The node makes room for each step. If it could not for a whole view, old
+views are dropped first, and views are built one at a time.
 """
 
+import math
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import compress, count
 from operator import ne
@@ -35,6 +37,12 @@ _ABANDON_TURNS: Final = 100
 _SMALL_COUNT: Final = 64
 """The view of a collection up to this size is built on every call."""
 
+_MEMBER_BYTES: Final = 100
+"""What a member takes in a view, beyond its size in a page."""
+
+_STEP_TURNS: Final = 3
+"""While the node lacks room, a view advances once in this many turns. Waiting longer could time its request out."""
+
 _Changed = list[tuple[Any, bytes | None, bytes | None]]
 """(page start, old page, new page), with None where no page starts."""
 
@@ -47,6 +55,8 @@ class _CachedView:
     pages: Pages = NO_PAGES
     requested_turn: int = 0
     """The last turn in which it was requested while unfinished."""
+    final_bytes: int = 0
+    """What it will take when it is finished."""
 
 
 @dataclass(eq=False, slots=True)
@@ -55,6 +65,10 @@ class Orders:
 
     limit_count: int = LIMIT_COUNT
     count: int = 0
+    most_bytes: Callable[[], float] = lambda: math.inf
+    """Returns how much room the node could make."""
+    grow: Callable[[int], bool] = lambda _: True
+    """Is told of the bytes that views take or give back, and returns whether the node has room."""
     _views: OrderedDict[tuple[bytes, Index[Any]], _CachedView] = field(default_factory=OrderedDict)
     _unfinished: dict[tuple[bytes, Index[Any]], _CachedView] = field(default_factory=dict)
     _turn: int = 0
@@ -71,6 +85,11 @@ class Orders:
     def allow_for(self, members: int) -> None:
         """Let views follow this turn's uncommitted changes at once. They would be different ones in the next turn."""
         self._extra_pages += 2 * members
+
+    def clear(self) -> None:
+        """Drop the finished views."""
+        while self._views:
+            self._drop_oldest()
 
     def of(self, key: bytes, index: Index[Any], pages: Pages, type_code: bytes) -> Any:
         """Return the view of a key's members of one type, valid until the next call. Raises ``NotYet``."""
@@ -92,9 +111,13 @@ class Orders:
         self._views[name] = kept
         self.count += pages.count
         while self.count > self.limit_count and len(self._views) > 1:
-            _, evicted = self._views.popitem(last=False)
-            self.count -= evicted.pages.count
+            self._drop_oldest()
         return kept.view
+
+    def _drop_oldest(self) -> None:
+        _, dropped = self._views.popitem(last=False)
+        self.count -= dropped.pages.count
+        self.grow(-dropped.final_bytes)
 
     def _advance(self, kept: _CachedView, index: Index[Any], pages: Pages, type_code: bytes) -> None:
         """Update a view to ``pages``, or advance it by one step if this turn allows."""
@@ -102,10 +125,14 @@ class Orders:
         if self._is_spent and abs(len(pages.pages) - len(kept.pages.pages)) > at_once:
             return  # at least as many pages have changed, and listing them would be slow
         changed = _changed_pages(kept.pages, pages)
+        size_bytes = pages.size_bytes + _MEMBER_BYTES * pages.count
         if len(changed) > at_once:
-            if self._is_spent or (kept.pages is NO_PAGES and not self._may_begin()):
+            if self._is_spent or (kept.pages is NO_PAGES and not self._may_begin(size_bytes)):
                 return
             self._is_spent = True
+            if self._turn % _STEP_TURNS and not self.grow(0):
+                return
+        kept.final_bytes, before, page_bytes = size_bytes, len(kept.pages.pages), size_bytes // len(pages.pages)
         if len(changed) > max(at_once, len(pages.pages)):  # most of it is gone
             kept.view, kept.pages = index.build({}), NO_PAGES
             changed = _changed_pages(kept.pages, pages)
@@ -114,13 +141,19 @@ class Orders:
             changed = _changed_pages(kept.pages, pages)
         kept.view = index.changed(kept.view, *_difference(changed, type_code))
         kept.pages = pages
+        if len(pages.pages) != before:
+            self.grow((len(pages.pages) - before) * page_bytes)
 
-    def _may_begin(self) -> bool:
+    def _may_begin(self, size_bytes: int) -> bool:
         """Return whether there is room for another unfinished view."""
-        if len(self._unfinished) >= _UNFINISHED_LIMIT:
-            last = self._turn - _ABANDON_TURNS
-            self._unfinished = {name: kept for name, kept in self._unfinished.items() if kept.requested_turn >= last}
-        return len(self._unfinished) < _UNFINISHED_LIMIT
+        last = self._turn - _ABANDON_TURNS
+        self._unfinished = {name: kept for name, kept in self._unfinished.items() if kept.requested_turn >= last}
+        size_bytes += sum(kept.final_bytes for kept in self._unfinished.values())
+        if self._unfinished:
+            return len(self._unfinished) < _UNFINISHED_LIMIT and size_bytes <= self.most_bytes()
+        while self._views and size_bytes > self.most_bytes():
+            self._drop_oldest()
+        return True
 
 
 def _changed_pages(old: Pages, new: Pages) -> _Changed:

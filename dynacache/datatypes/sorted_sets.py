@@ -18,6 +18,7 @@ from typing import Any, Final
 import msgpack
 
 from dynacache.datatypes.arguments import flags
+from dynacache.datatypes.listings import Listing
 from dynacache.datatypes.members import (
     Call,
     Change,
@@ -27,6 +28,8 @@ from dynacache.datatypes.members import (
     Ordered,
     Outcome,
     in_parts,
+    is_long,
+    parts_of,
     removed,
     replaced,
 )
@@ -156,6 +159,12 @@ def get_range(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
     """Return the members of a slice of ranks, each followed by its score."""
     start, stop, reverse = arguments
     return Outcome(in_parts(members, _slice(members.ordered(BY_SCORE), start, stop, reverse), _flat))
+
+
+def list_entries(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
+    """Return all members in no order, each followed by its score. This needs no sorted view."""
+    parts = (_flat(BY_SCORE.places(part)) for part in parts_of(members))
+    return Outcome(Listing(parts) if is_long(members) else [item for part in parts for item in part])
 
 
 def range_by_score(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:

@@ -4,7 +4,8 @@ Entries expire in buckets of one second, so very many can become due at once. Th
 over ``DRAIN_S``, at a rate set by the largest backlog. A turn that has requests to answer postpones its slice by up
 to ``PATIENCE_S``.
 
-The store's limit is lowered in steps, because the next write would otherwise evict the whole excess at once.
+The store's limit is lowered in steps, because the next write would otherwise evict the whole excess at once. The
+steps follow each other without a pause while work waits for its memory (``Workspace``).
 """
 
 from dataclasses import dataclass, field
@@ -15,6 +16,7 @@ from dynacache.coordinator.turn import Turn
 from dynacache.events import MemoryMeasured, TrimMemory
 from dynacache.storage.engine import Engine
 from dynacache.storage.memory.governor import Governor
+from dynacache.storage.memory.workspace import Workspace
 
 DRAIN_S: Final = 0.7
 """The time over which entries that expired together are removed."""
@@ -40,6 +42,9 @@ STEP_BYTES: Final = 256 * 1024
 STEP_COUNT: Final = 100
 """The step in entries of average size. The next step waits until they are evicted."""
 
+HURRIED_COUNT: Final = 1_000
+"""The most entries evicted in one step while work waits for its memory."""
+
 _LEAST_COUNT: Final = 64
 _LEAST_STEP_BYTES: Final = 16 * 1024
 _TICK_S: Final = 0.05
@@ -54,6 +59,7 @@ class Cleaning:
     engine: Engine
     memory: MemoryConfig
     due_s: float
+    workspace: Workspace
     governor: Governor | None = field(init=False, default=None)
     """None where the store has a fixed size."""
     resident_bytes: int = field(init=False, default=0)
@@ -66,10 +72,10 @@ class Cleaning:
     """The last slice was smaller than the rate asks for."""
     _looked_s: float = field(init=False, default=0.0)
     """The time of the last slice. A late slice is larger."""
-    _goal_bytes: int = field(init=False)
+    _is_hurried: bool = field(init=False, default=False)
 
     def __post_init__(self) -> None:
-        self._goal_bytes = self.engine.budget.limit_bytes
+        self.workspace.hurry = self._hurry
         if self.memory.limit_bytes:
             self.governor = Governor(self.memory, self.engine.budget.limit_bytes)
 
@@ -78,6 +84,7 @@ class Cleaning:
         turn = self.turn
         engine = self.engine
         engine.evictor.make_reserve()
+        busy = busy and not self._is_hurried
         if (turn.now_s < self.due_s and not ticking) or (busy and turn.now_s < self.due_s + PATIENCE_S):
             return
         if not turn.clock_safe:
@@ -86,7 +93,10 @@ class Cleaning:
         count = self._next_count()
         lowering = self._lower()
         engine.cleanup.collect(turn.now_ms, count)
-        if lowering:
+        self._is_hurried = self._is_hurried and (lowering or engine.store.needs_cleaning)
+        if self._is_hurried:
+            self.due_s = turn.now_s
+        elif lowering:
             self.due_s = turn.now_s + SLICE_S
         elif self._rate:
             self.due_s = turn.now_s + (0.0 if self._behind else EXPIRY_SLICE_S)
@@ -101,17 +111,26 @@ class Cleaning:
         self.resident_bytes, self.buffer_bytes = item.resident_bytes, item.buffer_bytes
         if self.governor is None:
             return
-        engine = self.engine
+        engine, workspace = self.engine, self.workspace
+        if workspace.take_freed():  # nothing is evicted for memory that is about to be given back
+            self.trims += 1
+            turn.effects.others.append(TrimMemory(is_thorough=True))
+            return
         # Dead bytes beyond the reserve make way for entries. Deletes may use the promised bytes at any moment.
         spare_bytes = max(0, engine.store.log.dead_bytes - engine.store.reserved_dead_bytes)
         promised_bytes = engine.admission.promised_bytes
+        store_bytes = engine.budget.used_bytes + spare_bytes
+        spent_bytes = workspace.spent_bytes(item.resident_bytes - store_bytes)
         verdict = self.governor.measured(
-            item.resident_bytes + promised_bytes,
-            engine.budget.used_bytes + promised_bytes + spare_bytes,
+            item.resident_bytes - spent_bytes + promised_bytes,
+            store_bytes + promised_bytes,
             turn.now_s,
-            buffer_bytes=item.buffer_bytes,
+            buffer_bytes=max(0, item.buffer_bytes - spent_bytes),
         )
-        self._goal_bytes = goal_bytes = verdict.store_limit_bytes
+        workspace.limit_bytes, workspace.floor_bytes = verdict.store_limit_bytes, self.governor.floor_bytes
+        workspace.margin_bytes = self.governor.settings.limit_bytes - self.governor.aim_bytes
+        workspace.widest_bytes = self.governor.aim_bytes - self.governor.base_bytes
+        goal_bytes = int(workspace.goal_bytes)
         if goal_bytes >= engine.budget.limit_bytes:
             engine.store.set_limit(goal_bytes)
         else:
@@ -144,6 +163,9 @@ class Cleaning:
             "memory_compactions": 0,  # a released field; records are no longer compacted
         }
 
+    def _hurry(self) -> None:
+        self._is_hurried, self.due_s = True, min(self.due_s, self.turn.now_s)
+
     def _next_count(self) -> int:
         """Update the rate from the backlog, and return the size of the next slice."""
         largest, now_s = self.engine.settings.collect_count, self.turn.now_s
@@ -161,20 +183,23 @@ class Cleaning:
     def _lower(self) -> bool:
         """Lower the limit by one step, or all the way if nothing is evictable. Return whether more remains."""
         engine = self.engine
-        limit_bytes = engine.budget.limit_bytes
-        if limit_bytes <= self._goal_bytes:
+        limit_bytes, goal_bytes = engine.budget.limit_bytes, self.workspace.goal_bytes
+        if limit_bytes <= goal_bytes:
             return False
         if not engine.groups.evictable_bytes:
-            engine.store.set_limit(self._goal_bytes)
+            engine.store.set_limit(int(goal_bytes))
             return False
         if engine.budget.used_bytes > limit_bytes:
             return True
         count, entries_bytes = engine.store.held()
-        step_bytes = max(_LEAST_STEP_BYTES, min(STEP_BYTES, STEP_COUNT * (entries_bytes // max(1, count))))
+        step_count, most_bytes = (HURRIED_COUNT, 4 * STEP_BYTES) if self._is_hurried else (STEP_COUNT, STEP_BYTES)
+        step_bytes = max(_LEAST_STEP_BYTES, min(most_bytes, step_count * (entries_bytes // max(1, count))))
         claimed_bytes = engine.budget.used_bytes + engine.evictor.reserve_bytes + engine.admission.promised_bytes
-        limit_bytes = max(self._goal_bytes, min(limit_bytes, claimed_bytes) - step_bytes)
+        limit_bytes = int(max(goal_bytes, min(limit_bytes, claimed_bytes) - step_bytes))
         engine.store.set_limit(limit_bytes)
-        return limit_bytes > self._goal_bytes or engine.budget.used_bytes > limit_bytes
+        if self._is_hurried:
+            engine.evictor.evict(None, limit_bytes, 2 * HURRIED_COUNT)
+        return limit_bytes > goal_bytes or engine.budget.used_bytes > limit_bytes
 
     def _pause_s(self) -> float:
         """Return the time until the engine next has work."""

@@ -24,7 +24,7 @@ from dynacache.cluster.swim.core import Swim
 from dynacache.cluster.swim.state import Member
 from dynacache.config import Config
 from dynacache.coordinator.cluster_view import ClusterView
-from dynacache.coordinator.dispatch.forward import LOOPBACK, Forwarder, in_frames
+from dynacache.coordinator.dispatch.forward import LOOPBACK, Forwarder, forward_reply, in_frames
 from dynacache.coordinator.dispatch.gate import Gate, Handler
 from dynacache.coordinator.dispatch.key_order import KeyOrder
 from dynacache.coordinator.in_flight import InFlight
@@ -106,10 +106,11 @@ from dynacache.repair.ports import Core
 from dynacache.repair.transfer.core import Transfer
 from dynacache.security.tokens import Tokens
 from dynacache.storage.engine import Engine
+from dynacache.storage.memory.workspace import Workspace
 from dynacache.types import Instant, NodeId, Role
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock
-from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, FORWARD_REPLY, GET_HITS, REPORT, SCRIPT, SCRIPTS
+from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, GET_HITS, REPORT, SCRIPT, SCRIPTS
 
 _TICK_S: Final = 0.05
 """Housekeeping (links, hints, clean-up, operation ids) runs at most this often."""
@@ -151,6 +152,9 @@ class Node:
         self.hints = HintStore(config.hints, self.engine.invalidation.left, self.engine.peek)
         stale_after_ms = int(config.storage.gc_grace_max_ms * STALE_SHARE)
         self.local = LocalStore(turn, self.engine, self.hints, ActorIssuer(incarnation), stale_after_ms)
+        orders = self.local.orders
+        self.workspace = Workspace(self.engine, lambda: turn.now_s, orders.clear)
+        orders.most_bytes, orders.grow = self.workspace.most_bytes, self.workspace.grow
         self.links = Links(settings, now.monotonic_s)
         routes = Routes(node_id, Placement.from_table(table), self.links, self.engine)
         self.cluster = cluster = ClusterView(node_id, self.links, routes, partition_shift(table.partition_count))
@@ -173,7 +177,7 @@ class Node:
         self.push = Push(turn, cluster, self.engine, self.catalogue, self.observed.key_events)
         self.programs = Programs(Tokens(self.catalogue), self.push.channels)
         self.interpreters = self.programs.interpreters
-        self.redis_commands = interpreter_of(self.config, self.random)
+        self.redis_commands = interpreter_of(config, random, self.workspace)
         self.scripts = self.redis_commands.state["scripts"] = Scripts()
         self.interpreters[LANGUAGE] = self.redis_commands.run
         self._build_coordinator(founded_ms=now.wall_ms if complete else 0)
@@ -276,7 +280,7 @@ class Node:
         self.epochs = EpochKeeper(turn, self.catalogue, self.epoch_log, engine, self.retirement, retention_ms)
         self.invalidator = Invalidator(turn, self.in_flight, settings, sync, self.epochs, watch.offset_bounds_ms)
         self.rehoming = Rehoming(turn, cluster, self.local, self.namespaces, engine)
-        self.cleaning = Cleaning(turn, engine, config.memory, now.monotonic_s)
+        self.cleaning = Cleaning(turn, engine, config.memory, now.monotonic_s, self.workspace)
         self.quarantine = Quarantine(
             turn,
             self.links,
@@ -548,7 +552,7 @@ class Node:
             replies = effects.sends.pop(connection)
             if -connection in self._peers:
                 for part in in_frames(replies):
-                    effects.send(-connection, (FORWARD_REPLY, self.turn.clock.last, part))
+                    effects.send(-connection, forward_reply(self.turn.clock.last, part, self.cluster.version))
 
 
 def _engine(config: Config, table: MemberTable, random: Random) -> Engine:

@@ -15,6 +15,7 @@ from dynacache.coordinator.dispatch.gate import Gate
 from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.replica import Replica
 from dynacache.coordinator.turn import Turn
+from dynacache.datatypes.listings import Listing
 from dynacache.errors import NotReady, ProtocolError
 from dynacache.events import Close, ConnectionId, Message
 from dynacache.node.catalogue_sync import CatalogueSync
@@ -180,6 +181,8 @@ class PeerMessages:
     def _forward_reply(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.turn.clock.observe(message[1], self.turn.wall_ms)
         _require_messages(message[2])
+        for at in message[3] if len(message) > 3 else ():
+            message[2][at][2] = Listing.of_packed(message[2][at][2])
         self.gate.forwarder.take_replies(connection, message[2])
 
     def _stale_table(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:

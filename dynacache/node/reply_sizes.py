@@ -1,7 +1,7 @@
 """Estimates the buffer memory that client requests need, before they are served.
 
-A read is as large as the local record. Where that says little (the key is on other nodes, or a part of a collection is
-asked for) the caller's guess is used. Nothing is changed or validated here: a malformed request costs an error message.
+A read is as large as the local record. Where that says little (the key is on other nodes, or members are chosen by name
+or score) the caller's guess is used. Nothing is changed or validated here: a malformed request costs an error message.
 """
 
 from collections.abc import Callable
@@ -11,14 +11,17 @@ from typing import Final
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.datatypes.listings import MEMBER_OVERHEAD_BYTES
 from dynacache.datatypes.operations import OPERATIONS, is_read
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.storage.engine import Engine
+from dynacache.versioning.collected import member_count
 from dynacache.wire.messages import (
     BATCH,
     BATCH_LIMIT_BYTES,
     CALL,
+    FLAG_APPEND,
     FLAG_LENGTH,
     FLAG_METADATA,
     FLAG_NO_PAYLOAD,
@@ -27,6 +30,7 @@ from dynacache.wire.messages import (
     HIT_LIMIT_BYTES,
     PING,
     SET,
+    TOUCH,
     VALUE_LIMIT_BYTES,
 )
 from dynacache.wire.requests import FLAGS_AT, IN_BATCH, REQUESTS, ReplySize, position
@@ -37,12 +41,21 @@ MESSAGE_BYTES: Final = 160
 Estimate = tuple[list[int], list[int], int]
 """The bytes of each request, the positions of those that were guessed, and the bytes that are writes."""
 
-_WHOLE_NAMES: Final = ("set.members", "hash.get_all", "hash.fields", "hash.values", "bitmap.chunks")
+_WHOLE_NAMES: Final = (
+    *("set.members", "hash.get_all", "hash.fields", "hash.values"),
+    *("sorted_set.entries", "bitmap.chunks"),
+)
 _WHOLE: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _WHOLE_NAMES)
 _RANGES: Final = frozenset(number for number, each in OPERATIONS.items() if each.name.endswith(".range"))
+_COUNTED: Final = frozenset(
+    number for number, each in OPERATIONS.items() if ".pop" in each.name or each.name == "set.random"
+)
 _RETURN_MEMBERS: Final = frozenset(
     number for number, each in OPERATIONS.items() if is_read(number) or ".pop" in each.name
 )
+_LARGE_BYTES: Final = 256 * 1024
+_FRAMING_BYTES: Final = 10
+"""What a member takes in a reply besides its content."""
 _CARRYING: Final = frozenset(kind for kind, row in REQUESTS.items() if row.carries_data)
 _GET_FLAGS, _SET_FLAGS, _SET_PAYLOAD = FLAGS_AT[GET], FLAGS_AT[SET], position(SET, "payload")
 _CALL_AT: Final = position(CALL, "call")
@@ -86,6 +99,9 @@ class ReplySizes:
                     if kind in _CARRYING:
                         size += request_bytes
                         written += request_bytes
+                    if kind == TOUCH or (kind == SET and message[_SET_FLAGS] & FLAG_APPEND):
+                        size += (rewritten := self._rewritten_bytes(message[2]))
+                        written += rewritten
             except (DynacacheError, LookupError, TypeError, ValueError, AttributeError):
                 pass
             size = (largest if largest > size and kind == GET else size) + MESSAGE_BYTES
@@ -106,8 +122,15 @@ class ReplySizes:
     def _members_bytes(self, message: Message, guess_bytes: int) -> int | None:
         if message[_CALL_AT] not in _RETURN_MEMBERS:
             return 0
-        size = self._record_bytes(message[2])
-        return size if size is not None and (size < guess_bytes or _reads_all(message)) else None
+        record = self._record(message[2])
+        if not record or len(record) < guess_bytes:
+            return None if record is None else len(record)
+        members = member_count(record)
+        count = _count_asked(message, members)
+        if count is None or not members:
+            return None
+        size = (len(record) - MEMBER_OVERHEAD_BYTES * members) * count // members + _FRAMING_BYTES * count
+        return size if size >= guess_bytes or count == members else None  # a few members may be far above the mean
 
     def _batch_bytes(self, message: Message, guess_bytes: int) -> int | None:
         total = 0
@@ -119,21 +142,38 @@ class ReplySizes:
                 total += size
         return min(total, BATCH_LIMIT_BYTES)
 
+    def _rewritten_bytes(self, key: bytes) -> int:
+        """A write that keeps a plain value holds its old and its new record. A large collection shares its pages."""
+        record = self._record(key)
+        return 2 * len(record) if type(record) is bytes and len(record) > _LARGE_BYTES else 0
+
     def _record_bytes(self, key: bytes) -> int | None:
+        record = self._record(key)
+        return None if record is None else len(record)
+
+    def _record(self, key: bytes) -> bytes | None:
+        """Return the local record, which is empty for a miss, or None if other nodes will be asked."""
         key = self.namespaces.placed(key)
         partition = partition_of_key(key, self.cluster.partition_shift)
         if not self.cluster.routes.placement.has(partition):
-            return 0
+            return b""
         record = self.store.peek(partition, key)
         if record is not None:
-            return len(record)
+            return record
         route = self.cluster.routes.route(partition)
-        return 0 if route.complete and (route.is_alone or self.store.absence.missing(partition, key) is None) else None
+        is_missing = route.complete and (route.is_alone or self.store.absence.missing(partition, key) is None)
+        return b"" if is_missing else None
 
 
-def _reads_all(message: Message) -> bool:
-    call = message[_CALL_AT]
-    return call in _WHOLE or (call in _RANGES and list(message[_CALL_AT + 1][:2]) in ([], [0, None]))
+def _count_asked(message: Message, members: int) -> int | None:
+    """Return how many of a collection's members a call returns, or None if its arguments do not tell."""
+    call, arguments = message[_CALL_AT], message[_CALL_AT + 1]
+    if call in _RANGES:
+        start, stop = [*arguments, None, None][:2]
+        return len(range(members)[start:stop])
+    if call in _COUNTED and arguments and type(arguments[0]) is int:
+        return max(0, min(arguments[0], members))
+    return members if call in _WHOLE else None
 
 
 def _announced_bytes(sizes: ReplySizes, message: Message, guess_bytes: int) -> int | None:
@@ -154,5 +194,6 @@ _BY_REPLY: Final[dict[ReplySize, _Sizer]] = {
 _SIZERS: Final = {
     kind: _BY_REPLY[row.reply] for kind, row in REQUESTS.items() if row.carries_data or row.reply is not ReplySize.SMALL
 }
+_SIZERS.setdefault(TOUCH, _BY_REPLY[ReplySize.SMALL])
 _SIZERS[PING] = _announced_bytes
 _SIZERS[BATCH] = ReplySizes._batch_bytes

@@ -7,6 +7,8 @@ connection with a backlog is not read, so TCP slows its client down.
 Reservations come from separate pools, so that one kind of traffic cannot starve another. A pool admits while it is
 below its size, so even the largest value gets its turn. Clients that hold an exhausted pool without making progress
 are disconnected. Peers are never held back: their messages complete the requests that hold the reservations.
+
+A slice that is larger than a connection's window also waits until the node has made room for its copies.
 """
 
 import math
@@ -24,6 +26,9 @@ from dynacache.wire.messages import ERROR, GET, STAMP
 SMALL_BYTES: Final = 48 * 1024
 """What a connection may use without waiting for a pool."""
 
+_READ_COPIES: Final = 3
+_WRITE_COPIES: Final = 4
+"""How often a large value is in memory at once while it is read, or written."""
 _CHECK_INTERVAL_S: Final = 0.1
 _SHORT_READ_BYTES: Final = 4 * 1024
 _FIRST_GUESS_BYTES: Final = 128 * 1024
@@ -34,6 +39,8 @@ _LEAST_GUESS_BYTES: Final = 4 * 1024
 class _Pool:
     used_bytes: int = 0
     waiting: dict["_Flow", None] = field(default_factory=dict)
+    wanted_bytes: int = 0
+    """The working memory that the first of them waits for."""
 
 
 @dataclass(eq=False, slots=True)
@@ -68,6 +75,10 @@ class Admission:
     transport: Transport
     budget_bytes: int
     estimate: Callable[[list[Message], int, int, int], Estimate] = _free_of_charge
+    claim: Callable[[int], bool] = lambda _: True
+    """Makes room for working memory, and returns whether that is done."""
+    has_claimed: Callable[[ConnectionId], bool] = lambda _: False
+    """Whether a connection's command has made room for its requests itself."""
     flows: dict[ConnectionId, _Flow] = field(default_factory=dict, init=False)
     """Only the connections that hold something."""
     is_input_full: bool = field(default=False, init=False)
@@ -119,6 +130,8 @@ class Admission:
             flow.request_bytes = max(0, flow.partial_bytes + read_bytes - reader.pending_bytes) // len(messages)
             flow.backlog += messages
         flow.partial_bytes = reader.pending_bytes
+        if flow.partial_bytes > self._window_bytes and read_bytes and not self.has_claimed(connection.number):
+            self.claim(_WRITE_COPIES * flow.partial_bytes)  # room is made while it arrives
         return self._admit(flow)
 
     def writable(self, connection: Connection) -> list[Message]:
@@ -181,7 +194,7 @@ class Admission:
             return self._uploader is None or not self.is_input_full
         if pool is self._writes and self.transport.is_replication_behind():
             return False
-        return pool.used_bytes < self._pool_bytes
+        return pool.used_bytes < self._pool_bytes and (not pool.wanted_bytes or self.claim(pool.wanted_bytes))
 
     def _admit(self, flow: _Flow, granted: _Pool | None = None) -> list[Message]:
         """Return the next slice, or queue the flow for its pool. ``granted`` is the pool whose turn it has."""
@@ -196,7 +209,9 @@ class Admission:
             if 2 * written > total:
                 pool = self._writes
             is_free = pool is not self._large_reads and not pool.waiting and self._has_room(pool)
-            if is_free or pool is granted or reserved_bytes + total <= SMALL_BYTES:
+            if (is_free or pool is granted) and not self._has_memory(flow, pool, total):
+                flow.queue, pool.waiting = pool, {flow: None, **pool.waiting}
+            elif is_free or pool is granted or reserved_bytes + total <= SMALL_BYTES:
                 flow.pool.used_bytes -= flow.charged_bytes
                 flow.pool, flow.charged_bytes = pool, 0
                 messages = _take(flow, sizes, guessed)
@@ -206,6 +221,15 @@ class Admission:
                 flow.queue, pool.waiting[flow] = pool, None
         self._update(flow, granted)
         return messages
+
+    def _has_memory(self, flow: _Flow, pool: _Pool, size_bytes: int) -> bool:
+        """Return whether a slice whose turn it is can be served. If not, its pool waits until it can."""
+        pool.wanted_bytes = 0
+        if size_bytes > self._window_bytes and not self.has_claimed(flow.connection.number):
+            wanted_bytes = (_WRITE_COPIES if pool is self._writes else _READ_COPIES) * size_bytes + pool.used_bytes
+            if not self.claim(wanted_bytes):
+                pool.wanted_bytes = wanted_bytes
+        return not pool.wanted_bytes
 
     def _is_ready(self, flow: _Flow, reserved_bytes: int) -> bool:
         has_turn = flow.connection.open and flow.queue is None and not self._holds_all

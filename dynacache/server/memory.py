@@ -6,10 +6,11 @@
 The allocator gets one arena, because a second is never trimmed together with the first. Its threshold for mapped memory
 is fixed: glibc would raise it to the largest block ever freed, and large buffers would then fragment the heap. Huge
 pages are off, because they round every gap up to 2 MiB. Trims take at most a thousandth of the time, or a twentieth
-while they are urgent.
+while they are urgent or follow large work.
 """
 
 import ctypes
+import gc
 import os
 import sys
 from collections.abc import Callable
@@ -124,14 +125,16 @@ class Trimmer:
         goes with the next one, which takes as much longer."""
         return self._late and self.trim()
 
-    def trim(self) -> bool:
+    def trim(self, is_thorough: bool = False) -> bool:
         """Trim; True if it was done, False if the last one was too recent: see ``catch_up``."""
         if not hasattr(self.library, "malloc_trim"):
             return False
         began_s = self.clock()
-        self._late = began_s < (self._urgent_due_s if self.is_urgent else self._due_s)
+        self._late = began_s < (self._urgent_due_s if self.is_urgent or is_thorough else self._due_s)
         if self._late:
             return False
+        if is_thorough:
+            gc.collect()
         self.library.malloc_trim(0)
         took_s = self.clock() - began_s
         self._due_s = began_s + max(_TRIM_INTERVAL_S, took_s / _TRIM_SHARE)

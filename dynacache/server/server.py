@@ -61,6 +61,7 @@ from dynacache.server.monitor import Monitor
 from dynacache.server.peer_links import PeerLinks
 from dynacache.server.reloading import Reloader
 from dynacache.server.transport import Transport
+from dynacache.storage.memory.workspace import Use
 from dynacache.types import NodeId, Role
 from dynacache.wire.handshake import Initiator
 
@@ -138,8 +139,6 @@ class Server:
     disk: Disk | None = attrs.field(default=None, init=False)
     _driver: BootstrapDriver = attrs.field(init=False)
     _trimmer: Trimmer = attrs.field(init=False)
-    _peak_bytes: int = attrs.field(default=0, init=False)
-    """The most resident memory at the end of a script since the last measurement."""
     _links: PeerLinks | None = attrs.field(default=None, init=False)
     _scope: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
     _stop: trio.Event = attrs.field(factory=trio.Event, init=False)
@@ -286,7 +285,7 @@ class Server:
             self._fail(outcome.error)
             return
         node, disk = self._make_node(outcome), self.disk
-        node.scripts.cpu_s, node.scripts.at_peak = processor_now, self._note_peak
+        node.scripts.cpu_s = processor_now
         if disk is not None:
             self.loop.replace_core(BootstrapCore(self.bootstrap, self._driver.changed))
             try:
@@ -310,6 +309,7 @@ class Server:
         self.loop.replace_core(disk or node)
         self.monitor.watch(node)
         self.loop.admission.estimate = ReplySizes(node.cluster, node.engine, node.namespaces).estimate
+        self.loop.admission.claim = partial(node.workspace.claim, Use.BUFFERS)
         if self.owns_process:
             calm()
         cluster_id = outcome.record.cluster_id.hex()
@@ -342,7 +342,7 @@ class Server:
             assert self._links is not None
             self._links.disconnect(other.node_id)
         elif isinstance(other, TrimMemory):
-            self._trimmer.trim()
+            self._trimmer.trim(other.is_thorough)
         elif isinstance(other, Stopped):
             self._stopped.set()
             self._stop.set()  # a node that left the ring stops without being asked
@@ -399,15 +399,7 @@ class Server:
                 await trio.sleep(settings.interval_s)
                 self.loop.throttled = self._trimmer.is_urgent = (memory.bytes() or 0) > settings.pressing_bytes
                 self._trimmer.catch_up()
-                resident_bytes = memory.bytes() or 0
-                # Scripts run between measurements. Their memory counts as buffers do: once it is in constant use.
-                script_bytes, self._peak_bytes = max(0, self._peak_bytes - resident_bytes), 0
-                buffer_bytes = transport.buffered_bytes() + script_bytes
-                self.loop.add_input(MemoryMeasured(resident_bytes + script_bytes, buffer_bytes))
-
-    def _note_peak(self) -> None:
-        with closing(ResidentMemory()) as memory:
-            self._peak_bytes = max(self._peak_bytes, memory.bytes() or 0)
+                self.loop.add_input(MemoryMeasured(memory.bytes() or 0, transport.buffered_bytes()))
 
 
 def _bootstrap_of(config: Config, address: Address, founding_refusal: DynacacheError | None) -> Bootstrap:

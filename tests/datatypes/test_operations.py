@@ -26,6 +26,7 @@ NUMBERS = """
 56 sorted_set.range_by_member(minimum, maximum, exclusive, reverse, offset, count)
 57 sorted_set.count(minimum, maximum, exclusive) 58 sorted_set.pop_min(count) 59 sorted_set.pop_max(count)
 60 sorted_set.remove_range(start, stop) 61 sorted_set.remove_by_score(minimum, maximum, exclusive)
+62 sorted_set.entries()
 64 list.push_left(values) 65 list.push_right(values) 66 list.pop_left(count) 67 list.pop_right(count)
 68 list.range(start, stop) 69 list.get(index) 70 list.set(index, value) 71 list.insert(pivot, value, before)
 72 list.remove(value, count) 73 list.trim(start, stop) 74 list.length() 75 list.position(value)

@@ -13,6 +13,7 @@ from dynacache.node.cleaning import DRAIN_S, EXPIRY_COUNT, EXPIRY_SLICE_S, PATIE
 from dynacache.node.core import Node
 from dynacache.storage.engine import Engine
 from dynacache.storage.memory.governor import Governor
+from dynacache.storage.memory.workspace import Workspace
 from tests.fake_cluster import FakeCluster
 from tests.storage.builders import key_of, value
 
@@ -55,7 +56,8 @@ def bench_of(memory: MemoryConfig = NO_LIMIT, limit_bytes: int = 64 * 2**20, evi
     node: Node = cluster.nodes["n1"]
     node.engine.store.set_limit(limit_bytes)
     turn = node.turn
-    return Bench(Cleaning(turn, node.engine, memory, turn.now_s), node.engine, turn.now_s, turn.now_ms)
+    workspace = Workspace(node.engine, lambda: turn.now_s, lambda: None)
+    return Bench(Cleaning(turn, node.engine, memory, turn.now_s, workspace), node.engine, turn.now_s, turn.now_ms)
 
 
 def fill(bench: Bench, count: int, ttl_ms: int = 0, size: int = 20) -> None:

@@ -19,6 +19,7 @@ from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.key_order import KeyOrder, size_of
 from dynacache.coordinator.in_flight import InFlight, Pending
 from dynacache.coordinator.turn import Turn
+from dynacache.datatypes.listings import Listing
 from dynacache.errors import ClockUnsafe, ConnectionLost, NotEnoughReplicas, NotReady, TimedOut, error_from_code
 from dynacache.events import ConnectionId, Message
 from dynacache.wire.cursors import unpack_cursor
@@ -26,6 +27,7 @@ from dynacache.wire.messages import (
     ANSWERS_LIMIT_BYTES,
     ERROR,
     FORWARD,
+    FORWARD_REPLY,
     SCAN,
 )
 from dynacache.wire.requests import LEASE_AT, OPERATION_ID_AT, field_of, keys_of, mark_retry, only_reads
@@ -241,6 +243,16 @@ class Forwarder:
             self.loopback.append(message)
         else:
             self.batches.setdefault((forwarded.connection, forwarded.hops), []).append(message)
+
+
+def forward_reply(clock: int, replies: list[Message], cluster_version: int) -> Message:
+    """Wrap the replies to forwarded requests. Long lists stay packed, so that the forwarder need not decode them."""
+    packed = [at for at, reply in enumerate(replies) if len(reply) > 2 and type(reply[2]) is Listing]
+    if not packed or cluster_version < 3:
+        return FORWARD_REPLY, clock, replies
+    for at in packed:
+        replies[at] = (*replies[at][:2], replies[at][2].packed, *replies[at][3:])
+    return FORWARD_REPLY, clock, replies, packed
 
 
 def in_frames(messages: list[Message]) -> Iterator[list[Message]]:

@@ -13,6 +13,7 @@ from dynacache.gateway.resp.replies import CommandError
 from dynacache.gateway.resp.routing import Pins
 from dynacache.gateway.resp.table import Command
 from dynacache.namespaces.names import DEFAULT, prefix, qualify
+from dynacache.storage.memory.workspace import Workspace
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES, VALUE_LIMIT_BYTES
 
 Queued = tuple[Command, Sequence[bytes]]
@@ -45,6 +46,9 @@ class Host(Protocol):
 
     def has_transactions(self) -> bool:
         """Return whether every member of the cluster can run transactions."""
+
+    def workspace(self) -> Workspace:
+        """Return what makes room for the node's working memory."""
 
     def scripts(self) -> Scripts:
         """Return the node's Lua scripts."""
@@ -112,6 +116,10 @@ class Shared:
         """Return whether a request must go to its key's first owner; see `routing`."""
         return connection in self.clients and self.pins.has(key)
 
+    def has_claimed(self, connection: int) -> bool:
+        """Return whether a connection's command is the large one that runs now."""
+        return bool(self.large) and next(iter(self.large)).number == connection
+
     def wake(self, key: bytes) -> None:
         """Have the client that has waited longest for a key look at it."""
         for client, is_waiting in self.blocked.get(key, {}).items():
@@ -161,6 +169,10 @@ class Caller:
         """Return the time by which keys expire."""
         raise NotImplementedError
 
+    def is_upgraded(self) -> bool:
+        """Return whether every member of the cluster speaks protocol 3."""
+        return True
+
 
 @dataclass(eq=False, slots=True)
 class Client(Caller):
@@ -200,3 +212,7 @@ class Client(Caller):
     def now_ms(self) -> int:
         """Return the time by which keys expire."""
         return self.shared.host.wall_ms()
+
+    def is_upgraded(self) -> bool:
+        """Return whether every member of the cluster speaks protocol 3."""
+        return self.shared.host.has_transactions()

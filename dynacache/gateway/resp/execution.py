@@ -14,7 +14,7 @@ from dynacache.gateway.resp.lines import behind_blocked
 from dynacache.gateway.resp.plans import Ask, Plan, Script, is_script, run
 from dynacache.gateway.resp.programs import COMMAND_WORK_LIMIT, LANGUAGE, WRITE_WORK
 from dynacache.gateway.resp.replies import CommandError, Encoded, translated
-from dynacache.gateway.resp.stepwise import stepwise
+from dynacache.gateway.resp.stepwise import stepwise, with_memory
 from dynacache.gateway.resp.table import READ, RESOLVERS, Command
 from dynacache.strong.operations import VALUE_LIMIT_BYTES as STRONG_LIMIT_BYTES
 from dynacache.wire.messages import BATCH_LIMIT_COUNT, SET, TRANSACT
@@ -26,6 +26,9 @@ REMEDY: Final = (
 )
 NO_KEY: Final = b"script"
 """Chooses the coordinator of a script that declares no keys."""
+_MANY_WORDS: Final = 1_024
+_KEY_BYTES: Final = 1_000
+"""The working memory for the request and the reply of each key."""
 _PAYLOAD_AT: Final = position(SET, "payload")
 
 
@@ -41,6 +44,10 @@ def plan_of(client: Client, command: Command, words: Sequence[bytes]) -> Plan:
                 return command.handler(client, *words[command.words :])
             if keys:
                 return _after_blocked(client, keys, command, words)
+        if len(words) > _MANY_WORDS and not client.is_executing:
+            size_bytes = _KEY_BYTES * len(command.keys_in(words))
+            if size_bytes > client.shared.host.workspace().small_bytes:
+                return with_memory(client, size_bytes, lambda: run(_placed(client, command, words)))
         return _placed(client, command, words)
     except CommandError as error:
         return error

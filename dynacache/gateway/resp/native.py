@@ -1,10 +1,11 @@
 """The native requests that commands are made of. Keys are qualified with their namespace."""
 
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any, Final
 
 from dynacache.datatypes.arguments import ITEMS_LIMIT
-from dynacache.datatypes.listings import Listing
+from dynacache.datatypes.listings import MEMBER_OVERHEAD_BYTES, Listing
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.events import Message
 from dynacache.gateway.resp.mapping import value_bytes
@@ -23,6 +24,11 @@ from dynacache.wire.messages import (
     TOUCH,
     VALUE,
 )
+
+_POPPED_BYTES: Final = 112
+"""The objects for a popped member, and for its part of the reply."""
+_POP_BYTES: Final = 3 * 1024 * 1024
+"""What one call takes to remove the most members."""
 
 NUMBERS: Final = {operation.name: number for number, operation in OPERATIONS.items()}
 
@@ -48,6 +54,10 @@ class Entry:
             raise CommandError(WRONG_TYPE)
         return value_bytes(self.flags, self.payload) if self.found else None
 
+    def held_bytes(self, member_bytes: int, copies: int = 3) -> int:
+        """Return the memory for ``member_bytes`` of objects per member, and some copies of the members' content."""
+        return member_bytes * self.members + copies * max(self.size_bytes - MEMBER_OVERHEAD_BYTES * self.members, 0)
+
     def ttl_ms(self, now_ms: int) -> int:
         """Return the ``ttl_ms`` with which a write keeps this entry's expiry."""
         if not self.found:
@@ -63,7 +73,7 @@ class Entry:
 
 def result(reply: Message) -> Any:
     """Return the one field that a native reply to a write or a call has."""
-    return list(reply[2]) if type(reply[2]) is Listing else reply[2]
+    return list(chain.from_iterable(reply[2].take_parts())) if type(reply[2]) is Listing else reply[2]
 
 
 def get(key: bytes) -> Ask:
@@ -124,6 +134,11 @@ def listing(key: bytes, name: str, *arguments: Any) -> Ask:
     return Ask([[CALL, 0, key, NUMBERS[name], list(arguments), 0, 0]], lambda reply: reply[2])
 
 
+def scored_members(key: bytes, is_upgraded: bool) -> Ask:
+    """Read a sorted set's members with their scores in any order, as a `listing`."""
+    return listing(key, "sorted_set.entries" if is_upgraded else "sorted_set.range")
+
+
 def check(name: str, arguments: list[Any]) -> None:
     """Raise InvalidRequest if an operation would be refused for its arguments."""
     OPERATIONS[NUMBERS[name]].check(arguments)
@@ -141,7 +156,11 @@ def pop(key: bytes, name: str, count: int) -> Ask | Script[list[Any]]:
 
 def _pop_many(key: bytes, name: str, count: int) -> Script[list[Any]]:
     taken: list[Any] = []
-    yield Cost((yield fetch(key)).size_bytes)
+    entry: Entry = yield fetch(key)
+    share = min(1, count / max(entry.members, 1))
+    yield Cost(
+        entry.size_bytes, built_bytes=int(share * entry.held_bytes(_POPPED_BYTES)) + _POP_BYTES * bool(entry.members)
+    )
     for left in range(count, 0, -ITEMS_LIMIT):
         try:
             part = yield call(key, name, min(left, ITEMS_LIMIT))

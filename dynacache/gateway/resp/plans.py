@@ -18,6 +18,8 @@ from dynacache.wire.requests import only_reads
 T = TypeVar("T")
 
 _SLICES_PER_TURN: Final = 4
+_COPIES: Final = 4
+"""A string is held as a record, as it was read, as it is returned, and in the reply."""
 
 Request = list[Any]
 """A native request whose id is not set yet."""
@@ -50,9 +52,9 @@ class Ask:
                     return uncertain(failure) if any(map(has_written, self.requests, replies)) else failure
             return self.finish(*replies)
         except CommandError as error:
-            return error
+            return error.with_traceback(None)  # which would keep the replies alive in a cycle
         except DynacacheError as error:
-            return translated(error)
+            return translated(error.with_traceback(None))
 
     def needs_fallback(self, outcome: Any) -> bool:
         """Return whether an outcome calls for the fallback."""
@@ -98,6 +100,13 @@ class Cost:
     """The members that it will process, at about a microsecond each."""
     writes: int = 0
     """The members that it will write."""
+    built_bytes: int = 0
+    """The most memory that it will take, if that is not just a few copies of ``size_bytes``."""
+
+    @property
+    def memory_bytes(self) -> int:
+        """The working memory to be claimed."""
+        return self.built_bytes or _COPIES * self.size_bytes
 
 
 def is_script(plan: Plan) -> bool:

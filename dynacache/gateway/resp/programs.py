@@ -7,8 +7,11 @@ A program is ``[namespace, protocol, commands, watched]``, where ``watched`` has
 None for a command outside ``MULTI``. Its result is ``[outcome, written keys]``. The outcome is the encoded replies,
 None if a watched key has changed, or the text of an error that left everything unchanged. ``WATCH`` sends None for the
 versions, and gets the current ones.
+
+A program cannot pause. If it lacks working memory, its attempt ends, and the next starts when the node has made room.
 """
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby, islice
@@ -24,6 +27,7 @@ from dynacache.gateway.resp.client import Caller, Queued
 from dynacache.gateway.resp.plans import Ask, Cost, Script, has_written, is_script, resume
 from dynacache.gateway.resp.replies import CommandError, encode, reply_too_large, translated
 from dynacache.gateway.resp.table import WRITE, Command, lookup
+from dynacache.storage.memory.workspace import Use, Workspace
 from dynacache.wire.messages import CALL, PUBLISH, RESULT
 
 LANGUAGE: Final = "resp"
@@ -44,6 +48,10 @@ _SMALL_BYTES: Final = 64 * 1024
 """A program that takes more than either of these waits for the next turn if the current one has done enough."""
 _ONE_KEY_BYTES: Final = 2 * 1024 * 1024
 """A command on one key that reads and builds more is left to its connection, where it can wait without a timeout."""
+_WRITE_BYTES: Final = 600
+"""The working memory for writing a member."""
+_CLAIM_MS: Final = 1_000
+"""A postponed program that is not run again for this long has timed out."""
 _LISTS: Final = (list, tuple)
 TOO_LARGE: Final = "the script or transaction reads or changes too much to run in one step; split it"
 
@@ -54,6 +62,10 @@ class Abandoned(Exception):
 
 class _TooLarge(Abandoned):
     """The commands may still run one by one."""
+
+
+class _NeedsMemory(Exception):
+    """Ends an attempt. Its argument is the bytes that the next one claims."""
 
 
 @dataclass(eq=False, slots=True)
@@ -72,6 +84,9 @@ class Program(Caller):
     """What commands keep on this node from one program to the next."""
     _turn: _Usage
     """What earlier programs have used in this turn."""
+    _workspace: Workspace
+    _claimed_bytes: float
+    """The working memory that it has been granted. It is infinite if the program cannot wait for more."""
     spent: dict[str, Any] = field(default_factory=dict, init=False)
     """What they have used of their own limits in this one."""
     script_limit_bytes: int = field(default=0, init=False)
@@ -86,6 +101,14 @@ class Program(Caller):
     def now_ms(self) -> int:
         """Return the time by which keys expire."""
         return self.scope.now_ms
+
+    def free_bytes(self) -> float:
+        """Return the working memory that it can use without waiting."""
+        return max(self._claimed_bytes, self._workspace.free_bytes(Use.PROGRAM))
+
+    def restart(self, size_bytes: int) -> None:
+        """End the attempt, and make the next when there is this much working memory."""
+        raise _NeedsMemory(size_bytes)
 
     def call(self, words: Sequence[bytes], read_only: bool = False) -> Any:
         """Run a command for a script. Return its reply or its `CommandError`."""
@@ -159,6 +182,7 @@ class Program(Caller):
                     outcome = self._ask(step)
                 elif type(step) is Cost:
                     self._charge(step.items, step.size_bytes, WRITE_WORK * step.writes)
+                    self._need(step.memory_bytes + _WRITE_BYTES * step.writes)
                 else:
                     raise _TooLarge(TOO_LARGE)
         except StopIteration as stop:
@@ -189,6 +213,12 @@ class Program(Caller):
         is_large = used.work > _SMALL_WORK or used.size_bytes > _SMALL_BYTES
         if is_large and (turn.work > WORK_LIMIT // 4 or turn.size_bytes > self.reply_limit_bytes // 4):
             self.scope.postpone()
+        if used.size_bytes > _SMALL_BYTES:
+            self._need(2 * used.size_bytes)
+
+    def _need(self, size_bytes: int) -> None:
+        if size_bytes > _SMALL_BYTES and size_bytes > self.free_bytes():
+            self.restart(size_bytes)
 
 
 def _count(request: Message) -> int:
@@ -211,11 +241,32 @@ class Interpreter:
     reply_limit_bytes: int
     script_limit_bytes: int
     """The memory of a Lua script."""
+    workspace: Workspace
     state: dict[str, Any] = field(default_factory=dict, init=False)
     _turn: _Usage = field(default_factory=_Usage, init=False)
+    _claims: list[tuple[Any, int, int]] = field(default_factory=list, init=False)
+    """For each program that waits for memory: its body, the bytes, and the time of its last attempt."""
 
     def run(self, scope: Scope, body: Any) -> list[Any]:
-        """Make one attempt. Raises InvalidRequest for a malformed program, and TransactionTooLarge."""
+        """Make one attempt. Raises InvalidRequest for a malformed program, TransactionTooLarge and OutOfMemory."""
+        size_bytes = 0
+        if self._claims:
+            size_bytes = sum(each[1] for each in self._claims if each[0] is body)
+            self._claims = [each for each in self._claims if each[0] is not body and each[2] > scope.now_ms - _CLAIM_MS]
+        if not size_bytes or self.workspace.claim(Use.PROGRAM, size_bytes):
+            try:
+                return self._attempt(scope, body, size_bytes)
+            except _NeedsMemory as need:
+                self.workspace.require(need.args[0])
+                size_bytes = max(need.args[0], size_bytes + size_bytes // 4)  # so that it starts again only a few times
+                self.workspace.claim(Use.PROGRAM, size_bytes)
+        self._claims.append((body, size_bytes, scope.now_ms))
+        scope.postpone()
+        self._claims.pop()  # a strong namespace cannot wait, so its room is made afterwards
+        scope.discard()
+        return self._attempt(scope, body, math.inf)
+
+    def _attempt(self, scope: Scope, body: Any, claimed_bytes: float) -> list[Any]:
         namespace, protocol, commands, watched = _checked(body)
         is_alone, watched = watched is None and len(commands) == 1, watched or ()
         versions = [scope.version(key) for key, _ in watched]
@@ -225,7 +276,7 @@ class Interpreter:
             return [None, []]
         if self._turn.now_ms != scope.now_ms:
             self._turn = _Usage(scope.now_ms)
-        program = Program(scope, self.state, self._turn)
+        program = Program(scope, self.state, self._turn, self.workspace, claimed_bytes)
         program.random, program.protocol = self.random, protocol
         program.value_limit_bytes, program.reply_limit_bytes = self.value_limit_bytes, self.reply_limit_bytes
         program.select(namespace)

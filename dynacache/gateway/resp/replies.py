@@ -5,8 +5,9 @@ and ``dict`` a map. The classes here stand for the rest.
 """
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from operator import length_hint
 from typing import Any, Final
 
 from dynacache.datatypes.listings import Listing
@@ -30,6 +31,8 @@ NOT_AN_INTEGER: Final = "ERR value is not an integer or out of range"
 SLICE_COUNT: Final = 2_048
 """The rows of a long reply that are converted and encoded at a time."""
 
+_SLICE_BYTES: Final = 256 * 1024
+_SAMPLE_COUNT: Final = 32
 _KNOWN_TEXTS: Final = {
     "cannot increment: the value is not": NOT_AN_INTEGER,
     "cannot increment: the field": "ERR hash value is not an integer",
@@ -107,13 +110,17 @@ class Rows:
         return map(self.convert, slices_of(self.items, self.width))
 
 
-def slices_of(items: list[Any] | Listing, width: int) -> Iterator[list[Any]]:
-    """Yield some whole rows at a time. A listing is used up."""
+def slices_of(items: Sequence[Any] | Listing, width: int = 1) -> Iterator[list[Any]]:
+    """Yield some whole rows at a time, and fewer if they are long. A listing is used up."""
     if isinstance(items, Listing):
         yield from items.take_parts()
-    else:
-        for at in range(0, len(items), SLICE_COUNT * width):
-            yield items[at : at + SLICE_COUNT * width]
+        return
+    at = 0
+    while at < len(items):
+        sample_bytes = sum(map(length_hint, items[at : at + _SAMPLE_COUNT * width]))
+        step = width * min(SLICE_COUNT, 1 + _SLICE_BYTES * _SAMPLE_COUNT // (sample_bytes + 1))
+        yield list(items[at : at + step])
+        at += step
 
 
 def in_rows(convert: Callable[[list[Any]], Any], width: int = 1) -> Callable[[Any], Any]:

@@ -26,6 +26,7 @@ from dynacache.parsing import format_address
 from dynacache.server.listener import Listener, bind_stream
 from dynacache.server.memory import ResidentMemory
 from dynacache.server.server import Server
+from dynacache.storage.memory.workspace import Workspace
 from dynacache.types import Level
 from dynacache.wire.messages import LISTEN
 
@@ -47,6 +48,7 @@ class RespService:
         self._listener = RespListener(loop, socket, self._shared)
         self._subscriptions: Subscriptions | None = None
         server.is_pinned = self._shared.is_pinned
+        loop.admission.has_claimed = self._shared.has_claimed
         server.unrepeated = self._shared.clients  # a session never sends a SET twice
         server.log.write(Note("resp.listening", {"url": f"redis://{format_address(*self.address)}"}))
 
@@ -106,6 +108,10 @@ class RespService:
         """Return whether every member of the cluster can run transactions."""
         node = self._server.node
         return node is not None and node.cluster.version >= 3
+
+    def workspace(self) -> Workspace:
+        """Return what makes room for the node's working memory."""
+        return self.node.workspace
 
     def scripts(self) -> Scripts:
         """Return the node's Lua scripts."""

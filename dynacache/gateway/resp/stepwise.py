@@ -6,7 +6,8 @@ the cluster is too old for transactions. Four rules apply to every script:
 - If its first write replaces a value that it has read, that is a compare-and-set. After a conflict it starts again.
 - If it fails after a write, the error is ``UNCERTAIN``.
 - It pauses after a slice of work, so that other clients are served.
-- Only one script of a node holds much memory at a time, and its reply waits for admission control.
+- Only one script of a node holds much memory at a time. It waits until the node has made room for that, and is refused
+  if there can be none. Its reply waits for admission control.
 """
 
 from collections.abc import Callable, Iterator
@@ -16,18 +17,20 @@ from typing import Any, Final
 from dynacache.errors import DynacacheError
 from dynacache.gateway.resp.client import Caller, Client
 from dynacache.gateway.resp.native import Entry
-from dynacache.gateway.resp.plans import Ask, Cost, Script, Sleep, resume
-from dynacache.gateway.resp.replies import CommandError, translated, uncertain
+from dynacache.gateway.resp.plans import Ask, Cost, Script, Sleep, encoded, resume
+from dynacache.gateway.resp.replies import CommandError, rows_of, translated, uncertain
+from dynacache.storage.memory.workspace import Use
 from dynacache.wire.messages import DELETE, PING, SET
 from dynacache.wire.requests import only_reads, positions
 
 SLICE_ITEMS: Final = 16_384
 """A script pauses when it has processed this many members."""
-SMALL_BYTES: Final = 64 * 1024
-"""What a script may hold without waiting for its turn."""
+SMALL_BYTES: Final = 256 * 1024
+"""The memory that a script may take without waiting for its turn."""
 STALL_MS: Final = 10_000
 """A script loses its turn after this long without a step, which happens if its client stops reading."""
 
+_ROOM_POLL_S: Final = 0.002
 _CONFLICT_LIMIT_MS: Final = 5_000
 _CONDITION_AT: Final = positions("condition")
 _AGAIN: Final = object()
@@ -44,7 +47,7 @@ def retries(caller: Caller) -> Iterator[Sleep]:
 
 def stepwise(client: Client, start: Callable[[], Script[Any]]) -> Script[Any]:
     """Run the script that ``start`` makes."""
-    pauses, large = retries(client), client.shared.large
+    pauses = retries(client)
     try:
         while True:
             attempt = _Attempt(client)
@@ -55,14 +58,43 @@ def stepwise(client: Client, start: Callable[[], Script[Any]]) -> Script[Any]:
                 yield from _wait_for_turn(client)
             else:
                 yield next(pauses)
-        if attempt.size_bytes > SMALL_BYTES and not attempt.has_written:
+        if attempt.memory_bytes <= SMALL_BYTES:
+            return reply
+        if (rows := rows_of(reply)) is not None:  # the next script must not start while this one's members are held
+            reply = None
+            reply, rows = (yield from attempt.run(encoded(rows, client.protocol))), None
+        if not attempt.has_written:
             yield Ask([[PING, 0, attempt.size_bytes]], lambda _: None)
         return reply
     finally:
-        if large.pop(client, None) is not None and large:
-            first = next(iter(large))
-            large[first] = client.now_ms()
-            first.wake()
+        _leave(client)
+
+
+def with_memory(client: Client, size_bytes: int, start: Callable[[], Script[Any]]) -> Script[Any]:
+    """Run a script that needs working memory from its beginning, and none of the other rules."""
+    try:
+        yield from _wait_for_turn(client)
+        client.shared.host.workspace().require(size_bytes)
+        yield from _wait_for_room(client, size_bytes)
+        return (yield from start())
+    finally:
+        _leave(client)
+
+
+def _leave(client: Client) -> None:
+    large = client.shared.large
+    if large.pop(client, None) is not None and large:
+        first = next(iter(large))
+        large[first] = client.now_ms()
+        first.wake()
+
+
+def _wait_for_room(client: Client, size_bytes: int) -> Script[None]:
+    until_ms = client.now_ms() + STALL_MS
+    while not client.shared.host.workspace().claim(Use.COMMAND, size_bytes):
+        if client.now_ms() > until_ms:
+            raise CommandError(f"TRYAGAIN the node has not freed {size_bytes} bytes of working memory in time")
+        yield Sleep(_ROOM_POLL_S)
 
 
 def _wait_for_turn(client: Client) -> Script[None]:
@@ -88,6 +120,7 @@ class _Attempt:
     must_wait: bool = False
     """It was dropped, with what it had read, because another large command is running."""
     size_bytes: int = 0
+    memory_bytes: int = 0
     _items: int = 0
     _seen: dict[bytes, Entry] = field(default_factory=dict)
 
@@ -98,6 +131,7 @@ class _Attempt:
                 step = resume(script, outcome)
                 if client in client.shared.large:
                     client.shared.large[client] = client.now_ms()
+                    client.shared.host.workspace().claim(Use.COMMAND, self.memory_bytes)
                 try:
                     if type(step) is Cost:
                         outcome = yield from self._pay(step)
@@ -145,11 +179,15 @@ class _Attempt:
                 " ask for less at once"
             )
         self.size_bytes = max(self.size_bytes, cost.size_bytes)
-        if cost.size_bytes > SMALL_BYTES and _first(client) is not client:
+        if cost.memory_bytes > max(self.memory_bytes, SMALL_BYTES):
             if not self.has_written:
-                self.must_wait = True
-                return _AGAIN
+                if _first(client) is not client:
+                    self.must_wait = True
+                    return _AGAIN
+                client.shared.host.workspace().require(cost.memory_bytes)
+            self.memory_bytes = cost.memory_bytes
             yield from _wait_for_turn(client)
+            yield from _wait_for_room(client, cost.memory_bytes)
         self._items += cost.items
         if self._items > SLICE_ITEMS:
             self._items = cost.items

@@ -78,7 +78,8 @@ def built() -> list[tuple[str, Any]]:
 def test_every_operation_of_the_nodes_has_a_method() -> None:
     asked = {call.message[3] for _, call in built() if call.message[0] == CALL}
     merging = {number for number, operation in OPERATIONS.items() if operation.name.endswith(".merge_in")}
-    assert asked | merging == set(OPERATIONS)
+    unordered = {number for number, operation in OPERATIONS.items() if operation.name == "sorted_set.entries"}
+    assert asked | merging | unordered == set(OPERATIONS)  # the last is `range` for the Redis listener
 
 
 def test_only_reads_and_ttl_changes_are_repeated() -> None:

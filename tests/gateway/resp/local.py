@@ -125,6 +125,9 @@ class Local:
     def has_transactions(self):
         return self.is_upgraded
 
+    def workspace(self):
+        return self.node.workspace
+
     def scripts(self):
         return self.node.scripts
 

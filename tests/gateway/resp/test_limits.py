@@ -10,7 +10,7 @@ from dynacache.datatypes import collections
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.errors import OutOfMemory
 from dynacache.gateway.resp import native, replies
-from dynacache.gateway.resp.commands.bulk import PART_ITEMS, stored_bytes
+from dynacache.gateway.resp.commands.bulk import stored_bytes
 from dynacache.gateway.resp.mapping import stored_element, stored_member
 from dynacache.gateway.resp.stepwise import STALL_MS
 from dynacache.wire.messages import CALL, DONE, ERROR, PAYLOAD_RAW, PING
@@ -109,7 +109,7 @@ def test_a_large_collection_is_written_a_part_per_turn(local, session, tag, comm
     while not session.is_idle:
         written.append(sum(len(each[4][0]) for each in session.requests if each[0] == CALL and each[4]))
         local.turn()
-    assert 0 < max(written) <= 2 * PART_ITEMS
+    assert 0 < max(written) <= 2 * replies.SLICE_COUNT
     assert local.ask(session, f"ZINTERCARD 1 {tag}b").endswith(b":%d\r\n" % count)
 
 

@@ -116,15 +116,6 @@ def test_a_small_node_gives_a_script_less_memory():
         Interpreter().run(Source(b"string.rep('abcdefghij', 4e5)"), [], [], list, Budget(float, 2 * 1024 * 1024), 1)
 
 
-def test_the_memory_of_a_large_script_is_reported_before_it_is_freed():
-    peaks = []
-    lua = Interpreter(lambda: peaks.append(lua._runtime.get_memory_used()))
-    run(lua, "return 1")
-    assert not peaks
-    run(lua, "local t = {} for i = 1, 40 do t[i] = string.rep('x', 1e5) .. i end")
-    assert peaks[0] > 4_000_000 > 4 * lua._runtime.get_memory_used()
-
-
 def test_large_replies_count_as_memory(lua):
     with pytest.raises(LimitExceeded, match="memory"):
         run(lua, "pcall(redis.call, 'get', 'a')", call=lambda words: [b"a" * 1000] * 2000)

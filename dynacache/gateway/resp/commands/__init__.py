@@ -30,6 +30,7 @@ from dynacache.gateway.resp.plans import Plan
 from dynacache.gateway.resp.programs import Interpreter
 from dynacache.gateway.resp.replies import CommandError, Several
 from dynacache.gateway.resp.table import Command, lookup
+from dynacache.storage.memory.workspace import Workspace
 from dynacache.wire.messages import VALUE_LIMIT_BYTES
 
 __all__ = ["GROUPS", "dispatch", "interpreter_of"]
@@ -50,12 +51,12 @@ _HTTP = (b"POST", b"HOST:")
 """A web page can make a browser send a request whose body is commands, so these close the connection."""
 
 
-def interpreter_of(config: Config, random: Random) -> Interpreter:
+def interpreter_of(config: Config, random: Random, workspace: Workspace) -> Interpreter:
     """Return what runs these commands in a node's transactions."""
     value_bytes = config.memory.value_limit_bytes
     reply_bytes = min(config.coordination.turn_reply_limit_bytes, VALUE_LIMIT_BYTES)
     buffer_bytes = max(config.coordination.turn_reply_limit_bytes, value_bytes)
-    return Interpreter(random, value_bytes, max(reply_bytes, value_bytes) + _FRAMING_BYTES, buffer_bytes)
+    return Interpreter(random, value_bytes, max(reply_bytes, value_bytes) + _FRAMING_BYTES, buffer_bytes, workspace)
 
 
 def dispatch(client: Client, words: Sequence[bytes]) -> Plan:

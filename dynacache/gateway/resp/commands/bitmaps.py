@@ -19,6 +19,7 @@ from dynacache.gateway.resp.table import READ, WRITE, Group
 command = Group("Bitmaps")
 
 _BAD_OFFSET: Final = "ERR bit offset is not an integer or out of range"
+_SPAN_BITS: Final = 8 * 64 * 1024
 _OPERATORS: Final[dict[bytes, Callable[[int, int], int]]] = {
     b"AND": operator.and_,
     b"OR": operator.or_,
@@ -39,6 +40,11 @@ def _bits(value: bytes | bytearray, offset: int, width: int) -> int:
     """Return ``width`` bits from an offset on, as an unsigned number. Bits beyond the end are clear."""
     first, stop = offset // 8, (offset + width + 7) // 8
     return int.from_bytes(value[first:stop].ljust(stop - first, b"\0")) >> (-(offset + width) % 8) & ((1 << width) - 1)
+
+
+def _spans(start: int, stop: int) -> list[tuple[int, int]]:
+    """Cut a range of bits into offsets and widths, so that no large number is built."""
+    return [(at, min(_SPAN_BITS, stop - at)) for at in range(start, stop, _SPAN_BITS)]
 
 
 def _put_bits(value: bytearray, offset: int, width: int, number: int) -> None:
@@ -107,11 +113,9 @@ def _bitcount(client: Caller, key: bytes, *rest: bytes) -> Ask:
 
     def count(value: bytes | None) -> int:
         start, stop = wanted.bits(8 * len(value or b""))
-        return (
-            0
-            if start >= stop or wanted.last < wanted.first < 0
-            else _bits(value or b"", start, stop - start).bit_count()
-        )
+        if wanted.last < wanted.first < 0:
+            return 0
+        return sum(_bits(value or b"", at, width).bit_count() for at, width in _spans(start, stop))
 
     if wanted.needs_length:
         return read(client, key).then(count)
@@ -130,8 +134,10 @@ def _bitpos(client: Caller, key: bytes, bit: bytes, *rest: bytes) -> Ask:
         start, stop = wanted.bits(8 * len(value))
         if start >= stop:
             return -1
-        bits = _bits(value, start, stop - start) ^ (0 if wants_set else (1 << stop - start) - 1)
-        return stop - bits.bit_length() if bits or (not wants_set and len(rest) < 2) else -1
+        for at, width in _spans(start, stop):
+            if bits := _bits(value, at, width) ^ (0 if wants_set else (1 << width) - 1):
+                return at + width - bits.bit_length()
+        return stop if not wants_set and len(rest) < 2 else -1
 
     if wanted.needs_length or (rest and not wants_set):
         return read(client, key).then(find)
@@ -215,9 +221,15 @@ def _bitfield(client: Caller, may_write: bool, key: bytes, *arguments: bytes) ->
 def _apply(client: Caller, key: bytes, fields: Sequence[_Field]) -> Script[list[Any]]:
     length = max([(field.offset + field.width + 7) // 8 for field in fields if field.name != b"GET"], default=0)
     entry, found = yield from string_of(client, key)
-    yield string_cost(client, length)
-    value = bytearray(found or b"").ljust(length, b"\0")
+    if length:
+        yield string_cost(client, max(length, len(found or b"")))
+    value = bytearray(found or b"")
+    value += bytes(max(length - len(value), 0))
     results = yield from mapped(lambda field: field.apply(value), fields)
-    if length and (bytes(value) != found or isinstance(client, Client)):  # outside a transaction the read may be stale
-        yield overwrite(client, key, entry, bytes(value))
+    if length and (
+        found is None or len(found) < length or not found.startswith(value) or isinstance(client, Client)
+    ):  # outside a transaction the read may be stale
+        write = overwrite(client, key, entry, bytes(value))
+        value.clear()
+        yield write
     return results

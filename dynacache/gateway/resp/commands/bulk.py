@@ -1,67 +1,76 @@
 """Building blocks of commands on many members. They check sizes first, and work in slices."""
 
 import heapq
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from itertools import islice
+from operator import length_hint
 from typing import Any, Final, TypeVar
 
 import msgpack
 
 from dynacache.datatypes.arguments import ITEMS_LIMIT
+from dynacache.datatypes.listings import Listing
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.client import Caller
 from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.plans import Ask, Cost, Plan, Script, gather
-from dynacache.gateway.resp.replies import CommandError
+from dynacache.gateway.resp.replies import CommandError, slices_of
 
 T = TypeVar("T")
 
-PART_ITEMS: Final = 2_048
-"""The members of one step. Writing them takes about 25 ms."""
-_RUN_ITEMS: Final = 16_384
+LISTED_BYTES: Final = 56
+"""A string in a list, without its content."""
+KEYED_BYTES: Final = 112
+"""The same in a dict, at the moment when that grows."""
+_RUN_ITEMS: Final = 8_192
+_ONE_CALL_BYTES: Final = 1024 * 1024
 _OVERHEAD_BYTES: Final = {"set": 30, "hash": 29, "sorted_set": 30, "list": 50, "bitmap": 39, "hyperloglog": 39}
 """What a member takes in a record, besides its MessagePack encoding."""
 _FINDS: Final = {"set.add": "set.contains", "hash.set": "hash.contains", "sorted_set.add": "sorted_set.scores"}
 """The read that tells which members an addition finds there already."""
 
 
-def slices(items: Sequence[T], width: int = 1) -> Iterator[Sequence[T]]:
-    """Cut items of ``width`` elements into the parts of one step each."""
-    step = PART_ITEMS * width
-    for at in range(0, len(items), step):
-        yield items[at : at + step]
-
-
-def mapped(function: Callable[[Any], T], items: Sequence[Any]) -> Script[list[T]]:
-    """Apply a function to each item."""
+def mapped(function: Callable[[Any], T], items: Sequence[Any] | Listing, width: int = 1) -> Script[list[T]]:
+    """Apply a function to the first element of each item. A listing is used up."""
     results: list[T] = []
-    for part in slices(items):
+    for part in slices_of(items, width):
         yield Cost(items=len(part))
-        results += map(function, part)
+        results += map(function, part[::width])
     return results
 
 
-def in_order(items: Sequence[T]) -> Script[list[T]]:
-    """Sort any number of items."""
+def in_order(items: list[T], key: Callable[[T], Any] | None = None) -> Script[list[T]]:
+    """Sort any number of items. Only the keys of a few are held at a time."""
     runs: list[list[Any]] = []
     for at in range(0, len(items), _RUN_ITEMS):
-        run: list[Any] = list(items[at : at + _RUN_ITEMS])
+        run: list[Any] = items[at : at + _RUN_ITEMS]
         yield Cost(items=len(run))
-        runs.append(sorted(run))
+        runs.append(sorted(run, key=key))
     if len(runs) == 1:
         return runs[0]
-    merged, ordered = heapq.merge(*runs), []
+    merged, ordered = heapq.merge(*runs, key=key), []
     for _ in runs:
         yield Cost(items=_RUN_ITEMS)
         ordered += list(islice(merged, _RUN_ITEMS))
     return ordered
 
 
-def make_room(keys: Sequence[bytes]) -> Script[list[Entry]]:
-    """Announce that these keys will be read whole, and return their types and sizes."""
+def make_room(keys: Sequence[bytes], built_bytes: Callable[[list[Entry]], int]) -> Script[list[Entry]]:
+    """Announce that these keys will be read whole, and what that takes. Return their types and sizes."""
     entries: list[Entry] = yield gather([native.fetch(key) for key in keys])
-    yield Cost(sum(entry.size_bytes for entry in entries))
+    yield Cost(sum(entry.size_bytes for entry in entries), built_bytes=built_bytes(entries))
     return entries
+
+
+def held(items: list[Any] | Listing) -> Script[list[Any]]:
+    """Return the result of a read of unknown size as a list, once there is room for that."""
+    size_bytes = items.size_bytes if isinstance(items, Listing) else sum(map(length_hint, items))
+    yield Cost(built_bytes=LISTED_BYTES * len(items) + 2 * size_bytes)
+    kept: list[Any] = []
+    for part in slices_of(items):
+        yield Cost(items=len(part) // 4)
+        kept += part
+    return kept
 
 
 def stored_bytes(operation: str, items: Sequence[Any], width: int = 1) -> int:
@@ -86,9 +95,9 @@ def _check_size(client: Caller, size_bytes: int) -> None:
 
 def _checked(operation: str, items: Sequence[Any], width: int, *others: Any) -> Script[None]:
     """Refuse now what one of the calls would be refused for."""
-    for part in slices(items, width):
-        yield Cost(8 * len(items) // width, len(part))
-        native.check(operation, [list(part), *others])
+    for part in slices_of(items, width):
+        yield Cost(8 * len(items) // width, len(part), built_bytes=LISTED_BYTES * len(items) + _ONE_CALL_BYTES)
+        native.check(operation, [part, *others])
 
 
 def call_in_parts(
@@ -110,8 +119,8 @@ def call_in_parts(
         if may_add:
             yield from _check_growth(client, key, operation, items, width)
         results = []
-        for part in slices(items, width):
-            results.append((yield native.call(key, operation, list(part), *others)))  # noqa: PERF401 - it yields
+        for part in slices_of(items, width):
+            results.append((yield native.call(key, operation, part, *others)))  # noqa: PERF401 - it yields
         return combine(results)
 
     return script()
@@ -124,7 +133,7 @@ def _check_growth(client: Caller, key: bytes, operation: str, items: Sequence[An
     if size_bytes > client.value_limit_bytes and operation in _FINDS:
         size_bytes, name_at = entry.size_bytes, int(operation == "sorted_set.add")
         seen: set[bytes] = set()
-        for part in slices(items, width):
+        for part in slices_of(items, width):
             new: list[Any] = []
             for at, found in enumerate((yield native.call(key, _FINDS[operation], list(part[name_at::width])))):
                 item = part[at * width : (at + 1) * width]
@@ -148,14 +157,15 @@ def replace(
     count = len(items) // width
     yield Cost(writes=count)
     size_bytes = 256 + len(key) + (count + 1) * (len(msgpack.packb(tags)) if tags else 0)
-    for part in slices(items, width):
+    for part in slices_of(items, width):
         yield Cost(items=len(part))
-        native.check(operation, [list(part)])
+        native.check(operation, [part])
         size_bytes += stored_bytes(operation, part, width)
     _check_size(client, size_bytes)
     deletion = [Ask([native.delete(key)], native.result)]
     if not items:
         yield deletion[0]
-    for part in iter([items]) if 0 < count <= ITEMS_LIMIT else slices(items, width):
-        yield gather([*deletion, Ask([native.call_of(key, operation, [list(part)], ttl_ms, tags)], native.result)])
+    is_small = 0 < count <= ITEMS_LIMIT and size_bytes <= _ONE_CALL_BYTES
+    for part in iter([list(items)]) if is_small else slices_of(items, width):
+        yield gather([*deletion, Ask([native.call_of(key, operation, [part], ttl_ms, tags)], native.result)])
         deletion = []

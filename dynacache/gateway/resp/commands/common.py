@@ -1,14 +1,17 @@
 """Building blocks of commands that take several steps."""
 
 from collections.abc import Callable, Sequence
+from operator import length_hint
 from typing import Any, Final, TypeVar
 
+from dynacache.datatypes.listings import Listing
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import at_least, counted_keys, double, integer, one_of, syntax_error
 from dynacache.gateway.resp.client import Caller
+from dynacache.gateway.resp.commands.bulk import LISTED_BYTES, make_room
 from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.plans import Ask, Cost, Plan, Script
-from dynacache.gateway.resp.replies import CommandError, reply_too_large
+from dynacache.gateway.resp.replies import SLICE_COUNT, CommandError, in_rows, reply_too_large, slices_of
 from dynacache.wire.messages import PAYLOAD_RAW
 
 T = TypeVar("T")
@@ -17,6 +20,8 @@ SEVERAL_KEYS: Final = "Atomic if its keys [share a partition](../guides/redis.md
 POLLED: Final = "Sees a push through another node within 50 ms."
 
 _DRAW_LIMIT_COUNT: Final = 100_000
+_REWRITE_COPIES: Final = 7
+"""A string that is rewritten is in memory as its old and new value and record, and while these are converted."""
 
 
 def overwrite(client: Caller, key: bytes, entry: Entry, payload: bytes, payload_flags: int = PAYLOAD_RAW) -> Ask:
@@ -25,11 +30,11 @@ def overwrite(client: Caller, key: bytes, entry: Entry, payload: bytes, payload_
     return Ask([native.put(key, payload, ttl_ms, payload_flags=payload_flags, tags=entry.tags)], native.result)
 
 
-def string_cost(client: Caller, length: int) -> Cost:
+def string_cost(client: Caller, length: int, copies: int = _REWRITE_COPIES) -> Cost:
     """Announce a string that is about to be built. Refuses one that could not be stored."""
     if length > client.value_limit_bytes:
         raise CommandError(f"ERR string exceeds maximum allowed size ({client.value_limit_bytes} bytes)")
-    return Cost(length)
+    return Cost(length, built_bytes=copies * length)
 
 
 def hand_over(add: Ask, put_back: Ask) -> Script[None]:
@@ -54,20 +59,59 @@ def random_count(text: bytes) -> int:
 
 
 def drawn(
-    client: Caller, everything: Ask, count: int, size: Callable[[Any], int], shown: Callable[[list[Any]], Any]
+    client: Caller, key: bytes, everything: Ask, width: int, count: int, shown: Callable[[list[Any]], Any], used: int
 ) -> Plan:
-    """Draw distinct items from the result of a read, or with a negative count any."""
+    """Draw distinct rows of ``width`` items from a read of a whole collection, or with a negative count any.
 
-    def repeating() -> Script[Any]:
-        items = yield everything
-        yield Cost(16 * -count if items else 0, -count)
-        chosen = client.random.choices(items, k=-count) if items else []
-        yield reply_cost(client, sum(map(size, chosen)))
-        return shown(chosen)
+    ``shown`` makes the reply from any slice of the chosen rows, and uses the first ``used`` items of each.
+    """
 
-    if count < 0:
-        return repeating()
-    return everything.then(lambda items: shown(client.random.sample(items, min(count, len(items)))))
+    def few(items: list[Any] | Listing) -> Any:
+        total = len(items) // width
+        places = client.random.sample(range(total), min(count, total))
+        rows = _rows_at(items, width, places)
+        return shown([item for place in places for item in rows[place]])
+
+    def built_bytes(entries: list[Entry]) -> int:
+        (entry,) = entries
+        rows = min(count, entry.members) if count > 0 else -count * bool(entry.members)
+        kept_bytes = entry.held_bytes(LISTED_BYTES * min(width, 2) + 8, 1)
+        reply_bytes = rows * entry.held_bytes(8, 1) // max(entry.members, 1)
+        return kept_bytes + 8 * width * rows + 2 * min(reply_bytes, client.reply_limit_bytes)
+
+    def many() -> Script[Any]:
+        yield from make_room([key], built_bytes)
+        items: list[Any] = []
+        for part in slices_of((yield everything), width):
+            yield Cost(items=len(part) // width)
+            items += part
+        total, chosen, size_bytes = len(items) // width, [], 0
+        wanted = min(count, total) if count > 0 else -count * bool(total)
+        for first in range(0, wanted, SLICE_COUNT):
+            part = []
+            for done in range(first, min(first + SLICE_COUNT, wanted)):
+                at = width * int(client.random.random() * (total - done if count > 0 else total))
+                part += items[at : at + width]
+                if count > 0:
+                    items[at : at + width] = items[-width:]
+                    del items[-width:]
+            size_bytes += sum(sum(map(length_hint, part[at::width])) for at in range(used))
+            yield Cost(reply_cost(client, size_bytes).size_bytes, len(part) // width, built_bytes=2 * size_bytes)
+            chosen += part
+        return in_rows(shown, width)(chosen)
+
+    return everything.then(few) if 0 <= count <= SLICE_COUNT else many()
+
+
+def _rows_at(items: list[Any] | Listing, width: int, places: list[int]) -> dict[int, list[Any]]:
+    rows, left, first = {}, sorted(places, reverse=True), 0
+    for part in slices_of(items, width):
+        while left and (at := left[-1] * width - first) < len(part):
+            rows[left.pop()] = part[at : at + width]
+        if not left:
+            break
+        first += len(part)
+    return rows
 
 
 def reply_cost(client: Caller, size_bytes: int) -> Cost:

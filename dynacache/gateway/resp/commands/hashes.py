@@ -123,13 +123,13 @@ def _hrandfield(client: Caller, key: bytes, count: bytes | None = None, *rest: b
     wanted = 1 if count is None else random_count(count)
     with_values = options(rest, {b"WITHVALUES": 0})
 
-    def shown(chosen: list[tuple[bytes, bytes]]) -> Any:
+    def shown(found: list[Any]) -> Any:
+        fields = list(map(member_bytes, found[::3]))
         if count is None:
-            return chosen[0][0] if chosen else None
-        return Pairs(chosen) if with_values else [field for field, _ in chosen]
+            return next(iter(fields), None)
+        return Pairs(zip(fields, map(value_bytes, found[1::3], found[2::3]), strict=True)) if with_values else fields
 
-    entries = _everything(client, key).then(lambda found: list(_entries(list(found)).items()))
-    return drawn(client, entries, wanted, lambda entry: len(entry[0]) + (len(entry[1]) if with_values else 0), shown)
+    return drawn(client, client.key(key), _everything(client, key), 3, wanted, shown, 3 if with_values else 1)
 
 
 @command("HSCAN", -3, READ, note=ONE_PAGE)

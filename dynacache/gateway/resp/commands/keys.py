@@ -6,7 +6,7 @@ from dynacache.datatypes.operations import BITMAP, HASH, HYPERLOGLOG, LIST, SET,
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import integer, options
 from dynacache.gateway.resp.client import Caller
-from dynacache.gateway.resp.commands.bulk import replace
+from dynacache.gateway.resp.commands.bulk import LISTED_BYTES, replace
 from dynacache.gateway.resp.commands.common import SEVERAL_KEYS
 from dynacache.gateway.resp.commands.connection import database_of
 from dynacache.gateway.resp.native import Entry
@@ -22,7 +22,7 @@ _TYPE_NAMES: Final = {SET: "set", HASH: "hash", SORTED_SET: "zset", LIST: "list"
 _COPIES: Final = {
     SET: ("set.members", "set.add", 1),
     HASH: ("hash.get_all", "hash.set", 3),
-    SORTED_SET: ("sorted_set.range", "sorted_set.add", 2),
+    SORTED_SET: ("sorted_set.entries", "sorted_set.add", 2),
     LIST: ("list.range", "list.push_right", 1),
     BITMAP: ("bitmap.chunks", "bitmap.merge_in", 2),
     HYPERLOGLOG: ("hyperloglog.blocks", "hyperloglog.merge_in", 2),
@@ -61,7 +61,8 @@ def _memory_usage(client: Caller, key: bytes, *rest: bytes) -> Ask:
 
 def _copy(client: Caller, source: bytes, entry: Entry, target: bytes, overwrites: bool) -> Script[bool]:
     """Write what a read of ``source`` found to ``target``, with its TTL. Return False if the target is in the way."""
-    yield Cost(entry.size_bytes)
+    member_bytes = LISTED_BYTES * (1 if entry.type_code in (SET, LIST) else 2)
+    yield Cost(entry.size_bytes, built_bytes=entry.held_bytes(member_bytes) if entry.type_code else 0)
     ttl_ms = entry.ttl_ms(client.now_ms())
     if not entry.type_code:
         condition = WriteCondition.NONE if overwrites else WriteCondition.IF_ABSENT
@@ -71,9 +72,10 @@ def _copy(client: Caller, source: bytes, entry: Entry, target: bytes, overwrites
     if not overwrites and (yield native.fetch(target)).found:
         return False
     or_none((yield each([native.call(target, "set.size")]))[0])  # a strong namespace refuses it before the delete
-    items = yield native.call(source, reading)
     if entry.type_code == SORTED_SET:  # read as member and score, written as score and member
-        items = items[::-1]
+        items = list((yield native.scored_members(source, client.is_upgraded())))[::-1]
+    else:
+        items = yield native.call(source, reading)
     yield from replace(client, target, writing, items, width, ttl_ms, entry.tags)
     return True
 

@@ -65,7 +65,7 @@ def _pop(client: Caller, side: str, key: bytes, *count: bytes) -> Plan:
         return _llen(client, key).then(lambda length: [] if length else NULL_ARRAY)
     popped = pop_in_turn(client, client.key(key), f"list.pop_{side}", wanted, _length)
     if count:
-        return converted(popped, lambda elements: _shown(elements) or NULL_ARRAY)
+        return converted(popped, lambda elements: in_rows(_shown)(elements) or NULL_ARRAY)
     return converted(popped, lambda elements: element_bytes(elements[0]) if elements else None)
 
 
@@ -128,12 +128,13 @@ def _lpos(client: Caller, key: bytes, value: bytes, *rest: bytes) -> Ask:
     count = at_least(0, given.get(b"COUNT", b"1"), "ERR COUNT can't be negative")
     most = at_least(0, given.get(b"MAXLEN", b"0"), "ERR MAXLEN can't be negative")
 
-    def convert(elements: list[bytes]) -> Any:
-        indexes = range(len(elements))[:: 1 if rank > 0 else -1][: most or None]
-        found = [index for index in indexes if element_bytes(elements[index]) == value][abs(rank) - 1 :]
+    def convert(elements: Any) -> Any:
+        searched = range(len(elements))[:: 1 if rank > 0 else -1][: most or None]
+        places = [at for at, element in enumerate(elements) if element_bytes(element) == value and at in searched]
+        found = places[:: 1 if rank > 0 else -1][abs(rank) - 1 :]
         return found[: count or None] if b"COUNT" in given else next(iter(found), None)
 
-    return native.call(client.key(key), "list.range").then(convert)
+    return native.listing(client.key(key), "list.range").then(convert)
 
 
 def _take_first(client: Caller, keys: Sequence[bytes], side: str, count: int, timeout_ms: float) -> Script[Any]:

@@ -16,10 +16,10 @@ from dynacache.cluster.placement.partitions import MAX_PARTITION_COUNT
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import integer, options, syntax_error
 from dynacache.gateway.resp.client import Client
-from dynacache.gateway.resp.commands.bulk import PART_ITEMS, make_room
+from dynacache.gateway.resp.commands.bulk import LISTED_BYTES, make_room
 from dynacache.gateway.resp.commands.keys import type_name
 from dynacache.gateway.resp.plans import Ask, Cost, Plan, Script, gather
-from dynacache.gateway.resp.replies import CommandError, in_rows, slices_of
+from dynacache.gateway.resp.replies import SLICE_COUNT, CommandError, in_rows, slices_of
 from dynacache.gateway.resp.table import NO_KEYS, READ, Group
 from dynacache.namespaces.names import qualify, split
 from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
@@ -69,17 +69,17 @@ def scan_collection(key: bytes, cursor: bytes, rest: Sequence[bytes], everything
 
 def _matching(key: bytes, pattern: bytes, everything: Ask, rows: _Rows, width: int) -> Script[list[Any]]:
     matches: Callable[[bytes], object] = compile_pattern(pattern) if pattern else lambda name: not name
-    yield from make_room([key])
+    yield from make_room([key], lambda entries: entries[0].held_bytes(LISTED_BYTES * min(width, 2)))
     kept: list[bytes] = []
     work, cost = 0.0, match_cost(pattern or b"*")
     for row in chain.from_iterable(map(rows, slices_of((yield everything), width))):
         work += 1 + cost * len(row[0])
-        if work > PART_ITEMS:
+        if work > SLICE_COUNT:
             yield Cost(items=int(work))
             work = 0.0
         if matches(row[0]):
             kept += row
-    return [b"0", kept]
+    return [b"0", in_rows(list)(kept)]
 
 
 def _page(client: Client, cursor: bytes, pattern: bytes | None, count: int) -> Ask:

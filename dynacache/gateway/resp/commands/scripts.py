@@ -9,7 +9,7 @@ from typing import Any, Final
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import integer
 from dynacache.gateway.resp.client import Client
-from dynacache.gateway.resp.lua.budget import Budget, LimitExceeded
+from dynacache.gateway.resp.lua.budget import MEMORY_LIMIT_BYTES, Budget, LimitExceeded, MemoryExceeded
 from dynacache.gateway.resp.lua.scripts import Scripts
 from dynacache.gateway.resp.lua.sources import Source
 from dynacache.gateway.resp.plans import Ask, Script, gather
@@ -23,6 +23,8 @@ command = Group("Scripts", NO_KEYS)
 _SEE: Final = "See [Lua scripts](../guides/scripts.md)."
 _NO_SCRIPT: Final = "NOSCRIPT No matching script. Please use EVAL."
 _SHA_LENGTH: Final = 40
+_OVERHEAD: Final = 2
+"""What a script takes of the node's memory for each byte in Lua, with the allocator's headers and its reply."""
 _ROUND_COUNT: Final = 16
 """How many scripts ``SCRIPT EXISTS`` looks for at a time."""
 
@@ -47,7 +49,10 @@ def _eval(program: Program, is_read_only: bool, text: bytes, number: bytes, *res
     scripts.keep(script)
     if count:
         program.scope.load()
-    budget = program.spent.setdefault("scripts", Budget(scripts.cpu_s, program.script_limit_bytes))
+    # What a script needs is not known. It gets what is free, and if that is too little, runs again with twice as much.
+    limit_bytes = min(program.script_limit_bytes, MEMORY_LIMIT_BYTES)
+    free_bytes = int(min(limit_bytes, program.free_bytes() // _OVERHEAD))
+    budget = program.spent.setdefault("scripts", Budget(scripts.cpu_s, free_bytes))
 
     def call(words: list[bytes]) -> Any:
         return program.call(words, is_read_only)
@@ -55,6 +60,8 @@ def _eval(program: Program, is_read_only: bool, text: bytes, number: bytes, *res
     try:
         return interpreter.run(script, rest[:count], rest[count:], call, budget, program.random.getrandbits(48))
     except LimitExceeded as error:
+        if type(error) is MemoryExceeded and budget.memory_bytes < limit_bytes:
+            program.restart(_OVERHEAD * min(2 * budget.memory_bytes, limit_bytes))
         raise Abandoned(error.text) from None
 
 

@@ -7,12 +7,13 @@ from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import at_least, count_of, counted_keys, options, syntax_error
 from dynacache.gateway.resp.client import Caller
-from dynacache.gateway.resp.commands.bulk import call_in_parts, make_room, replace, slices
+from dynacache.gateway.resp.commands.bulk import KEYED_BYTES, call_in_parts, make_room, replace
 from dynacache.gateway.resp.commands.common import SEVERAL_KEYS, drawn, hand_over, random_count
 from dynacache.gateway.resp.commands.scans import ONE_PAGE, scan_collection
 from dynacache.gateway.resp.mapping import member_bytes, stored_member
+from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.plans import Ask, Cost, Plan, Script, converted, gather
-from dynacache.gateway.resp.replies import Unordered, in_rows
+from dynacache.gateway.resp.replies import Unordered, in_rows, slices_of
 from dynacache.gateway.resp.table import ALL_KEYS, NO_KEYS, READ, TWO_KEYS, WRITE, Group
 
 command = Group("Sets")
@@ -58,7 +59,7 @@ def _spop(client: Caller, key: bytes, *count: bytes) -> Plan:
     if len(count) > 1:
         raise syntax_error()
     wanted = count_of(count[0]) if count else 1
-    return converted(native.pop(client.key(key), "set.pop", wanted), _shown if count else _first)
+    return converted(native.pop(client.key(key), "set.pop", wanted), in_rows(_shown) if count else _first)
 
 
 @command("SRANDMEMBER", -2, READ)
@@ -72,7 +73,7 @@ def _srandmember(client: Caller, key: bytes, *count: bytes) -> Plan:
 
     if 0 <= wanted <= ITEMS_LIMIT:
         return native.call(client.key(key), "set.random", wanted).then(shown)
-    return drawn(client, native.call(client.key(key), "set.members"), wanted, len, shown)
+    return drawn(client, client.key(key), native.listing(client.key(key), "set.members"), 1, wanted, shown, 1)
 
 
 @command("SMOVE", 4, WRITE, keys=TWO_KEYS, note=SEVERAL_KEYS)
@@ -89,40 +90,46 @@ def _smove(client: Caller, source: bytes, target: bytes, member: bytes) -> Scrip
     return 1
 
 
-def combined(operation: str, sources: Sequence[Sequence[bytes]]) -> Script[Sequence[bytes]]:
-    """Return the ``union``, ``inter`` or ``diff`` of lists of distinct members."""
-    kept = sources[0]
-    seen: dict[bytes, None] = {}
-    for source in sources[operation != "union" :]:
-        for part in slices(source):
-            yield Cost(items=len(part) // 4)
-            seen.update(dict.fromkeys(part))
-        if operation == "inter":
-            kept, seen = (yield from _those(kept, seen, True)), {}
-    if operation == "diff":
-        return (yield from _those(kept, seen, False))
-    return list(seen) if operation == "union" else kept
+def combining_bytes(operation: str, entries: Sequence[Entry], member_bytes: int) -> int:
+    """Return the memory for combining collections. Only a union holds more members than the first one has."""
+    count = len(entries) if operation == "union" else 1
+    kept_bytes = sum(entry.held_bytes(member_bytes) for entry in entries[:count])
+    return kept_bytes + sum(entry.held_bytes(0, 1) for entry in entries[count:])
 
 
-def _those(members: Sequence[bytes], others: dict[bytes, None], are_in: bool) -> Script[list[bytes]]:
-    kept = []
-    for part in slices(members):
-        yield Cost(items=len(part) // 4)
-        kept += [member for member in part if (member in others) == are_in]
-    return kept
+def _read_combined(client: Caller, operation: str, keys: Sequence[bytes]) -> Script[list[bytes]]:
+    """Return the ``union``, ``inter`` or ``diff`` of sets. Their members stay packed until it is their turn."""
 
+    def built_bytes(entries: list[Entry]) -> int:
+        entries = sorted(entries, key=lambda entry: entry.members) if operation == "inter" else entries
+        return combining_bytes(operation, entries, KEYED_BYTES)
 
-def _read_combined(client: Caller, operation: str, keys: Sequence[bytes]) -> Script[Sequence[bytes]]:
     qualified = list(map(client.key, keys))
-    yield from make_room(qualified)
-    return (yield from combined(operation, (yield gather([native.call(key, "set.members") for key in qualified]))))
+    yield from make_room(qualified, built_bytes)
+    sources = yield gather([native.listing(key, "set.members") for key in qualified])
+    if operation == "inter":
+        sources.sort(key=len)
+    kept: dict[bytes, int] = {}  # for an intersection, with the number of the last set in a row that has it
+    for number, source in enumerate(sources):
+        for part in slices_of(source):
+            yield Cost(items=len(part) // 2)
+            if not number or operation == "union":
+                kept.update(dict.fromkeys(part, 0))
+            elif operation == "inter":
+                kept.update({member: number for member in part if kept.get(member) == number - 1})
+            else:
+                for member in part:
+                    kept.pop(member, None)
+    if operation == "inter":
+        return [member for member, number in kept.items() if number == len(sources) - 1]
+    return list(kept)
 
 
 @command("SUNION", -2, READ, "union", keys=ALL_KEYS, note=SEVERAL_KEYS)
 @command("SINTER", -2, READ, "inter", keys=ALL_KEYS, note=SEVERAL_KEYS)
 @command("SDIFF", -2, READ, "diff", keys=ALL_KEYS, note=SEVERAL_KEYS)
 def _algebra(client: Caller, operation: str, *keys: bytes) -> Script[Any]:
-    return in_rows(_shown)(list((yield from _read_combined(client, operation, keys))))
+    return in_rows(_shown)((yield from _read_combined(client, operation, keys)))
 
 
 @command("SUNIONSTORE", -3, WRITE, "union", keys=ALL_KEYS, note=SEVERAL_KEYS)

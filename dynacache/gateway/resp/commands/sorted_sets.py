@@ -7,7 +7,7 @@ from dynacache.datatypes.sorted_sets import COUNT_CHANGED, ONLY_HIGHER, ONLY_LOW
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import count_of, double, options, slice_of, syntax_error
 from dynacache.gateway.resp.client import Caller
-from dynacache.gateway.resp.commands.bulk import call_in_parts
+from dynacache.gateway.resp.commands.bulk import call_in_parts, held
 from dynacache.gateway.resp.commands.common import (
     POLLED,
     SEVERAL_KEYS,
@@ -18,7 +18,6 @@ from dynacache.gateway.resp.commands.common import (
 )
 from dynacache.gateway.resp.commands.scans import ONE_PAGE, scan_collection
 from dynacache.gateway.resp.commands.sorted_ranges import (
-    Scored,
     by_member,
     read_range,
     score_bounds,
@@ -142,16 +141,19 @@ def _remove_range(client: Caller, operation: str, parse: Callable[..., Any], key
 @command("ZREMRANGEBYLEX", 4, WRITE)
 def _zremrangebylex(client: Caller, key: bytes, minimum: bytes, maximum: bytes) -> Script[int]:
     key = client.key(key)
-    members = list((yield by_member(key, minimum, maximum)))[::2]
+    members = (yield from held((yield by_member(key, minimum, maximum))))[::2]
     return (yield from run(call_in_parts(client, key, "sorted_set.remove", members, sum))) if members else 0
 
 
 @command("ZPOPMIN", -2, POPS, "min")
 @command("ZPOPMAX", -2, POPS, "max")
 def _zpop(client: Caller, end: str, key: bytes, *count: bytes) -> Plan:
-    def convert(flat: list[Any]) -> list[Any]:
-        entries = shown_range(scored(flat), True)
-        return entries if count else native.joined(entries)
+    def convert(flat: list[Any]) -> Any:
+        return (
+            in_rows(lambda part: shown_range(scored(part), True), 2)(flat)
+            if count
+            else native.joined(shown_range(scored(flat), True))
+        )
 
     if len(count) > 1:
         raise syntax_error()
@@ -184,21 +186,17 @@ def _zmpop(client: Caller, blocks: bool, *arguments: bytes) -> Script[Any]:
     return (yield from _take_first(client, keys, end, count, timeout_ms)) or NULL_ARRAY
 
 
-def _everything(client: Caller, key: bytes) -> Ask:
-    return native.listing(client.key(key), "sorted_set.range")
-
-
 @command("ZRANDMEMBER", -2, READ, note="Reads the whole sorted set.")
 def _zrandmember(client: Caller, key: bytes, count: bytes | None = None, *rest: bytes) -> Plan:
     wanted = 1 if count is None else random_count(count)
     with_scores = bool(options(rest, {b"WITHSCORES": 0}))
 
-    def shown(entries: Scored) -> Any:
-        chosen = shown_range(entries, with_scores)
+    def shown(flat: list[Any]) -> Any:
+        chosen = shown_range(scored(flat), with_scores)
         return next(iter(chosen), None) if count is None else chosen
 
-    entries = _everything(client, key).then(scored)
-    return drawn(client, entries, wanted, lambda entry: len(entry[0]) + 24 * with_scores, shown)
+    key = client.key(key)
+    return drawn(client, key, native.scored_members(key, client.is_upgraded()), 2, wanted, shown, 1)
 
 
 @command("ZSCAN", -3, READ, note=ONE_PAGE)
@@ -206,4 +204,5 @@ def _zscan(client: Caller, key: bytes, cursor: bytes, *rest: bytes) -> Plan:
     def rows(flat: list[Any]) -> list[tuple[bytes, bytes]]:
         return [(member_bytes(member), score_text(score)) for member, score in scored(flat)]
 
-    return scan_collection(client.key(key), cursor, rest, _everything(client, key), rows, 2)
+    key = client.key(key)
+    return scan_collection(key, cursor, rest, native.listing(key, "sorted_set.range"), rows, 2)

@@ -8,12 +8,12 @@ from dynacache.datatypes.operations import LIST, SET, SORTED_SET
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import double, each_option, integer
 from dynacache.gateway.resp.client import Caller
-from dynacache.gateway.resp.commands.bulk import in_order, make_room, mapped, replace, slices
+from dynacache.gateway.resp.commands.bulk import LISTED_BYTES, in_order, make_room, mapped, replace
 from dynacache.gateway.resp.commands.common import SEVERAL_KEYS, reply_cost
 from dynacache.gateway.resp.commands.hashes import get_field
 from dynacache.gateway.resp.mapping import element_bytes, member_bytes, stored_element
 from dynacache.gateway.resp.plans import Ask, Cost, Script, each, or_none
-from dynacache.gateway.resp.replies import WRONG_TYPE, CommandError
+from dynacache.gateway.resp.replies import WRONG_TYPE, CommandError, slices_of
 from dynacache.gateway.resp.table import READ, WRITE, Group
 
 command = Group("Keys")
@@ -23,14 +23,16 @@ _NOT_NUMBERS: Final = "ERR One or more scores can't be converted into double"
 _NOTE: Final = f"{SEVERAL_KEYS} `ALPHA` compares bytes."
 
 
-def _elements(key: bytes) -> Script[list[bytes]]:
-    (entry,) = yield from make_room([key])
+def _elements(key: bytes, columns: int) -> Script[list[bytes]]:
+    """Read what is sorted. Each element will have a place, a weight, and so many values that patterns name."""
+    member_size = (2 + columns) * LISTED_BYTES + 24
+    (entry,) = yield from make_room([key], lambda entries: entries[0].held_bytes(member_size))
     if entry.type_code == LIST:
-        return (yield from mapped(element_bytes, (yield native.call(key, "list.range"))))
+        return (yield from mapped(element_bytes, (yield native.listing(key, "list.range"))))
     if entry.type_code == SET:
-        return (yield from in_order((yield from mapped(member_bytes, (yield native.call(key, "set.members"))))))
+        return (yield from in_order((yield from mapped(member_bytes, (yield native.listing(key, "set.members"))))))
     if entry.type_code == SORTED_SET:
-        return (yield from mapped(member_bytes, (yield native.call(key, "sorted_set.range"))[::2]))
+        return (yield from mapped(member_bytes, (yield native.listing(key, "sorted_set.range")), 2))
     if entry.found:
         raise CommandError(WRONG_TYPE)
     return []
@@ -53,7 +55,7 @@ def _looked_up(client: Caller, pattern: bytes, elements: Sequence[bytes]) -> Scr
     values: list[Any] = []
     size_bytes = 0
     yield Cost(writes=4 * len(elements))
-    for part in slices(elements):
+    for part in slices_of(elements):
         found = list(map(or_none, (yield each(list(map(read, part))))))
         size_bytes += _size(found)
         yield reply_cost(client, size_bytes)
@@ -72,13 +74,16 @@ def _sort(client: Caller, may_store: bool, key: bytes, *rest: bytes) -> Script[A
     given = dict(in_sequence)
     offset, count = map(integer, given.get(b"LIMIT", (b"0", b"-1")))
     reverse = [name for name, _ in in_sequence if name in (b"ASC", b"DESC")][-1:] == [b"DESC"]
-    elements = yield from _elements(client.key(key))
+    elements = yield from _elements(client.key(key), sum(name in (b"BY", b"GET", b"STORE") for name, _ in in_sequence))
     (by,) = given.get(b"BY", [b"#"])
     if b"BY" not in given or b"*" in by:
         weights = yield from _looked_up(client, by, elements)
-        weigh = _text_weight if b"ALPHA" in given else _number_weight
-        pairs = list(zip((yield from mapped(weigh, weights)), elements, strict=True))
-        elements = [element for _, element in (yield from in_order(pairs))]
+        if b"ALPHA" not in given:
+            weights = yield from mapped(_number_weight, weights)
+        elif b"BY" in given:
+            weights = yield from mapped(_text_weight, weights)
+        places = yield from in_order(list(range(len(elements))), lambda at: (weights[at], elements[at]))
+        elements, weights, places = [elements[at] for at in places], [], []
     elements = elements[:: -1 if reverse else 1][max(offset, 0) :][: None if count < 0 else count]
     columns, size_bytes = [], 0
     for pattern in [values[0] for name, values in in_sequence if name == b"GET"] or [b"#"]:
@@ -94,7 +99,7 @@ def _sort(client: Caller, may_store: bool, key: bytes, *rest: bytes) -> Script[A
 
 
 def _text_weight(weight: bytes | None) -> Any:
-    return weight is not None, weight
+    return b"" if weight is None else b"\0" + weight
 
 
 def _number_weight(weight: bytes | None) -> Any:

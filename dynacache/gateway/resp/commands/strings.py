@@ -12,13 +12,12 @@ from dynacache.events import Message
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import INTEGER_MAX, double, integer, pairs, syntax_error
 from dynacache.gateway.resp.client import Caller
-from dynacache.gateway.resp.commands.bulk import slices
 from dynacache.gateway.resp.commands.common import SEVERAL_KEYS, overwrite, string_cost
 from dynacache.gateway.resp.commands.expiry import ttl_ms_of
 from dynacache.gateway.resp.mapping import number_text, value_bytes
 from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.plans import Ask, Cost, Plan, Script, each, gather, or_none, run
-from dynacache.gateway.resp.replies import OK, CommandError
+from dynacache.gateway.resp.replies import OK, CommandError, slices_of
 from dynacache.gateway.resp.table import ALL_KEYS, READ, WRITE, Group
 from dynacache.namespaces.settings import NEVER_MS
 from dynacache.types import WriteCondition
@@ -45,10 +44,10 @@ def string_of(client: Caller, key: bytes) -> Script[tuple[Entry, bytes | None]]:
     if not chunks:
         return entry, None
     length = _bitmap_length(chunks)
-    yield string_cost(client, length)
+    yield string_cost(client, length, 4)
     parts: list[bytes] = []
     end = 0
-    for part in slices(chunks, 2):
+    for part in slices_of(chunks, 2):
         yield Cost(items=4 * len(part))
         for number, payload in zip(part[::2], part[1::2], strict=True):
             start = number * CHUNK_BITS // 8
@@ -212,6 +211,7 @@ def _msetnx(client: Caller, *arguments: bytes) -> Script[int]:
 def _append(client: Caller, key: bytes, more: bytes) -> Ask:
     def rewrite() -> Script[int]:
         entry, value = yield from string_of(client, key)
+        yield string_cost(client, len(value or b"") + len(more))
         value = (value or b"") + more
         yield overwrite(client, key, entry, value)
         return len(value)
@@ -228,8 +228,9 @@ def _setrange(client: Caller, key: bytes, offset: bytes, part: bytes) -> Script[
     entry, found = yield from string_of(client, key)
     value = found or b""
     if part:
-        yield string_cost(client, at + len(part))
-        value = b"".join((value[:at].ljust(at, b"\0"), part, value[at + len(part) :]))
+        yield string_cost(client, max(at + len(part), len(value)))
+        old = memoryview(value)
+        value = b"".join((old[:at], bytes(max(at - len(value), 0)), part, old[at + len(part) :]))
         yield overwrite(client, key, entry, value)
     return len(value)
 

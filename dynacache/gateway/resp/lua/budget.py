@@ -26,6 +26,10 @@ class LimitExceeded(CommandError):
         super().__init__(f"ERR the script exceeded its limit of {limit}, and changed nothing")
 
 
+class MemoryExceeded(LimitExceeded):
+    """The limit was that on memory."""
+
+
 class Budget:
     """What a running script may still use. Its methods raise `LimitExceeded`."""
 
@@ -51,7 +55,7 @@ class Budget:
 
     def out_of_memory(self) -> LimitExceeded:
         """Return the error for the memory limit."""
-        return LimitExceeded(f"{self.memory_bytes >> 20} MiB of memory")
+        return MemoryExceeded(f"{self.memory_bytes >> 20} MiB of memory")
 
     def build(self, values: int, size_bytes: int = 0) -> None:
         """Count the work and memory for values that are built outside Lua."""

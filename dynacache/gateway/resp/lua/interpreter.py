@@ -52,9 +52,7 @@ def _no_attributes(target: object, name: object, is_setting: bool) -> str:
 class Interpreter:
     """A node's Lua state."""
 
-    def __init__(self, at_peak: Callable[[], None] = lambda: None) -> None:
-        """``at_peak`` is called before the memory of large scripts is freed."""
-        self._at_peak = at_peak
+    def __init__(self) -> None:
         self._limit_bytes = 0
         self._run: Run | None = None
         self._outcome: Any = _UNFINISHED
@@ -141,7 +139,6 @@ class Interpreter:
 
     def _collect(self) -> None:
         if self._runtime.get_memory_used() > self._collected_bytes + _GARBAGE_LIMIT_BYTES:
-            self._at_peak()
             self._runtime.gccollect()
             self._collected_bytes = self._runtime.get_memory_used()
 

@@ -22,8 +22,6 @@ class Scripts:
     def __init__(self) -> None:
         self.cpu_s: Callable[[], float] = _no_clock
         """The server sets it to the CPU time used so far."""
-        self.at_peak: Callable[[], None] = lambda: None
-        """The server sets it, to measure the memory of large scripts before that is freed."""
         self.kept_bytes = 0
         self._kept: dict[bytes, Source] = {}
         self._interpreter: Interpreter | None = None
@@ -33,7 +31,7 @@ class Scripts:
         if self._interpreter is None:
             from dynacache.gateway.resp.lua.interpreter import Interpreter  # loads the Lua library
 
-            self._interpreter = Interpreter(self.at_peak)
+            self._interpreter = Interpreter()
         return self._interpreter
 
     def find(self, sha: bytes) -> Source | None:
