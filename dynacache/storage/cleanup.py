@@ -53,7 +53,7 @@ class Cleanup:
     _settled_count: int = 0
 
     def collect(self, now_ms: int, budget_count: int | None = None) -> int:
-        """Run one slice: expire, reap, resize trees, purge, sweep invalidated records, evict to the limits, clean.
+        """Run one slice: expire, reap, resize trees, purge, invalidate, evict to the limits, clean, sweep ghosts.
 
         Return the work done. Less than the budget (``settings.collect_count`` by default) means that nothing is left to
         do before ``next_deadline_ms``.
@@ -74,15 +74,18 @@ class Cleanup:
         done += _MOVE_COST * store.clean(-((done - budget) // _MOVE_COST))
         if store.groups.routed:
             done += self._trim_groups(budget - done)
-        return done + EVICTION_COST * self._tombstones.trim(budget - done)
+        done += EVICTION_COST * self._tombstones.trim(budget - done)
+        if done < budget and (store.ghosts.unswept or now_ms >= self._next_ghosts_ms):
+            self._next_ghosts_ms = now_ms + _GHOSTS_INTERVAL_MS
+            done += store.sweep_ghosts(budget - done)
+        return done
 
     @property
     def is_behind(self) -> bool:
         """Whether a long job is under way, so that the next slice should follow soon."""
         store = self._store
-        return bool(
-            self._purges.running or store.reaper.is_sweeping or self._invalidation.is_sweeping or store.needs_cleaning
-        )
+        is_sweeping = store.reaper.is_sweeping or self._invalidation.is_sweeping or store.ghosts.unswept
+        return bool(is_sweeping or self._purges.running or store.needs_cleaning)
 
     def next_deadline_ms(self) -> int | None:
         """Return when ``collect`` next has work, or None."""
@@ -91,7 +94,7 @@ class Cleanup:
             return store.now_ms
         if len(store.index.pending) > SETTLED_PER_SLICE or store.needs_cleaning or self._purges.running:
             return store.now_ms
-        if store.trees.has_work or store.key_orders.dropped:
+        if store.trees.has_work or store.key_orders.dropped or store.ghosts.unswept:
             return store.now_ms
         if groups.routed and (groups.is_moving or self._above_share() is not None):
             return store.now_ms
@@ -103,7 +106,8 @@ class Cleanup:
         store, now_s = self._store, now_ms // 1000
         store.now_ms = now_ms
         looked = self._expirer.expire_due(now_ms, SWEEP_COUNT)
-        if looked >= SWEEP_COUNT or (looked := looked + store.sweep_ghosts(SWEEP_COUNT - looked)) >= SWEEP_COUNT:
+        looked += store.sweep_ghosts(SWEEP_COUNT - looked)  # ``collect`` finishes the pass that this begins.
+        if looked >= SWEEP_COUNT or store.ghosts.is_due(now_s):
             return False
         for shard in store.reaper.due_shards(now_s):
             if store.tombstones.shards[shard].count <= _AWAITED_COUNT:
@@ -129,12 +133,8 @@ class Cleanup:
         return done + self._tombstones.reap_range(shard, first, end)
 
     def _tend(self, now_ms: int, budget: int) -> int:
-        """Remove due ghosts, move entries between eviction groups, and resize trees."""
+        """Move entries between eviction groups, and resize trees."""
         store, trees, done = self._store, self._store.trees, 0
-        if now_ms >= self._next_ghosts_ms:
-            if (done := store.sweep_ghosts(budget)) >= budget:
-                return done
-            self._next_ghosts_ms = now_ms + _GHOSTS_INTERVAL_MS
         if store.groups.routed:
             done += store.change_groups(lambda groups: groups.tend(budget - done))
         if len(store.index.pending) > SETTLED_PER_SLICE or store.index.is_awaited:

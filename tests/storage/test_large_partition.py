@@ -159,6 +159,36 @@ def test_a_step_of_taking_ghosts_reports_the_keys_that_it_examines():
     assert sum(engine.replica.take_ghosts(0, ghosts)) - sum(engine_of(1).replica.take_ghosts(0, ghosts)) > COUNT
 
 
+def with_ghosts_due_every_second():
+    engine = engine_of(256, limit_bytes=64 << 20)
+    for partition in range(256):
+        for number in range(100):
+            assert engine.replica.witness(partition, (number << 50, LATER, 8, START_MS // 1000 + 1 + number))
+    return engine
+
+
+def test_ghosts_that_keep_falling_due_hold_up_no_other_work():
+    engine = with_ghosts_due_every_second()
+    engine.put(0, key_of(0), value(8))
+    flush(engine)
+    for second in range(1, 20):
+        engine.cleanup.collect(START_MS + 1_000 * second, 200)
+    assert engine.invalidation.is_swept
+
+
+def test_ghosts_that_keep_falling_due_do_not_stop_comparisons():
+    """Anti-entropy tries every 100 ms, and a node that is behind runs a slice every 2 ms."""
+    engine, compared = with_ghosts_due_every_second(), set()
+    for now_ms in range(START_MS + 1_000, START_MS + 6_000, 2):
+        if now_ms % 100 == 0 and engine.cleanup.sweep(now_ms):
+            compared.add(now_ms // 1000)
+            assert engine.ghosts.count == 256 * (100 - (now_ms - START_MS) // 1000)
+        if engine.cleanup.is_behind:
+            engine.cleanup.collect(now_ms)
+    assert len(compared) == 5
+    assert engine.replica.check_trees(0)
+
+
 def test_a_purged_ghost_still_hides_older_versions():
     engine = haunted()
     engine.store.now_ms = START_MS + 60_000

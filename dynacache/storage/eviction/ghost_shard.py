@@ -97,6 +97,10 @@ class GhostShard:
         numbers, rows = _NUMBER.iter_unpack(self.numbers), _ROW.iter_unpack(self.rows)
         return [(number, *row) for (number,), row in zip(numbers, rows, strict=True)]
 
+    def seconds(self) -> "array[int]":
+        """Return the last field of all rows."""
+        return array("I", self.rows)[4::5]
+
     def between(self, low: int, high: int) -> list[Ghost]:
         """Return the rows in a range of fingerprints."""
         return [self.ghost(place) for place, number in enumerate(array("Q", self.numbers)) if low <= number < high]

@@ -36,6 +36,8 @@ ShardGhost = tuple[int, int, int, int, int]
 
 _PREFIX_SHIFT: Final = 64 - PREFIX_BITS
 _REMOVAL_COST: Final = 2
+_LOOKS_LOG: Final = 3
+"""Passing over ``2**_LOOKS_LOG`` parts in which nothing is due costs one work unit."""
 
 
 @dataclass(eq=False, slots=True)
@@ -51,6 +53,12 @@ class Ghosts:
     watermarks: Watermarks = field(default_factory=Watermarks)
     on_leave: Callable[[Sequence[ShardGhost]], None] | None = None
     """Called with new ghosts."""
+
+    unswept: list[int] = field(default_factory=list)
+    """The parts that the running pass of ``sweep`` has yet to visit."""
+
+    _earliest_s: int = NEVER_S
+    """No ghost of the other parts goes before it."""
 
     _parts: dict[int, GhostShard] = field(default_factory=dict)
     """By ``shard << _part_bits | first bits of the fingerprint``."""
@@ -110,6 +118,8 @@ class Ghosts:
                     continue
                 parts[place] = held = GhostShard()
             count += 1
+            if second and second < self._earliest_s:
+                self._earliest_s = second
             if held.leave(number, time, contribution, second) > part_limit or count > count_limit:
                 count -= self._forget_oldest(shard, place, held, now_s)
         self.count = count
@@ -192,39 +202,42 @@ class Ghosts:
 
     # Time.
 
+    def is_due(self, now_s: int) -> bool:
+        """Tell whether a ghost may have reached its second."""
+        return bool(self.unswept) or self._earliest_s <= now_s
+
     def sweep(self, now_s: int, budget: int, places: range | None = None) -> int:
-        """Let ghosts go that have reached their second, in some parts or in all; return the work done.
+        """Let ghosts go that have reached their second; return the work done.
 
-        Less than the budget means that none is left there.
+        Without ``places`` it continues a pass through all parts, or begins one. Less than the budget means the end.
         """
-        parts, done = self._parts, 0
-        among = parts if places is None else filter(parts.__contains__, places)
-        for place in [place for place in among if parts[place].earliest_s <= now_s]:
-            if done >= budget:
-                break
-            done += self._sweep_part(place >> self._part_bits, place, parts[place], now_s)
-        return done
+        if not self.is_due(now_s):
+            return 0
+        if places is None and not self.unswept:
+            self.unswept, self._earliest_s = list(self._parts), NEVER_S
+        left, looks = self.unswept if places is None else list(places), 0
+        while left and looks < budget << _LOOKS_LOG:
+            looks += 1
+            if (held := self._parts.get(place := left.pop())) is not None:
+                if held.earliest_s <= now_s:
+                    looks += self._sweep_part(place, held, now_s) << _LOOKS_LOG
+                self._earliest_s = min(self._earliest_s, held.earliest_s)
+        return looks >> _LOOKS_LOG
 
-    def _sweep_part(self, shard: int, part: int, held: GhostShard, now_s: int) -> int:
-        looked, gone, earliest_s = held.count, [], NEVER_S
-        for place, ghost in enumerate(held.ghosts()):
-            if 0 < ghost[3] <= now_s:
-                later = self._at(ghost, now_s)
-                if later is None:
-                    self._forget(shard, ghost, now_s)
-                    gone.append(place)
-                    continue
+    def _sweep_part(self, part: int, held: GhostShard, now_s: int) -> int:
+        due, gone = [place for place, second in enumerate(held.seconds()) if 0 < second <= now_s], []
+        for place in due:
+            if later := self._at(ghost := held.ghost(place), now_s):
                 held.change(place, later[2], later[3])
-                ghost = later
-            if ghost[3]:
-                earliest_s = min(earliest_s, ghost[3])
-        held.earliest_s = earliest_s
-        if gone:
-            held.drop(gone)
-            self.count -= len(gone)
-            if not held.numbers:
-                del self._parts[part]
-        return (looked >> 2) + _REMOVAL_COST * len(gone)
+            else:
+                self._forget(part >> self._part_bits, ghost, now_s)
+                gone.append(place)
+        held.drop(gone)
+        self.count -= len(gone)
+        held.earliest_s = min(filter(None, held.seconds()), default=NEVER_S)
+        if not held.numbers:
+            del self._parts[part]
+        return (held.count >> 4) + _REMOVAL_COST * len(due)
 
     def _at(self, ghost: Ghost, now_s: int) -> Ghost | None:
         """Return what a ghost is at a second."""
