@@ -5,6 +5,7 @@ once the last slice is synced the new segment alone reproduces the node.
 """
 
 from collections.abc import Callable, Iterator
+from itertools import chain, repeat
 
 from dynacache.persistence.layout import Frame, Kind
 from dynacache.persistence.records import RecordChanges
@@ -47,13 +48,14 @@ def _repeat_records(engine: Engine, changes: RecordChanges, repeated: RecordChan
     collect = repeated.changed_unless_skipped if repeated.skipped else repeated.changed
     store, invalidation, cause = engine.store, engine.invalidation, Cause.WRITE
     for partition in [partition for numbers in engine.store.partitions for partition in numbers]:
-        for first, end in store.slices(partition):
-            for key in store.live.keys(partition, first, end) + store.tombstones.keys(partition, first, end):
-                record = store.peek(partition, key)
-                if record is not None and invalidation.unswept:
-                    record = invalidation.check(partition, key, record)
-                if record is not None:
-                    collect(partition, key, None, record, cause)
-                yield
-            repeated.add_ghosts([(partition, *ghost) for ghost in store.ghosts.between(partition, first, end)])
+        for key in chain(store.live.walk(partition), store.tombstones.walk(partition)):
+            record = store.peek(partition, key)
+            if record is not None and invalidation.unswept:
+                record = invalidation.check(partition, key, record)
+            if record is not None:
+                collect(partition, key, None, record, cause)
             yield
+        for ghosts in store.ghosts.batches(partition):
+            repeated.add_ghosts([(partition, *ghost) for ghost in ghosts])
+            yield from repeat(None, len(ghosts) >> 1)
+        yield

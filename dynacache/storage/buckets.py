@@ -82,17 +82,16 @@ class Buckets:
     def _prefix(self, position: int) -> int:
         return (position << PREFIX_BITS) // self.span
 
-    def between(self, first: int, end: int) -> Iterator[tuple[int, int, int]]:
-        """Yield the slots of a range of tree positions."""
+    def between(self, low: int, high: int) -> Iterator[tuple[int, int, int]]:
+        """Yield the slots of a range of positions. Spilled ones lie at the start of their tree position."""
         span = self.span
-        low, high = first * span >> PREFIX_BITS, end * span >> PREFIX_BITS
         number, last = (span | low) >> self.shift, (span | high - 1) >> self.shift
         buckets = self.slots[number : last + 1] + self.slots[max(number, self.end) >> 1 : (last >> 1) + 1]
         for slot in SLOT.iter_unpack(b"".join(buckets)):
             if low <= slot[0] % span < high:
                 yield slot
         if spilled := self.spilled:
-            for prefix in range(first, end):
+            for prefix in range(self._prefix(low - 1) + 1, self._prefix(high - 1) + 1):
                 if prefix in spilled:
                     yield from SLOT.iter_unpack(b"".join(spilled[prefix].values()))
 

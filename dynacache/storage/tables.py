@@ -24,7 +24,7 @@ from dynacache.versioning.kernel import COMPRESSED, RAW, SLIDING
 from dynacache.versioning.layout import VALUE
 
 PREFIX_END: Final = 1 << PREFIX_BITS
-"""The end of a walk through a shard, which goes by tree position."""
+"""The number of tree positions."""
 
 BATCH_COUNT: Final = 64
 """Entries in one step of a walk."""
@@ -335,10 +335,13 @@ class Table:
 
     def entries(self, shard: int, first: int = 0, end: int = PREFIX_END) -> list[Entry]:
         """Return the entries in a range of tree positions."""
+        return self._between(shard, first * self.span >> PREFIX_BITS, end * self.span >> PREFIX_BITS)
+
+    def _between(self, shard: int, low: int, high: int) -> list[Entry]:
         index, segments = self.shards[shard], self._segments
         if not index.count:
             return []
-        return [entry for _, number, offset in index.between(first, end) if (entry := segments[number].entry(offset))]
+        return [entry for _, number, offset in index.between(low, high) if (entry := segments[number].entry(offset))]
 
     def keys(self, shard: int, first: int = 0, end: int = PREFIX_END) -> list[bytes]:
         """Return the keys in a range of tree positions."""
@@ -352,10 +355,10 @@ class Table:
         """
         count = max(1, count // (1 + (self.size_bytes // max(1, self.count) >> WORK_BYTES_LOG)))
         index, first, most = self.shards[shard], 0, 0
-        while first < PREFIX_END and index.count:
+        while first < self.span and index.count:
             most = max(most, index.count)  # Removing what lies behind does not thin out what lies ahead.
-            end = min(PREFIX_END, first + max(1, PREFIX_END * count // most))
-            entries, first = self.entries(shard, first, end), end
+            end = min(self.span, first + max(1, self.span * count // most))
+            entries, first = self._between(shard, first, end), end
             if len(entries) <= 2 * count:
                 yield entries
                 continue

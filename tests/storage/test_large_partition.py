@@ -2,6 +2,8 @@
 
 import cProfile
 import struct
+from itertools import pairwise
+from unittest.mock import patch
 
 import pytest
 from pyroaring import BitMap
@@ -9,6 +11,7 @@ from pyroaring import BitMap
 from dynacache.storage.buckets import FULL_BYTES
 from dynacache.storage.cleanup import SETTLED_PER_SLICE
 from dynacache.storage.merkle.contributions import REST_BITS, key_hash
+from dynacache.storage.segments import Segment
 from dynacache.storage.snapshot import pack_ghosts
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.wire.epoch_names import FLUSH, epoch_name
@@ -230,6 +233,16 @@ def test_a_sweep_finishes_although_writes_outpace_it():
     engine.put(0, key_of(0), value(8))
     assert len(engine.store.index.pending) == 1
     assert engine.replica.check_trees(0)
+
+
+def test_a_walk_takes_less_than_a_tree_position_at_a_time():
+    """With one entry per step, five keys at each position are as dense as 5,000,000 are for the usual batch."""
+    live = filled(keys=map(key_of, range(10 * COUNT))).store.live
+    walk = live.batches(0, 1)
+    with patch.object(Segment, "entry", autospec=True, side_effect=Segment.entry) as read:
+        reads = [(next(walk), read.call_count)[1] for _ in range(1_000)]
+    assert sum(after - before > 4 for before, after in pairwise(reads)) < 20
+    assert sorted(live.walk(0)) == sorted(live.keys(0))
 
 
 def colliding_keys(count):
