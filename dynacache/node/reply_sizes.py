@@ -11,8 +11,9 @@ from typing import Final
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.listings import MEMBER_OVERHEAD_BYTES
-from dynacache.datatypes.operations import OPERATIONS, is_read
+from dynacache.datatypes.operations import BITMAP, OPERATIONS, is_read
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.storage.engine import Engine
@@ -31,9 +32,10 @@ from dynacache.wire.messages import (
     PING,
     SET,
     TOUCH,
+    TRANSACT,
     VALUE_LIMIT_BYTES,
 )
-from dynacache.wire.requests import FLAGS_AT, IN_BATCH, REQUESTS, ReplySize, position
+from dynacache.wire.requests import FLAGS_AT, IN_BATCH, REQUESTS, ReplySize, only_reads, position
 
 MESSAGE_BYTES: Final = 160
 """Memory of a decoded message without its payload."""
@@ -47,12 +49,20 @@ _WHOLE_NAMES: Final = (
 )
 _WHOLE: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _WHOLE_NAMES)
 _RANGES: Final = frozenset(number for number, each in OPERATIONS.items() if each.name.endswith(".range"))
+_LISTED: Final = frozenset(number for number in _WHOLE | _RANGES if OPERATIONS[number].type_code != BITMAP)
 _COUNTED: Final = frozenset(
     number for number, each in OPERATIONS.items() if ".pop" in each.name or each.name == "set.random"
 )
 _RETURN_MEMBERS: Final = frozenset(
     number for number, each in OPERATIONS.items() if is_read(number) or ".pop" in each.name
 )
+_READ_COPIES: Final = 4
+_WRITE_COPIES: Final = 5
+"""How often a value is in memory at once while it is read, or written."""
+_CHANGE_BYTES: Final = 900
+"""What a member takes while a call writes it."""
+_PROGRAM_KEYS: Final = 4
+_PLAIN_BYTES: Final = 4 * 1024
 _LARGE_BYTES: Final = 256 * 1024
 _FRAMING_BYTES: Final = 10
 """What a member takes in a reply besides its content."""
@@ -111,6 +121,18 @@ class ReplySizes:
             sizes.append(size)
         return sizes, guessed, written
 
+    def working_bytes(self, messages: list[Message], sizes: list[int]) -> int:
+        """Return the most memory that these requests take while they are served, given their `estimate`."""
+        kept_bytes = most_bytes = 0
+        for message, size in zip(messages, sizes, strict=False):
+            if size > _PLAIN_BYTES and message[0] == CALL and only_reads(message) and message[_CALL_AT] in _LISTED:
+                continue  # a listing claims memory as it grows
+            kept_bytes += size
+            if size > _PLAIN_BYTES:
+                copies = _READ_COPIES if message[0] in (GET, PING) or only_reads(message) else _WRITE_COPIES
+                most_bytes = max(most_bytes, (copies - 1) * size + _changes_bytes(message, size))
+        return kept_bytes + most_bytes
+
     def _value_bytes(self, message: Message, guess_bytes: int) -> int | None:
         is_short = len(message) > _GET_FLAGS and (message[_GET_FLAGS] or 0) & (FLAG_NO_PAYLOAD | FLAG_LENGTH)
         return 0 if is_short else self._record_bytes(message[2])
@@ -126,8 +148,9 @@ class ReplySizes:
         if not record or len(record) < guess_bytes:
             return None if record is None else len(record)
         members = member_count(record)
-        count = _count_asked(message, members)
-        if count is None or not members:
+        if members <= 0:  # it is read to find that it has another type
+            return len(record)
+        if (count := _count_asked(message, members)) is None:
             return None
         size = (len(record) - MEMBER_OVERHEAD_BYTES * members) * count // members + _FRAMING_BYTES * count
         return size if size >= guess_bytes or count == members else None  # a few members may be far above the mean
@@ -142,10 +165,14 @@ class ReplySizes:
                 total += size
         return min(total, BATCH_LIMIT_BYTES)
 
+    def _program_bytes(self, message: Message, guess_bytes: int) -> int | None:
+        """What a program returns is unknown, but it copies the large values of its first keys."""
+        return max(map(self._rewritten_bytes, message[2][:_PROGRAM_KEYS])) or None
+
     def _rewritten_bytes(self, key: bytes) -> int:
-        """A write that keeps a plain value holds its old and its new record. A large collection shares its pages."""
+        """A write that keeps a plain value copies it a little more often than a set. Collections share their pages."""
         record = self._record(key)
-        return 2 * len(record) if type(record) is bytes and len(record) > _LARGE_BYTES else 0
+        return 5 * len(record) // 4 if type(record) is bytes and len(record) > _LARGE_BYTES else 0
 
     def _record_bytes(self, key: bytes) -> int | None:
         record = self._record(key)
@@ -163,6 +190,19 @@ class ReplySizes:
         route = self.cluster.routes.route(partition)
         is_missing = route.complete and (route.is_alone or self.store.absence.missing(partition, key) is None)
         return b"" if is_missing else None
+
+
+def _changes_bytes(message: Message, size_bytes: int) -> int:
+    """Return the memory for the changes that an unchecked call makes to members."""
+    try:
+        if message[0] != CALL or not OPERATIONS[message[_CALL_AT]].writes:
+            return 0
+        first = message[_CALL_AT + 1][0]
+        if message[_CALL_AT] in _COUNTED:  # what is popped is also in the pages that it leaves
+            return _CHANGE_BYTES * min(int(first), ITEMS_LIMIT, size_bytes // _FRAMING_BYTES) + 2 * size_bytes
+        return _CHANGE_BYTES * min(len(first), ITEMS_LIMIT) if type(first) is list else 0
+    except (LookupError, TypeError, ValueError, ArithmeticError):
+        return 0
 
 
 def _count_asked(message: Message, members: int) -> int | None:
@@ -196,4 +236,5 @@ _SIZERS: Final = {
 }
 _SIZERS.setdefault(TOUCH, _BY_REPLY[ReplySize.SMALL])
 _SIZERS[PING] = _announced_bytes
+_SIZERS[TRANSACT] = ReplySizes._program_bytes
 _SIZERS[BATCH] = ReplySizes._batch_bytes

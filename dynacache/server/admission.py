@@ -8,7 +8,7 @@ Reservations come from separate pools, so that one kind of traffic cannot starve
 below its size, so even the largest value gets its turn. Clients that hold an exhausted pool without making progress
 are disconnected. Peers are never held back: their messages complete the requests that hold the reservations.
 
-A slice that is larger than a connection's window also waits until the node has made room for its copies.
+A large slice also waits until the node has made room for serving it.
 """
 
 import math
@@ -26,9 +26,8 @@ from dynacache.wire.messages import ERROR, GET, STAMP
 SMALL_BYTES: Final = 48 * 1024
 """What a connection may use without waiting for a pool."""
 
-_READ_COPIES: Final = 3
-_WRITE_COPIES: Final = 4
-"""How often a large value is in memory at once while it is read, or written."""
+_UPLOAD_COPIES: Final = 3
+"""A large request is in the read buffer, is cut out of that, and is decoded."""
 _CHECK_INTERVAL_S: Final = 0.1
 _SHORT_READ_BYTES: Final = 4 * 1024
 _FIRST_GUESS_BYTES: Final = 128 * 1024
@@ -75,10 +74,13 @@ class Admission:
     transport: Transport
     budget_bytes: int
     estimate: Callable[[list[Message], int, int, int], Estimate] = _free_of_charge
+    working_bytes: Callable[[list[Message], list[int]], int] = lambda *_: 0
     claim: Callable[[int], bool] = lambda _: True
     """Makes room for working memory, and returns whether that is done."""
     has_claimed: Callable[[ConnectionId], bool] = lambda _: False
     """Whether a connection's command has made room for its requests itself."""
+    is_gathering: Callable[[ConnectionId], bool] = lambda _: False
+    """Whether a connection holds large replies until its further requests are answered. Those go first."""
     flows: dict[ConnectionId, _Flow] = field(default_factory=dict, init=False)
     """Only the connections that hold something."""
     is_input_full: bool = field(default=False, init=False)
@@ -130,9 +132,13 @@ class Admission:
             flow.request_bytes = max(0, flow.partial_bytes + read_bytes - reader.pending_bytes) // len(messages)
             flow.backlog += messages
         flow.partial_bytes = reader.pending_bytes
-        if flow.partial_bytes > self._window_bytes and read_bytes and not self.has_claimed(connection.number):
-            self.claim(_WRITE_COPIES * flow.partial_bytes)  # room is made while it arrives
+        if read_bytes and flow.partial_bytes > self._window_bytes:  # room is made while it arrives
+            self.make_room(connection.number, _UPLOAD_COPIES * flow.partial_bytes + self._input.used_bytes)
         return self._admit(flow)
+
+    def make_room(self, connection: ConnectionId, size_bytes: int) -> bool:
+        """Claim working memory for a connection's requests, and return whether it is there."""
+        return self.has_claimed(connection) or self.claim(size_bytes)
 
     def writable(self, connection: Connection) -> list[Message]:
         """Return the next slice of a connection whose socket has room again."""
@@ -194,7 +200,9 @@ class Admission:
             return self._uploader is None or not self.is_input_full
         if pool is self._writes and self.transport.is_replication_behind():
             return False
-        return pool.used_bytes < self._pool_bytes and (not pool.wanted_bytes or self.claim(pool.wanted_bytes))
+        if pool.wanted_bytes and (not pool.waiting or self.claim(pool.wanted_bytes)):
+            pool.wanted_bytes = 0
+        return pool.used_bytes < self._pool_bytes and not pool.wanted_bytes
 
     def _admit(self, flow: _Flow, granted: _Pool | None = None) -> list[Message]:
         """Return the next slice, or queue the flow for its pool. ``granted`` is the pool whose turn it has."""
@@ -209,7 +217,7 @@ class Admission:
             if 2 * written > total:
                 pool = self._writes
             is_free = pool is not self._large_reads and not pool.waiting and self._has_room(pool)
-            if (is_free or pool is granted) and not self._has_memory(flow, pool, total):
+            if total > SMALL_BYTES and (is_free or pool is granted) and not self._has_memory(flow, pool, sizes):
                 flow.queue, pool.waiting = pool, {flow: None, **pool.waiting}
             elif is_free or pool is granted or reserved_bytes + total <= SMALL_BYTES:
                 flow.pool.used_bytes -= flow.charged_bytes
@@ -217,18 +225,17 @@ class Admission:
                 messages = _take(flow, sizes, guessed)
                 if self._uploader is flow:
                     self._uploader = None
+            elif self.is_gathering(connection.number):
+                flow.queue, pool.waiting = pool, {flow: None, **pool.waiting}
             else:
                 flow.queue, pool.waiting[flow] = pool, None
         self._update(flow, granted)
         return messages
 
-    def _has_memory(self, flow: _Flow, pool: _Pool, size_bytes: int) -> bool:
+    def _has_memory(self, flow: _Flow, pool: _Pool, sizes: list[int]) -> bool:
         """Return whether a slice whose turn it is can be served. If not, its pool waits until it can."""
-        pool.wanted_bytes = 0
-        if size_bytes > self._window_bytes and not self.has_claimed(flow.connection.number):
-            wanted_bytes = (_WRITE_COPIES if pool is self._writes else _READ_COPIES) * size_bytes + pool.used_bytes
-            if not self.claim(wanted_bytes):
-                pool.wanted_bytes = wanted_bytes
+        size_bytes = self.working_bytes(flow.backlog, sizes) + pool.used_bytes + self._input.used_bytes
+        pool.wanted_bytes = 0 if self.make_room(flow.connection.number, size_bytes) else size_bytes
         return not pool.wanted_bytes
 
     def _is_ready(self, flow: _Flow, reserved_bytes: int) -> bool:

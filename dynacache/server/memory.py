@@ -119,6 +119,7 @@ class Trimmer:
     _due_s: float = attrs.field(default=0.0, init=False)
     _urgent_due_s: float = attrs.field(default=0.0, init=False)
     _late: bool = attrs.field(default=False, init=False)
+    _is_thorough: bool = attrs.field(default=False, init=False)
 
     def catch_up(self) -> bool:
         """Do the trim that was asked for too early, if its time has come: without it what it would have given back
@@ -129,11 +130,12 @@ class Trimmer:
         """Trim; True if it was done, False if the last one was too recent: see ``catch_up``."""
         if not hasattr(self.library, "malloc_trim"):
             return False
-        began_s = self.clock()
-        self._late = began_s < (self._urgent_due_s if self.is_urgent or is_thorough else self._due_s)
+        began_s, self._is_thorough = self.clock(), self._is_thorough or is_thorough
+        self._late = began_s < (self._urgent_due_s if self.is_urgent or self._is_thorough else self._due_s)
         if self._late:
             return False
-        if is_thorough:
+        if self._is_thorough:
+            self._is_thorough = False
             gc.collect()
         self.library.malloc_trim(0)
         took_s = self.clock() - began_s

@@ -308,8 +308,9 @@ class Server:
         node.gate.plain.unrepeated = self.unrepeated
         self.loop.replace_core(disk or node)
         self.monitor.watch(node)
-        self.loop.admission.estimate = ReplySizes(node.cluster, node.engine, node.namespaces).estimate
-        self.loop.admission.claim = partial(node.workspace.claim, Use.BUFFERS)
+        admission, sizes = self.loop.admission, ReplySizes(node.cluster, node.engine, node.namespaces)
+        admission.estimate, admission.working_bytes = sizes.estimate, sizes.working_bytes
+        admission.claim, node.gate.caller.make_room = partial(node.workspace.claim, Use.BUFFERS), admission.make_room
         if self.owns_process:
             calm()
         cluster_id = outcome.record.cluster_id.hex()

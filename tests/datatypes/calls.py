@@ -109,6 +109,7 @@ READS: dict[str, st.SearchStrategy[CallOf]] = {
     "sorted_set": st.one_of(
         call("sorted_set.scores", some),
         call("sorted_set.size"),
+        call("sorted_set.entries"),
         call("sorted_set.rank", names, st.booleans()),
         call("sorted_set.range", indexes, stops, st.booleans()),
         call("sorted_set.range_by_score", *between, st.booleans(), counts, st.none() | counts),

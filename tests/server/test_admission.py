@@ -60,6 +60,19 @@ async def test_unanswered_requests_keep_their_reservations():
         assert sum(len(messages) for _, messages in bench.core.received) <= 2
 
 
+async def test_a_large_read_waits_for_its_working_memory_and_a_small_one_does_not():
+    async with limited() as bench, calling(bench) as caller, calling(bench) as other:
+        admission, claims = bench.loop.admission, []
+        admission.working_bytes, admission.claim = lambda _, sizes: 4 * sum(sizes), claims.append
+        await caller.send(*gets(1))
+        await bench.until(lambda: claims)
+        await other.send([SET, 1, b"other", 1, b""])
+        assert await other.receive(1) == [[DONE, 1]]
+        assert (claims[0] // SIZE, len(bench.core.received)) == (4, 1)
+        admission.claim = lambda _: True
+        assert (await caller.receive(1))[0][0] == VALUE
+
+
 async def test_a_delayed_write_keeps_its_stamp():
     async with limited() as bench, calling(bench) as caller:
         await caller.send([STAMP, 0, 77, True], *gets(5), [SET, 6, b"k", 1, b""])
@@ -124,6 +137,8 @@ def test_estimates():
         ([GET, 1, b"k", Level.QUORUM], 1),
         ([GET, 1, b"k", Level.ALL, 0, FLAG_METADATA], 1),
         ([CALL, 1, b"s", numbers["set.members"], []], 1),
+        ([CALL, 1, b"s", numbers["set.pop"], [100]], 1),
+        ([CALL, 1, b"s", numbers["set.random"], [50]], 0),
         ([CALL, 1, b"s", numbers["set.size"], []], 0),
         ([GET, 1, b"new"], 0),
         *[(malformed, 0) for malformed in ([GET], [GET, 1, b""], [GET, 1, "text"], [GET, 1, b"\0"], [SET, 1], [CALL])],

@@ -5,11 +5,12 @@ needs the whole collection: the deltas in a fallback node's hints are not enough
 turns, from the version that the operation found.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
 from operator import length_hint
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.dispatch.requests import Request
@@ -34,6 +35,9 @@ from dynacache.versioning import packed
 from dynacache.versioning.collected import SLIDES
 from dynacache.wire.messages import RESULT
 
+_COPIES: Final = 3
+"""A listing is held packed, in the parts of a reply, and as a whole reply."""
+
 
 @dataclass(eq=False, slots=True)
 class Caller:
@@ -45,6 +49,8 @@ class Caller:
     settings: CoordinationConfig
     random: Random
     reader: Reader
+    make_room: Callable[[ConnectionId, int], bool] = lambda *_: True
+    """Claims working memory for a connection, and returns whether it is there. The server sets it."""
     _unfinished: dict[Listing, None] = field(default_factory=dict)
     """The listings that are being packed, oldest first."""
     _packed_bytes: int = 0
@@ -118,11 +124,13 @@ class Caller:
             turn.effects.send(connection, reply)
 
     def _pack(self, connection: ConnectionId, reply: Message, listing: Listing) -> None:
-        """Pack a slice. While the unfinished listings hold too much, all but the oldest wait."""
+        """Pack a slice once there is room. While the unfinished listings hold too much, all but the oldest wait."""
         is_oldest = next(iter(self._unfinished)) is listing
+        has_room = self.make_room(connection, _COPIES * self._packed_bytes)
         self._packed_bytes -= listing.size_bytes
         try:
-            is_done = (is_oldest or self._packed_bytes <= self.settings.turn_reply_limit_bytes) and listing.pack()
+            has_turn = is_oldest or self._packed_bytes <= self.settings.turn_reply_limit_bytes
+            is_done = has_room and has_turn and listing.pack()
         except BaseException:
             del self._unfinished[listing]
             raise

@@ -209,7 +209,7 @@ class _Coalesced(Combining):
                 try:
                     change = self.apply(self.load(run.single(place) if place else run.request))
                 except DynacacheError as error:
-                    failures.append((connection, rid, error))
+                    failures.append((connection, rid, error.with_traceback(None)))  # or the record stays in a cycle
                 else:
                     assert change is not None, "these writes have no condition"
                     answers.append((connection, change.reply))

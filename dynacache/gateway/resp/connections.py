@@ -75,6 +75,10 @@ class RespListener:
         ready, self._ready, self.due_s = self._ready, {}, timers[0][0] if timers else math.inf
         return [(each.connection.number, requests) for each in ready if (requests := each.resume(now_s))]
 
+    def is_gathering(self, number: int) -> bool:
+        """Return whether a connection has a command that holds large replies and waits for more."""
+        return number in self.connections and self.connections[number].session.is_gathering
+
     def call_soon(self, connection: "RespConnection") -> None:
         """Advance a session in the next turn."""
         self._ready[connection] = None

@@ -10,7 +10,7 @@ from dynacache.datatypes.operations import OPERATIONS
 from dynacache.events import Message
 from dynacache.gateway.resp.mapping import value_bytes
 from dynacache.gateway.resp.plans import Ask, Cost, Request, Script
-from dynacache.gateway.resp.replies import WRONG_TYPE, CommandError
+from dynacache.gateway.resp.replies import SLICE_COUNT, WRONG_TYPE, CommandError
 from dynacache.namespaces.settings import NEVER_MS
 from dynacache.types import WriteCondition
 from dynacache.wire.messages import (
@@ -28,7 +28,7 @@ from dynacache.wire.messages import (
 _POPPED_BYTES: Final = 112
 """The objects for a popped member, and for its part of the reply."""
 _POP_BYTES: Final = 3 * 1024 * 1024
-"""What one call takes to remove the most members."""
+"""What one call takes to remove its members."""
 
 NUMBERS: Final = {operation.name: number for number, operation in OPERATIONS.items()}
 
@@ -161,14 +161,14 @@ def _pop_many(key: bytes, name: str, count: int) -> Script[list[Any]]:
     yield Cost(
         entry.size_bytes, built_bytes=int(share * entry.held_bytes(_POPPED_BYTES)) + _POP_BYTES * bool(entry.members)
     )
-    for left in range(count, 0, -ITEMS_LIMIT):
+    for left in range(count, 0, -SLICE_COUNT):
         try:
-            part = yield call(key, name, min(left, ITEMS_LIMIT))
+            part = yield call(key, name, min(left, SLICE_COUNT))
         except CommandError:
             if not taken:
                 raise
             break  # what has been removed must reach the client
         taken += part
-        if len(part) < ITEMS_LIMIT:
+        if len(part) < SLICE_COUNT:
             break
     return taken

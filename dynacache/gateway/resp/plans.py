@@ -121,7 +121,12 @@ def has_written(request: Message, reply: Message) -> bool:
 
 def resume(script: Script[Any], outcome: Any) -> Any:
     """Give a script the outcome of its step, and return the next one. Raises StopIteration at its end."""
-    return script.throw(outcome) if type(outcome) is CommandError else script.send(outcome)
+    if type(outcome) is not CommandError:
+        return script.send(outcome)
+    try:
+        return script.throw(outcome)
+    finally:  # the frames that it has passed refer to it, and a cycle would keep their data alive
+        outcome.__traceback__ = None
 
 
 def encoded(rows: Rows, protocol: int) -> Script[Encoded]:

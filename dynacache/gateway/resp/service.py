@@ -49,6 +49,7 @@ class RespService:
         self._subscriptions: Subscriptions | None = None
         server.is_pinned = self._shared.is_pinned
         loop.admission.has_claimed = self._shared.has_claimed
+        loop.admission.is_gathering = self._listener.is_gathering
         server.unrepeated = self._shared.clients  # a session never sends a SET twice
         server.log.write(Note("resp.listening", {"url": f"redis://{format_address(*self.address)}"}))
 

@@ -185,6 +185,11 @@ class Session:
         """Whether a blocking pop is waiting."""
         return self._sleep is not None and self._sleep.is_blocking
 
+    @property
+    def is_gathering(self) -> bool:
+        """Whether the oldest job holds large replies and waits for more."""
+        return bool(self._jobs) and next(iter(self._jobs.values()))[0].size_bytes > EARLY_LIMIT_BYTES
+
     def holds_replies(self, backlog: Sequence[Message]) -> bool:
         """Return whether replies wait to be encoded, or behind one that needs no further request or ``backlog``."""
         if self._encoding in self._scripts:
@@ -581,9 +586,9 @@ class Session:
         except StopIteration as stop:
             reply = stop.value
         except CommandError as refusal:
-            reply = refusal
+            reply = refusal.with_traceback(None)
         except DynacacheError as error:
-            reply = translated(error)
+            reply = translated(error.with_traceback(None))
         else:
             if isinstance(step, Ask):
                 self._ask(slot, step)

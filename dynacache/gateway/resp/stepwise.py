@@ -14,11 +14,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.errors import DynacacheError
 from dynacache.gateway.resp.client import Caller, Client
 from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.plans import Ask, Cost, Script, Sleep, encoded, resume
-from dynacache.gateway.resp.replies import CommandError, rows_of, translated, uncertain
+from dynacache.gateway.resp.replies import SLICE_COUNT, CommandError, rows_of, translated, uncertain
 from dynacache.storage.memory.workspace import Use
 from dynacache.wire.messages import DELETE, PING, SET
 from dynacache.wire.requests import only_reads, positions
@@ -30,6 +31,8 @@ SMALL_BYTES: Final = 256 * 1024
 STALL_MS: Final = 10_000
 """A script loses its turn after this long without a step, which happens if its client stops reading."""
 
+_WRITE_BYTES: Final = 1_000
+"""What a member takes while a call writes it."""
 _ROOM_POLL_S: Final = 0.002
 _CONFLICT_LIMIT_MS: Final = 5_000
 _CONDITION_AT: Final = positions("condition")
@@ -121,6 +124,8 @@ class _Attempt:
     """It was dropped, with what it had read, because another large command is running."""
     size_bytes: int = 0
     memory_bytes: int = 0
+    _built_bytes: int = 0
+    _writes: int = 0
     _items: int = 0
     _seen: dict[bytes, Entry] = field(default_factory=dict)
 
@@ -179,15 +184,18 @@ class _Attempt:
                 " ask for less at once"
             )
         self.size_bytes = max(self.size_bytes, cost.size_bytes)
-        if cost.memory_bytes > max(self.memory_bytes, SMALL_BYTES):
+        self._built_bytes = max(self._built_bytes, cost.memory_bytes)
+        self._writes = max(self._writes, cost.writes if cost.writes <= ITEMS_LIMIT else SLICE_COUNT)
+        memory_bytes = self._built_bytes + _WRITE_BYTES * self._writes
+        if memory_bytes > max(self.memory_bytes, SMALL_BYTES):
             if not self.has_written:
                 if _first(client) is not client:
                     self.must_wait = True
                     return _AGAIN
-                client.shared.host.workspace().require(cost.memory_bytes)
-            self.memory_bytes = cost.memory_bytes
+                client.shared.host.workspace().require(memory_bytes)
+            self.memory_bytes = memory_bytes
             yield from _wait_for_turn(client)
-            yield from _wait_for_room(client, cost.memory_bytes)
+            yield from _wait_for_room(client, memory_bytes)
         self._items += cost.items
         if self._items > SLICE_ITEMS:
             self._items = cost.items

@@ -94,7 +94,7 @@ class Workspace:
         held_bytes, until_s = self._claims.get(use, (0, 0.0))
         if size_bytes >= held_bytes or until_s <= self.now_s():
             self._claims[use] = size_bytes, self.now_s() + LEASE_S
-        return self._has_room()
+        return self._claimed_bytes() <= self.margin_bytes or self._has_room()
 
     def grow(self, size_bytes: int) -> bool:
         """Account for a lasting change of the heap until the next measurement. Return whether there is room."""

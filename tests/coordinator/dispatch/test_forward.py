@@ -3,8 +3,9 @@
 import pytest
 
 from dynacache.errors import ConnectionLost, NotEnoughReplicas, NotReady, error_from_code
+from dynacache.gateway.resp.native import NUMBERS
 from dynacache.types import Level
-from dynacache.wire.messages import DONE, ERROR, FORWARD, GET, INCREMENT, MISS, NUMBER, SET, VALUE
+from dynacache.wire.messages import CALL, DONE, ERROR, FORWARD, FORWARD_REPLY, GET, INCREMENT, MISS, NUMBER, SET, VALUE
 from tests.fake_cluster import FakeCluster
 
 RAW = 1
@@ -22,6 +23,19 @@ def test_any_node_serves_any_key() -> None:
     assert sorted(cluster.holders(KEY)) == sorted(cluster.owners(KEY))
     assert cluster.ask(outsider, [GET, KEY, Level.QUORUM])[3] == b"value"
     assert cluster.ask(outsider, [GET, b"none at all", Level.QUORUM])[0] == MISS
+
+
+@pytest.mark.parametrize("version", [2, 3])
+def test_a_long_list_stays_packed_at_the_forwarder(version: int) -> None:
+    cluster = FakeCluster(5)
+    values = [b"%01000d" % number for number in range(400)]
+    assert cluster.ask(cluster.owners(KEY)[0], [CALL, KEY, NUMBERS["list.push_right"], [values], Level.ALL])[2] == 400
+    for node in cluster.nodes.values():
+        node.cluster.version = version
+    cluster.seen.clear()
+    assert cluster.ask(_outsider(cluster), [CALL, KEY, NUMBERS["list.range"], []], 0.03)[2] == values
+    (reply,) = [content for *_, content in cluster.seen if content[0] == FORWARD_REPLY]
+    assert list(reply[3:]) == ([[0]] if version == 3 else [])
 
 
 def test_a_batch_is_forwarded_in_one_message_to_each_node() -> None:

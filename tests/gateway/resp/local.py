@@ -22,7 +22,7 @@ PARTITIONS = 64
 class Local:
     """A node that is alone in its cluster, and the `Host` of its sessions."""
 
-    def __init__(self, *, is_upgraded=True, value_limit_bytes=None):
+    def __init__(self, *, is_upgraded=True, value_limit_bytes=None, config=None):
         """``is_upgraded``: the cluster has transactions. Without ``value_limit_bytes``, commands are kept small."""
         self.is_upgraded = is_upgraded
         self.now_s, self.sessions, self.connections, self.unconfirmed = 1000.0, {}, 0, []
@@ -30,7 +30,9 @@ class Local:
         bootstrap.tick(self.now_s)
         founders = [Candidate("node", 1, "127.0.0.1", 7400, "", 1)]
         table = BootstrapRecord.of_candidates(founders, PARTITIONS, 3).first_table(founders)
-        self.node = Node(Config(), "node", self.wall_ms() << 16, bootstrap, table, True, Random(1), self._now())
+        self.node = Node(
+            config or Config(), "node", self.wall_ms() << 16, bootstrap, table, True, Random(1), self._now()
+        )
         self.shared = Shared(self, Random(1), LIMIT_BYTES, 4 * LIMIT_BYTES)
         if value_limit_bytes is not None:
             self.shared = Shared(self, Random(1), 16 * value_limit_bytes, 2 * value_limit_bytes, value_limit_bytes)

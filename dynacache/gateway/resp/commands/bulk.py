@@ -65,7 +65,7 @@ def make_room(keys: Sequence[bytes], built_bytes: Callable[[list[Entry]], int]) 
 def held(items: list[Any] | Listing) -> Script[list[Any]]:
     """Return the result of a read of unknown size as a list, once there is room for that."""
     size_bytes = items.size_bytes if isinstance(items, Listing) else sum(map(length_hint, items))
-    yield Cost(built_bytes=LISTED_BYTES * len(items) + 2 * size_bytes)
+    yield Cost(built_bytes=LISTED_BYTES * len(items) + 3 * size_bytes)
     kept: list[Any] = []
     for part in slices_of(items):
         yield Cost(items=len(part) // 4)

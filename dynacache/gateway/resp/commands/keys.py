@@ -62,7 +62,9 @@ def _memory_usage(client: Caller, key: bytes, *rest: bytes) -> Ask:
 def _copy(client: Caller, source: bytes, entry: Entry, target: bytes, overwrites: bool) -> Script[bool]:
     """Write what a read of ``source`` found to ``target``, with its TTL. Return False if the target is in the way."""
     member_bytes = LISTED_BYTES * (1 if entry.type_code in (SET, LIST) else 2)
-    yield Cost(entry.size_bytes, built_bytes=entry.held_bytes(member_bytes) if entry.type_code else 0)
+    yield Cost(
+        entry.size_bytes, built_bytes=entry.held_bytes(member_bytes) if entry.type_code else 6 * entry.size_bytes
+    )
     ttl_ms = entry.ttl_ms(client.now_ms())
     if not entry.type_code:
         condition = WriteCondition.NONE if overwrites else WriteCondition.IF_ABSENT

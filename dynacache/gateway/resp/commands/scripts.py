@@ -6,6 +6,7 @@ The node that has the connection turns ``EVALSHA`` into ``EVAL``, so the coordin
 from collections.abc import Sequence
 from typing import Any, Final
 
+from dynacache.coordinator.dispatch.key_order import size_of
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.arguments import integer
 from dynacache.gateway.resp.client import Client
@@ -25,6 +26,7 @@ _NO_SCRIPT: Final = "NOSCRIPT No matching script. Please use EVAL."
 _SHA_LENGTH: Final = 40
 _OVERHEAD: Final = 2
 """What a script takes of the node's memory for each byte in Lua, with the allocator's headers and its reply."""
+_LARGE_BYTES: Final = 256 * 1024
 _ROUND_COUNT: Final = 16
 """How many scripts ``SCRIPT EXISTS`` looks for at a time."""
 
@@ -44,6 +46,8 @@ def _eval(program: Program, is_read_only: bool, text: bytes, number: bytes, *res
     count, script = _key_count(number, len(rest)), Source(text)
     is_read_only = script.is_read_only(is_read_only)
     scripts: Scripts = program.state["scripts"]
+    if scripts.large_reply_ms == program.now_ms() and "scripts" not in program.spent:
+        program.scope.postpone()  # until that reply has left
     interpreter = scripts.interpreter()
     interpreter.compile(script)
     scripts.keep(script)
@@ -58,11 +62,14 @@ def _eval(program: Program, is_read_only: bool, text: bytes, number: bytes, *res
         return program.call(words, is_read_only)
 
     try:
-        return interpreter.run(script, rest[:count], rest[count:], call, budget, program.random.getrandbits(48))
+        reply = interpreter.run(script, rest[:count], rest[count:], call, budget, program.random.getrandbits(48))
     except LimitExceeded as error:
         if type(error) is MemoryExceeded and budget.memory_bytes < limit_bytes:
             program.restart(_OVERHEAD * min(2 * budget.memory_bytes, limit_bytes))
         raise Abandoned(error.text) from None
+    if budget.memory_bytes - budget.room_bytes > _LARGE_BYTES and size_of([reply]) > _LARGE_BYTES:
+        scripts.large_reply_ms = program.now_ms()
+    return reply
 
 
 def _find(sha: bytes) -> Ask:

@@ -130,7 +130,10 @@ class Interpreter:
             self._run, self._outcome, self._failure = None, _UNFINISHED, None
             self._collect()
         if failure is not None:
-            raise failure
+            try:
+                raise failure
+            finally:  # its traceback would keep the transaction's data alive in a cycle
+                del failure
         if outcome is _UNFINISHED:
             raise budget.out_of_memory()
         if type(outcome) is tuple:

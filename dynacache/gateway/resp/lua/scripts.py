@@ -22,6 +22,8 @@ class Scripts:
     def __init__(self) -> None:
         self.cpu_s: Callable[[], float] = _no_clock
         """The server sets it to the CPU time used so far."""
+        self.large_reply_ms = 0
+        """The time of the last turn in which a script had a large reply."""
         self.kept_bytes = 0
         self._kept: dict[bytes, Source] = {}
         self._interpreter: Interpreter | None = None
