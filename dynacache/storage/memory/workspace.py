@@ -92,7 +92,11 @@ class Workspace:
         if size_bytes <= self.small_bytes:
             return True
         held_bytes, until_s = self._claims.get(use, (0, 0.0))
-        if size_bytes >= held_bytes or until_s <= self.now_s():
+        is_new = size_bytes > held_bytes or until_s <= self.now_s()
+        if is_new and use is Use.COMMAND:  # they are often its own first attempt; what still needs them claims again
+            self._claims.pop(Use.PROGRAM, None)
+            self._claims.pop(Use.BUFFERS, None)
+        if is_new or size_bytes == held_bytes:
             self._claims[use] = size_bytes, self.now_s() + LEASE_S
         return self._claimed_bytes() <= self.margin_bytes or self._has_room()
 

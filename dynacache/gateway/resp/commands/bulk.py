@@ -34,7 +34,7 @@ def mapped(function: Callable[[Any], T], items: Sequence[Any] | Listing, width: 
     """Apply a function to the first element of each item. A listing is used up."""
     results: list[T] = []
     for part in slices_of(items, width):
-        yield Cost(items=len(part))
+        yield Cost(items=len(part) // width)
         results += map(function, part[::width])
     return results
 
@@ -68,7 +68,7 @@ def held(items: list[Any] | Listing) -> Script[list[Any]]:
     yield Cost(built_bytes=LISTED_BYTES * len(items) + 3 * size_bytes)
     kept: list[Any] = []
     for part in slices_of(items):
-        yield Cost(items=len(part) // 4)
+        yield Cost(items=len(part) // 8)
         kept += part
     return kept
 

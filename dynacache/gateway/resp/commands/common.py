@@ -83,7 +83,7 @@ def drawn(
         yield from make_room([key], built_bytes)
         items: list[Any] = []
         for part in slices_of((yield everything), width):
-            yield Cost(items=len(part) // width)
+            yield Cost(items=len(part) // 8)
             items += part
         total, chosen, size_bytes = len(items) // width, [], 0
         wanted = min(count, total) if count > 0 else -count * bool(total)

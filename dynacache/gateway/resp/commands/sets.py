@@ -112,7 +112,7 @@ def _read_combined(client: Caller, operation: str, keys: Sequence[bytes]) -> Scr
     kept: dict[bytes, int] = {}  # for an intersection, with the number of the last set in a row that has it
     for number, source in enumerate(sources):
         for part in slices_of(source):
-            yield Cost(items=len(part) // 2)
+            yield Cost(items=len(part) // 4)
             if not number or operation == "union":
                 kept.update(dict.fromkeys(part, 0))
             elif operation == "inter":
