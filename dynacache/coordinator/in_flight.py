@@ -83,6 +83,11 @@ class InFlight:
         self.pending.update(dict.fromkeys(range(first_id, first_id + count), request))
         return first_id
 
+    def extend(self, request_id: int, request: Pending, timeout_ms: int) -> None:
+        """Give an overdue request more time."""
+        self.pending[request_id] = request
+        self.deadlines.add(self.turn.now_s, timeout_class_ms(timeout_ms), request_id)
+
     def watch(self, timer: Pending, slow_ms: int) -> int:
         """Register a timer without a deadline, whose owner removes it. ``slow_ms`` is a timeout class."""
         self._last_id = request_id = self._last_id + 1

@@ -4,15 +4,16 @@ Records from other nodes enter through ``merge``. It discards versions that this
 late hint, repair or transfer cannot resurrect a value whose successor was evicted or whose tombstone was reaped.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from dynacache.coordinator.holds import Holds, Records
 from dynacache.coordinator.ports import HintPort
 from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.turn import Turn
 from dynacache.datatypes.orders import Orders
 from dynacache.datatypes.reading import read
-from dynacache.errors import JustInvalidated, NeedsWhole, OutOfMemory
+from dynacache.errors import JustInvalidated, NeedsWhole, NotEnoughReplicas, OutOfMemory
 from dynacache.storage.engine import Engine
 from dynacache.types import MissReason
 from dynacache.versioning import packed
@@ -34,6 +35,7 @@ class LocalStore:
     """A replica that has not synchronised for this long may lack deletes whose tombstones were reaped."""
     orders: Orders = field(default_factory=Orders)
     """Sorted views of recently used collections."""
+    holds: Holds = field(default_factory=Holds)
     long_clocks: dict[bytes, int] = field(default_factory=dict)
     """Keys whose vector clocks need pruning, with their partitions."""
     spread: Callable[[int, bytes, bytes], None] = lambda partition, key, record: None
@@ -60,10 +62,20 @@ class LocalStore:
         elif not self.hints.add(route.self_stands_for, partition, key, record, self.turn.now_ms, counted=True):
             raise _hints_full(route)
 
-    def put_all(self, route: Route, partition: int, records: Sequence[tuple[bytes, bytes]]) -> None:
+    def reserve(self, route: Route, partition: int, records: Records, earlier_bytes: int) -> int:
+        """Make room for one slice of records and those before it, and return their bytes. Raises ``OutOfMemory``."""
+        if route.is_owner:
+            return self.store.admission.reserve(partition, records, earlier_bytes)
+        if earlier_bytes:  # hints are replayed key by key, and may not all fit
+            raise NotEnoughReplicas("a transaction of this size needs an owner of its keys, and none can be reached")
+        if not self.hints.admits(route.self_stands_for, records, self.turn.now_ms):
+            raise _hints_full(route)
+        return 1
+
+    def put_all(self, route: Route, partition: int, records: Records, is_reserved: bool = False) -> None:
         """Store all of some (key, record) pairs, or raise ``OutOfMemory`` and store none."""
         if route.is_owner:
-            with self.store.admission.at_once(partition, records):
+            with self.store.admission.at_once(partition, () if is_reserved else records):
                 for key, record in records:
                     self.store.put(partition, key, record)
         elif self.hints.admits(route.self_stands_for, records, self.turn.now_ms):
@@ -86,7 +98,7 @@ class LocalStore:
         """
         held = self.store.peek(partition, key)
         if packed.is_partial(record):
-            valid = self._valid(key, held)
+            valid = self.valid(key, held)
             if valid is None or not packed.is_collected(valid):
                 if self.lacks_base(partition, key, record):
                     raise NeedsWhole("this replica lacks the collection that the delta applies to")
@@ -154,10 +166,10 @@ class LocalStore:
         """Return whether a record is a live delta of a collection that is missing here."""
         if not packed.is_partial(record):
             return False
-        held = self._valid(key, self.store.peek(partition, key))
+        held = self.valid(key, self.store.peek(partition, key))
         if held is not None and packed.is_collected(held):
             return False
-        left = self._valid(key, record)
+        left = self.valid(key, record)
         if left is None or all(version.flags & packed.EXPIRED for version in decode(left).dots.values()):
             return False
         if held is None:
@@ -191,7 +203,7 @@ class LocalStore:
             return self.store.absence.why_gone(partition, key)
         return MissReason.INVALIDATED if evicted <= self.store.invalidation.ended_until(key, ()) else MissReason.EVICTED
 
-    def _valid(self, key: bytes, record: bytes | None) -> bytes | None:
+    def valid(self, key: bytes, record: bytes | None) -> bytes | None:
         """Return a record without its expired and invalidated versions, which may stay stored for a while."""
         cleaned = record and packed.clean(record, self.turn.now_ms)
         return cleaned and self.store.invalidation.left(key, cleaned)

@@ -9,18 +9,22 @@ stale replica answers reads with data that does not count toward a quorum, and n
 """
 
 import math
+from collections.abc import Generator
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final
 
 from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.holds import PAUSE_S, exceeds_hints
+from dynacache.coordinator.intake import Exceptions, Intake, is_entry
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.watermarks import BELOW_WATERMARK, absence, refusal
 from dynacache.coordinator.write.rivals import SEND_THE_REQUEST, find_rival
-from dynacache.errors import ClockUnsafe, DiskFailed, DynacacheError, InvalidRequest, NeedsWhole, Overloaded
+from dynacache.errors import ClockUnsafe, DiskFailed, DynacacheError, InvalidRequest, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.types import NodeId
 from dynacache.versioning import packed
@@ -42,6 +46,9 @@ HELD_LIMIT: Final = 8
 
 ASK_WITH_A_SKETCH: list[Any] = []
 """The answer for a large collection that differs from the coordinator's."""
+
+_Slices = Generator[None, None, Exceptions]
+"""Work that yields between turns, and returns the exceptions of an acknowledgement."""
 
 
 @dataclass(eq=False, slots=True)
@@ -72,8 +79,9 @@ class Replica:
             return
         rivals: list[tuple[int, bytes]] = []
         if is_batch:
-            exceptions = self._take_whole(hint_for, payload)
-        elif hint_for is not None:
+            self._go_on(connection, request_id, self._take_whole(hint_for, payload), self.cluster.digest)
+            return
+        if hint_for is not None:
             exceptions = self._keep_hints(hint_for, payload)
         elif confirmed_at:
             exceptions = self._restore(payload, confirmed_at)
@@ -89,6 +97,19 @@ class Replica:
             self._hold(connection, reply, delay_ms)
         else:
             self._reply(connection, (*reply, rivals) if rivals else reply)
+
+    def _go_on(self, connection: ConnectionId, request_id: int, slices: _Slices, digest: int) -> None:
+        """Take the next slice of an atomic batch, and acknowledge it after the last."""
+        turn = self.turn
+        try:
+            next(slices)
+        except StopIteration as stop:
+            exceptions = stop.value or (None if digest == self.cluster.digest else [[WHOLE_GROUP, TAKEN_UNCOUNTED]])
+            if turn.disk_failed:
+                exceptions = [[WHOLE_GROUP, DiskFailed.code]]
+            self._reply(connection, (WRITE_ACK, request_id, turn.clock.last, exceptions))
+        else:
+            turn.call_at(turn.now_s + PAUSE_S, partial(self._go_on, connection, request_id, slices, digest))
 
     def _hold(self, connection: ConnectionId, reply: Message, delay_ms: int) -> None:
         held = self._held.get(connection)
@@ -133,6 +154,8 @@ class Replica:
             turn.counters.replica_reads += len(payload) >> 1
             answer = self._answer
             answers = [answer(payload[index], payload[index + 1]) for index in range(0, len(payload), 2)]
+            if self.local.holds.is_active:
+                self._withhold(payload, answers)
             if len(answers) > 1:
                 _keep_to_a_frame(answers)
         reply: Message = (READ_REPLY, request_id, turn.clock.last, answers)
@@ -140,11 +163,20 @@ class Replica:
             reply = (*reply, self.catalogue.sequence)
         self._reply(connection, reply)
 
-    def _merge(self, payload: list[Any], rivals: list[tuple[int, bytes]] | None = None) -> list[list[int]] | None:
+    def _withhold(self, payload: list[Any], answers: list[Any]) -> None:
+        """Show no key of a large transaction before all can be read, here and at the replica that asks."""
+        holds = self.local.holds
+        for place, (key, prefix) in enumerate(zip(payload[::2], payload[1::2], strict=True)):
+            is_news = holds.is_sent and prefix is None and type(answers[place]) is bytes
+            if type(key) is bytes and holds.blocks(key, not is_news):
+                answers[place] = False
+
+    def _merge(self, payload: list[Any], rivals: list[tuple[int, bytes]] | None = None) -> Exceptions:
         """Merge records and collect their ``rivals``; returns the positions refused, None when all were taken."""
         local = self.local
         shift, now_ms = self.cluster.partition_shift, self.turn.now_ms
-        refused: list[list[int]] | None = None
+        refused: Exceptions = None
+        held = self._note_held(payload) if local.holds.line else ()
         for index, failure in local.store.overwrites.merge(payload, shift, self._numbered, now_ms):
             if failure is not None:
                 refused = _except(refused, index, failure)
@@ -168,7 +200,20 @@ class Replica:
                 refused = _except(refused, index, error)
         if local.hints.total_bytes:
             self._refresh_hints(payload, refused)
+        if held and rivals is not None:
+            rivals += [(index >> 1, SEND_THE_REQUEST) for index in held if payload[index + 1][1] != packed.MANY]
         return refused
+
+    def _note_held(self, payload: list[Any]) -> list[int]:
+        """Return where a payload has keys of the running transaction, and keep their present records for it."""
+        holds, found = self.local.holds, []
+        for index, key in enumerate(payload[::2]):
+            if type(key) is bytes and holds.is_running(key) and is_entry(key, payload[2 * index + 1]):
+                found.append(2 * index)
+                if key not in holds.before:
+                    partition = partition_of_key(key, self.cluster.partition_shift)
+                    holds.before[key] = self.local.store.get(partition, key, self.turn.now_ms, False)
+        return found
 
     def _decides(self, partition: int, key: bytes, record: bytes) -> bool:
         """Return whether this is the key's first owner, and holds something later than a write."""
@@ -176,51 +221,38 @@ class Replica:
         is_first = cluster.version >= 3 and cluster.routes.route(partition).leads
         return is_first and held is not None and packed.time_of(held) > packed.time_of(record)
 
-    def _restore(self, payload: list[Any], confirmed_at: int) -> list[list[int]] | None:
+    def _restore(self, payload: list[Any], confirmed_at: int) -> Exceptions:
         """Store the one record of a confirmed read repair, and return the exceptions."""
         key, record = payload
         try:
-            if not _is_entry(key, record):
+            if not is_entry(key, record):
                 raise InvalidRequest("malformed record of a read repair")
             is_taken = self.local.restore(self._numbered(key), key, record, confirmed_at)
         except DynacacheError as error:
             return [[0, error.code]]
         return None if is_taken else [[0, BELOW_WATERMARK]]
 
-    def _take_whole(self, hint_for: NodeId | None, payload: list[Any]) -> list[list[int]] | None:
-        """Merge all records of an atomic batch or none of them, and return the exceptions."""
-        store = self.local.store
-        records = list(zip(payload[::2], payload[1::2], strict=True))
+    def _take_whole(self, hint_for: NodeId | None, payload: list[Any]) -> _Slices:
+        """Merge all records of an atomic batch or none of them (``intake``)."""
+        self.turn.counters.replica_writes += len(payload) >> 1
+        local, records = self.local, list(zip(payload[::2], payload[1::2], strict=True))
         try:
-            if not all(_is_entry(key, record) for key, record in records):
+            if set(map(type, payload)) != {bytes} or not payload[0]:
                 raise InvalidRequest("malformed record of a batch")
-            partitions = {self._numbered(key) for key, _ in records}
-            if len(partitions) != 1 or len(dict(records)) != len(records):
-                raise InvalidRequest("a batch of several partitions, or with a key that comes twice")
+            intake = Intake(self.cluster, local, self._numbered(payload[0]), records)
             if hint_for is not None:
-                if not self.local.hints.admits(hint_for, records, self.turn.now_ms):
+                if exceeds_hints(records):
+                    raise InvalidRequest("a batch that hints cannot hold")
+                intake.check(records)
+                if not local.hints.admits(hint_for, records, self.turn.now_ms):
                     raise Overloaded("hint budget")
                 return self._keep_hints(hint_for, payload)
-            (partition,) = partitions
-            held = [store.peek(partition, key) for key, _ in records]
-            merged = [
-                (key, record if known is None else packed.merge(known, record))
-                for (key, record), known in zip(records, held, strict=True)
-            ]
-            with store.admission.at_once(partition, merged):
-                for key, record in records:
-                    if store.absence.doubts(partition, key, record) and (code := refusal(self.cluster.version, record)):
-                        return [[WHOLE_GROUP, code]]
-                # Making room may have evicted the collection that a delta applies to.
-                lacking = [place for place, each in enumerate(records) if self.local.lacks_base(partition, *each)]
-                if lacking:
-                    return [[place, NeedsWhole.code] for place in lacking]
-                exceptions = self._merge(payload)
+            exceptions = yield from intake.take(self._merge)
         except DynacacheError as error:
             return [[WHOLE_GROUP, error.code]]
-        return self._except_stale(payload, exceptions) if store.stale else exceptions
+        return exceptions or ([[WHOLE_GROUP, TAKEN_UNCOUNTED]] if intake.partition in local.store.stale else None)
 
-    def _except_stale(self, payload: list[Any], refused: list[list[int]] | None) -> list[list[int]] | None:
+    def _except_stale(self, payload: list[Any], refused: Exceptions) -> Exceptions:
         """Add exceptions for the records that went into stale replicas."""
         positions = {position for position, _ in refused or ()}
         stale = [
@@ -233,7 +265,7 @@ class Replica:
             return [[WHOLE_GROUP, TAKEN_UNCOUNTED]]
         return [*(refused or ()), *stale] or None
 
-    def _refresh_hints(self, payload: list[Any], refused: list[list[int]] | None) -> None:
+    def _refresh_hints(self, payload: list[Any], refused: Exceptions) -> None:
         """Merge the accepted records into this node's hints for the same keys."""
         left_out = {position for position, _ in refused or ()}
         for index in range(0, len(payload), 2):
@@ -242,13 +274,13 @@ class Replica:
                 held = self.local.store.peek(self._numbered(key), key) if packed.is_collected(record) else None
                 self.local.hints.refresh(key, record, self.turn.now_ms, held)
 
-    def _keep_hints(self, hint_for: NodeId, payload: list[Any]) -> list[list[int]] | None:
+    def _keep_hints(self, hint_for: NodeId, payload: list[Any]) -> Exceptions:
         """Store records as hints for an unreachable owner. Those without room become exceptions."""
-        refused: list[list[int]] | None = None
+        refused: Exceptions = None
         for index in range(0, len(payload), 2):
             key, record = payload[index], payload[index + 1]
             try:
-                if not _is_entry(key, record):
+                if not is_entry(key, record):
                     raise InvalidRequest("malformed hint")
                 partition = self._numbered(key)
                 if not self.local.hints.add(hint_for, partition, key, record, self.turn.now_ms, counted=True):
@@ -300,10 +332,6 @@ class Replica:
         self.turn.effects.send(connection, (WRITE_ACK, request_id, self.turn.clock.last, exceptions))
 
 
-def _is_entry(key: Any, record: Any) -> bool:
-    return type(key) is bytes and 0 < len(key) <= KEY_LIMIT_BYTES and packed.is_well_formed(record)
-
-
 def _keep_to_a_frame(answers: list[Any]) -> None:
     """Replace the answers that would overflow a frame by "unknown", so that the coordinator asks another replica."""
     left_bytes = ANSWERS_LIMIT_BYTES
@@ -320,7 +348,7 @@ def _keep_to_a_frame(answers: list[Any]) -> None:
             left_bytes -= size
 
 
-def _except(refused: list[list[int]] | None, index: int, error: DynacacheError) -> list[list[int]]:
+def _except(refused: Exceptions, index: int, error: DynacacheError) -> list[list[int]]:
     refused = refused or []
     refused.append([index >> 1, error.code])
     return refused

@@ -9,6 +9,7 @@ error reply or a closed connection, never to an exception.
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 from typing import Final, assert_never
 
@@ -106,7 +107,7 @@ from dynacache.repair.ports import Core
 from dynacache.repair.transfer.core import Transfer
 from dynacache.security.tokens import Tokens
 from dynacache.storage.engine import Engine
-from dynacache.storage.memory.workspace import Workspace
+from dynacache.storage.memory.workspace import Use, Workspace
 from dynacache.types import Instant, NodeId, Role
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock
@@ -155,6 +156,7 @@ class Node:
         orders = self.local.orders
         self.workspace = Workspace(self.engine, lambda: turn.now_s, orders.clear)
         orders.most_bytes, orders.grow = self.workspace.most_bytes, self.workspace.grow
+        self.local.holds.claim = partial(self.workspace.claim, Use.TRANSACTION)
         self.links = Links(settings, now.monotonic_s)
         routes = Routes(node_id, Placement.from_table(table), self.links, self.engine)
         self.cluster = cluster = ClusterView(node_id, self.links, routes, partition_shift(table.partition_count))
@@ -201,7 +203,7 @@ class Node:
     def _build_coordinator(self, founded_ms: int) -> None:
         turn, cluster, local, in_flight = self.turn, self.cluster, self.local, self.in_flight
         settings, key_events = self.config.coordination, self.observed.key_events
-        self.key_order = KeyOrder(ANSWERS_LIMIT_BYTES)
+        self.key_order = KeyOrder(ANSWERS_LIMIT_BYTES, local.holds)
         self.forwarder = Forwarder(turn, cluster, in_flight, settings, self.key_order)
         self.replica = Replica(turn, cluster, local, settings, self.catalogue)
         self.asker = Asker(turn, cluster, local, in_flight, settings, self.catalogue_sync)

@@ -55,7 +55,8 @@ READ                  request_id, clock, digest, remaining_ms, [key, version_pre
 READ_REPLY            request_id, clock, [answer, ...], number of the answerer's newest change of its catalogue=0
 FORWARD               clock, digest, hops, [client message, ...] (rids are the forwarder's)
 FORWARD_REPLY         clock, [reply, ...], positions of the replies whose result is a list of packed arrays, which
-                      stands for their concatenation=[] (version 3)
+                      stands for their concatenation=[] (version 3); a PONG among the replies says that its request
+                      waits for a large transaction, and will be answered (version 3)
 STALE_TABLE           request_id, clock, member table; the request was refused unread, ask again after merging
 TABLE                 clock, member table, the sender's highest protocol version=1, the cluster's=1
 MEMBERSHIP            payload of the membership protocol (full state exchange, ping over the stream)

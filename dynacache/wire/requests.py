@@ -129,10 +129,11 @@ _ROWS: Final = (
         _WRITE, Retry.NEVER, writes=True, metric="batch", carries_data=True,
     ),
     # A program on the partition of 1 to 1,024 declared keys (``coordinator.update.programs``). ``token`` is the id of
-    # the sender's token, whose rights it has. Answered by RESULT (version 3).
+    # the sender's token, whose rights it has. If ``sliced``, it may take several turns, later requests may overtake it,
+    # and its default timeout is the longest. Answered by RESULT (version 3).
     RequestType(
         kinds.TRANSACT, "transact",
-        dict(keys=..., language=..., program=None, token="", level=0, timeout_ms=0),
+        dict(keys=..., language=..., program=None, token="", level=0, timeout_ms=0, sliced=False),
         _READ, Retry.NEVER, writes=True, metric="transaction", reply=ReplySize.UNKNOWN, carries_data=True,
     ),
     # Answered by SCANNED. The first cursor is empty.

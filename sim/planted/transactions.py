@@ -5,6 +5,7 @@ from itertools import product
 from typing import Any
 
 from dynacache.coordinator.dispatch.batches import Batcher
+from dynacache.coordinator.holds import Holds
 from dynacache.coordinator.update import coalescing
 from dynacache.repair.anti_entropy.core import Exchange
 
@@ -33,6 +34,20 @@ def _overlapping() -> Scenario:
     return script.scenario()
 
 
+def _amid_slices() -> Scenario:
+    """Ordinary transfers arrive while sliced ones run. A transfer's number says which kind it is."""
+    script = Script.of(transactions_per_s=1.0, duration_s=2.0, clients=2)
+    for index in range(14):
+        at_s = 0.5 + 0.1 * index
+        script.operations.append(operation(102 + 8 * index, at_s, 0, "transfer", CALM_GROUP))
+        script.operations.append(operation(104 + 8 * index, at_s + 0.001 * index, 1, "transfer", CALM_GROUP))
+    return script.scenario()
+
+
+def _only_while_storing(original: Callable[..., bool]) -> Callable[..., bool]:
+    return lambda self, key, is_read: original(self, key, True)
+
+
 def _no_exchange(original: Callable[..., None]) -> Callable[..., None]:
     return lambda *_: None
 
@@ -56,6 +71,11 @@ BUGS = (
         "a transaction runs at any owner", "I25",
         "an owner runs a program itself, and does not forward it to the first one",
         (Patch(Batcher, "_is_elsewhere", _at_any_owner),), _overlapping, _has_transactions,
+    ),
+    Bug(
+        "a sliced transaction holds no keys", "I25",
+        "other transactions change the keys of one that runs in slices",
+        (Patch(Holds, "blocks", _only_while_storing),), _amid_slices, _has_transactions,
     ),
     Bug(
         "coalesced increments share a result", "I25",

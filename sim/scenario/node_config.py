@@ -74,6 +74,8 @@ def prepare(options: Options, node: Node) -> None:
     node.observed.hot_keys._table = SpaceSaving(options.hot_keys_limit)
     node.observed.miss_counts._frequent = SpaceSaving(options.miss_prefixes_limit)
     node.interpreters.update(INTERPRETERS)
+    if not options.batches_per_s:  # I18 expects a replica to take a batch in one turn
+        node.local.holds.slice_count = 2
     node.strong.group.lifetime_ms = options.consensus_lifetime_ms
     for name in () if options.healing else _HEALING:
         del node.upkeep.cores[name]

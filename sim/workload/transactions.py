@@ -6,6 +6,7 @@ and pushes to ``queue`` in one frame, so that they are coalesced. Serial executi
 ``log`` equal.
 """
 
+from collections.abc import Generator
 from typing import Any
 
 import msgpack
@@ -29,7 +30,7 @@ CALM_GROUP = 2
 """The group that is used only after the faults have ended."""
 
 _CALLS = {each.name: number for number, each in OPERATIONS.items()}
-PUSH, RANGE = _CALLS["list.push_right"], _CALLS["list.range"]
+PUSH, POP, RANGE = _CALLS["list.push_right"], _CALLS["list.pop_right"], _CALLS["list.range"]
 
 _FIRST_NUMBER = 4_000_000
 _BURST = 5
@@ -42,20 +43,26 @@ def key_of(group: int, name: str) -> bytes:
     return qualify(DEFAULT, f"{{t{group}}}:{name}".encode())
 
 
-def transfer(scope: Scope, program: Any) -> list[int]:
-    """Advance a group by one, and return what it held before."""
+def transfer(scope: Scope, program: Any) -> Generator[None, None, list[int]]:
+    """Advance a group by one, and return what it held before. If it is sliced, each request takes a turn."""
     group, number = program
 
-    def run(*request: Any) -> Message:
+    def run(*request: Any) -> Generator[None, None, Message]:
         reply = scope.run((request[0], 0, key_of(group, request[1]), *request[2:]))
         if reply[0] == ERROR:
             raise error_from_code(reply[2], reply[3])
+        yield
         return reply
 
-    found = [int(reply[3]) if reply[0] == VALUE else 0 for reply in (run(GET, "a"), run(GET, "b"))]
+    replies = (yield from run(GET, "a")), (yield from run(GET, "b"))
+    found = [int(reply[3]) if reply[0] == VALUE else 0 for reply in replies]
     for name, value in zip("ab", found, strict=True):
-        run(SET, name, PAYLOAD_RAW, b"%d" % (value + 1))
-    return [*found, run(CALL, "log", PUSH, [[b"%d" % number]])[2] - 1]
+        yield from run(SET, name, PAYLOAD_RAW, b"%d" % (value + 1))
+    length = (yield from run(CALL, "log", PUSH, [[b"%d" % number]]))[2]
+    if scope.can_pause:  # further deltas, whose sum changes nothing
+        yield from run(CALL, "log", PUSH, [[b"%d" % number]])
+        yield from run(CALL, "log", POP, [1])
+    return [*found, length - 1]
 
 
 def count(scope: Scope, key: Any) -> int:

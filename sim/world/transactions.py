@@ -71,8 +71,9 @@ class Transactions:
     def _messages(self, action: str, group: int, number: int) -> list[tuple[str, int, list[Any]]]:
         a, b, log, n, queue = keys = [key_of(group, name) for name in NAMES]
         terms = {"level": self.level, "timeout_ms": 0}
-        if action == "transfer":  # half of them do not declare all their keys
+        if action == "transfer":  # half of them do not declare all their keys, and half are sliced
             declared = keys[: 3 if number & 1 else 1]
+            terms["sliced"] = bool(number & 2)
             return [(action, number, build(TRANSACT, keys=declared, language=action, program=[group, number], **terms))]
         if action == "audit":
             reads = [[GET, a], [GET, b], [CALL, log, RANGE, []], [GET, n], [CALL, queue, RANGE, []]]

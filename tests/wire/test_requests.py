@@ -15,7 +15,7 @@ RELEASED = {
     m.INCREMENT: "key delta level timeout_ms ttl_ms operation_id seen ttl_on_create flags",
     m.CALL: "key call arguments level timeout_ms ttl_ms tags seen",
     m.BATCH: "requests level timeout_ms seen",
-    m.TRANSACT: "keys language program token level timeout_ms",
+    m.TRANSACT: "keys language program token level timeout_ms sliced",
     m.SCAN: "cursor prefix pattern count timeout_ms flags",
     m.INVALIDATE: "scope namespace argument level timeout_ms strict",
     m.GET_HITS: "keys level timeout_ms tells_misses",

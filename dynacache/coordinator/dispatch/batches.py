@@ -19,6 +19,7 @@ from dynacache.coordinator.update.programs import Programs
 from dynacache.coordinator.update.read_policy import needs_first_owner
 from dynacache.coordinator.update.reads import is_read
 from dynacache.coordinator.update.sequences import Batch, Interpreted, apart, shown
+from dynacache.coordinator.update.sliced import Sliced
 from dynacache.coordinator.update.transaction import Site
 from dynacache.errors import CrossPartition, InvalidRequest, LevelNotAvailable
 from dynacache.events import ConnectionId, Message
@@ -93,9 +94,13 @@ class Batcher:
             placed = build(
                 TRANSACT, keys=program.keys, language=field_of(message, "language"), program=program.description,
                 token=field_of(message, "token"), level=program.level, timeout_ms=program.timeout_ms,
+                sliced=program.is_sliced,
             )  # fmt: skip
             self.forwarder.forward(connection, (TRANSACT, rid, *placed[2:]), program.timeout_ms, hops)
             site.key_order.begin(connection, rid, keys_of(message), FORWARDED)
+            return
+        if program.is_sliced:  # it takes no lane, because a peer's connection carries the reads of all its clients
+            Sliced(site, connection, rid, partition, program, self._read_step).run()
             return
         site.key_order.begin(connection, rid, keys_of(message), WRITING)
         Interpreted(site, connection, rid, partition, program, self._read_step).run()

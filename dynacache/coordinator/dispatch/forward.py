@@ -28,6 +28,7 @@ from dynacache.wire.messages import (
     ERROR,
     FORWARD,
     FORWARD_REPLY,
+    PONG,
     SCAN,
 )
 from dynacache.wire.requests import LEASE_AT, OPERATION_ID_AT, field_of, keys_of, mark_retry, only_reads
@@ -57,6 +58,8 @@ class Forwarded(Pending):
     tried: list[ConnectionId] = field(default_factory=list)
     uncertain: bool = False
     request_id: int = 0
+    is_held: bool = False
+    """It waits for a large transaction at the other node, which is therefore not late."""
     _resends: int = 0
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
@@ -89,6 +92,10 @@ class Forwarded(Pending):
             forwarder.abandoned += 1
 
     def overdue(self) -> None:
+        if self.is_held:
+            self.is_held = False
+            self.forwarder.in_flight.extend(self.request_id, self, self.forwarder.settings.longest_timeout_ms)
+            return
         links = self.forwarder.cluster.links
         if link := links.by_connection.get(self.connection):
             links.failed(link, self.forwarder.turn.now_s)
@@ -164,7 +171,9 @@ class Forwarder:
         """Pass the replies to forwarded requests on to their clients."""
         for reply in replies:
             request = self.in_flight.pending.pop(reply[1], None)
-            if request is not None:
+            if reply[0] == PONG and type(request) is Forwarded:
+                request.is_held, self.in_flight.pending[reply[1]] = True, request
+            elif request is not None:
                 request.replied(connection, reply)
 
     def again(self, forwarded: Forwarded) -> None:

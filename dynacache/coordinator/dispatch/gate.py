@@ -7,7 +7,7 @@ must coordinate it (``forward``).
 Every message gets exactly one reply. A malformed one gets an error, or closes the connection if it has no request
 id. An exception that is a bug is logged, and answered as an unknown outcome.
 A write is refused once its timeout has passed, because the client may have retried it elsewhere; any request is
-refused after ``max_message_age_ms``.
+refused after ``max_message_age_ms``, unless it names no timeout and has waited for a large transaction.
 """
 
 from collections.abc import Callable, Mapping
@@ -57,6 +57,7 @@ from dynacache.wire.messages import (
     CALL,
     COMMAND,
     DENIED,
+    FORWARD_REPLY,
     GET,
     LEASE,
     PING,
@@ -67,7 +68,7 @@ from dynacache.wire.messages import (
     TRANSACT,
     WRITE_MANY,
 )
-from dynacache.wire.requests import ACCUMULATING, KEYED, REQUESTS, only_reads, positions
+from dynacache.wire.requests import ACCUMULATING, KEYED, REQUESTS, TIMEOUT_AT, only_reads, positions
 
 Handler = Callable[[ConnectionId, Message, int], None]
 """Serves one kind of request, given the connection, the message and how often it was forwarded."""
@@ -126,8 +127,8 @@ class Gate:
     def serve(self, connection: ConnectionId, messages: list[Message], hops: int = 0) -> None:
         """Serve a batch of requests from one connection."""
         turn, cluster, lanes, gathered = self.turn, self.cluster, self.key_order.lanes, self.coalescer.gathered
-        counters, plain, left = turn.counters, self.plain, enumerate(messages)
-        is_open = turn.clock_safe and not cluster.is_stopping
+        counters, plain, holds, left = turn.counters, self.plain, self.local.holds, enumerate(messages)
+        is_open = turn.clock_safe and not (cluster.is_stopping or holds.is_active)
         for at, message in left:
             kind = message[0]
             try:
@@ -156,10 +157,11 @@ class Gate:
                     connection, message, hops
                 ):
                     continue
-                self._serve_general(connection, message, hops)
+                if not (holds.is_active and len(message) > 2 and self._queue(connection, message, hops)):
+                    self._serve_general(connection, message, hops)
             except Exception as error:
                 turn.fail_after(error, connection, message, cluster.node_id)
-            is_open = turn.clock_safe and not cluster.is_stopping
+            is_open = turn.clock_safe and not (cluster.is_stopping or holds.is_active)
 
     def _waits(self, connection: ConnectionId, message: Message, hops: int) -> bool:
         """Join a request to earlier ones on its key, or queue it behind them. Return False if it may run now."""
@@ -170,7 +172,15 @@ class Gate:
         lanes = self.key_order.lanes.get(connection)
         if lanes is None or (message[0] in _PLAIN and type(message[2]) is bytes and message[2] not in lanes):
             return False
-        return self.key_order.enqueue(connection, message, hops, self.turn.now_s)
+        return self._queue(connection, message, hops)
+
+    def _queue(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+        """Queue a request if it must wait. Tell a forwarding peer if that may take longer than its timeout."""
+        if not self.key_order.enqueue(connection, message, hops, self.turn.now_s):
+            return False
+        if self.local.holds.is_active and LOOPBACK < connection < 0 and self.cluster.version >= 3:
+            self.turn.effects.send(-connection, (FORWARD_REPLY, self.turn.clock.last, [[PONG, message[1]]]))
+        return True
 
     def advance(self) -> bool:
         """Serve the requests that this turn has unblocked; return whether there were any."""
@@ -188,7 +198,8 @@ class Gate:
     def _dequeued(self, connection: ConnectionId, queued: Queued, follows: bool) -> None:
         message, hops = queued.message, queued.hops
         try:
-            if (self.turn.now_s - queued.arrived_s) * 1000 > self._patience_ms(message):
+            is_awaited = queued.is_held and (message[0] == TRANSACT or not timeout_of_write_ms(message))
+            if not is_awaited and (self.turn.now_s - queued.arrived_s) * 1000 > self._patience_ms(message):
                 raise Overloaded("the request timed out behind earlier requests on its key and was not run")
             is_plain = message[0] in _PLAIN and not follows and self.turn.clock_safe and not self.cluster.is_stopping
             if is_plain and message[0] == SET:
@@ -209,6 +220,9 @@ class Gate:
 
     def _forward_again(self, connection: ConnectionId, message: Message, timeout_ms: int) -> None:
         """Forward a write that lost at its first owner. Later requests on its key follow it."""
+        if connection in self.plain.unrepeated:  # its client has no timeout, and waits behind a large transaction
+            at = TIMEOUT_AT[message[0]]
+            message = [*message[:at], 0, *message[at + 1 :]]
         self.forwarder.forward(connection, message, timeout_ms, 0).uncertain = True
         if connection != LOOPBACK:  # where it may come back to
             self.key_order.begin(connection, message[1], (without_factor(message[2]),), FORWARDED)

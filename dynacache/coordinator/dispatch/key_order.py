@@ -2,7 +2,7 @@
 
 Most requests take effect in the turn they arrive and leave no trace here. One that must wait for other nodes holds a
 *lane* for its key until it has been applied or answered, and later requests on that key queue in the lane. An atomic
-batch holds the lanes of all its keys.
+batch holds the lanes of all its keys. A request on a key that a large transaction holds (``holds``) queues too.
 
 Three shortcuts keep a long pipeline on one key from costing a round trip per request: requests behind a forwarded one
 travel in the same message if they have as many hops left, and the receiver orders them; requests behind a proposed one
@@ -16,6 +16,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from dynacache.coordinator.holds import Holds
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
@@ -53,6 +54,8 @@ class Queued:
     size_bytes: int
     turn: int
     arrived_s: float
+    is_held: bool
+    """It arrived while some keys were held."""
 
 
 @dataclass(eq=False, slots=True)
@@ -92,6 +95,7 @@ class KeyOrder:
     """The lanes of one node. Queued requests take at most ``limit_bytes``."""
 
     limit_bytes: int
+    holds: Holds = field(default_factory=Holds)
     lanes: dict[ConnectionId, dict[bytes, Lane]] = field(default_factory=dict)
     queued_bytes: int = 0
     turn: int = 0
@@ -100,6 +104,9 @@ class KeyOrder:
     _running: dict[ConnectionId, dict[int, tuple[bytes, ...]]] = field(default_factory=dict)
     _ready: deque[tuple[ConnectionId, bytes]] = field(default_factory=deque)
     _starting: Queued | None = None
+    _parked: dict[tuple[ConnectionId, bytes], None] = field(default_factory=dict)
+    """The lanes whose next request is on a held key."""
+    _releases: int = 0
 
     def begin(self, connection: ConnectionId, rid: int, keys: tuple[bytes, ...], mode: int) -> None:
         """Hold the lanes of ``keys`` until the request is answered or ``finish`` is called."""
@@ -133,14 +140,16 @@ class KeyOrder:
                     del lanes[key]
 
     def enqueue(self, connection: ConnectionId, message: Message, hops: int, now_s: float) -> bool:
-        """Queue a request if one of its keys is busy, and return whether it was. Raises ``Overloaded``."""
-        lanes, keys = self.lanes[connection], keys_of(message)
-        if lanes.keys().isdisjoint(keys) or type(message[1]) is not int:
+        """Queue a request if one of its keys is busy or held, and return whether it was. Raises ``Overloaded``."""
+        lanes, keys, is_read = self.lanes.get(connection, {}), keys_of(message), only_reads(message)
+        if (lanes.keys().isdisjoint(keys) and not self._is_held(keys, is_read)) or type(message[1]) is not int:
             return False
         size = size_of(message) + _QUEUED_OVERHEAD_BYTES * len(keys)
         if self.queued_bytes and self.queued_bytes + size > self.limit_bytes:
             raise Overloaded(f"{self.queued_bytes} bytes of requests are waiting for earlier requests on the same keys")
-        queued = Queued(message, hops, keys, only_reads(message), size, self.turn, now_s)
+        queued = Queued(message, hops, keys, is_read, size, self.turn, now_s, self.holds.is_active)
+        self.lanes[connection] = lanes
+        self._running.setdefault(connection, {})
         self.queued_bytes += size
         for key in keys:
             lane = lanes.get(key) or lanes.setdefault(key, Lane(WRITING, self.turn, running=0))
@@ -165,11 +174,17 @@ class KeyOrder:
             if not self.lanes[connection]:
                 del self._running[connection], self.lanes[connection]
         started = False
+        if self._parked and self._releases != self.holds.releases:
+            self._ready += self._parked
+            self._parked = {}
         while self._ready:
             connection, key = self._ready.popleft()
             lanes = self.lanes.get(connection, {})
             queue = lanes[key].queue if key in lanes else None
             if queue and all(self._may_start(queue[0], lanes[each]) for each in queue[0].keys):
+                if self._is_held(queue[0].keys, queue[0].is_read):
+                    self._parked[connection, key], self._releases = None, self.holds.releases
+                    continue
                 answered = len(replies.get(connection, ()))
                 self._start(connection, queue[0], start)
                 for reply in replies.get(connection, [])[answered:]:
@@ -204,6 +219,9 @@ class KeyOrder:
         self._running.pop(connection, None)
         queued = {each for lane in self.lanes.pop(connection, {}).values() for each in lane.queue or ()}
         self.queued_bytes -= sum(each.size_bytes for each in queued)
+
+    def _is_held(self, keys: tuple[bytes, ...], is_read: bool) -> bool:
+        return self.holds.is_active and any(self.holds.blocks(key, is_read) for key in keys)
 
     def _lanes_of(self, connection: ConnectionId, rid: int) -> list[Lane]:
         return [self.lanes[connection][key] for key in self._running.get(connection, {}).get(rid, ())]

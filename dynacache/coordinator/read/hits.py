@@ -45,6 +45,8 @@ class Hits:
         if turn.reply_bytes > self.settings.turn_reply_limit_bytes:
             self.reader.refuse()
         placed, partitions, hashes = self._locate(connection, keys, level)
+        if self.key_order.holds.is_active:
+            placed = [b"" if self.key_order.holds.blocks(key, True) else key for key in placed]
         values = self.reader.local.store.get_values(
             partitions, placed, hashes, turn.now_ms, HIT_LIMIT_BYTES * len(keys)
         )

@@ -4,12 +4,15 @@ A ``TRANSACT`` request describes a program in some language. The node is given a
 calls it once per attempt. It acts only through its `Scope`, so an attempt can be discarded at any point. Replicas
 receive the effects and never run the program.
 
+An interpreter may be a generator function. If its request asks for it, the program then runs in slices (``sliced``).
+
 A description carries no rights. The request names a token, which the authorization point has checked to be the
 sender's own, and each operation is checked against that token here.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
+from types import GeneratorType
 from typing import Any, Final
 
 from dynacache.coordinator.push.channels import Channels
@@ -34,7 +37,7 @@ from dynacache.wire.requests import ACCUMULATING, IN_BATCH, field_of, fields_of
 __all__ = ["REQUESTS_LIMIT", "Interpreter", "Interrupted", "Program", "Programs", "Scope"]
 
 REQUESTS_LIMIT: Final = 16_384
-"""Requests of one attempt."""
+"""Requests of one attempt, unless it is sliced."""
 
 Interpreter = Callable[["Scope", Any], Any]
 """Runs a description, which is unchecked input, and returns the result. A ``DynacacheError`` means no effect."""
@@ -51,6 +54,7 @@ class Program:
     channels: Channels
     level: int
     timeout_ms: int
+    is_sliced: bool
 
 
 @dataclass(eq=False, slots=True)
@@ -63,7 +67,7 @@ class Programs:
 
     def parse(self, message: Message, cluster_version: int, longest_timeout_ms: int) -> Program:
         """Check a ``TRANSACT``. Raises ``InvalidRequest`` or ``PermissionDenied``."""
-        keys, language, description, token, level, timeout_ms = fields_of(message)
+        keys, language, description, token, level, timeout_ms, is_sliced = fields_of(message)
         if cluster_version < 3:
             raise InvalidRequest("transactions are available once every member has been upgraded")
         if type(keys) not in (list, tuple) or not 0 < len(keys) <= BATCH_LIMIT_COUNT:
@@ -78,8 +82,10 @@ class Programs:
         grant = self.tokens.valid.get(token) if type(token) is str else None
         if grant is None and token != "":
             raise PermissionDenied(f"token: the key's coordinator does not accept {token!r:.80}")
-        keys = list(dict.fromkeys(keys))
-        return Program(keys, self.interpreters[language], description, grant, self.channels, level, timeout_ms)
+        keys, interpreter = list(dict.fromkeys(keys)), self.interpreters[language]
+        if is_sliced:
+            timeout_ms = timeout_ms or longest_timeout_ms
+        return Program(keys, interpreter, description, grant, self.channels, level, timeout_ms, bool(is_sliced))
 
 
 class Scope:
@@ -89,10 +95,14 @@ class Scope:
     interpreter returns or raises is ignored.
     """
 
-    def __init__(self, program: Program, now_ms: int) -> None:
+    def __init__(self, program: Program, now_ms: int, can_pause: bool = False) -> None:
         self.program = program
+        self.can_pause = can_pause
+        """Its methods raise ``NotYet`` if the call must be repeated, and a ``Listing`` in a reply is not packed yet."""
         self.now_ms = now_ms
         """The time by which keys expire."""
+        self.memory_bytes = 0
+        """The working memory of the program itself. After a pause, it goes on when there is room for that."""
         self.messages: list[Message] = []
         """What is published after the commit."""
         self._message_bytes = 0
@@ -118,7 +128,8 @@ class Scope:
 
     def load(self) -> None:
         """Read the declared keys from a quorum now, which saves an attempt if the program depends on them."""
-        self._step(lambda _: self.read_declared(), None)
+        if not self.can_pause:
+            self._step(lambda _: self.read_declared(), None)
 
     def version(self, key: bytes) -> bytes:
         """Return something that changes whenever a key's content or TTL does. Raises ``RequestError``."""
@@ -128,6 +139,7 @@ class Scope:
     def discard(self) -> None:
         """Drop the writes and messages so far."""
         self.messages.clear()
+        self._count = self._message_bytes = 0
         self.forget_writes()
 
     def postpone(self) -> None:
@@ -136,9 +148,20 @@ class Scope:
 
     def interpret(self) -> Any:
         """Run the program and return its result. Raises `Interrupted`, ``NotYet`` or ``DynacacheError``."""
+        slices = self.slices()
+        try:
+            while True:
+                next(slices)
+        except StopIteration as stop:
+            return stop.value
+
+    def slices(self) -> Generator[None, None, Any]:
+        """As `interpret`, and yield wherever the program does."""
         result = None
         try:
             result = self.program.interpreter(self, self.program.description)
+            if type(result) is GeneratorType:
+                result = yield from result
         except (Interrupted, DynacacheError) as error:
             self._ending = self._ending or error
         except Exception as fault:
@@ -173,6 +196,9 @@ class Scope:
     def wait_a_turn(self) -> None:
         """Raise ``NotYet`` if the program can be run again later."""
 
+    def hurry(self) -> None:
+        """Let a call that has raised ``NotYet`` make progress, even if it is repeated in this turn."""
+
     def forget_writes(self) -> None:
         """Go back to the keys as they were loaded."""
         raise NotImplementedError
@@ -182,11 +208,14 @@ class Scope:
         self._count += 1
         if self._ending is None:
             try:
-                if self._count > REQUESTS_LIMIT:
+                if self._count > REQUESTS_LIMIT and not self.program.is_sliced:
                     raise TransactionTooLarge(f"a transaction can have at most {REQUESTS_LIMIT} operations")
                 return step(argument)
             except (Interrupted, NotYet, DynacacheError) as error:
                 if isinstance(error, RequestError) and not isinstance(error, (CrossPartition, TransactionTooLarge)):
+                    raise
+                if type(error) is NotYet and self.can_pause:
+                    self.hurry()
                     raise
                 self._ending = error
         raise Interrupted

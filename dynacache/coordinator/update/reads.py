@@ -37,7 +37,7 @@ def is_read(request: Request) -> bool:
     return request.operation == GET or (request.operation == CALL and not OPERATIONS[request.call].writes)
 
 
-def reply_to(update: Update, operations: Operations) -> Message:
+def reply_to(update: Update, operations: Operations, packs: bool) -> Message:
     """Return the reply to a get, or to a collection operation that reads. Raises ``DynacacheError``."""
     request, turn, local = update.request, operations.turn, operations.local
     view, record = operations.look(update), update.record
@@ -50,7 +50,7 @@ def reply_to(update: Update, operations: Operations) -> Message:
         call = Call(turn.clock.last, turn.now_ms, local.issuer.incarnation, None, operations.random)
         type_code, operate = operation.type_code, operation.operate
         result = inspect(record, request.key, type_code, operate, request.arguments, call, local.orders)
-        while type(result) is Listing and not result.pack():
+        while packs and type(result) is Listing and not result.pack():
             pass
         return RESULT, request.rid, result
     if record is None or view is None:

@@ -77,14 +77,16 @@ class Combining(Transaction):
     def _sum(self, request: Request, deltas: list[Any]) -> list[Any] | None:
         if type(deltas[0]) is not int or max(deltas) >= _SMALL or min(deltas) <= -_SMALL:
             return None
-        before, sums = self.copies.copy(), list(accumulate(deltas))
+        before, sums = self.copies.get(request.key), list(accumulate(deltas))
         update = self.load(replace(request, delta=sums[-1]))
         update.sent = update.sent.copy()
         change = self.apply(update)
         assert change is not None, "an increment has no condition"
         total = change.reply[2]
         if type(total) is not int or abs(total) >= 1 << 62:
-            self.copies = before
+            del self.copies[request.key]
+            if before is not None:
+                self.copies[request.key] = before
             return None
         first = total - sums[-1]
         return [first + each for each in sums]

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.dispatch.key_order import size_of
@@ -26,14 +26,15 @@ from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import without_factor
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, BATCHED, GET, RESULT
 
-_SLICES_LIMIT: Final = 64
-"""The further slices of large collection operations that one transaction may run back to back."""
-
 
 class _Sequence(Combining):
     """Runs reads and writes one after the other."""
 
+    slices_limit = 64
+    """The further slices of large collection operations that it may run back to back."""
     slices = 0
+    packs = True
+    """A ``Listing`` in a reply is packed at once."""
     hits = 0
     misses = 0
     counted: dict[bytes, int]
@@ -49,7 +50,7 @@ class _Sequence(Combining):
         site = self.site
         if is_read(request):
             update = self.load(request, only_reads=True)
-            reply = reply_to(update, site.operations)
+            reply = reply_to(update, site.operations, self.packs)
             site.watches.note_read(update, self.counted, site.operations)
             self.hits += update.found
             self.misses += not update.found
@@ -61,7 +62,7 @@ class _Sequence(Combining):
         reply = change.reply
         while change.rest is not None:
             self.slices += 1
-            if self.slices > _SLICES_LIMIT:
+            if self.slices > self.slices_limit:
                 raise TransactionTooLarge(
                     "an operation would change too many members at once; send it outside the transaction"
                 )
@@ -74,13 +75,17 @@ class _Sequence(Combining):
 
     def commit(self, reply: Message, then: Callable[[], None] | None = None) -> None:
         """Store and replicate the writes. When the level is reached or cannot be, call ``then`` and answer."""
-        site, counters = self.site, self.site.turn.counters
         size = size_of(reply)
         if size > BATCH_LIMIT_BYTES:
             raise TransactionTooLarge(f"the results take {size} bytes together, expected at most {BATCH_LIMIT_BYTES}")
         payload = self.store()
+        self.site.turn.reply_bytes += size
+        self.conclude(payload, reply, then)
+
+    def conclude(self, payload: list[bytes], reply: Message, then: Callable[[], None] | None) -> None:
+        """The part of `commit` after the writes have been stored."""
+        site, counters = self.site, self.site.turn.counters
         site.watches.count(self.counted)
-        site.turn.reply_bytes += size
         counters.hits += self.hits
         counters.misses += self.misses
         counters.reads += self.hits + self.misses
@@ -158,17 +163,17 @@ class Interpreted(_Sequence):
 
     def operate(self) -> None:
         self.begin()
-        scope = _Copies(self)
+        scope = Copies(self)
         result = scope.interpret()
         self.commit((RESULT, self.rid, result), scope.publish if scope.messages else None)
         self.site.turn.counters.writes += scope.writes
 
 
-class _Copies(Scope):
+class Copies(Scope):
     """The scope of a program whose keys are replicated."""
 
     def __init__(self, transaction: Interpreted) -> None:
-        super().__init__(transaction.program, transaction.site.turn.now_ms)
+        super().__init__(transaction.program, transaction.site.turn.now_ms, transaction.program.is_sliced)
         self.transaction = transaction
         self.writes = 0
 
@@ -201,6 +206,9 @@ class _Copies(Scope):
         if 0 < self.transaction.until_s <= self.transaction.site.turn.now_s:
             raise Overloaded("the transaction timed out behind other large ones and was not run")
         raise NotYet
+
+    def hurry(self) -> None:
+        self.transaction.site.local.orders.next_turn()
 
     def forget_writes(self) -> None:
         self.transaction.begin()

@@ -9,6 +9,8 @@ Nothing else runs between the last load and the commit, so a transaction is isol
 coordinator. With two, both transactions apply and merge. A key's first operation and every overwrite get the same
 timestamp, so that of two concurrent transactions the same one wins on every key.
 
+``sliced`` spreads a large one over several turns.
+
 Subclasses say where the operations come from and what an error does.
 """
 
@@ -23,7 +25,7 @@ from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.key_events import KeyEvents
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
-from dynacache.coordinator.read.operation import FLAG_CREATE, FLAG_EXTEND, FLAG_UPDATE, Concluded, ReadOperation
+from dynacache.coordinator.read.operation import FLAG_CREATE, FLAG_EXTEND, FLAG_UPDATE, Concluded, ReadOperation, Then
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.update.acknowledgements import Acknowledgements
@@ -35,7 +37,7 @@ from dynacache.coordinator.write.writer import Writer
 from dynacache.datatypes import reading
 from dynacache.datatypes.emptiness import is_emptied, is_ended
 from dynacache.datatypes.members import NotYet
-from dynacache.errors import DynacacheError, NotEnoughReplicas, NotReady, TransactionTooLarge
+from dynacache.errors import DynacacheError, NotEnoughReplicas, NotReady, Overloaded, TransactionTooLarge
 from dynacache.events import ConnectionId, Message
 from dynacache.types import KeyChange, Level
 from dynacache.versioning import packed
@@ -47,7 +49,7 @@ from dynacache.wire.requests import ACCUMULATING
 
 _MARKINGS_LIMIT: Final = 3
 """Quorum reads for one touch. It reads again if the key was written while it waited."""
-_ROUNDS_LIMIT: Final = 16
+ROUNDS_LIMIT: Final = 16
 """Rounds of quorum reads for one transaction."""
 
 
@@ -75,7 +77,9 @@ class Site:
 class Read:
     """A quorum read of one key, which serves all later attempts."""
 
-    __slots__ = ("confirms", "error", "evicted", "flags", "is_late", "level", "markings", "record", "unsettled")
+    __slots__ = (
+        "confirms", "error", "evicted", "flags", "is_late", "is_stored", "level", "markings", "record", "unsettled",
+    )  # fmt: skip
 
     def __init__(self) -> None:
         self.level = 0
@@ -88,7 +92,7 @@ class Read:
         self.flags = FLAG_UPDATE
         self.error: DynacacheError | None = None
         """Why too few replicas answered."""
-        self.is_late = False
+        self.is_late = self.is_stored = False
 
 
 class Transaction:
@@ -126,13 +130,9 @@ class Transaction:
 
     def run(self, just_read: bytes = b"") -> None:
         """Make an attempt. It ends with a reply, or with a wait that leads to the next one."""
-        site = self.site
         self.copies, self.events, self.wanted = {}, [], {}
         try:
-            self.route = route = site.cluster.routes.route(self.partition)
-            if not (route.coordinates and site.turn.clock_safe):
-                raise NotReady("this node no longer serves the key")
-            site.writer.check(route, self.level)
+            self.find_route()
             if self.reads:
                 self._adopt(just_read)
             self.operate()
@@ -143,6 +143,14 @@ class Transaction:
                 self._wait()
             else:
                 self.fail(error)
+
+    def find_route(self) -> None:
+        """Raise unless this node can coordinate it now."""
+        site = self.site
+        self.route = route = site.cluster.routes.route(self.partition)
+        if not (route.coordinates and site.turn.clock_safe):
+            raise NotReady("this node no longer serves the key")
+        site.writer.check(route, self.level)
 
     def stamp(self) -> None:
         """Choose a timestamp that no other node would, because a tie would be decided key by key."""
@@ -157,12 +165,14 @@ class Transaction:
     def load(self, request: Request, only_reads: bool = False) -> Update:
         """Return an operation with its key's working copy. Raises if a read that it needs has failed."""
         site, route, key = self.site, self.route, request.key
-        update, read = site.operations.prepare(request, self.partition), self.reads.get(key)
-        earlier = self.copies.get(key)
-        if earlier is None:
+        update, earlier = site.operations.prepare(request, self.partition), self.copies.get(key)
+        if site.local.holds.is_active:
+            self.use_held(update, earlier is None, only_reads)
+        elif earlier is None:
             update.held, update.time = site.local.load(route, self.partition, key), self.time
-        else:
-            self._follow(update, earlier)
+        if earlier is not None:
+            self.follow(update, earlier)
+        read = self.reads.get(key)
         must_read = request.level != Level.ONE if only_reads else always_reads(request, route, site.cluster.is_lagging)
         is_enough_here = update.is_own or (not must_read and is_enough(request, route, update.held))
         if read is None:
@@ -179,7 +189,17 @@ class Transaction:
         self.copies[key] = update
         return update
 
-    def _follow(self, update: Update, earlier: Update) -> None:
+    def use_held(self, update: Update, is_first: bool, only_reads: bool) -> None:
+        """Load a key while some are held. Most requests on those have waited before they began (``key_order``)."""
+        site, key = self.site, update.request.key
+        if site.local.holds.blocks(key, only_reads):
+            if 0 < self.until_s <= site.turn.now_s:
+                raise Overloaded("the request timed out behind a large transaction on its key and was not run")
+            raise NotYet
+        if is_first:
+            update.held, update.time = site.local.load(self.route, self.partition, key), self.time
+
+    def follow(self, update: Update, earlier: Update) -> None:
         """Continue with the working copy that an earlier operation left."""
         update.held, update.is_own = earlier.latest or earlier.held, earlier.is_own
         update.stored, update.sent, update.unchanged = earlier.stored, earlier.sent, earlier.unchanged
@@ -233,7 +253,7 @@ class Transaction:
             update.record = read.record
 
     def _wait(self) -> None:
-        """Read the wanted keys. If there are none, a sorted view is not ready, so try again in a later turn."""
+        """Read the wanted keys. Without any, a key is held or its sorted view is not ready: try in a later turn."""
         site, wanted, self.copies = self.site, self.wanted, {}
         try:
             if not wanted:
@@ -243,24 +263,32 @@ class Transaction:
             timeout_ms = int((self.until_s - site.turn.now_s) * 1000) if self.until_s else self.timeout_ms
             self.until_s = self.until_s or site.turn.now_s + timeout_ms / 1000
             self.rounds += 1
-            if timeout_ms <= 0 or self.rounds > _ROUNDS_LIMIT:
+            if timeout_ms <= 0 or self.rounds > ROUNDS_LIMIT:
                 raise NotEnoughReplicas("the transaction's keys could not all be read in time")
             for key, marks in list(wanted.items()):
-                read = self.reads[key]
-                read.markings += marks
-                site.reader.start(
-                    self.connection, self.rid, key, self.partition, self.route, read.level, timeout_ms,
-                    partial(self._read_done, read), read.flags | FLAG_EXTEND if marks else read.flags,
-                )  # fmt: skip
+                self.start_read(key, marks, timeout_ms, partial(self._read_done, self.reads[key]))
         except DynacacheError as error:
             self.fail(error)
 
-    def _read_done(self, read: Read, operation: ReadOperation, outcome: Concluded) -> None:
+    def start_read(self, key: bytes, marks: bool, timeout_ms: int, then: Then) -> None:
+        """Read a wanted key."""
+        read = self.reads[key]
+        read.markings += marks
+        self.site.reader.start(
+            self.connection, self.rid, key, self.partition, self.route, read.level, timeout_ms, then,
+            read.flags | FLAG_EXTEND if marks else read.flags,
+        )  # fmt: skip
+
+    def note_read(self, read: Read, operation: ReadOperation, outcome: Concluded) -> None:
+        """Keep the outcome of a read."""
         read.record, read.evicted, read.error = outcome.record, operation.forgotten_until(), outcome.error
         read.unsettled = operation.unsettled_until()
         if outcome.degraded and outcome.error is None:
             read.error = NotEnoughReplicas("too few complete replicas answered to decide the condition")
         read.is_late = operation.remaining_ms() < (0 if read.error is None else -self.timeout_ms)
+
+    def _read_done(self, read: Read, operation: ReadOperation, outcome: Concluded) -> None:
+        self.note_read(read, operation, outcome)
         del self.wanted[operation.key]
         if not self.wanted:
             self.run(operation.key)
@@ -306,7 +334,7 @@ class Transaction:
         if request.operation == CALL and not update.is_read and is_emptied(stored) and not route.is_alone:
             self.want(request.key, level_of_read(request), confirms=True)
         if site.key_events.subscriptions:
-            self._note_event(update, change)
+            self.note_event(update, change)
         if site.watches.keys:
             site.watches.note(update, calls or [request.arguments], site.operations)
         if update.stored is None:
@@ -324,7 +352,7 @@ class Transaction:
                 raise NotEnoughReplicas("cannot extend the TTL: the replicas have not agreed on the key's version yet")
             self.want(key, level_of_read(update.request), marks=True)
 
-    def _note_event(self, update: Update, change: Change) -> None:
+    def note_event(self, update: Update, change: Change) -> None:
         """Removing a collection's last member is a delete. Deleting an absent key is no event."""
         operation, key = update.request.operation, update.request.key
         if operation == DELETE:

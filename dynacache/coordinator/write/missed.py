@@ -1,12 +1,13 @@
 """What the coordinator does for an owner that a write has not reached.
 
-The owner is marked as lagging and gets a hint, on a fallback node or here. If there is no room for the hint,
+The owner is marked as lagging and gets a hint, on a fallback node or here. If the hint is too large,
 anti-entropy visits the partition first. See Dynamo, section 4.6, for sloppy quorums and hinted handoff.
 """
 
 from dataclasses import dataclass
 
 from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.holds import exceeds_hints
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.write.write import Write
@@ -37,9 +38,14 @@ class Missed:
         self.mark(owner)
         if write.covered & write.quorum.bits[owner]:
             return
+        records = list(zip(write.payload[::2], write.payload[1::2], strict=True))
         turn, partition, by_key = self.turn, write.partition, write.quorum.route.is_owner
+        if exceeds_hints(records):
+            turn.counters.hints_refused += len(records)
+            self.local.store.dirty.add(partition)
+            return
         age_ms = int((turn.now_s - began_s) * 1000)
-        for key, record in zip(write.payload[::2], write.payload[1::2], strict=True):
+        for key, record in records:
             if self.local.hints.add(
                 owner, partition, key, record, turn.now_ms, counted=False, age_ms=age_ms, by_key=by_key
             ):
@@ -51,6 +57,8 @@ class Missed:
     def fallback(self, write: Write) -> NodeId:
         """Return the next node that could acknowledge for an owner; empty if none can, or no client needs it."""
         if write.answer is None or write.quorum.level > Level.QUORUM:
+            return ""
+        if len(write.payload) > 2 and exceeds_hints(list(zip(write.payload[::2], write.payload[1::2], strict=True))):
             return ""
         cluster, owners = self.cluster, write.quorum.route.owners
         for node in cluster.routes.placement.preference(write.partition)[len(owners) :]:

@@ -151,7 +151,7 @@ class Writer:
         route = self.cluster.routes.route(partition)
         held = self.local.store.peek(partition, key) if route.is_owner and self.turn.clock_safe else None
         try:
-            if rival == SEND_THE_REQUEST:
+            if rival == SEND_THE_REQUEST or self.local.holds.is_running(key):
                 self._hand_over(write, held or written, group.left_ms())
                 return
             records = (
@@ -242,8 +242,11 @@ class Writer:
         if quorum.first is not None and cluster.version >= 3 and not quorum.first.avoid_s:
             write.needs = quorum.with_first
         if self.local.hints.total_bytes and route.is_owner:
-            for at in range(0, len(payload), 2):
-                self.local.hints.refresh(payload[at], payload[at + 1], turn.now_ms)
+            records = dict(zip(payload[::2], payload[1::2], strict=True))
+            has_parts = 2 * len(records) < len(payload)  # a hint must not take a transaction's deltas one by one
+            for key, record in records.items():
+                whole = self.local.store.peek(partition, key) if has_parts else None
+                self.local.hints.refresh(key, whole or record, turn.now_ms)
         if turn.disk_failed:
             write.covered, write.refusals = 0, ((cluster.node_id, DiskFailed.code),)
         is_batch = len(payload) > 2

@@ -1,7 +1,8 @@
 """Decides where a command runs.
 
 A command of one native request is sent as it is. One of several steps runs as a transaction at the coordinator
-(`programs`) if its keys share a partition, and otherwise from its connection (`stepwise`).
+(`programs`) if its keys share a partition, in slices if it is large, and
+ otherwise from its connection (`stepwise`).
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -11,13 +12,13 @@ from dynacache.errors import CrossPartition, DynacacheError, TransactionTooLarge
 from dynacache.events import Message
 from dynacache.gateway.resp.client import Client
 from dynacache.gateway.resp.lines import behind_blocked
-from dynacache.gateway.resp.plans import Ask, Plan, Script, is_script, run
+from dynacache.gateway.resp.plans import Ask, Plan, Script, Sleep, is_script, run
 from dynacache.gateway.resp.programs import COMMAND_WORK_LIMIT, LANGUAGE, WRITE_WORK
 from dynacache.gateway.resp.replies import CommandError, Encoded, translated
 from dynacache.gateway.resp.stepwise import stepwise, with_memory
 from dynacache.gateway.resp.table import READ, RESOLVERS, Command
 from dynacache.strong.operations import VALUE_LIMIT_BYTES as STRONG_LIMIT_BYTES
-from dynacache.wire.messages import BATCH_LIMIT_COUNT, SET, TRANSACT
+from dynacache.wire.messages import BATCH_LIMIT_COUNT, FRAME_LIMIT_BYTES, SET, TRANSACT, VALUE_LIMIT_BYTES
 from dynacache.wire.requests import position
 
 REMEDY: Final = (
@@ -26,6 +27,10 @@ REMEDY: Final = (
 )
 NO_KEY: Final = b"script"
 """Chooses the coordinator of a script that declares no keys."""
+PAUSE_COUNT: Final = 4_096
+"""The commands or keys that a connection goes through in one turn."""
+_PROGRAM_LIMIT_BYTES: Final = FRAME_LIMIT_BYTES - 512
+_HEADER_BYTES: Final = 5
 _MANY_WORDS: Final = 1_024
 _KEY_BYTES: Final = 1_000
 """The working memory for the request and the reply of each key."""
@@ -77,7 +82,9 @@ def _placed(client: Client, command: Command, words: Sequence[bytes]) -> Plan:
     if len(plan.requests) > 1:
         keys = client.keys(command, words)
         _check_values(client, plan)
-        if (len(keys) > 1 or not is_read) and len(keys) <= BATCH_LIMIT_COUNT and fits_transaction(client, keys):
+        if len(keys) > BATCH_LIMIT_COUNT or sum(map(len, words)) > VALUE_LIMIT_BYTES:
+            return _on_many_keys(client, keys, words, plan, is_read)
+        if (len(keys) > 1 or not is_read) and fits_transaction(client, keys):
             return transact(client, keys, [words], None, _only, is_read)
     elif "noted" in command.flags and client.shared.host.has_transactions():
         return transact(client, client.keys(command, words), [words], None, _only, is_read)
@@ -86,6 +93,13 @@ def _placed(client: Client, command: Command, words: Sequence[bytes]) -> Plan:
         return with_fallback(client, plan)
     plan.fallback = lambda: in_one_step(client, client.keys(command, words), words, fallback)
     return plan
+
+
+def _on_many_keys(client: Client, keys: list[bytes], words: Sequence[bytes], ask: Ask, is_read: bool) -> Script[Any]:
+    if not (yield from share_a_partition(client, keys)):
+        return (yield from run(ask))
+    ask.requests = []
+    return _only((yield from in_slices(client, keys, [words], None, is_read)))
 
 
 def with_fallback(client: Client, ask: Ask) -> Ask:
@@ -109,17 +123,32 @@ def in_one_step(
     client: Client, keys: list[bytes], words: Sequence[bytes], start: Callable[[], Script[Any]], is_read: bool = False
 ) -> Script[Any]:
     """Run a command as a transaction if that is possible, and otherwise the script that ``start`` makes."""
-    if (
-        len(words) * WRITE_WORK < COMMAND_WORK_LIMIT
-        and len(keys) <= BATCH_LIMIT_COUNT
-        and fits_transaction(client, keys)
-    ):
+    if (yield from share_a_partition(client, keys)):
+        is_long = len(words) * WRITE_WORK >= COMMAND_WORK_LIMIT or len(keys) > BATCH_LIMIT_COUNT
         try:
-            return (yield transact(client, keys, [words], None, _only, is_read))
+            if not is_long:
+                return (yield transact(client, keys, [words], None, _only, is_read))
         except CommandError as error:
             if not isinstance(error.cause, CrossPartition | TransactionTooLarge):
                 raise
+            is_long = isinstance(error.cause, TransactionTooLarge) and (len(keys) > 1 or len(words) > _MANY_WORDS)
+        if is_long and (len(keys) > 1 or not is_read):
+            try:
+                return _only((yield from in_slices(client, keys, [words], None, is_read)))
+            except CommandError as error:
+                if not isinstance(error.cause, CrossPartition):
+                    raise
     return (yield from stepwise(client, start))
+
+
+def share_a_partition(client: Client, keys: list[bytes]) -> Script[bool]:
+    """As `fits_transaction`, for any number of keys."""
+    for at in range(1, len(keys), PAUSE_COUNT):
+        if at > 1:
+            yield Sleep(0)
+        if not fits_transaction(client, [keys[0], *keys[at : at + PAUSE_COUNT]]):
+            return False
+    return fits_transaction(client, keys[:1])
 
 
 def fits_transaction(client: Client, keys: Sequence[bytes]) -> bool:
@@ -140,6 +169,7 @@ def transact(
     watched: Mapping[bytes, Any] | None,
     convert: Callable[[Any], Any],
     is_read: bool = False,
+    is_sliced: bool = False,
 ) -> Ask:
     """Send commands to the coordinator of their keys. ``convert`` is given the program's outcome."""
     shared = client.shared
@@ -152,10 +182,37 @@ def transact(
         return convert(outcome)
 
     versions = None if watched is None else list(map(list, watched.items()))
-    program = [client.namespace, client.protocol, list(map(list, commands)), versions]
+    program = [client.namespace, client.protocol, commands, versions]
     level = shared.host.read_level(client.namespace) if is_read and not watched else 0
     declared = keys[:BATCH_LIMIT_COUNT]  # the others are found when they are used
-    return Ask([[TRANSACT, 0, declared, LANGUAGE, program, client.token_id, level]], finish, is_read=is_read)
+    request = [TRANSACT, 0, declared, LANGUAGE, program, client.token_id, level]
+    return Ask([[*request, 0, True] if is_sliced else request], finish, is_read=is_read)
+
+
+def in_slices(
+    client: Client,
+    keys: list[bytes],
+    commands: Sequence[Sequence[bytes]],
+    watched: Mapping[bytes, Any] | None,
+    is_read: bool,
+) -> Script[Any]:
+    """Like `transact`, for commands that take several turns. Return the program's outcome."""
+    size_bytes = sum([len(key) + len(version) + 3 * _HEADER_BYTES for key, version in (watched or {}).items()])
+    for at in range(0, len(commands), PAUSE_COUNT):
+        part = commands[at : at + PAUSE_COUNT]
+        size_bytes += sum([sum(map(len, words)) + _HEADER_BYTES * (len(words) + 1) for words in part])
+        if at:
+            yield Sleep(0)
+    if size_bytes + len(keys[0]) > _PROGRAM_LIMIT_BYTES:
+        text = f"the commands take {size_bytes} bytes with the text of scripts, expected at most {_PROGRAM_LIMIT_BYTES}"
+        raise translated(TransactionTooLarge(text))
+    outcome = yield transact(client, keys[:1], commands, watched, lambda outcome: outcome, is_read, is_sliced=True)
+    for count, key in enumerate(() if is_read else keys, 1):
+        client.shared.pins.add(key)
+        client.shared.wake(key)
+        if not count % PAUSE_COUNT:
+            yield Sleep(0)
+    return outcome
 
 
 def _only(outcome: Any) -> Encoded:

@@ -103,6 +103,14 @@ class Cost:
     built_bytes: int = 0
     """The most memory that it will take, if that is not just a few copies of ``size_bytes``."""
 
+    def check(self, limit_bytes: int) -> None:
+        """Raise CommandError if it would hold too much."""
+        if self.size_bytes > limit_bytes:
+            raise CommandError(
+                f"ERR the command would hold {self.size_bytes} bytes, and the limit is {limit_bytes};"
+                " ask for less at once"
+            )
+
     @property
     def memory_bytes(self) -> int:
         """The working memory to be claimed."""

@@ -1,7 +1,7 @@
 """Runs a command's script from its connection, one round of requests after the other.
 
-That is how a command runs if its keys are in several partitions, if it is too large for one turn, or while a member of
-the cluster is too old for transactions. Four rules apply to every script:
+That is how a command runs if its keys are in several partitions, if it reads or rewrites one large key, or while a
+member of the cluster is too old for transactions. Four rules apply to every script:
 
 - If its first write replaces a value that it has read, that is a compare-and-set. After a conflict it starts again.
 - If it fails after a write, the error is ``UNCERTAIN``.
@@ -178,11 +178,7 @@ class _Attempt:
 
     def _pay(self, cost: Cost) -> Script[Any]:
         client = self.client
-        if cost.size_bytes > client.reply_limit_bytes:
-            raise CommandError(
-                f"ERR the command would hold {cost.size_bytes} bytes, and the limit is {client.reply_limit_bytes};"
-                " ask for less at once"
-            )
+        cost.check(client.reply_limit_bytes)
         self.size_bytes = max(self.size_bytes, cost.size_bytes)
         self._built_bytes = max(self._built_bytes, cost.memory_bytes)
         self._writes = max(self._writes, cost.writes if cost.writes <= ITEMS_LIMIT else SLICE_COUNT)

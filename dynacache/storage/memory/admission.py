@@ -145,7 +145,7 @@ class Admission:
         No write in the block is refused for lack of room. A rollback would not do: repair and subscribers may already
         have seen the first records.
         """
-        self._reserve(partition, records)
+        self.reserve(partition, records)
         limit_bytes, self._budget.limit_bytes = self._budget.limit_bytes, sys.maxsize
         try:
             yield
@@ -153,7 +153,8 @@ class Admission:
             self._budget.limit_bytes = limit_bytes
             self.shrink(None)
 
-    def _reserve(self, shard: int, records: _Records) -> None:
+    def reserve(self, shard: int, records: _Records, earlier: int = 0) -> int:
+        """Make room for records and for ``earlier`` bytes, or raise as ``admit``. Return the bytes of both."""
         store, table = self._store, self._store.live
         for _, record in records:
             self._check_size(record)
@@ -165,12 +166,13 @@ class Admission:
             by_policy.setdefault(store.groups.policy_of(key), []).append((key, record))
         if store.groups.routed:
             for members in by_policy.values():
-                self._keep_share(shard, members[0][0], max(0, _growth(table, shard, members)))
+                self._keep_share(shard, members[0][0], max(0, earlier + _growth(table, shard, members)))
         made = 0
         # An eviction may take one of these keys, which then needs more room.
-        while (growth := _growth(table, shard, live) - _freed(table, shard, dead)) > made:
+        while (growth := earlier + _growth(table, shard, live) - _freed(table, shard, dead)) > made and live:
             self._make_room(growth, live[0][0], min(by_policy, key=lambda policy: policy.evicts))
             made = growth
+        return max(0, growth)
 
     # Repair.
 

@@ -26,6 +26,8 @@ class Use(Enum):
     """A Redis command that runs over several turns."""
     PROGRAM = auto()
     """A transaction or script. Its memory is free again at the end of the turn."""
+    TRANSACTION = auto()
+    """A transaction that runs or is stored over several turns."""
     BUFFERS = auto()
     """Large requests and replies."""
 

@@ -99,7 +99,7 @@ def test_a_command_that_fails_after_a_write_is_uncertain(local, session):
 
 
 @pytest.mark.parametrize(
-    ("tag", "command"), [("{t}", "SUNIONSTORE @b @a"), ("", "ZUNIONSTORE @b 1 @a"), ("{t}", "RENAME @a @b")]
+    ("tag", "command"), [("", "SUNIONSTORE @b @a"), ("", "ZUNIONSTORE @b 1 @a"), ("", "RENAME @a @b")]
 )
 def test_a_large_collection_is_written_a_part_per_turn(local, session, tag, command):
     count = 20_000

@@ -175,14 +175,19 @@ def test_only_a_transaction_that_reads_is_repeated_when_its_coordinator_dies(loc
     ],
     ids=["one command", "members", "operations", "keys"],
 )
-def test_a_transaction_that_is_too_large_runs_in_order_unless_it_watches(commands):
-    local = Local(value_limit_bytes=2**22)
-    output = local.ask(session := local.open(), "WATCH {t}l", "MULTI", *commands(), "EXEC")
-    assert output.splitlines()[-1].startswith(b"-EXECABORT")
-    assert output.endswith(b"split it\r\n")
-    assert local.ask(session, "DBSIZE") == b":0\r\n"
-    assert b"\n-" not in local.ask(session, "MULTI", *commands(), "EXEC")
-    assert local.ask(session, "EXISTS {t}l {t}19999") == b":1\r\n"
+def test_a_transaction_that_is_too_large_for_a_turn_is_sliced(commands):
+    local, commands = Local(value_limit_bytes=2**22), commands()
+    session, other = local.open(), local.open()
+    local.ask(session, "WATCH {t}l", "MULTI", *commands)
+    local.send(session, "EXEC")
+    seen = set()
+    while not session.is_idle:
+        seen.add(local.ask(other, "EXISTS {t}0", "EXISTS {t}19999", "TYPE {t}l"))
+    replies = session.take_output().split()
+    assert (replies[0], len(replies), b"-" in b"".join(replies)) == (b"*%d" % len(commands), len(commands) + 1, False)
+    assert seen - {local.ask(other, "EXISTS {t}0", "EXISTS {t}19999", "TYPE {t}l")} == {b":0\r\n:0\r\n+none\r\n"}
+    output = local.ask(session, "WATCH {t}l", "SET {t}l changed", "MULTI", *commands, "EXEC")
+    assert output.endswith(ABORTED)
 
 
 @pytest.mark.parametrize("watch", ["PING", "WATCH k"])
@@ -191,9 +196,64 @@ def test_more_like_writes_than_a_transaction_has_operations_are_isolated(watch, 
     local = Local(value_limit_bytes=2**22)
     local.ask(session := local.open(), watch, "MULTI", *map(command.format, range(17_000)))
     local.send(session, "EXEC")
+    while not session.requests:
+        session.advance(local.now_s + 1)
+        local.now_s += 1
     assert [request[0] for request in session.requests] == [TRANSACT]
     replies = local.settle(session).split()
     assert (replies[0], replies[1], replies[-1]) == (b"*17000", b":1", b":%d" % last)
+
+
+def test_a_sliced_transaction_answers_as_its_commands_do_one_by_one():
+    commands = """SET {t}s 1; INCR {t}s; SADD {t}e a b; ZADD {t}z 1 a; HINCRBY {t}h f 2; RPUSH {t}l a b; EXPIRE {t}l 99
+    GET {t}s; RENAME {t}e {t}f; LPOP {t}s; ZRANGE {t}z 0 -1; LMOVE {t}l {t}m LEFT LEFT; DEL {t}z {t}f; PERSIST {t}l"""
+    script = ["EVAL", "return redis.call('INCR', KEYS[1])", 1, "{t}n"]
+    commands = [*commands.replace("\n", ";").split(";"), script] * 80 + ["LRANGE {t}m 0 -1", "LLEN {t}l"]
+    local, plain = Local(value_limit_bytes=2**22), Local(value_limit_bytes=2**22)
+    session = plain.open()
+    singly = b"".join(plain.ask(session, command) for command in commands)
+    assert local.ask(local.open(), "MULTI", *commands, "EXEC").endswith(b"*%d\r\n%b" % (len(commands), singly))
+
+
+def test_a_sliced_transaction_waits_for_the_order_of_what_it_has_added():
+    local, adds = Local(value_limit_bytes=2**22), [f"ZADD z {at} m{at}" for at in range(9_000)]
+    output = local.ask(local.open(), "MULTI", *adds, "ZRANK z m8000", "ZREMRANGEBYRANK z 0 -11", "ZCARD z", "EXEC")
+    assert output.endswith(b":8000\r\n:8990\r\n:10\r\n")
+
+
+def test_no_key_expires_within_a_sliced_transaction():
+    local = Local(value_limit_bytes=2**22)
+    output = local.ask(local.open(), "MULTI", "SET k 0 PX 2", *["INCR k", "PING"] * 2_000, "EXEC")
+    assert output.endswith(b":2000\r\n+PONG\r\n")
+
+
+def test_a_transaction_that_changes_more_than_a_node_can_hold_is_refused():
+    local = Local(value_limit_bytes=2**20)
+    local.ask(session := local.open(), ["SET", "{t}a", bytes(2**20 - 99)])
+    output = local.ask(session, "MULTI", *[f"COPY {{t}}a {{t}}{at}" for at in range(30)], "EXEC")
+    assert output.splitlines()[-1].startswith(b"-EXECABORT Transaction discarded because of: ERR the values")
+    assert local.ask(session, "DBSIZE", "SET {t}1 1") == b":1\r\n+OK\r\n"
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        lambda: ["MSET", *[word for at in range(3_000) for word in (f"{{t}}{at}", 1)]],
+        lambda: ["SADD", "{t}x", *range(20_000)],
+        lambda: ["SUNIONSTORE", "{t}x", "{t}e"],
+        lambda: ["RENAME", "{t}e", "{t}x"],
+    ],
+    ids=["MSET", "SADD", "SUNIONSTORE", "RENAME"],
+)
+def test_nobody_sees_a_part_of_a_large_command(command):
+    local, look = Local(value_limit_bytes=2**22), ["SCARD {t}x", "EXISTS {t}0", "EXISTS {t}2999"]
+    session, other, seen = local.open(), local.open(), set()
+    local.ask(session, ["SADD", "{t}e", *range(20_000)])
+    local.send(session, command())
+    while not session.is_idle:
+        seen.add(local.ask(other, *look))
+    assert session.take_output() in (b"+OK\r\n", b":20000\r\n")
+    assert seen - {local.ask(other, *look)} == {b":0\r\n" * 3}
 
 
 def test_like_writes_in_a_transaction_answer_as_they_do_one_by_one(local):

@@ -1,26 +1,35 @@
 """``MULTI``, ``EXEC`` and ``WATCH``.
 
-If the keys of the commands and the watched keys share a partition, ``EXEC`` is one transaction at their coordinator.
-Otherwise, or if it is too large, the commands run in order, without isolation: redis-py wraps even a bulk load in
-``MULTI``. ``WATCH`` is then honored only for reads, by comparing the versions afterwards; with a write, ``EXEC`` fails
-and runs nothing.
+If the keys of the commands and the watched keys share a partition, ``EXEC`` is one transaction at their coordinator,
+which runs it in slices if it is large. Otherwise the commands run in order, without isolation: redis-py wraps every
+pipeline in ``MULTI``. ``WATCH`` is then honored only for reads, by comparing the versions afterwards; with a write,
+``EXEC`` fails and runs nothing.
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import groupby, islice
+from itertools import chain, groupby, islice
 from typing import Any, Final
 
 from dynacache.errors import CrossPartition, DynacacheError, TransactionTooLarge
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.client import Client, Queued, Transaction
 from dynacache.gateway.resp.commands import batches
-from dynacache.gateway.resp.execution import NO_KEY, REMEDY, fits_transaction, plan_of, resolved, transact
+from dynacache.gateway.resp.execution import (
+    NO_KEY,
+    PAUSE_COUNT,
+    REMEDY,
+    in_slices,
+    plan_of,
+    resolved,
+    share_a_partition,
+    transact,
+)
 from dynacache.gateway.resp.lines import behind_blocked
 from dynacache.gateway.resp.lua.sources import Source
 from dynacache.gateway.resp.native import Entry
 from dynacache.gateway.resp.parser import ARGUMENT_BYTES
 from dynacache.gateway.resp.plans import Ask, Plan, Script, Sleep, each, encoded, gather, is_script
-from dynacache.gateway.resp.programs import REQUEST_WORK, TOO_LARGE, WORK_LIMIT, WRITE_WORK, is_allowed
+from dynacache.gateway.resp.programs import SHORT_BYTES, is_allowed
 from dynacache.gateway.resp.replies import (
     NULL_ARRAY,
     OK,
@@ -34,13 +43,14 @@ from dynacache.gateway.resp.replies import (
 )
 from dynacache.gateway.resp.table import ALL_KEYS, NO_KEYS, READ, RESOLVERS, WRITE, Command, Group
 from dynacache.namespaces.names import namespace_of
-from dynacache.wire.messages import BATCH_LIMIT_COUNT
+from dynacache.wire.messages import BATCH_LIMIT_COUNT, VALUE_LIMIT_BYTES
 
 command = Group("Transactions", NO_KEYS)
 
 _ROUND_COUNT: Final = 1_024
 _PAUSE_BYTES: Final = 256 * 1024
-_SHORT_BYTES: Final = 128
+_ONE_TURN_COUNT: Final = 1_024
+"""More commands than this are sliced. Fewer are if they turn out to be too much for one turn."""
 _WATCH_LIMIT_COUNT: Final = BATCH_LIMIT_COUNT
 _LOADING: Final = ("EVAL", "EVAL_RO", "SCRIPT|LOAD")
 _SEE: Final = "See [Transactions](../guides/redis.md#transactions)."
@@ -121,7 +131,7 @@ def _exec(client: Client) -> Script[Any]:
     commands, has_transactions = transaction.commands, client.shared.host.has_transactions()
     if any((type(version) is Entry) == has_transactions for version in watched.values()):
         return NULL_ARRAY  # the cluster was upgraded since WATCH, so the versions cannot be compared
-    keys = _keys(client, commands, list(watched))
+    keys = yield from _keys(client, commands, list(watched))
     if client.shared.blocked:
         yield from behind_blocked(client, [key for key in keys or () if key in client.shared.blocked])
     client.is_executing = True
@@ -130,15 +140,13 @@ def _exec(client: Client) -> Script[Any]:
         declared = [] if keys is None else list(dict.fromkeys([*watched, *keys]))
         if keys is None:
             obstacle = "it cannot have a command on the whole database"
-        elif len(commands) * WRITE_WORK // 2 + len(declared) * REQUEST_WORK > WORK_LIMIT:  # not worth sending
-            obstacle = TOO_LARGE
-        elif fits_transaction(client, declared) and (watched or not _is_one_read(commands, keys)):
+        elif (watched or not _is_one_read(commands, keys)) and (yield from share_a_partition(client, declared)):
             try:
                 return (yield from _run_isolated(client, commands, declared, watched))
             except CommandError as error:
                 if isinstance(error.cause, TransactionTooLarge):
-                    obstacle = str(error.cause)
-                elif not isinstance(error.cause, CrossPartition):
+                    raise CommandError(f"EXECABORT Transaction discarded because of: {error.text}") from None
+                if not isinstance(error.cause, CrossPartition):
                     raise
         if watched:
             return (yield from _run_watched(client, commands, watched, has_transactions, obstacle))
@@ -153,12 +161,14 @@ def _is_one_read(commands: Sequence[Queued], keys: list[bytes]) -> bool:
     return len(commands) == len(keys) == 1 and READ in commands[0][0].flags
 
 
-def _keys(client: Client, commands: Sequence[Queued], watched: list[bytes]) -> list[bytes] | None:
+def _keys(client: Client, commands: Sequence[Queued], watched: list[bytes]) -> Script[list[bytes] | None]:
     """Return the keys that commands name, or None if one of them reads or writes a whole database."""
     keys: list[bytes] = []
     namespace, has_script = client.namespace, False
     try:
-        for queued, words in commands:
+        for count, (queued, words) in enumerate(commands, 1):
+            if not count % PAUSE_COUNT:
+                yield Sleep(0)
             if queued.has_keys:
                 keys += client.keys(queued, words)
                 has_script = has_script or "program" in queued.flags
@@ -175,10 +185,12 @@ def _run_isolated(
     client: Client, commands: Sequence[Queued], keys: list[bytes], watched: dict[bytes, Any]
 ) -> Script[Any]:
     """Run the commands as one transaction. Those about the connection or the node run afterwards."""
-    replies: dict[int, Any] = {}
+    replies: dict[int, bytes] = {}
     sent: dict[int, Sequence[bytes]] = {}
     texts: dict[bytes, bytes] = {}  # of the scripts that earlier commands will have loaded
     for at, (queued, words) in enumerate(commands):
+        if at and not at % PAUSE_COUNT:
+            yield Sleep(0)
         try:
             if queued.name in _LOADING:
                 texts[Source(words[queued.words]).sha] = words[queued.words]
@@ -187,17 +199,31 @@ def _run_isolated(
             elif is_allowed(queued):
                 sent[at] = yield from resolved(client, queued, words)
         except CommandError as error:
-            replies[at] = error
+            replies[at] = encode(error, client.protocol)
     is_read = all(READ in queued.flags for queued, _ in commands)
-    outcome = yield transact(client, keys, list(sent.values()), watched, lambda outcome: outcome, is_read)
+    outcome = yield from _outcome(client, keys, list(sent.values()), watched, is_read)
     if outcome is None:
         return NULL_ARRAY
     if type(outcome) is str:
         raise CommandError(f"EXECABORT Transaction discarded because of: {outcome}")
-    replies |= zip(sent, map(Encoded, outcome), strict=True)
+    replies |= zip(sent, outcome, strict=True)
     local = [at for at, (queued, _) in enumerate(commands) if at not in replies or queued.name == "SELECT"]
-    replies |= zip(local, (yield from _run_in_order(client, [commands[at] for at in local])), strict=True)
-    return [replies[at] for at in range(len(commands))]
+    answers = yield from _run_in_order(client, [commands[at] for at in local])
+    replies |= zip(local, [each.data for each in answers], strict=True)
+    return Encoded(b"".join([b"*%d\r\n" % len(commands), *map(replies.__getitem__, range(len(commands)))]))
+
+
+def _outcome(
+    client: Client, keys: list[bytes], commands: list[Sequence[bytes]], watched: dict[bytes, Any], is_read: bool
+) -> Script[Any]:
+    """Try to run a program in one turn, and otherwise in slices."""
+    if max(len(commands), len(keys)) <= _ONE_TURN_COUNT and sum(map(len, chain(*commands))) <= VALUE_LIMIT_BYTES:
+        try:
+            return (yield transact(client, keys, commands, watched, lambda outcome: outcome, is_read))
+        except CommandError as error:
+            if not isinstance(error.cause, TransactionTooLarge):
+                raise
+    return (yield from in_slices(client, keys, commands, watched, is_read))
 
 
 def _run_watched(
@@ -226,13 +252,13 @@ def _run_in_order(client: Client, commands: Sequence[Queued]) -> Script[list[Enc
                 rest = outcome if fallback is None else fallback()
                 reply = (yield from rest) if is_script(rest) else rest
             except CommandError as error:
-                reply = error
+                reply = error.with_traceback(None)
             except DynacacheError as error:
-                reply = translated(error)
+                reply = translated(error.with_traceback(None))
             rows = rows_of(reply)
             data = encode(reply if rows is None else (yield from encoded(rows, client.protocol)), client.protocol)
             size_bytes += len(data)
-            if size_bytes > client.reply_limit_bytes and len(data) > _SHORT_BYTES and "POP" not in queued.name:
+            if size_bytes > client.reply_limit_bytes and len(data) > SHORT_BYTES and "POP" not in queued.name:
                 refusal = reply_too_large(client.reply_limit_bytes)
                 data = encode(refusal if _only_reads(queued) else uncertain(refusal), 2)
             replies.append(Encoded(data))
