@@ -11,7 +11,8 @@ starve each other. A permanent sorted index would slow down every insert for the
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import chain, takewhile
+from itertools import accumulate, chain, takewhile
+from mmap import MAP_PRIVATE, mmap
 from typing import Final
 
 import msgpack
@@ -32,8 +33,11 @@ ORDERS_LIMIT_COUNT: Final = 16
 IDLE_MS: Final = 30_000
 """An order that nobody has asked for so long is let go."""
 
-FREED_COUNT: Final = 512
+FREED_COUNT: Final = 256
 """Blocks that one call of ``tend`` frees."""
+
+_BLOCK_BYTES: Final = 8 * RUN_COUNT
+"""A block is a mapping of its own, because the heap would return them all to the system in one pause."""
 
 _AWAITED_MS: Final = 1_000
 """So long after it was asked for, an order that has not been read yet keeps its place."""
@@ -54,20 +58,37 @@ class _Order:
     """Keys that may still arrive. Beyond that a new order is cheaper than this one, full of keys that have gone."""
     asked_ms: int
     was_read: bool = False
-    blocks: list[bytearray] = field(default_factory=lambda: [bytearray()])
+    blocks: list[mmap] = field(default_factory=list)
+    """Each ends at its ``tell()``."""
     bounds: list[bytes] = field(default_factory=list)
     """The least key of each block but the first."""
+    made: list[mmap] = field(default_factory=list)
+    """The blocks, oldest first. The system joins neighbouring mappings, so they are freed from one end."""
+
+    def __post_init__(self) -> None:
+        self._open(0)
+
+    def _open(self, at: int) -> None:
+        self.made.append(mmap(-1, _BLOCK_BYTES, MAP_PRIVATE))
+        self.blocks.insert(at, self.made[-1])
 
     def add(self, key: bytes) -> int:
         """Add a key; return the work done."""
-        at = bisect_right(self.bounds, key)
-        self.blocks[at] += _pack(key)
-        if len(self.blocks[at]) <= 8 * RUN_COUNT:
+        at, item = bisect_right(self.bounds, key), _pack(key)
+        block = self.blocks[at]
+        if block.tell() + len(item) <= 8 * RUN_COUNT:
+            block.write(item)
             return 1
-        keys = self._sorted(at)
-        parts = [part for part in (keys[: len(keys) >> 1], keys[len(keys) >> 1 :]) if part]
-        self.blocks[at : at + 1] = [bytearray().join(map(_pack, part)) for part in parts]
-        self.bounds[at:at] = [part[0] for part in parts[1:]]
+        keys = self._sorted(at, key)
+        items = list(map(_pack, keys))
+        ends = list(accumulate(map(len, items)))
+        cut = bisect_right(ends, ends[-1] >> 1) or 1
+        block.seek(0)
+        block.write(b"".join(items[:cut]))
+        if cut < len(keys):
+            self._open(at + 1)
+            self.blocks[at + 1].write(b"".join(items[cut:]))
+            self.bounds.insert(at, keys[cut])
         return 1 + (len(keys) >> 1)
 
     def build(self) -> None:
@@ -81,11 +102,11 @@ class _Order:
         for at in range(bisect_right(self.bounds, first), len(self.blocks)):
             yield from [key for key in self._sorted(at) if key >= first]
 
-    def _sorted(self, at: int) -> list[bytes]:
-        """Return a block's keys. One that went and came again was added twice."""
+    def _sorted(self, at: int, *more: bytes) -> list[bytes]:
+        """Return a block's keys and ``more``. One that went and came again was added twice."""
         unpacker = msgpack.Unpacker(read_size=8 * RUN_COUNT)
-        unpacker.feed(self.blocks[at])
-        return sorted(set(unpacker))
+        unpacker.feed(self.blocks[at][: self.blocks[at].tell()])
+        return sorted({*unpacker, *more})
 
 
 @dataclass(eq=False, slots=True)
@@ -132,7 +153,10 @@ class KeyOrders:
     def tend(self, now_ms: int) -> None:
         """Let go of what nobody scans any more, a little at a time."""
         if self.dropped:
-            del self.dropped[-1].blocks[-FREED_COUNT:], self.dropped[-1].bounds[-FREED_COUNT:]
+            last = self.dropped[-1]
+            for block in last.made[-FREED_COUNT:]:
+                block.close()
+            del last.made[-FREED_COUNT:], last.blocks[-FREED_COUNT:], last.bounds[-FREED_COUNT:]
             self.dropped = [order for order in self.dropped if order.blocks]
         for partition, order in self.kept.items():
             if now_ms - order.asked_ms >= IDLE_MS:

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from dynacache.storage import key_orders
 from dynacache.storage.key_orders import IDLE_MS, ORDERS_LIMIT_COUNT, RUN_COUNT, KeyOrders
+from dynacache.wire.messages import KEY_LIMIT_BYTES
 from tests.storage.builders import table_of
 
 RECORD = bytes(21)
@@ -58,8 +59,8 @@ def test_no_call_handles_more_keys_because_the_partition_is_large(monkeypatch: p
     monkeypatch.setattr(key_orders, "RUN_COUNT", 32)
     orders, unpacked, original = KeyOrders(many()), [0], key_orders._Order._sorted
 
-    def counted(order, at):
-        unpacked[-1] += len(keys := original(order, at))
+    def counted(order, *arguments):
+        unpacked[-1] += len(keys := original(order, *arguments))
         return keys
 
     monkeypatch.setattr(key_orders._Order, "_sorted", counted)
@@ -71,7 +72,7 @@ def test_no_call_handles_more_keys_because_the_partition_is_large(monkeypatch: p
     assert unpacked[-1] < 64
     for key in MANY:
         orders.arrived(0, key + b"+")
-    assert max(map(len, orders.kept[0].blocks)) <= 8 * 32
+    assert max(block.tell() for block in orders.kept[0].blocks) <= 8 * 32
 
 
 def test_more_scans_than_orders_all_get_their_turn() -> None:
@@ -91,10 +92,20 @@ def test_an_order_goes_in_steps_when_nobody_asks(monkeypatch: pytest.MonkeyPatch
     orders.tend(IDLE_MS)
     assert not orders.kept
     (order,) = orders.dropped
-    for left in range(len(order.blocks), 0, -1):
-        assert len(order.blocks) == left
+    blocks = list(order.blocks)
+    for left in range(len(blocks), 0, -1):
+        assert sum(not block.closed for block in blocks) == left
         orders.tend(IDLE_MS)
     assert not orders.dropped
+    assert all(block.closed for block in blocks)
+
+
+def test_the_longest_keys_fit_among_the_shortest() -> None:
+    table, queue = table_of()
+    keys = [*MANY, *(b"%06d" % (number % 7) + b"%0*d" % (KEY_LIMIT_BYTES - 6, number) for number in range(500))]
+    for key in keys:
+        table.insert(0, key, RECORD, queue)
+    assert ordered(KeyOrders(table)) == sorted(keys)
 
 
 def test_an_order_goes_before_it_is_more_than_twice_as_large_as_it_began() -> None:
