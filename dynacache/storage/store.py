@@ -314,7 +314,8 @@ class Store:
         else:
             old_size = len(old)
             if growth := len(record) - old_size:
-                room.admit(shard, key, record, growth)
+                if len(record) > self._unchecked_bytes or self.budget.used_bytes + growth > self.budget.limit_bytes:
+                    room.admit(shard, key, record, growth)
                 self._resize(key, growth)
             live.replace(shard, key, record)
         policy = self.groups.default if key[0] or not self.groups.routed else self.groups.policy_of(key)
