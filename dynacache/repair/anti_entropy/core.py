@@ -97,6 +97,8 @@ class Exchange:
             self.mark_stale()
         if self.engine.stale:
             self._clear_stale_sole_replicas()
+        if not self.context.peers:
+            self.engine.trees.take_changed()  # A new peer compares everything anyway.
         self._expedite_priority()
         self.runner.tick()
         self.answers.tick()

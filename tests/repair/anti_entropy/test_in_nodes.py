@@ -243,3 +243,10 @@ def test_trees_become_equal_after_the_invalidation_of_a_value_that_one_owner_had
     assert cluster.ask("n1", [INVALIDATE, FLUSH, b"", b"", Level.ALL], 30.0)[0] == DONE
     assert cluster.holders(b"key") == []
     assert len({node.engine.replica.root(partition) for node in cluster.nodes.values()}) == 1
+
+
+def test_a_lone_node_keeps_no_record_of_its_changes() -> None:
+    cluster = FakeCluster(1)
+    assert cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ONE])[0] == DONE
+    cluster.run(2.0)
+    assert not cluster.nodes["n1"].engine.trees.take_changed()
