@@ -12,12 +12,11 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import accumulate, chain, takewhile
-from mmap import MAP_PRIVATE, mmap
 from typing import Final
 
 import msgpack
 
-from dynacache.storage.segments import Entry
+from dynacache.storage.segments import Entry, Mapped, map_memory
 from dynacache.storage.tables import BATCH_COUNT, Table
 from dynacache.storage.walks import advance
 
@@ -25,7 +24,7 @@ SMALL_COUNT = 2_048
 """Keys of a partition up to which no order is kept."""
 
 RUN_COUNT = 1_024
-"""Keys that one call adds to an order or sorts: a few milliseconds. A block has up to eight times as many bytes."""
+"""One call adds half as many keys to an order: a few milliseconds. A block has up to eight times as many bytes."""
 
 ORDERS_LIMIT_COUNT: Final = 16
 """Orders kept at a time, each with a copy of its keys; one more takes the place of the one unused for longest."""
@@ -58,18 +57,18 @@ class _Order:
     """Keys that may still arrive. Beyond that a new order is cheaper than this one, full of keys that have gone."""
     asked_ms: int
     was_read: bool = False
-    blocks: list[mmap] = field(default_factory=list)
+    blocks: list[Mapped] = field(default_factory=list)
     """Each ends at its ``tell()``."""
     bounds: list[bytes] = field(default_factory=list)
     """The least key of each block but the first."""
-    made: list[mmap] = field(default_factory=list)
+    made: list[Mapped] = field(default_factory=list)
     """The blocks, oldest first. The system joins neighbouring mappings, so they are freed from one end."""
 
     def __post_init__(self) -> None:
         self._open(0)
 
     def _open(self, at: int) -> None:
-        self.made.append(mmap(-1, _BLOCK_BYTES, MAP_PRIVATE))
+        self.made.append(map_memory(_BLOCK_BYTES))
         self.blocks.insert(at, self.made[-1])
 
     def add(self, key: bytes) -> int:
@@ -94,7 +93,7 @@ class _Order:
     def build(self) -> None:
         """Add some more of the partition's keys."""
         steps = (sum([self.add(entry[3]) for entry in entries]) for entries in self.unread or ())
-        if advance(steps, RUN_COUNT) < RUN_COUNT:
+        if advance(steps, RUN_COUNT >> 1) < RUN_COUNT >> 1:
             self.unread = None
 
     def since(self, first: bytes) -> Iterator[bytes]:

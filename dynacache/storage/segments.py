@@ -34,6 +34,13 @@ _read_header = HEADER.unpack_from
 Entry: TypeAlias = "tuple[Segment, int, int, bytes, int]"
 """(segment, offset, shard, key, length of the record). Valid until the entry is moved or removed."""
 
+Mapped: TypeAlias = mmap.mmap
+
+
+def map_memory(size: int) -> Mapped:
+    """Return anonymous memory, which goes back to the system when it is closed."""
+    return mmap.mmap(-1, size, mmap.MAP_PRIVATE)
+
 
 def segment_bytes_for(limit_bytes: int) -> int:
     """Return the segment size for a memory limit: about 1/256 of it, from one page to 1 MiB."""
@@ -132,9 +139,9 @@ class Log:
     def open(self, queue: Queue, size: int) -> Segment:
         """Add a segment with room for an entry to the end of a queue."""
         if size > self.large_bytes:
-            data = mmap.mmap(-1, size, mmap.MAP_PRIVATE)
+            data = map_memory(size)
         else:
-            data = self._spare.pop() if self._spare else mmap.mmap(-1, self.segment_bytes, mmap.MAP_PRIVATE)
+            data = self._spare.pop() if self._spare else map_memory(self.segment_bytes)
         if not self._free_numbers:
             self._free_numbers.append(len(self.segments))
             self.segments.append(None)

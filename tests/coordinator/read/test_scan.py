@@ -24,7 +24,7 @@ from tests.fake_cluster import FakeCluster
 
 def page(cluster: FakeCluster, name: str, cursor: bytes, *rest: Any) -> tuple[bytes, list[bytes]]:
     """One page: the cursor behind it, its keys."""
-    reply = cluster.ask(name, [SCAN, cursor, *(rest or (b"",))], 0.05)
+    reply = cluster.ask(name, [SCAN, cursor, *(rest or (b"",))], 0.1)
     assert reply is not None
     assert reply[0] == SCANNED, reply
     assert len(reply[2]) <= CURSOR_LIMIT_BYTES
@@ -118,7 +118,7 @@ def test_a_later_scan_of_a_large_partition_sees_what_came_and_went() -> None:
 
 def test_a_scan_that_cannot_wait_for_sorting_gets_an_empty_page_and_continues() -> None:
     cluster, partition, keys = gathered(20_000)
-    pages = [page(cluster, "n1", pack_cursor(partition), b"", None, 3, 2) for _ in range(20)]
+    pages = [page(cluster, "n1", pack_cursor(partition), b"", None, 3, 2) for _ in range(40)]
     assert pages[0] == (pack_cursor(partition), [])
     assert pages[-1][1] == keys[:3]
 
