@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 from itertools import chain
+from operator import itemgetter
 from typing import Any, Final
 
 from dynacache.datatypes.arguments import ITEMS_LIMIT
@@ -29,6 +30,8 @@ _POPPED_BYTES: Final = 112
 """The objects for a popped member, and for its part of the reply."""
 _POP_BYTES: Final = 3 * 1024 * 1024
 """What one call takes to remove its members."""
+
+_RESULT: Final = itemgetter(2)
 
 NUMBERS: Final = {operation.name: number for number, operation in OPERATIONS.items()}
 
@@ -78,7 +81,11 @@ def result(reply: Message) -> Any:
 
 def get(key: bytes) -> Ask:
     """Read a string; None if the key is missing."""
-    return Ask([[GET, 0, key]], lambda reply: value_bytes(reply[2], reply[3]) if reply[0] == VALUE else None)
+    return Ask([[GET, 0, key]], _value)
+
+
+def _value(reply: Message) -> bytes | None:
+    return value_bytes(reply[2], reply[3]) if reply[0] == VALUE else None
 
 
 def fetch(key: bytes, *, with_value: bool = False) -> Ask:
@@ -131,7 +138,7 @@ def call(key: bytes, name: str, *arguments: Any) -> Ask:
 
 def listing(key: bytes, name: str, *arguments: Any) -> Ask:
     """Like `call`, for a list of any length. A long one stays a `Listing`."""
-    return Ask([[CALL, 0, key, NUMBERS[name], list(arguments), 0, 0]], lambda reply: reply[2])
+    return Ask([[CALL, 0, key, NUMBERS[name], list(arguments), 0, 0]], _RESULT)
 
 
 def scored_members(key: bytes, is_upgraded: bool) -> Ask:
