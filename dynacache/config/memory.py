@@ -58,7 +58,7 @@ class MemoryConfig:
 
     value_share: float = attrs.field(default=1 / 32, validator=_share)
     """Fraction of the limit that one value, collection or request may take, but at least 2 MiB and at most 16 MiB.
-    Larger writes are refused. A node briefly needs up to five times a value's size to write or read it.
+    Larger writes are refused. A node briefly needs up to four times a value's size to write or read it.
     """
 
     @property

@@ -56,9 +56,8 @@ _COUNTED: Final = frozenset(
 _RETURN_MEMBERS: Final = frozenset(
     number for number, each in OPERATIONS.items() if is_read(number) or ".pop" in each.name
 )
-_READ_COPIES: Final = 4
-_WRITE_COPIES: Final = 5
-"""How often a value is in memory at once while it is read, or written."""
+_COPIES: Final = 4
+"""How often a value is in memory at once while it is read or written."""
 _CHANGE_BYTES: Final = 900
 """What a member takes while a call writes it."""
 _PROGRAM_KEYS: Final = 4
@@ -78,6 +77,7 @@ class ReplySizes:
     cluster: ClusterView
     store: Engine
     namespaces: Namespaces
+    value_limit_bytes: int = VALUE_LIMIT_BYTES
 
     def estimate(self, messages: list[Message], room_bytes: int, guess_bytes: int, request_bytes: int) -> Estimate:
         """Estimate the leading messages that fit ``room_bytes``, at least one. ``request_bytes`` is their mean size."""
@@ -127,11 +127,17 @@ class ReplySizes:
         for message, size in zip(messages, sizes, strict=False):
             if size > _PLAIN_BYTES and message[0] == CALL and only_reads(message) and message[_CALL_AT] in _LISTED:
                 continue  # a listing claims memory as it grows
+            if size > self.value_limit_bytes and self._is_too_large(message):
+                continue
             kept_bytes += size
             if size > _PLAIN_BYTES:
-                copies = _READ_COPIES if message[0] in (GET, PING) or only_reads(message) else _WRITE_COPIES
-                most_bytes = max(most_bytes, (copies - 1) * size + _changes_bytes(message, size))
+                most_bytes = max(most_bytes, (_COPIES - 1) * size + _changes_bytes(message, size))
         return kept_bytes + most_bytes
+
+    def _is_too_large(self, message: Message) -> bool:
+        """Nothing is evicted for a value that will be refused."""
+        payload = message[_SET_PAYLOAD] if message[0] == SET and len(message) > _SET_PAYLOAD else None
+        return type(payload) is bytes and len(payload) > self.value_limit_bytes
 
     def _value_bytes(self, message: Message, guess_bytes: int) -> int | None:
         is_short = len(message) > _GET_FLAGS and (message[_GET_FLAGS] or 0) & (FLAG_NO_PAYLOAD | FLAG_LENGTH)
@@ -170,9 +176,9 @@ class ReplySizes:
         return max(map(self._rewritten_bytes, message[2][:_PROGRAM_KEYS])) or None
 
     def _rewritten_bytes(self, key: bytes) -> int:
-        """A write that keeps a plain value copies it a little more often than a set. Collections share their pages."""
+        """A write that keeps a plain value copies it more often than a set. Collections share their pages."""
         record = self._record(key)
-        return 5 * len(record) // 4 if type(record) is bytes and len(record) > _LARGE_BYTES else 0
+        return 7 * len(record) // 4 if type(record) is bytes and len(record) > _LARGE_BYTES else 0
 
     def _record_bytes(self, key: bytes) -> int | None:
         record = self._record(key)

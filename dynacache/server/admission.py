@@ -26,8 +26,6 @@ from dynacache.wire.messages import ERROR, GET, STAMP
 SMALL_BYTES: Final = 48 * 1024
 """What a connection may use without waiting for a pool."""
 
-_UPLOAD_COPIES: Final = 3
-"""A large request is in the read buffer, is cut out of that, and is decoded."""
 _CHECK_INTERVAL_S: Final = 0.1
 _SHORT_READ_BYTES: Final = 4 * 1024
 _FIRST_GUESS_BYTES: Final = 128 * 1024
@@ -132,8 +130,6 @@ class Admission:
             flow.request_bytes = max(0, flow.partial_bytes + read_bytes - reader.pending_bytes) // len(messages)
             flow.backlog += messages
         flow.partial_bytes = reader.pending_bytes
-        if read_bytes and flow.partial_bytes > self._window_bytes:  # room is made while it arrives
-            self.make_room(connection.number, _UPLOAD_COPIES * flow.partial_bytes + self._input.used_bytes)
         return self._admit(flow)
 
     def make_room(self, connection: ConnectionId, size_bytes: int) -> bool:
@@ -234,7 +230,10 @@ class Admission:
 
     def _has_memory(self, flow: _Flow, pool: _Pool, sizes: list[int]) -> bool:
         """Return whether a slice whose turn it is can be served. If not, its pool waits until it can."""
-        size_bytes = self.working_bytes(flow.backlog, sizes) + pool.used_bytes + self._input.used_bytes
+        others_bytes = pool.used_bytes + self._input.used_bytes - flow.input_bytes
+        if self._input.waiting:  # the next upload arrives meanwhile, in a buffer and as a request
+            others_bytes += 2 * sum(sizes)
+        size_bytes = self.working_bytes(flow.backlog, sizes) + others_bytes
         pool.wanted_bytes = 0 if self.make_room(flow.connection.number, size_bytes) else size_bytes
         return not pool.wanted_bytes
 

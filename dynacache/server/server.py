@@ -308,7 +308,8 @@ class Server:
         node.gate.plain.unrepeated = self.unrepeated
         self.loop.replace_core(disk or node)
         self.monitor.watch(node)
-        admission, sizes = self.loop.admission, ReplySizes(node.cluster, node.engine, node.namespaces)
+        admission = self.loop.admission
+        sizes = ReplySizes(node.cluster, node.engine, node.namespaces, node.turn.value_limit_bytes)
         admission.estimate, admission.working_bytes = sizes.estimate, sizes.working_bytes
         admission.claim, node.gate.caller.make_room = partial(node.workspace.claim, Use.BUFFERS), admission.make_room
         if self.owns_process:

@@ -106,7 +106,8 @@ class Caller:
                 self.local.orders,
             )
         except NotYet:
-            request = replace(request, until_s=self.in_flight.retry_deadline_s(request.until_s, request.timeout_ms))
+            until_s = request.until_s if self.local.orders.grow(0) else 0.0  # making room does not count as sorting
+            request = replace(request, until_s=self.in_flight.retry_deadline_s(until_s, request.timeout_ms))
             self.in_flight.defer(connection, request.rid, partial(self._reply, connection, request, record, is_miss))
             return
         if record is not None and packed.is_collected(record) and record[2] & SLIDES:
