@@ -141,18 +141,22 @@ class ClockWatch:
             self._unsure_until_s = now.monotonic_s + _UNSURE_LIMIT_S
 
     def assess(self, now: Instant, linked: Sequence[NodeId]) -> Trust:
-        """Update and return the verdict. ``linked`` are the connected peers."""
-        differences = self.differences_ms(now, linked)
+        """Update and return the verdict. ``linked`` are the connected peers.
+
+        Until a jump is decided, an answer counts even if its peer has gone since.
+        """
+        peers = list(dict.fromkeys([*linked, *self._samples])) if self.trust is Trust.UNSURE else linked
+        differences = self.differences_ms(now, peers)
         wrong = len(self.skewed(differences))
-        enough = 2 * len(differences) > len(linked)
-        waited = self.trust is Trust.UNSURE and (not linked or now.monotonic_s >= self._unsure_until_s)
-        if 2 * wrong > (len(differences) if waited else len(linked)):
+        enough = 2 * len(differences) > len(peers)
+        waited = self.trust is Trust.UNSURE and (not peers or now.monotonic_s >= self._unsure_until_s)
+        if 2 * wrong > (len(differences) if waited else len(peers)):
             self.trust = Trust.UNSAFE
         elif enough or waited:
             self.trust = Trust.SAFE
         self._apply_jump(alone=not differences)
-        for node_id in [node_id for node_id in self._samples if node_id not in linked]:
-            del self._samples[node_id]
+        if self.trust is not Trust.UNSURE:
+            self._samples = {node_id: kept for node_id, kept in self._samples.items() if node_id in linked}
         return self.trust
 
     def _apply_jump(self, alone: bool) -> None:

@@ -168,3 +168,12 @@ def test_a_large_cluster_is_polled_in_rotation(peers: int, rounds: int) -> None:
         asked += chosen
     counts = [asked.count(name) for name in names]
     assert max(counts) - min(counts) <= 1
+
+
+def test_a_peer_that_contradicts_a_jump_counts_after_it_has_gone():
+    watch, ahead_ms = _watch(), 5_000
+    assert watch.moved(_at(1.0, ahead_ms))
+    (node_id, sequence), _ = watch.questions(_at(1.0, ahead_ms), PEERS)
+    watch.answered(node_id, sequence, _at(1.0).wall_ms, _at(1.01, ahead_ms))
+    assert watch.assess(_at(1.4, ahead_ms), ("b",)) is Trust.UNSURE
+    assert watch.assess(_at(2.1, ahead_ms), ("b",)) is Trust.UNSAFE
