@@ -11,7 +11,7 @@ from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import TOMBSTONE
 
 from ..recording.evidence import Evidence, Violation
-from ..recording.history import OperationKind, Outcome, StoreCause, StoreEvent
+from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
 from ..recording.ledger import Mint, dots_of
 from ..recording.states import decode
 from . import i03_invalidations, i03_ttls
@@ -138,9 +138,30 @@ def _reads(case: Case) -> list[Violation]:
             continue
         mints = case.minted_value(read.key, read.result)
         if mints and all(_over(case, mint, read.call_s, slack_s) for mint in mints):
+            behind_s = _unnoticed_lag_s(case.evidence, read)
+            is_live_there = any(not _over(case, mint, read.call_s - behind_s, slack_s) for mint in mints)
+            if exempt("I3", Exemption.WRONG_CLOCK, is_live_there):
+                continue
             sequences = (read.call_sequence, read.return_sequence or 0, *(mint.event.sequence for mint in mints))
             found.append(Violation("I3", read.key, f"{named(read)} read {read.result[:40]!r} after its TTL", sequences))
     return found
+
+
+def _unnoticed_lag_s(evidence: Evidence, read: OperationRecord) -> float:
+    """Return how far an owner's clock was behind, if it had started that way and most peers had not answered it yet."""
+    lags_s = [0.0]
+    for node_id in evidence.owners.get(read.key, ()):
+        lag_s, started_s = 0.0, None
+        for machine in evidence.machines:
+            if machine.node_id == node_id and machine.sequence < read.call_sequence:
+                if machine.kind == "clock":
+                    lag_s, started_s = -machine.detail["offset_ms"] / 1000, None
+                elif machine.kind == "started":
+                    started_s = machine.at_s
+        if started_s is not None:
+            answers = sum(started_s <= each <= read.call_s for each in evidence.clock_answers.get(node_id, ()))
+            lags_s += [lag_s] * (answers <= (evidence.options.nodes - 1) // 2)
+    return max(lags_s)
 
 
 def _over(case: Case, mint: Mint, at_s: float, slack_s: float) -> bool:

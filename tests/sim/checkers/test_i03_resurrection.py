@@ -110,6 +110,22 @@ def test_a_read_after_expiry_is_found() -> None:
     assert texts(story, faults=(jump,)) == []
 
 
+def test_a_value_outlives_its_ttl_only_at_an_owner_that_started_with_a_slow_clock_unanswered():
+    story = Story()
+    story.set("a", b"1:", "b", "c", ttl_ms=1_000)
+    jumped = MachineEvent(story.step(), 0.5, "a", "clock", detail={"offset_ms": -30_000})
+    started = MachineEvent(story.step(), 2.0, "a", "started")
+    story.now_s = 9.0
+    story.read(b"1:")
+    assert texts(story, machines=(jumped, started)) == []
+    for breach in (
+        texts(story, machines=(jumped,)),
+        texts(story, machines=(attrs.evolve(jumped, detail={"offset_ms": -1_000}), started)),
+        texts(story, machines=(jumped, started), clock_answers={"a": (3.0, 3.1, 3.2)}),
+    ):
+        assert ["after its TTL" in text for text in breach] == [True]
+
+
 def test_a_value_expires_early_only_by_a_clock_that_jumped_ahead_unanswered() -> None:
     """A peer's answers were stuck, so the jump was believed after a second."""
     story = Story()
