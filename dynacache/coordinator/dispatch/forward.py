@@ -173,6 +173,7 @@ class Forwarder:
             request = self.in_flight.pending.pop(reply[1], None)
             if reply[0] == PONG and type(request) is Forwarded:
                 request.is_held, self.in_flight.pending[reply[1]] = True, request
+                keep_waiting(self.turn, request.client, request.rid)
             elif request is not None:
                 request.replied(connection, reply)
 
@@ -252,6 +253,12 @@ class Forwarder:
             self.loopback.append(message)
         else:
             self.batches.setdefault((forwarded.connection, forwarded.hops), []).append(message)
+
+
+def keep_waiting(turn: Turn, connection: ConnectionId, rid: int) -> None:
+    """Tell the peer that has forwarded a request, if one has, to wait for another ``longest_timeout_ms``."""
+    if LOOPBACK < connection < 0:
+        turn.effects.send(-connection, (FORWARD_REPLY, turn.clock.last, [[PONG, rid]]))
 
 
 def forward_reply(clock: int, replies: list[Message], cluster_version: int) -> Message:

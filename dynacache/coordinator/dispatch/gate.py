@@ -21,7 +21,7 @@ from dynacache.cluster.placement.partitions import factor_in, fingerprint, layou
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.batches import Batcher
-from dynacache.coordinator.dispatch.forward import LOOPBACK, Forwarder
+from dynacache.coordinator.dispatch.forward import LOOPBACK, Forwarder, keep_waiting
 from dynacache.coordinator.dispatch.key_order import FORWARDED, READING, WRITING, KeyOrder, Queued
 from dynacache.coordinator.dispatch.many import ManyWriter
 from dynacache.coordinator.dispatch.plain import PlainPath
@@ -57,7 +57,6 @@ from dynacache.wire.messages import (
     CALL,
     COMMAND,
     DENIED,
-    FORWARD_REPLY,
     GET,
     LEASE,
     PING,
@@ -178,8 +177,8 @@ class Gate:
         """Queue a request if it must wait. Tell a forwarding peer if that may take longer than its timeout."""
         if not self.key_order.enqueue(connection, message, hops, self.turn.now_s):
             return False
-        if self.local.holds.is_active and LOOPBACK < connection < 0 and self.cluster.version >= 3:
-            self.turn.effects.send(-connection, (FORWARD_REPLY, self.turn.clock.last, [[PONG, message[1]]]))
+        if self.local.holds.is_active and self.cluster.version >= 3:
+            keep_waiting(self.turn, connection, message[1])
         return True
 
     def advance(self) -> bool:

@@ -205,6 +205,11 @@ class KeyOrder:
         lanes = self._lanes_of(connection, rid)
         return max((lane.read_level for lane in lanes if lane.read_turn >= queued.turn), default=0)
 
+    def held(self) -> list[tuple[ConnectionId, int]]:
+        """Return the connections and ids of the requests that wait for held keys."""
+        lanes = [(connection, self.lanes.get(connection, {}).get(key)) for connection, key in self._parked]
+        return [(connection, each.message[1]) for connection, lane in lanes if lane for each in lane.queue or ()]
+
     def is_proposing(self, connection: ConnectionId, key: bytes) -> bool:
         """Return whether this node's proposer has an unfinished request of a connection on a key."""
         lane = self.lanes[connection].get(key) if connection in self.lanes else None

@@ -14,6 +14,9 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
+import mmh3
+
+from dynacache.coordinator.dispatch.forward import keep_waiting
 from dynacache.coordinator.dispatch.requests import Request
 from dynacache.coordinator.holds import PAUSE_S, Records
 from dynacache.coordinator.in_flight import Pending
@@ -30,6 +33,7 @@ from dynacache.errors import (
     TransactionTooLarge,
     UncertainError,
 )
+from dynacache.events import ConnectionId
 from dynacache.types import KeyChange
 from dynacache.versioning import packed
 from dynacache.versioning.deltas import joined
@@ -37,7 +41,8 @@ from dynacache.wire.codec import pack_in_place
 from dynacache.wire.messages import FRAME_LIMIT_BYTES, GET, RESULT, TRANSACT
 
 _RUNNING_SHARE: Final = 0.75
-"""The part of its timeout in which it may begin to store. Its client must still be waiting when it ends."""
+"""The part of its timeout that an attempt or a round of reads may take. The rest is for storing."""
+_RENEW_S: Final = 1.0
 _READS_COUNT: Final = 256
 """Quorum reads at a time."""
 _MESSAGE_LIMIT_BYTES: Final = FRAME_LIMIT_BYTES - 512
@@ -101,17 +106,34 @@ class Sliced(Interpreted):
         request_id = site.in_flight.add(Pending(), self.timeout_ms)  # a stopping node waits for it
         try:
             with holds.in_line(self):
-                while holds.line[0] is not self:
-                    yield from self._pause()
+                yield from self._wait_in_line()
                 while (done := (yield from self._attempt())) is None:
                     self.rounds += 1
                     if self.rounds > ROUNDS_LIMIT:
                         raise Overloaded("the transaction's keys keep changing or being evicted, and it was not run")
+                    self._renew(site.key_order.held())
                     yield from self._read_wanted()
+                    self._renew(site.key_order.held())
                 yield from self._commit(*done)
         finally:
             site.in_flight.pending.pop(request_id, None)
             self.copies, self.reads, self._used, self.program.description = {}, {}, {}, None
+
+    def _wait_in_line(self) -> _Slices:
+        turn, renewed_s = self.site.turn, self.site.turn.now_s
+        while self.site.local.holds.line[0] is not self:
+            if turn.now_s >= renewed_s + _RENEW_S:
+                renewed_s = turn.now_s
+                self._renew([])
+            yield from self._pause()
+
+    def _renew(self, waiting: list[tuple[ConnectionId, int]]) -> None:
+        """Start the timeout again if it is the default, for itself and for the requests that wait for it."""
+        turn = self.site.turn
+        if self.timeout_ms == self.site.in_flight.settings.longest_timeout_ms:
+            self.until_s = turn.now_s + self.timeout_ms * _RUNNING_SHARE / 1000
+            for connection, rid in [(self.connection, self.rid), *waiting]:
+                keep_waiting(turn, connection, rid)
 
     def _pause(self) -> _Slices:
         """Let a turn pass, or more until there is working memory. Raises if the transaction cannot go on."""
@@ -335,4 +357,4 @@ class Sliced(Interpreted):
 
 
 def _digest(record: bytes | None) -> int:
-    return 0 if record is None else hash(record)
+    return 0 if record is None else mmh3.mmh3_x64_128_uintdigest(record, 0)

@@ -205,6 +205,30 @@ def test_one_that_takes_too_long_changes_nothing():
     assert (answer(cluster, rid)[2], is_free(cluster), cluster.holders(A)) == (Overloaded.code, True, [])
 
 
+def test_waiting_for_earlier_ones_does_not_count_as_its_time():
+    config = Config(coordination=attrs.evolve(Config().coordination, longest_timeout_ms=3_000))
+    cluster = teach(FakeCluster(config=config), slow(1))
+    requests = [
+        [TRANSACT, [qualify("", b"{t}%d" % at)], "test", [[INCREMENT, A, 1]], "", 0, 0, True] for at in range(8)
+    ]
+    rids = [send(cluster, cluster.owners(A)[1], request) for request in requests]
+    assert [answer(cluster, rid)[2][0][1] for rid in rids] == list(range(1, 9))
+
+
+def test_each_attempt_has_the_whole_timeout_and_writes_wait_for_all():
+    def twice(scope, _):
+        run(scope, [INCREMENT, A, 1])  # a new key must be read, so there is a second attempt
+        yield from [None] * 2_000
+
+    config = Config(coordination=attrs.evolve(Config().coordination, longest_timeout_ms=3_000, write_timeout_ms=500))
+    cluster = teach(FakeCluster(config=config), twice)
+    _, second, third = cluster.owners(A)
+    rid = send(cluster, second, [TRANSACT, [B], "test", [], "", 0, 0, True])
+    cluster.run(0.05)
+    increment = send(cluster, third, [INCREMENT, A, 1])
+    assert (answer(cluster, rid)[0], answer(cluster, increment)[2], cluster.now_s > 104) == (RESULT, 2, True)
+
+
 def test_one_without_room_changes_nothing():
     storage = attrs.evolve(Config().storage, limit_bytes=3 * 2**20, eviction="noeviction")
     cluster = FakeCluster(config=Config(storage=storage))
