@@ -170,12 +170,13 @@ class Forwarder:
     def take_replies(self, connection: ConnectionId, replies: list[Message]) -> None:
         """Pass the replies to forwarded requests on to their clients."""
         for reply in replies:
-            request = self.in_flight.pending.pop(reply[1], None)
-            if reply[0] == PONG and type(request) is Forwarded:
-                request.is_held, self.in_flight.pending[reply[1]] = True, request
-                keep_waiting(self.turn, request.client, request.rid)
-            elif request is not None:
-                request.replied(connection, reply)
+            if reply[0] != PONG:
+                if (request := self.in_flight.pending.pop(reply[1], None)) is not None:
+                    request.replied(connection, reply)
+            elif type(request := self.in_flight.pending.get(reply[1])) is Forwarded:
+                request.is_held = True
+                if request.client != LOOPBACK:
+                    keep_waiting(self.turn, request.client, request.rid)
 
     def again(self, forwarded: Forwarded) -> None:
         """Send a request to the next node after a connection loss, unless that could apply it twice."""
@@ -256,8 +257,10 @@ class Forwarder:
 
 
 def keep_waiting(turn: Turn, connection: ConnectionId, rid: int) -> None:
-    """Tell the peer that has forwarded a request, if one has, to wait for another ``longest_timeout_ms``."""
-    if LOOPBACK < connection < 0:
+    """Tell the node that has forwarded a request, if one has, to wait for another ``longest_timeout_ms``."""
+    if connection == LOOPBACK:
+        turn.effects.send(LOOPBACK, (PONG, rid))
+    elif LOOPBACK < connection < 0:
         turn.effects.send(-connection, (FORWARD_REPLY, turn.clock.last, [[PONG, rid]]))
 
 

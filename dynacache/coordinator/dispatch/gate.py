@@ -219,7 +219,8 @@ class Gate:
 
     def _forward_again(self, connection: ConnectionId, message: Message, timeout_ms: int) -> None:
         """Forward a write that lost at its first owner. Later requests on its key follow it."""
-        if connection in self.plain.unrepeated:  # its client has no timeout, and waits behind a large transaction
+        # Behind a large transaction it may wait without a timeout if its client has none, or later writes wait too.
+        if connection in self.plain.unrepeated or self.local.holds.is_running(message[2]):
             at = TIMEOUT_AT[message[0]]
             message = [*message[:at], 0, *message[at + 1 :]]
         self.forwarder.forward(connection, message, timeout_ms, 0).uncertain = True

@@ -133,6 +133,20 @@ def test_a_set_through_another_owner_comes_after_it(write):
     assert value(cluster, A) == b"theirs"
 
 
+@pytest.mark.parametrize("gap_s", [0.0, 0.0005, 0.001, 0.0015, 0.002, 0.0025, 0.003, 0.004])
+def test_rival_sets_that_are_in_flight_when_it_begins_succeed(gap_s):
+    cluster = teach(FakeCluster(), slow(6))
+    for node in cluster.nodes.values():
+        node.gate.plain.unrepeated = {CLIENT}  # as Redis clients are
+    cluster.wall_offset_ms[cluster.owners(A)[2]] = 100
+    rids = [send(cluster, name, put(A, name.encode())) for name in cluster.owners(A)]
+    cluster.run(gap_s)
+    rid = begin_slow(cluster, [put(A, b"mine")])
+    assert [answer(cluster, each)[0] for each in (*rids, rid)] == [DONE] * 3 + [RESULT]
+    assert is_free(cluster)
+    assert len({packed.wire(cluster.record(name, A)) for name in cluster.nodes}) == 1
+
+
 def test_it_starts_again_if_a_key_was_written_before_its_first_use():
     attempts = []
 
