@@ -73,6 +73,9 @@ class Model:
     def size(self) -> int:
         return len(self.held)
 
+    def entries(self):
+        return lambda found: sorted(zip(found[1::2], found[::2], strict=True)) == self.places()
+
     def rank(self, member: bytes, reverse: bool) -> list[Any] | None:
         if member not in self.held:
             return None
