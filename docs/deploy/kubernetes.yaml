@@ -72,7 +72,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: dynacache}
       containers:
         - name: dynacache
-          image: dynacache:0.6.0
+          image: dynacache:0.7.0
           args:
             - serve
             - --founders=3

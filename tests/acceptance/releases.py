@@ -5,7 +5,14 @@ import subprocess
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-RELEASES = {"0.1.0": "777e9a6", "0.2.0": "0ccaa6d", "0.3.0": "c26ee578", "0.4.0": "4fc986b7", "0.5.0": "09baca47"}
+RELEASES = {
+    "0.1.0": "777e9a6",
+    "0.2.0": "0ccaa6d",
+    "0.3.0": "c26ee578",
+    "0.4.0": "4fc986b7",
+    "0.5.0": "09baca47",
+    "0.6.0": "a6ad2711",
+}
 PREVIOUS = list(RELEASES)[-1]
 
 

@@ -9,7 +9,6 @@ import dynacache
 from dynacache.errors import VersionMismatch
 from dynacache.harness.processes import dynacache_command
 from tests.acceptance.cluster import command, running_cluster
-from tests.acceptance.releases import PREVIOUS
 from tests.processes.nodes import free_ports
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow, pytest.mark.timeout(300)]
@@ -40,7 +39,7 @@ with (
 """
 
 
-@pytest.mark.parametrize("released", [PREVIOUS], indirect=True)
+@pytest.mark.parametrize("released", ["0.5.0"], indirect=True)
 def test_it_serves_released_clients_refuses_released_nodes_and_survives_a_restart_and_a_restore(released, tmp_path):
     def check():
         with dynacache.Client(cluster.addresses, timeout=20, read_level="quorum") as client:

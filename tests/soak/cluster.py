@@ -85,6 +85,7 @@ class Cluster:
             "host": self.lab.address(name),
             "port": NATIVE_PORT,
             "resp-port": REDIS_PORT,
+            "resp-cluster-port": CLUSTER_PORT,
             "http-port": HTTP_PORT,
             "workers": WORKERS_PER_MACHINE,
             "founders": len(MACHINES),
@@ -98,7 +99,6 @@ class Cluster:
             "env",
             f"PYTHONPATH={source}{os.pathsep}{ROOT / 'tests/soak/slow_disk'}",
             f"SOAK_SLOW_DISK={self._slow_disk_flag(name)}",
-            *([f"DYNACACHE_RESP_CLUSTER_PORT={CLUSTER_PORT}"] if source == ROOT else []),
             *dynacache_command("serve", *(f"--{option}={value}" for option, value in options.items())),
         ]
         self._starts += 1
