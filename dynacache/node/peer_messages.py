@@ -229,7 +229,8 @@ class PeerMessages:
                 requests = requests[len(replies) :]
             if self.pacer is not None:
                 requests = self.pacer.hold_forwarded(connection, requests, hops, clock)
-            self.dispatcher.serve_delayed(-connection, requests, hops, age_ms)  # a negative id marks them as forwarded
+            repeat_s = self.dispatcher.lateness.repeat_time_s(clock)
+            self.dispatcher.serve_delayed(-connection, requests, hops, age_ms, repeat_s)  # a negative id: forwarded
 
     def _refuse_late(self, connection: ConnectionId, requests: list[Message]) -> None:
         """Refuse forwarded requests that their clients have given up on. They could undo newer writes."""

@@ -7,6 +7,7 @@ Every message gets exactly one reply. A malformed one gets an error, or closes t
 id. An exception that is a bug is logged, and answered as an unknown outcome.
 """
 
+import math
 from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import islice
@@ -191,13 +192,17 @@ class Dispatcher:
                 turn.fail_after(error, connection, message[RID_AT], kind=str(kind))
             has_fast_path = state.serves and not key_locks.is_active
 
-    def serve_delayed(self, connection: ConnectionId, messages: list[Message], hops: int, age_ms: int) -> None:
-        """Serve requests that have used ``age_ms`` of their timeouts on the way here."""
+    def serve_delayed(
+        self, connection: ConnectionId, messages: list[Message], hops: int, age_ms: int, repeat_s: float = math.inf
+    ) -> None:
+        """Serve requests that have used ``age_ms`` of their timeouts on the way here. See `KeyOrder.repeat_s`."""
         self.key_order.age_ms = age_ms
+        self.key_order.repeat_s = repeat_s
         try:
             self.serve(connection, messages, hops)
         finally:
             self.key_order.age_ms = 0
+            self.key_order.repeat_s = math.inf
 
     def _waits(self, connection: ConnectionId, message: Message, hops: int) -> bool:
         """Join a request to earlier ones on its key, or queue it behind them. Return False if it may run now."""
@@ -240,12 +245,15 @@ class Dispatcher:
         """Serve a request that has waited for earlier ones on its key."""
         try:
             self.key_order.age_ms = self.lateness.check_queued(queued)
+            if not queued.met_locks:  # otherwise its forwarder keeps waiting
+                self.key_order.repeat_s = queued.repeat_s
             if follows or not self._try_fast_path(connection, queued.message, queued.hops):
                 self._serve_general(connection, queued.message, queued.hops, follows)
         except Exception as error:
             self.turn.fail_after(error, connection, queued.rid, kind=str(queued.message[0]))
         finally:
             self.key_order.age_ms = 0
+            self.key_order.repeat_s = math.inf
 
     def _try_fast_path(self, connection: ConnectionId, message: Message, hops: int) -> bool:
         """Serve one request if it is a plain get or set, and return whether it was."""

@@ -15,7 +15,7 @@ import attrs
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.local.store import LocalStore
-from dynacache.coordinator.read.operation import ReadOperation
+from dynacache.coordinator.read.operation import FLAG_LATE_ANSWERS, ReadOperation
 from dynacache.coordinator.read.reply import reply_to_read
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.cluster_view import ClusterView
@@ -177,6 +177,9 @@ class ReadBatch(Pending):
         self.items = []
         for item in items:
             self._continue(item, ReadOperation.expired)
+        if any(map(_wants_late_answer, items)):
+            late = _LateAnswers(self.target, items)
+            self.in_flight.extend(self.request_id, late, self.read_batcher.settings.write_timeout_ms)
 
     def refused(self, connection: ConnectionId) -> bool:
         """Resend after the member tables were merged. If this node's table changed, restart every item."""
@@ -276,6 +279,29 @@ class ReadBatch(Pending):
         own_answer = operation.own_answer() if reload or record is None else record
         operation.resume(own_answer, owner)
         return operation
+
+
+def _wants_late_answer(item: Item) -> bool:
+    return isinstance(item, ReadOperation) and bool(item.flags & FLAG_LATE_ANSWERS)
+
+
+@attrs.define(eq=False)
+class _LateAnswers(Pending):
+    """Replaces a batch that has timed out, for the reads that still want its answers."""
+
+    target: Target
+    items: list[Item]
+
+    def replied(self, connection: ConnectionId, message: Message) -> bool:
+        answers = message[READ_ANSWERS_AT]
+        if type(answers) is list and len(answers) == len(self.items):
+            for item, answer in zip(self.items, answers, strict=True):
+                if isinstance(item, ReadOperation):
+                    item.answered_late(self.target, answer)
+        return True
+
+    def lost(self, connection: ConnectionId) -> bool:
+        return connection == self.target.connection
 
 
 @attrs.define(eq=False)

@@ -49,6 +49,9 @@ FLAG_IN_USE: Final = 2048
 FLAG_CREATE: Final = 4096
 """A counter or collection is created if nothing is found (``ReadOperation.unsettled_until``)."""
 
+FLAG_LATE_ANSWERS: Final = 16384
+"""The answers that arrive after the timeout are still wanted (``ReadOperation.on_late_record``)."""
+
 RESTARTS_LIMIT: Final = 3
 """How often a read restarts because its owners changed."""
 
@@ -122,6 +125,8 @@ class ReadOperation:
     restarts: int = 0
     outstanding: dict[NodeId, Target] = attrs.field(factory=dict)
     """The peers that were asked and have not answered."""
+    on_late_record: Callable[[bytes], None] | None = None
+    """``callback`` may set this after a timeout, to get the merged record whenever a further peer has answered."""
     answers: Answers = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -170,6 +175,16 @@ class ReadOperation:
         elif self._merge(rebuilt):
             self.answers.records[target.node_id] = rebuilt
         self._step()
+
+    def answered_late(self, target: Target, answer: object) -> None:
+        """Take an answer that has arrived after the timeout. It causes no read repair."""
+        if self.on_late_record is None:
+            return
+        is_relative = answer is True or answer == []
+        if not is_relative:
+            self._take(target.node_id, answer)
+        if self.merged is not None and packed.time_of(self.merged) >= self.answers.newest_evicted():
+            self.on_late_record(self.merged)
 
     def unanswered(self, target: Target) -> None:
         """Ask another peer, because this one will not answer."""

@@ -7,8 +7,8 @@ A request is forwarded a bounded number of times and answered exactly once. When
 operation id go to the next choice, unless that could reorder them; anything else is answered "maybe applied", and no
 later refusal hides that. A request refused for a stale member table was not read, so it is always sent again.
 
-If the peer falls silent or is declared dead, a read goes to the next choice at once. A plain set or delete follows when
-its timeout has passed, because the peer then refuses it as late. Any other write is awaited until it can no longer
+If the peer falls silent or is declared dead, a read goes to the next choice at once. A plain set or delete follows once
+the peer would refuse it as late, whatever the clock skew. Any other write is awaited until it can no longer
 start there (``wire.deadlines``), and is then answered "maybe applied". To keep those few, requests are withheld from a
 peer that is about to count as silent.
 
@@ -27,7 +27,7 @@ from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.request.key_order import LOOPBACK as LOOPBACK
 from dynacache.coordinator.request.key_order import KeyOrder, size_of
-from dynacache.coordinator.request.lateness import TOO_LATE, is_overwrite, is_update
+from dynacache.coordinator.request.lateness import TOO_LATE, is_overwrite, is_update, repeat_after_ms
 from dynacache.coordinator.request.parse import timeout_of_write_ms
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import ClockUnsafe, ConnectionLost, NotEnoughReplicas, NotReady, TimedOut, error_from_code
@@ -114,7 +114,7 @@ class Forwarded(Pending):
 
     def has_deadline(self) -> bool:
         """Return whether its sender gives up or retries after the timeout. A Redis client just waits."""
-        return bool(timeout_of_write_ms(self.message) or (self.hops and is_update(self.message)))
+        return bool(timeout_of_write_ms(self.message) or (self.hops and _is_timed_write(self.message)))
 
     def shorten(self, timeout_ms: int) -> None:
         """Give the next attempt less time."""
@@ -190,7 +190,7 @@ class Forwarder:
             raise NotReady(f"forwarded {hops} times without reaching an owner; the cluster topology is changing")
         forwarded = Forwarded(self, client, message[RID_AT], list(message), hops, timeout_ms, self.turn.now_s, slow_ms)
         forwarded.is_read = message[0] == GET or self._is_read(message)
-        if self.key_order.age_ms and is_update(message) and forwarded.has_deadline():
+        if self.key_order.age_ms and _is_timed_write(message) and forwarded.has_deadline():
             shortest_ms = min(timeout_ms, self.settings.replica_timeout_ms)  # it must have time to finish
             forwarded.shorten(max(timeout_ms - self.key_order.age_ms, shortest_ms))
         self._send(forwarded)
@@ -398,6 +398,8 @@ class Forwarder:
         if forwarded.is_held or forwarded.remaining_ms() > 0:
             return False
         if self._may_repeat_overwrite(forwarded):
+            if self.turn.now_s < forwarded.began_s + repeat_after_ms(self.settings) / 1000:
+                return False
             forwarded.uncertain = True
             forwarded.began_s = self.turn.now_s
             return self.repeat(forwarded)
@@ -461,6 +463,10 @@ class Forwarder:
 def _wait_ms(timeout_ms: int) -> int:
     """Return how long to wait for the answer to a request with this timeout."""
     return max(with_margin_ms(timeout_ms), timeout_ms + _GRACE_MS)
+
+
+def _is_timed_write(message: Message) -> bool:
+    return is_overwrite(message) or is_update(message)
 
 
 def _is_refusal(reply: Message) -> bool:

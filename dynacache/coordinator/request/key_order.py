@@ -14,6 +14,7 @@ Plain sets need no lanes among themselves, but their first owner may repeat them
 request waits until they are answered. Reads never run side by side: the later one could get the older answer.
 """
 
+import math
 from collections import Counter, deque
 from collections.abc import Callable
 from typing import Any, Final
@@ -67,6 +68,8 @@ class Queued:
     arrived_s: float
     age_ms: int
     """How old it was on arrival."""
+    repeat_s: float
+    """See `KeyOrder.repeat_s`."""
     met_locks: bool
     """It arrived while some keys were locked, or has waited for one."""
 
@@ -124,6 +127,8 @@ class KeyOrder:
     turn: int = 0
     age_ms: int = 0
     """Set while delayed requests are dispatched: how much of their timeouts they have used."""
+    repeat_s: float = math.inf
+    """Set while forwarded requests are dispatched: when their forwarder may repeat an overwrite (``lateness``)."""
     shared_read: SharedRead | None = None
     """Set while a read starts that has other reads next to it in its lane."""
     _running: dict[ConnectionId, dict[int, tuple[bytes, ...]]] = attrs.field(factory=dict)
@@ -199,6 +204,7 @@ class KeyOrder:
             turn=self.turn,
             arrived_s=now_s,
             age_ms=self.age_ms,
+            repeat_s=self.repeat_s,
             met_locks=self.key_locks.has_transactions,
         )
         self.lanes[connection] = lanes
@@ -292,6 +298,10 @@ class KeyOrder:
         """Return whether this node's proposer has an unfinished request of a connection on a key."""
         lane = self.lanes[connection].get(key) if connection in self.lanes else None
         return lane is not None and lane.mode == PROPOSED and lane.running > 0
+
+    def is_running(self, connection: ConnectionId, rid: int) -> bool:
+        """Return whether a request still holds its lanes. It loses them when its connection closes."""
+        return rid in self._running.get(connection, ())
 
     def runs_alone(self, connection: ConnectionId, rid: int) -> bool:
         """Return whether a request can be repeated without overtaking another one or being overtaken."""

@@ -5,6 +5,11 @@ the current value, so its caller waits a little longer and gives up (``wire.dead
 any node, count toward one timeout. Any request is late after ``max_message_age_ms``. An overwrite that reads other
 replicas first is checked again after that read (``transaction.updater``).
 
+This covers every write of the request table, except ``PUBLISH`` and ``COMMAND``, which have no timeout.
+
+An overwrite from a Redis client has no timeout either. If it is forwarded, its forwarder repeats it elsewhere after
+`repeat_after_ms`. It is late one clock skew earlier, so that it cannot run after that repeat.
+
 A client dates its requests with a ``STAMP``, which is its estimate of this node's time. A ``FORWARD`` has the sender's
 hybrid clock.
 """
@@ -16,7 +21,7 @@ import attrs
 from dynacache import features
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.request.key_order import Queued
-from dynacache.coordinator.request.parse import request_id_of, timeout_of_write_ms
+from dynacache.coordinator.request.parse import WRITE_TIMEOUT_AT, request_id_of, timeout_of_write_ms
 from dynacache.errors import NotReady, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.cluster_view import ClusterView
@@ -24,7 +29,7 @@ from dynacache.runtime.turn import Turn
 from dynacache.types import Level
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.wire.messages import BATCH, DELETE, SET, STAMP, TIME, TRANSACT
-from dynacache.wire.requests import DEPENDENT_FLAGS, KEYED, REQUESTS, field_of, only_reads
+from dynacache.wire.requests import DEPENDENT_FLAGS, REQUESTS, field_of, only_reads
 
 AGE_SLACK_MS: Final = 250
 """A request this young is never late, because a client only estimates this node's time."""
@@ -32,7 +37,7 @@ AGE_SLACK_MS: Final = 250
 TOO_LATE: Final = "the request arrived too late and was not run"
 
 _TRANSACTIONS: Final = (BATCH, TRANSACT)
-_WRITES: Final = frozenset(kind for kind in (*KEYED, *_TRANSACTIONS) if REQUESTS[kind].writes)
+_WRITES: Final = frozenset(kind for kind in WRITE_TIMEOUT_AT if REQUESTS[kind].writes)
 _SENT_AT: Final = 2
 _WANTS_TIME_AT: Final = 3
 
@@ -60,6 +65,15 @@ def time_left_ms(timeout_ms: int, age_ms: int) -> int:
     return max(timeout_ms - max(age_ms, AGE_SLACK_MS), min(timeout_ms, AGE_SLACK_MS) - age_ms, 1)
 
 
+def repeat_after_ms(settings: CoordinationConfig) -> int:
+    """Return how long a forwarder waits before it repeats an overwrite. Skew alone must not make one late."""
+    return max(settings.write_timeout_ms, 2 * settings.max_clock_skew_ms + AGE_SLACK_MS)
+
+
+def _is_repeated_by_forwarder(message: Message) -> bool:
+    return is_overwrite(message) and not timeout_of_write_ms(message)
+
+
 @attrs.frozen
 class Lateness:
     """Checks the age of requests."""
@@ -67,6 +81,12 @@ class Lateness:
     turn: Turn
     cluster: ClusterView
     settings: CoordinationConfig
+    _repeat_age_ms: int = attrs.field(init=False)
+    """The age of a ``FORWARD``, by this node's clock, from which its sender may have repeated an overwrite."""
+
+    @_repeat_age_ms.default
+    def _default_repeat_age_ms(self) -> int:
+        return repeat_after_ms(self.settings) - self.settings.max_clock_skew_ms
 
     def read_stamp(self, connection: ConnectionId, stamp: Message) -> int:
         """Return the age in ms of the requests after a stamp, or 0 if it is unknown. Send the time if asked."""
@@ -110,15 +130,22 @@ class Lateness:
         is_old = age_ms > self.settings.max_clock_skew_ms + AGE_SLACK_MS or age_ms > self.settings.max_message_age_ms
         return age_ms if is_old else 0
 
+    def repeat_time_s(self, sent_clock: int) -> float:
+        """Return the earliest time at which the sender of a ``FORWARD`` may repeat an overwrite elsewhere."""
+        age_ms = (self.turn.clock.last - sent_clock) >> COUNTER_BITS
+        return self.turn.now_s + (self._repeat_age_ms - age_ms) / 1000
+
     def is_forward_late(self, age_ms: int, requests: list[Message]) -> bool:
         """Return whether to refuse the requests of a ``FORWARD``. Refusing them together keeps their order."""
+        if age_ms > self._repeat_age_ms and any(map(_is_repeated_by_forwarder, requests)):
+            return True
         checks_updates = self.cluster.version in features.START_DEADLINES
         writes = [each for each in requests if is_overwrite(each) or (checks_updates and is_update(each))]
         timeouts_ms = [timeout_of_write_ms(each) or self.settings.write_timeout_ms for each in writes]
         return age_ms > min([self.settings.max_message_age_ms, *timeouts_ms])
 
     def check_queued(self, queued: Queued) -> int:
-        """Return how many ms of its timeout a queued request has used. Raise ``Overloaded`` if it is late.
+        """Return how many ms of its timeout a queued request has used. Raise an error if it is late.
 
         Behind a large transaction, another transaction or a request without a timeout never is.
         """
@@ -126,6 +153,8 @@ class Lateness:
         timeout_ms = timeout_of_write_ms(message)
         if queued.met_locks and (message[0] in _TRANSACTIONS or not timeout_ms):
             return 0
+        if self.turn.now_s > queued.repeat_s and _is_repeated_by_forwarder(message):
+            raise NotReady(TOO_LATE)  # if its forwarder still waits, it sends the request again
         age_ms = queued.age_ms + int((self.turn.now_s - queued.arrived_s) * 1000)
         if age_ms <= AGE_SLACK_MS:
             return 0

@@ -19,7 +19,6 @@ from dynacache.types import Level, WriteCondition
 from dynacache.versioning.attachments import pack_tags
 from dynacache.versioning.marks import parse_mark
 from dynacache.wire.messages import (
-    BATCH,
     CALL,
     DELETE,
     FLAG_LENGTH,
@@ -28,12 +27,12 @@ from dynacache.wire.messages import (
     GET,
     INCREMENT,
     KEY_LIMIT_BYTES,
+    LEASE,
     LEASE_LIMIT_MS,
     PAYLOAD_COMPRESSED,
     PAYLOAD_RAW,
     PAYLOAD_SLIDING,
     SET,
-    TRANSACT,
     USER_KEY_LIMIT_BYTES,
     VALUE_LIMIT_BYTES,
 )
@@ -55,7 +54,8 @@ _KNOWN_FLAGS: Final = 0xFF | FLAG_UNCOUNTED | FLAG_STATES
 _OPTIONS: Final = {kind: tuple(REQUESTS[kind].fields.items())[1:] for kind in KEYED}
 """The fields after the key, with their defaults."""
 _REQUIRED: Final = {kind: {name for name, default in names if default is ...} for kind, names in _OPTIONS.items()}
-_WRITE_TIMEOUT_AT: Final = {kind: TIMEOUT_AT[kind] for kind in (KEYED - {GET}) | {BATCH, TRANSACT}}
+WRITE_TIMEOUT_AT: Final = {kind: at for kind, at in TIMEOUT_AT.items() if REQUESTS[kind].writes or kind == LEASE}
+"""The requests that are late after their timeouts. A lease writes no data, but a late one would block other loaders."""
 _ADDING: Final = frozenset(
     {
         "set.add",
@@ -191,7 +191,7 @@ def request_id_of(message: Message) -> int | None:
 def timeout_of_write_ms(message: Message) -> int:
     """Return the timeout of an unvalidated write, or 0 if it has none or is not a write."""
     kind = message[0] if message else None
-    place = _WRITE_TIMEOUT_AT.get(kind, 0) if type(kind) is int else 0
+    place = WRITE_TIMEOUT_AT.get(kind, 0) if type(kind) is int else 0
     timeout_ms = message[place] if 0 < place < len(message) else 0
     return timeout_ms if type(timeout_ms) is int else 0
 

@@ -1,12 +1,15 @@
 """Starts the transaction of a single write. Every write but the plain set or fill takes this path."""
 
+import math
 from collections.abc import Callable
+from functools import partial
+from typing import Any
 
 import attrs
 
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.read.leases import Leases
-from dynacache.coordinator.read.operation import ReadCallback, ReadOperation, ReadResult
+from dynacache.coordinator.read.operation import FLAG_LATE_ANSWERS, ReadCallback, ReadOperation, ReadResult
 from dynacache.coordinator.request.lateness import time_left_ms
 from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction.acknowledgements import ITSELF
@@ -14,10 +17,11 @@ from dynacache.coordinator.transaction.programs import Programs
 from dynacache.coordinator.transaction.read_policy import may_be_blind, overwrites
 from dynacache.coordinator.transaction.sliced_calls import SlicedCall
 from dynacache.coordinator.transaction.transaction import Read, Transaction, TransactionContext
-from dynacache.coordinator.transaction.update import OperationResult
+from dynacache.coordinator.transaction.update import OperationResult, Update
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId
 from dynacache.wire.messages import DELETE, FLAG_STATES, SET
+from dynacache.wire.requests import RESULT_AT
 
 
 @attrs.define(eq=False)
@@ -41,10 +45,14 @@ class Updater:
 class Single(Transaction):
     """One write, whose reply or error is the transaction's."""
 
-    __slots__ = ("due_s", "has_passed", "request", "sliced", "then", "updater")
+    __slots__ = ("due_s", "failed_read", "has_passed", "is_forwarded", "request", "sliced", "then", "updater")
 
     due_s: float
     """When the caller may retry it. Set when it starts a read."""
+    is_forwarded: bool
+    """Likewise."""
+    failed_read: ReadOperation
+    """Set when too few replicas have answered."""
 
     def __init__(self, updater: Updater, connection: ConnectionId, request: Request, partition: int) -> None:
         Transaction.__init__(
@@ -82,6 +90,9 @@ class Single(Transaction):
         if sliced is None and change.rest is not None:
             self._continue_in_slices(payload, change)
             return
+        if update.blind and request.operation == DELETE:
+            change.reply = reply = list(change.reply)
+            self.failed_read.on_late_record = partial(_correct_result, context, update, reply)
         must_win = is_overwrite and request.context is None
         may_go_on = self.replicate(payload, (self.connection, change.reply), must_win)
         if sliced is not None:
@@ -93,23 +104,33 @@ class Single(Transaction):
     def start_read(self, key: bytes, marks: bool, timeout_ms: int, callback: ReadCallback) -> None:
         """Read the key within the time that the caller has left, if it would then retry the write elsewhere.
 
-        A delete reads for half of that time, so that it can still go ahead without an answer.
+        A delete reads for half of that time, so that it can still go ahead without an answer. Its result then comes
+        from the late answers, which each replica sends before it acknowledges the delete.
         """
-        if self._may_be_retried():
-            timeout_ms = min(timeout_ms, time_left_ms(self.timeout_ms, self.context.key_order.age_ms))
-            self.due_s = self.context.turn.now_s + timeout_ms / 1000
+        order = self.context.key_order
+        now_s = self.context.turn.now_s
+        self.due_s = math.inf
+        self.is_forwarded = order.repeat_s < math.inf
+        may_be_retried = self.request.operation_id is not None or self.is_forwarded
+        if may_be_retried and overwrites(self.request):
+            timeout_ms = min(timeout_ms, time_left_ms(self.timeout_ms, order.age_ms))
+            if self.is_forwarded and self.timeout_ms == self.context.in_flight.settings.write_timeout_ms:
+                timeout_ms = min(timeout_ms, max(1, int((order.repeat_s - now_s) * 1000)))
+            self.due_s = now_s + timeout_ms / 1000
             if self.request.operation == DELETE and may_be_blind(self.request, None, confirms=False):
                 timeout_ms = (timeout_ms + 1) // 2
+                self.reads[key].flags |= FLAG_LATE_ANSWERS
         Transaction.start_read(self, key, marks, timeout_ms, callback)
 
     def note_read(self, read: Read, operation: ReadOperation, outcome: ReadResult) -> None:
         """Keep the outcome of a read. After a retry, this attempt could undo the writes that have followed it."""
         Transaction.note_read(self, read, operation, outcome)
-        if self._may_be_retried():
-            read.is_late = self.context.turn.now_s >= self.due_s
-
-    def _may_be_retried(self) -> bool:
-        return self.request.operation_id is not None and overwrites(self.request)
+        if read.error is not None:
+            self.failed_read = operation
+        if self.due_s < math.inf:
+            # A forwarder repeats the write as soon as its connection has closed.
+            is_abandoned = self.is_forwarded and not self.context.key_order.is_running(self.connection, self.rid)
+            read.is_late = is_abandoned or self.context.turn.now_s >= self.due_s
 
     def fail(self, error: DynacacheError) -> None:
         Transaction.fail(self, error)
@@ -132,3 +153,10 @@ class Single(Transaction):
         return writer.operations.recall(operation_id, request.key) and writer.repeat(
             self.connection, self.rid, request.key, self.partition, self.route, self.level, self.timeout_ms
         )
+
+
+def _correct_result(context: TransactionContext, delete: Update, reply: list[Any], record: bytes) -> None:
+    """Let the unsent reply to a delete say whether the key had a value, given a record that was read late."""
+    delete.record = record
+    context.operations.decode_current(delete)
+    reply[RESULT_AT] = delete.found

@@ -1,11 +1,13 @@
-"""A write that cannot be repeated runs only while its caller waits for it."""
+"""A write runs only while its caller waits for it."""
 
 import pytest
 
+from dynacache.coordinator.request.lateness import TOO_LATE
 from dynacache.errors import NotReady, Overloaded
 from dynacache.types import Level
 from dynacache.wire.deadlines import with_margin_ms, without_margin_ms
 from dynacache.wire.messages import BATCH, DONE, ERROR, INCREMENT, PING, SET, STAMP
+from dynacache.wire.requests import REQUESTS, build
 from tests.fake_cluster import CLIENT, FakeCluster
 
 KEY = b"key"
@@ -65,10 +67,29 @@ def send_delayed(cluster, name, age_ms, message):
     cluster._turn(name, [(CLIENT, [stamp, message])], [])
 
 
-def test_a_late_batch_is_refused():
+WRITES = {row.name: row for row in REQUESTS.values() if row.writes}
+WITHOUT_TIMEOUT = {"publish", "command"}
+
+
+def is_refused_as_late(row, age_ms, **fields):
     cluster = FakeCluster(1)
-    send_delayed(cluster, "n1", 1_100, [BATCH, 99, [[INCREMENT, KEY, 1]], 0, 1_000])
-    assert cluster.replies[99][0][:3] == [ERROR, 99, NotReady.code]
+    required = {name: KEY for name, default in row.fields.items() if default is ...}
+    kind, _, *values = build(row.kind, **required, **fields)
+    send_delayed(cluster, "n1", age_ms, [kind, 99, *values])
+    return cluster.replies.get(99) == [[ERROR, 99, NotReady.code, TOO_LATE]]
+
+
+@pytest.mark.parametrize("name", sorted(WRITES.keys() - WITHOUT_TIMEOUT))
+def test_every_write_is_late_after_its_timeout(name):
+    assert is_refused_as_late(WRITES[name], 1_100, timeout_ms=1_000)
+    assert not is_refused_as_late(WRITES[name], 900, timeout_ms=1_000)
+
+
+@pytest.mark.parametrize("name", sorted(WITHOUT_TIMEOUT))
+def test_a_write_without_a_timeout_is_late_at_the_maximum_age(name):
+    assert "timeout_ms" not in WRITES[name].fields
+    assert is_refused_as_late(WRITES[name], 5_100)
+    assert not is_refused_as_late(WRITES[name], 4_900)
 
 
 def test_the_delays_before_and_after_forwarding_add_up():

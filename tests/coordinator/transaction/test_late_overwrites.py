@@ -1,5 +1,7 @@
 """A set or delete that has waited takes effect only until its caller retries it."""
 
+from contextlib import ExitStack
+
 import pytest
 
 from dynacache.errors import Overloaded
@@ -81,3 +83,74 @@ def test_a_delete_whose_read_is_not_answered_succeeds_within_its_attempt(cluster
     assert cluster.ask(warming, delete(level), 0.9 * ATTEMPT_MS / 1000)[0] == DONE
     cluster.paused.clear()
     assert cluster.ask(first, [GET, KEY, Level.QUORUM])[0] == MISS
+
+
+def with_empty_first_owner(has_value=True):
+    """Return a cluster in which the key's coordinator reads before a delete, its owners, and a node that forwards."""
+    cluster = FakeCluster(4, repair=False)
+    owners = cluster.owners(KEY)
+    (outsider,) = set(cluster.nodes) - set(owners)
+    cluster.ask(owners[0], set_to(b"0", Level.ALL) if has_value else request(DELETE, b"e", level=Level.ALL.value))
+    cluster.kill(owners[0])
+    cluster.run(11)
+    cluster.restart(owners[0])
+    cluster.run(3)
+    assert cluster.record(owners[0], KEY) is None
+    return cluster, owners, outsider
+
+
+@pytest.mark.parametrize("has_value", [True, False])
+@pytest.mark.parametrize("resumed", [1, 2])
+@pytest.mark.parametrize("level", [Level.QUORUM, Level.STRICT_QUORUM])
+def test_a_delete_takes_its_result_from_replicas_that_answer_late(has_value, resumed, level):
+    cluster, (first, *others), outsider = with_empty_first_owner(has_value)
+    cluster.paused.update([*others, outsider])
+    (rid,) = send(cluster, first, 0, [delete(level)])
+    cluster.run(0.8)
+    cluster.paused.difference_update(others[:resumed])
+    cluster.run(0.1)
+    assert cluster.replies[rid] == [[DONE, rid, has_value]]
+
+
+def test_only_one_of_two_stalled_deletes_finds_the_key():
+    cluster, (first, *others), outsider = with_empty_first_owner()
+    cluster.paused.update([*others, outsider])
+    rids = send(cluster, first, 0, [delete(), request(DELETE, b"e")])
+    cluster.run(0.9)
+    cluster.paused.clear()
+    cluster.run(0.1)
+    assert [cluster.replies[rid][0][::2] for rid in rids] == [[DONE, True], [DONE, False]]
+
+
+def forward_until_it_waits(cluster, outsider, first, stall_s):
+    """Forward a delete as for a Redis client. Its coordinator stalls, takes it, and is paused again."""
+    cluster.paused.add(first)
+    cluster.ask(outsider, [DELETE, *build(DELETE, key=KEY, operation_id=b"d" * 16)[2:]], stall_s)
+    cluster.paused = set(cluster.nodes) - {first}
+    cluster.run(0.02)
+    cluster.paused = {first}
+    return cluster.next_rid - 1
+
+
+def assert_a_later_set_stays(cluster, outsider, delete_id, resume=lambda: None):
+    for _ in range(300):
+        if delete_id not in cluster.replies:
+            cluster.run(0.01)
+    assert cluster.replies[delete_id][0][0] == DONE
+    assert cluster.ask(outsider, set_to(b"2"), 0.03)[0] == DONE
+    resume()
+    cluster.paused.clear()
+    cluster.heal()
+    cluster.run(3)
+    assert cluster.ask(outsider, [GET, KEY, Level.QUORUM])[::3] == [VALUE, b"2"]
+
+
+@pytest.mark.parametrize("stall_s", [0.02, 0.4, 0.7])
+@pytest.mark.parametrize("waits_for", ["a read", "its key"])
+def test_a_forwarded_delete_does_not_run_after_its_repeat(stall_s, waits_for):
+    cluster, (first, *_), outsider = with_empty_first_owner()
+    with ExitStack() as locks:
+        if waits_for == "its key":
+            locks.enter_context(cluster.nodes[first].key_order.key_locks.paused())
+        delete_id = forward_until_it_waits(cluster, outsider, first, stall_s)
+        assert_a_later_set_stays(cluster, outsider, delete_id, locks.close)
