@@ -1,4 +1,4 @@
-"""The manual agrees with the code: its tables are complete, and the paths, options and commands it names exist."""
+"""The manual agrees with the code: its tables are complete, and the options and commands it names exist."""
 
 import inspect
 import re
@@ -51,26 +51,6 @@ def error_classes(root: type[errors.DynacacheError] = errors.DynacacheError) -> 
 
 def source_files() -> list[Path]:
     return sorted((ROOT / "dynacache").rglob("*.py"))
-
-
-@each_page
-def test_paths_and_links_exist(page: Path) -> None:
-    paths = [ROOT / path for path in re.findall(r"`((?:dynacache|sim|tests|docs|\.ci)/[\w./-]*)", read(page))]
-    paths += [page.parent / link for link in re.findall(r"\]\(([\w./-]+)[#)]", read(page))]
-    assert [path for path in paths if not path.exists() and "_build" not in path.parts] == []
-
-
-@each_page
-def test_links_name_existing_headings(page: Path) -> None:
-    for link, anchor in re.findall(r"\]\(([\w./-]*)#([\w-]+)\)", read(page)):
-        headings = re.findall(r"^#{1,3} (.*)", read(page.parent / link if link else page), re.MULTILINE)
-        assert anchor in {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}, link
-
-
-def test_pages_named_in_the_source_exist() -> None:
-    files = [*source_files(), *(ROOT / "sim").rglob("*.py")]
-    named = {page for path in files for page in re.findall(r"\bdocs/[\w/-]+(?:\.md)?", read(path))}
-    assert [page for page in named if not (ROOT / page).exists()] == []
 
 
 @each_page

@@ -23,8 +23,7 @@ BLOCK = re.compile(r"^```(python|console)\n(.*?)^```", re.DOTALL | re.MULTILINE)
 PAGES = [
     page
     for page in [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-    # tests/sim/test_fixture.py runs the examples of testing.md.
-    if BLOCK.search(page.read_text(encoding="utf-8")) and page.name != "testing.md"
+    if BLOCK.search(page.read_text(encoding="utf-8"))
 ]
 LEFT = ["n1", "n2"]
 
@@ -64,7 +63,9 @@ def test_page(page, addresses, cache, monkeypatch, capsys) -> None:
     monkeypatch.setenv("DYNACACHE_SERVER", addresses[0])
     text = re.sub(r"127\.0\.0\.1:740([012])", lambda port: addresses[int(port[1])], page.read_text(encoding="utf-8"))
     variables: dict[str, Any] = {}
-    for block in BLOCK.finditer(text):
+    # The examples above that heading are pytest files, which tests/sim/test_fixture.py runs.
+    start = text.index("## Tracing") if page == ROOT / "docs/guides/testing.md" else 0
+    for block in BLOCK.finditer(text, start):
         if block[1] == "python":
             variables["cache"] = cache
             padding = "\n" * text.count("\n", 0, block.start(2))  # so that tracebacks show the page's lines

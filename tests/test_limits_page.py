@@ -20,13 +20,15 @@ UNITS = {"": 1, " KiB": 1024, " MiB": 1024**2, "%": 0.01, " years": 365 * 86_400
 CONFIG = Config()
 BUFFERS = [CONFIG.memory.buffers_share, "server.memory:BUFFERS_LIMIT_BYTES"]
 SMALLEST_VALUE_LIMIT = MemoryConfig(limit_bytes=64 * 1024**2, value_share=0.001).value_limit_bytes
+CLIENT_TTL_LIMIT_S = resolve_name("dynacache.client.options:_TTL_LIMIT_S")
+CLIENT_TTL_YEARS = CLIENT_TTL_LIMIT_S * 1000 // UNITS[" years"]
 LIMITS = {
     "Key": ["wire.messages:USER_KEY_LIMIT_BYTES"],
     "Value, collection or request": [1, 1 / CONFIG.memory.value_share, SMALLEST_VALUE_LIMIT, VALUE_LIMIT_BYTES],
     "Value in a strong namespace": ["strong.operations:VALUE_LIMIT_BYTES"],
     "Nesting of a value": ["client.values:DEPTH_LIMIT"],
     "Tags of a value": ["versioning.attachments:TAGS_LIMIT", "versioning.attachments:TAG_LIMIT_BYTES"],
-    "TTL": ["coordinator.request.parse:TTL_LIMIT_MS", "client.options:_TTL_LIMIT_S"],
+    "TTL": ["coordinator.request.parse:TTL_LIMIT_MS", CLIENT_TTL_YEARS * UNITS[" years"], CLIENT_TTL_LIMIT_S],
     "Keys in a page of a scan": ["wire.cursors:PAGE_LIMIT_COUNT"],
     "All strong namespaces and locks": [CONFIG.memory.strong_share],
     "Nested inserts at one list position": ["datatypes.positions:DEPTH_LIMIT"],

@@ -1,4 +1,4 @@
-"""The cluster outages of docs/operations/runbook.md, with its commands, on real processes."""
+"""The cluster outages of docs/operations/alerts.md#runbook, with its commands, on real processes."""
 
 import shutil
 import signal

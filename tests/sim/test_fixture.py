@@ -50,7 +50,7 @@ def test_the_examples_without_a_cluster(pytester: pytest.Pytester) -> None:
 
 @pytest.mark.slow
 def test_the_example_of_the_documentation(pytester: pytest.Pytester) -> None:
-    conftest, example = examples()[4:]
+    conftest, example = examples()[4:6]
     pytester.makeconftest(conftest)
     pytester.makepyfile(example)
     pytester.runpytest("--sim-seeds", "1").assert_outcomes(passed=2)
