@@ -14,7 +14,7 @@ from dynacache import testing
 from dynacache.client.patterns.loading import transactions
 from dynacache.contrib import sqlalchemy as integration
 from dynacache.contrib.commits import may_write
-from tests.client.patterns.outage import LOADS, WAITS, Outage, advance
+from tests.client.patterns.loading.outage import LOADS, WAITS, Outage, advance
 from tests.processes.nodes import until
 
 URL = "memory://transactions"

@@ -18,7 +18,7 @@ from dynacache.client.steps import Invoke, Sleep
 from dynacache.wire.messages import GET, GET_HITS, MISS, SET
 from dynacache.wire.metadata import META_FILL_TOKEN, META_LEASE
 from sim.cluster import SimulatedCluster
-from tests.client.patterns.outage import Outage
+from tests.client.patterns.loading.outage import Outage
 
 
 @attrs.frozen

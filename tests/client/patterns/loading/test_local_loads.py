@@ -3,7 +3,7 @@
 import pytest
 
 from dynacache import InvalidRequest
-from tests.client.patterns.outage import LOADS, WAITS, Outage, advance
+from tests.client.patterns.loading.outage import LOADS, WAITS, Outage, advance
 
 
 @pytest.fixture

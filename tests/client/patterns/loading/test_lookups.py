@@ -19,7 +19,7 @@ from dynacache.client.steps import Invoke
 from dynacache.versioning.marks import make_mark
 from dynacache.wire.messages import GET, LEASE, VALUE
 from dynacache.wire.metadata import META_CONTEXT, META_EXPIRE_MS, META_SESSION_MARK, META_TAGS, META_UPDATED_MS
-from tests.client.patterns.outage import Outage
+from tests.client.patterns.loading.outage import Outage
 
 
 @attrs.frozen
