@@ -7,7 +7,8 @@ both stop, since neither can know which is wrong. A peer here is another machine
 
 Samples are stored against the monotonic clock, so a jump of the wall clock is noticed before it dates anything. A
 jump discards all samples, as the machines may have been suspended together. The clock is then ``UNSURE`` until most
-peers have answered or a second has passed. After that second, the peers that have answered decide.
+peers have answered or each has had a second to do so. Then those that have answered decide. Meanwhile the requests
+are repeated quickly, so that a peer whose connection was down for a moment is heard too.
 
 If no peer answers, a jump is accepted. After a jump back, time continues from where it was (``lead_ms``), so that
 values do not outlive their TTL. A jump forward takes effect but is remembered (``doubtful``). In both cases the
@@ -41,6 +42,7 @@ _ROUNDING_MS: Final = 2
 _SAMPLE_MAX_AGE_S: Final = 60.0
 _ROUND_TRIP_LIMIT_S: Final = 2.0
 _UNSURE_LIMIT_S: Final = 1.0
+_UNSURE_ROUND_S: Final = 0.1
 
 
 class Trust(enum.Enum):
@@ -102,6 +104,8 @@ class ClockWatch:
     _sequence: int = 0
     _next_peer: int = 0
     _unsure_until_s: float = 0.0
+    _awaited: set[MachineId] = attrs.field(factory=set)
+    """The peers that have been asked since the clock became ``UNSURE``."""
 
     @classmethod
     def starting(cls, max_skew_ms: int, now: Instant) -> "ClockWatch":
@@ -120,23 +124,32 @@ class ClockWatch:
         self._samples.clear()
         self._latest.clear()
         self._requests.clear()
+        self._doubt(now)
+        return True
+
+    def _doubt(self, now: Instant) -> None:
+        """Stop trusting the clock, and ask the peers at once."""
         self.next_round_s = now.monotonic_s
         self._unsure_until_s = now.monotonic_s + _UNSURE_LIMIT_S
+        self._awaited.clear()
         if self.trust is Trust.SAFE:
             self.trust = Trust.UNSURE
-        return True
 
     def due_requests(self, now: Instant, linked: Sequence[MachineId]) -> list[tuple[MachineId, int]]:
         """Return the peers to ask now, each with the number that its answer must carry."""
         if now.monotonic_s < self.next_round_s:
             return []
-        self.next_round_s = now.monotonic_s + ROUND_S
+        is_unsure = self.trust is Trust.UNSURE
+        self.next_round_s = now.monotonic_s + (_UNSURE_ROUND_S if is_unsure else ROUND_S)
         too_old_s = now.monotonic_s - _ROUND_TRIP_LIMIT_S
         self._requests = {number: request for number, request in self._requests.items() if request.sent_s > too_old_s}
         limit = CALM_PEERS_PER_ROUND if self._all_agree(now, linked) else PEERS_PER_ROUND
         count = min(len(linked), limit)
         chosen = [linked[(self._next_peer + step) % len(linked)] for step in range(count)]
         self._next_peer += len(chosen)
+        if is_unsure and not self._awaited.issuperset(chosen):
+            self._awaited.update(chosen)
+            self._unsure_until_s = now.monotonic_s + _UNSURE_LIMIT_S
         requests = []
         for machine in chosen:
             self._sequence += 1
@@ -157,8 +170,7 @@ class ClockWatch:
         self._add_sample(machine, sample)
         trusts_unconfirmed_jump = self.trust is Trust.SAFE and (self.doubtful or self.lead_ms > 0)
         if trusts_unconfirmed_jump and self._is_skewed(self._difference(sample)):
-            self.trust = Trust.UNSURE
-            self._unsure_until_s = now.monotonic_s + _UNSURE_LIMIT_S
+            self._doubt(now)
 
     def _add_sample(self, machine: MachineId, sample: _Sample) -> None:
         samples = self._samples.setdefault(machine, deque(maxlen=SAMPLES_LIMIT))

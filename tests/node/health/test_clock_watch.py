@@ -178,3 +178,29 @@ def test_a_peer_that_contradicts_a_jump_counts_after_it_has_gone():
     watch.answered(node_id, sequence, _at(1.0).wall_ms, _at(1.01, ahead_ms))
     assert watch.assess(_at(1.4, ahead_ms), ("b",)) is Trust.UNSURE
     assert watch.assess(_at(2.1, ahead_ms), ("b",)) is Trust.UNSAFE
+
+
+@pytest.mark.parametrize("is_linked_at_first", [False, True])
+@pytest.mark.parametrize("back_at_tick", [1, 10, 17])
+def test_a_peer_that_misses_the_first_request_is_heard_before_a_jump_is_accepted(is_linked_at_first, back_at_tick):
+    watch, ahead_ms = _watch(), 36_000
+    watch.detect_jump(_at(1.0, ahead_ms))
+    for tick in range(50):
+        now_s = 1.0 + tick / 20
+        is_back = tick >= back_at_tick
+        linked = ("down", "back") if is_back or is_linked_at_first else ("down",)
+        asked = dict(watch.due_requests(_at(now_s, ahead_ms), linked))
+        assert watch.assess(_at(now_s, ahead_ms), linked) is not Trust.SAFE
+        if is_back and "back" in asked:
+            watch.answered("back", asked["back"], _at(now_s).wall_ms, _at(now_s + 0.001, ahead_ms))
+    assert watch.trust is Trust.UNSAFE
+
+
+def test_a_peer_that_connects_at_the_last_moment_gets_one_second_to_answer():
+    watch, ahead_ms = _watch(), 36_000
+    watch.detect_jump(_at(1.0, ahead_ms))
+    verdicts = []
+    for now_s, linked in ((1.0, ("a",)), (2.0, PEERS), (2.5, ("a",)), (2.9, PEERS), (3.0, PEERS)):
+        watch.due_requests(_at(now_s, ahead_ms), linked)
+        verdicts.append(watch.assess(_at(now_s, ahead_ms), linked))
+    assert verdicts == [*[Trust.UNSURE] * 4, Trust.SAFE]
