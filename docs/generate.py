@@ -2,7 +2,7 @@
 
 Only the text between ``<!-- generated: NAMES -->`` and ``<!-- end -->`` is replaced. A name is one of these:
 
-- A key of ``_LISTS``, such as ``options`` or ``messages``.
+- A key of ``_LISTS``, such as ``options`` or ``replies``.
 - A public class or function. ``Class(a,b)`` lists only those members, and ``Class(-a)`` all others.
 - ``cache.method``, for one operation under its own heading. ``cache.method()`` gives only its first paragraph.
 """
@@ -11,19 +11,21 @@ import ast
 import enum
 import inspect
 import itertools
+import json
 import pkgutil
 import re
-import textwrap
-from collections.abc import Callable, Iterator
-from functools import partial
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import lru_cache, partial
 from pathlib import Path
-from typing import Any
+from types import ModuleType, NoneType, UnionType
+from typing import Any, get_args, get_origin
 
 import attrs
 
 import dynacache
 from dynacache.config import Config
-from dynacache.wire import messages, metadata, requests
+from dynacache.wire import control, messages, metadata, peers, replies, requests
+from dynacache.wire.rows import ABSENT, Field, Table
 
 PAGES = [
     Path(__file__).parent / "reference" / name for name in ("api.md", "configuration.md", "tuning.md", "protocol.md")
@@ -42,6 +44,29 @@ _MAIN_OPTIONS = {
     "transfer": "bytes_per_s",
 }
 """With the sections above, what an operator may need to set. Every other option is on the tuning page."""
+_WIRE_TYPES = {
+    Sequence: "array",
+    list: "array",
+    Mapping: "map",
+    bytes: "bin",
+    NoneType: "nil",
+    object: "any",
+    Any: "any",
+}
+COMMON_FIELDS = {
+    "rid": "Rid",
+    "metadata": "Metadata",
+    "request_id": "RequestId",
+    "clock": "Timestamp",
+    "digest": "Digest",
+    "state": "ReplicaState",
+}
+"""The fields that are described once, each by the docstring of its type."""
+KIND_NAMES = {
+    number: name
+    for name, number in vars(messages).items()
+    if name.isupper() and not name.startswith(("FLAG_", "PAYLOAD_", "PROTOCOL_", "HIT_")) and "_LIMIT_" not in name
+}
 
 
 def markdown(docstring: str) -> list[str]:
@@ -59,11 +84,16 @@ def table(columns: list[str], rows: list[list[str]]) -> Iterator[str]:
         yield "\n".join([lines[0], "|---" * len(columns) + "|", *lines[1:]])
 
 
+@lru_cache(maxsize=1)
+def _statements(module: ModuleType) -> list[ast.stmt]:
+    return ast.parse(inspect.getsource(module)).body
+
+
 def field_docs(owner: Any) -> dict[str, str]:
     """Return each public field that a class or module declares, with the docstring below it."""
-    body = ast.parse(textwrap.dedent(inspect.getsource(owner))).body
+    body = _statements(inspect.getmodule(owner))
     if inspect.isclass(owner):
-        body = body[0].body
+        body = next(each.body for each in body if isinstance(each, ast.ClassDef) and each.name == owner.__name__)
     docs = {}
     for field, after in itertools.pairwise([*body, None]):
         if isinstance(field, ast.AnnAssign | ast.Assign):
@@ -97,22 +127,52 @@ def options(*, tuning: bool) -> Iterator[str]:
             yield from table(["Option", "Default", "Meaning"], rows)
 
 
-def message_tables() -> Iterator[str]:
-    """Yield the docstring of ``wire.messages``, with a Markdown table for each group of messages."""
-    before, listing, after = re.split(r"^=+ +=+$", messages.__doc__, flags=re.MULTILINE)
-    yield from markdown(before)[2:]  # the page has its own introduction
-    for group in re.split(r"\n(?=[a-z][a-z ]*\n)", listing)[1:]:
-        title, _, entries = group.partition("\n")
-        remark, *parts = re.split(r"^([A-Z_]+)  ", entries, flags=re.MULTILINE)
-        yield f"### {title.capitalize()}"
-        yield from markdown(remark.strip())
-        rows = [
-            [f"`{name}`", str(getattr(messages, name)), " ".join(markdown(fields))]
-            for name, fields in zip(parts[::2], parts[1::2], strict=True)
-        ]
-        yield from table(["Message", "Kind", "Fields"], rows)
-    yield "### Common fields"
-    yield from markdown(after)
+def wire_type(annotation: Any) -> str:
+    """Return the msgpack type of a field."""
+    origin = get_origin(annotation) or annotation
+    if origin is UnionType:
+        return " or ".join(map(wire_type, get_args(annotation)))
+    return _WIRE_TYPES.get(origin, origin.__name__)
+
+
+def wire_field(name: str, field: Field) -> str:
+    """Format the name of a field with its default."""
+    if field.default is ...:
+        return name
+    if field.default is ABSENT:
+        return f"{name}?"
+    return f"{name}={json.dumps(field.default).replace('null', 'nil')}"
+
+
+def message_sections(rows_by_kind: Table) -> Iterator[str]:
+    """Yield a section for each kind of message. Its table leaves out the common fields, which have no docstring."""
+    for kind, rows in rows_by_kind.items():
+        yield f"### {KIND_NAMES[kind]}"
+        for row in rows:
+            fields = ", ".join(itertools.starmap(wire_field, row.fields.items()))
+            yield f"`[{kind}, {fields}]`" + (f", from version {row.since}" if row.since > 1 else "")
+            yield from markdown(row.declaration.__doc__)
+            docs = field_docs(row.declaration)
+            cells = [
+                [f"`{name}`", wire_type(field.type), str(field.since), docs[name]]
+                for name, field in row.fields.items()
+                if docs[name]
+            ]
+            yield from table(["Field", "Type", "Version", "Meaning"], cells)
+
+
+def common_fields() -> Iterator[str]:
+    """Yield the fields that many messages share."""
+    docs = field_docs(replies) | field_docs(peers)
+    yield from table(["Field", "Meaning"], [[f"`{name}`", docs[alias]] for name, alias in COMMON_FIELDS.items()])
+    yield from markdown(peers.__doc__)[1:]
+
+
+def reserved_values() -> Iterator[str]:
+    """Yield the values that have a special meaning in a message between nodes."""
+    documented = {name: text for name, text in field_docs(peers).items() if name.isupper() and text}
+    rows = [[f"`{name}`", f"`{getattr(peers, name)!r}`", text] for name, text in documented.items()]
+    yield from table(["Name", "Value", "Meaning"], rows)
 
 
 def request_table() -> Iterator[str]:
@@ -137,7 +197,11 @@ def metadata_table() -> Iterator[str]:
 _LISTS: dict[str, Callable[[], Iterator[str]]] = {
     "options": partial(options, tuning=False),
     "tuning": partial(options, tuning=True),
-    "messages": message_tables,
+    "common_fields": common_fields,
+    "control": partial(message_sections, control.CONTROL),
+    "replies": partial(message_sections, replies.REPLIES),
+    "peers": partial(message_sections, peers.PEERS),
+    "reserved_values": reserved_values,
     "requests": request_table,
     "metadata": metadata_table,
 }

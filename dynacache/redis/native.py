@@ -1,7 +1,7 @@
 """Builds the native requests that Redis commands are made of, and reads their replies.
 
 Keys here are qualified with their namespace. `dynacache.wire.requests` defines the fields of each request, and
-`dynacache.wire.messages` those of each reply.
+`dynacache.wire.replies` those of each reply.
 """
 
 from collections.abc import Iterable

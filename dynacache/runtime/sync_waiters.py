@@ -6,15 +6,11 @@ replicas can reach the consistency level sooner. If they cannot, the write waits
 
 from collections import deque
 from collections.abc import Callable
-from typing import Final, Protocol
+from typing import Protocol
 
 import attrs
 
 from dynacache.events import ConnectionId, Effects, Message
-from dynacache.wire.messages import TAKEN_UNSYNCED, WHOLE_GROUP
-
-UNSYNCED: Final = [WHOLE_GROUP, TAKEN_UNSYNCED]
-"""The first exception of a ``WRITE_ACK`` that is sent before the sync. Its refusals and conflicts are final."""
 
 
 class OwnVote(Protocol):

@@ -177,12 +177,6 @@ BATCH_LIMIT_BYTES: Final = VALUE_LIMIT_BYTES + 1024 * 1024
 """All records of one batch, which must fit in one frame."""
 LEASE_LIMIT_MS: Final = 600_000
 """The longest time for which a lease is granted or renewed."""
-WHOLE_GROUP: Final = -1
-"""The position in a WRITE_ACK that stands for every key of its group."""
-TAKEN_UNCOUNTED: Final = 1
-"""In place of an error code in a WRITE_ACK: a stale replica merged the key, which does not count for a quorum."""
-TAKEN_UNSYNCED: Final = 7
-"""First in a WRITE_ACK, for the whole group: what was taken counts once a plain ack follows the sync (version 6)."""
 
 WRITE: Final = 1
 WRITE_ACK: Final = 2
@@ -279,15 +273,6 @@ STANDBY_ACK: Final = 105
 
 TABLE_DIGEST: Final = 112
 CLUSTER_PORT: Final = 113
-
-PEER_MESSAGES: Final = frozenset(
-    {
-        *(PAXOS, PAXOS_REPLY, PAXOS_STATUS, HOLDS, SCRIPTS, SCRIPTS_REPLY, STANDBY, STANDBY_ACK, CLUSTER_PORT),
-        *(WRITE, WRITE_ACK, READ, READ_REPLY, FORWARD, FORWARD_REPLY, STALE_TABLE, TABLE, TABLE_DIGEST, MEMBERSHIP),
-        *(FENCE, FENCED, COMPARE, COMPARED, ENTRIES, DIFFERENCES, RECORDS, PULL, PAGE),
-        *(CLOCK, CLOCKED, CATALOGUE, CATALOGUE_TAKEN, CATALOGUE_PULL, CATALOGUE_PAGE, TOUCHED, LAG, LAG_REPLY),
-    }
-)
 
 FLAG_METADATA: Final = 1
 """Answer with context, timestamps and expiry."""

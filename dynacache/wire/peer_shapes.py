@@ -1,48 +1,34 @@
-"""The types of the fields of messages between nodes, which are checked before a message is handled.
+"""Checks a peer's message before it is handled, against the fields that its row in ``wire.peers`` marks as checked."""
 
-A row gives the number of required fields after the kind, and the types of the leading ones. Further fields are left to
-the handler, so that a later release can append some.
-"""
-
-from types import NoneType
-from typing import Any, Final
+from collections.abc import Mapping, Sequence
+from types import UnionType
+from typing import Any, Final, get_args, get_origin
 
 from dynacache.errors import DynacacheError
 from dynacache.wire import messages as kinds
+from dynacache.wire.peers import PEERS
+from dynacache.wire.rows import Row
 
-_HEAD: Final = (int, int)
-"""A request id and a clock."""
-_REQUEST: Final = (int, int, int)
-"""The same, and the digest of a member table."""
 
-_ROWS: Final[dict[int, tuple[int, tuple[Any, ...]]]] = {
-    kinds.WRITE: (6, (*_REQUEST, int, (NoneType, str), list, object, object, int, int)),
-    kinds.WRITE_ACK: (2, (*_HEAD, (NoneType, list), list)),
-    kinds.READ: (5, (*_REQUEST, int, list)),
-    kinds.READ_REPLY: (3, (*_HEAD, list, int)),
-    kinds.FORWARD: (4, (int, int, int, list)),
-    kinds.FORWARD_REPLY: (2, (int, list, list)),
-    kinds.STALE_TABLE: (3, _HEAD),
-    kinds.TABLE: (2, (int, object, int, int)),
-    kinds.TABLE_DIGEST: (1, (int,)),
-    kinds.LAG: (1, (int,)),
-    kinds.LAG_REPLY: (2, (int, bool, int)),
-    kinds.STANDBY: (2, (int, bool)),
-    kinds.STANDBY_ACK: (1, (int,)),
-    kinds.CLUSTER_PORT: (3, (int, str, int)),
-    kinds.CLOCK: (1, (int,)),
-    kinds.CLOCKED: (2, (int, int)),
-    kinds.HOLDS: (3, (*_HEAD, str)),
-    kinds.SCRIPTS: (4, _HEAD),
-    kinds.CATALOGUE: (6, (*_HEAD, object, object, object, list)),
-    kinds.CATALOGUE_PULL: (5, _HEAD),
-    kinds.PAXOS: (7, _HEAD),
-    kinds.PAXOS_STATUS: (3, (int, int, (NoneType, list))),
-    **dict.fromkeys((kinds.MEMBERSHIP, kinds.BIRTH), (1, ())),
-    **dict.fromkeys((kinds.FENCE, kinds.COMPARE, kinds.ENTRIES, kinds.RECORDS, kinds.PULL), (3, _REQUEST)),
-    kinds.TOUCHED: (4, (*_REQUEST, list)),
-}
-_OTHER: Final[tuple[int, tuple[Any, ...]]] = (2, _HEAD)
+def _outermost(annotation: Any) -> Any:
+    """Return the class or classes of a decoded field with this annotation."""
+    origin = get_origin(annotation) or annotation
+    if origin is UnionType:
+        return tuple(map(_outermost, reversed(get_args(annotation))))  # nil is the usual value, so it comes first
+    return {Sequence: list, Mapping: dict, Any: object}.get(origin, origin)
+
+
+def shape_of(row: Row) -> tuple[int, tuple[Any, ...]]:
+    """Return how many fields must follow the kind, and the classes of the leading ones."""
+    fields = row.fields.values()
+    required = max((field.at for field in fields if field.is_checked and field.default is ...), default=0)
+    types = [_outermost(field.type) if field.is_checked else object for field in fields]
+    while types and types[-1] is object:
+        types.pop()
+    return required, tuple(types)
+
+
+_SHAPES: Final = {kind: shape_of(rows[0]) for kind, rows in PEERS.items()}
 _CHECKED_IN_FULL: Final = frozenset({kinds.WRITE, kinds.READ, kinds.FORWARD})
 """The handlers of other kinds find a wrong nested field only by failing to unpack it."""
 
@@ -54,8 +40,8 @@ def is_malformed(kind: Any, error: Exception) -> bool:
 
 
 def has_shape(message: Any) -> bool:
-    """Return whether a peer's message has the fields of its kind."""
-    required, types = _ROWS.get(message[0], _OTHER)
+    """Return whether a peer's message has the fields of its kind, which must be a known one."""
+    required, types = _SHAPES[message[0]]
     return len(message) > required and all(map(isinstance, message[1:], types))
 
 

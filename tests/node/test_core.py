@@ -8,7 +8,8 @@ from hypothesis import strategies as st
 
 from dynacache.events import Blocked, Close, Writable
 from dynacache.types import Level
-from dynacache.wire.messages import DONE, ERROR, GET, MISS, PEER_MESSAGES, VALUE
+from dynacache.wire.messages import DONE, ERROR, GET, MISS, VALUE
+from dynacache.wire.peers import PEER_MESSAGES
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 
 from dynacache.config import Config, StorageSettings
-from dynacache.coordinator.local.watermarks import BELOW_WATERMARK
 from dynacache.errors import OutOfMemory, ReplicasFull
 from dynacache.types import Level
 from dynacache.versioning.records.packed import RAW, strip_local
 from dynacache.wire.messages import COMMAND, DELETE, DONE, GET, MISS, REPORTED, SET, VALUE, WRITE
+from dynacache.wire.peers import BELOW_WATERMARK
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

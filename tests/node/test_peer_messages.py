@@ -2,7 +2,8 @@
 
 from dynacache.events import Close, Note
 from dynacache.types import Level
-from dynacache.wire.messages import BIRTH, DELETE, DONE, ERROR, GET, PEER_MESSAGES, SET, VALUE
+from dynacache.wire.messages import BIRTH, DELETE, DONE, ERROR, GET, SET, VALUE
+from dynacache.wire.peers import PEER_MESSAGES
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

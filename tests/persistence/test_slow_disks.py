@@ -8,9 +8,9 @@ from dynacache.errors import DynacacheError, InvalidRequest, OutOfMemory, Replic
 from dynacache.events import Effects, Note
 from dynacache.observability.restart_gate import why_incomplete
 from dynacache.persistence.core import STALL_S, WINDOW_S
-from dynacache.runtime.sync_waiters import UNSYNCED
 from dynacache.versioning.records import packed
 from dynacache.wire import messages as wire
+from dynacache.wire.peers import UNSYNCED
 from sim.cluster import SimulatedCluster
 from tests.persistence.lone import CLIENT, Lone, disk_of
 

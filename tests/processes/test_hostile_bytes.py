@@ -11,7 +11,8 @@ from dynacache.errors import FrameTooLarge
 from dynacache.types import Role
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.framing import FrameReader
-from dynacache.wire.messages import DONE, ERROR, GET, PEER_MESSAGES, SET, VALUE
+from dynacache.wire.messages import DONE, ERROR, GET, SET, VALUE
+from dynacache.wire.peers import PEER_MESSAGES
 from tests.processes.nodes import HOST, Caller, Process, free_ports, nodes_in, until
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("hostile bytes")]  # they share a node

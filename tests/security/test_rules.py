@@ -12,6 +12,7 @@ from dynacache.security.grants import parse_grant
 from dynacache.security.rules import KINDS, authorize
 from dynacache.wire import messages as m
 from dynacache.wire.marker_names import FLUSH, PATTERN, TAG
+from dynacache.wire.peers import PEER_MESSAGES
 from dynacache.wire.requests import REQUESTS
 
 
@@ -34,7 +35,7 @@ keys = st.lists(st.sampled_from([b"\0", b"{", b"cart:", b"c", b"\x04shop"]), max
 
 def test_every_client_request_has_a_rule():
     assert REQUESTS.keys() - {m.REPORT, m.COMMAND} - KINDS.keys() == set()
-    assert m.PEER_MESSAGES & KINDS.keys() == set()
+    assert PEER_MESSAGES & KINDS.keys() == set()
 
 
 @given(st.sampled_from(["", "shop", "sho", "shop2"]), keys, st.sampled_from([[], ["."], ["shop"]]), st.booleans())

@@ -1,6 +1,7 @@
 """The numbers of the wire: unique, unchanged, and inside their limits."""
 
 from dynacache.wire import messages
+from dynacache.wire.peers import PEER_MESSAGES
 from dynacache.wire.requests import REQUESTS
 
 KINDS = {
@@ -98,8 +99,8 @@ def test_a_number_is_never_used_twice() -> None:
 
 
 def test_kinds_of_requests_and_peers_do_not_overlap() -> None:
-    assert not REQUESTS.keys() & messages.PEER_MESSAGES
-    assert set(KINDS.values()) >= REQUESTS.keys() | messages.PEER_MESSAGES
+    assert not REQUESTS.keys() & PEER_MESSAGES
+    assert set(KINDS.values()) >= REQUESTS.keys() | PEER_MESSAGES
 
 
 def test_the_largest_values_fit_a_frame_in_pairs() -> None:

@@ -1,15 +1,10 @@
 """How a replica reports its watermark (``storage.eviction.watermarks``) in the answers to reads and writes."""
 
-from typing import Final
-
 from dynacache import features
 from dynacache.storage.engine import Engine
 from dynacache.versioning.layout import KIND_AT, RECORD_FLAGS_AT
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import TAKEN_UNCOUNTED
-
-BELOW_WATERMARK: Final = 3
-"""In place of an error code in a WRITE_ACK: the record was not stored, because a newer one may have been forgotten."""
+from dynacache.wire.peers import BELOW_WATERMARK, TAKEN_UNCOUNTED
 
 
 def absence(store: Engine, partition: int, key: bytes) -> int | None:

@@ -288,7 +288,7 @@ class ReadOperation:
         return was_outstanding and not self._is_decided()
 
     def _take(self, node_id: NodeId, answer: Any) -> None:
-        """Record an unvalidated answer of a ``READ_REPLY``. ``wire.messages`` lists its forms."""
+        """Record an unvalidated answer of a ``READ_REPLY``. ``wire.peers`` lists its forms."""
         if answer is None:
             self.answers.absent.append(node_id)
         elif answer is False or answer is True:

@@ -15,13 +15,13 @@ from dynacache.events import ConnectionId, Message
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.in_flight import InFlight, Pending
 from dynacache.runtime.routes import Route, Target
-from dynacache.runtime.sync_waiters import UNSYNCED
 from dynacache.runtime.tally import Tally
 from dynacache.runtime.turn import Turn
 from dynacache.types import Level, NodeId
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.page_diff import gain, is_large
 from dynacache.wire.messages import WRITE
+from dynacache.wire.peers import UNSYNCED
 from dynacache.wire.positions import ACK_EXCEPTIONS_AT
 
 

@@ -1,7 +1,7 @@
 """Builds the reply to a read: the value or the reason for the miss, with metadata, siblings and receipt on request.
 
 A receipt says which nodes were asked, which answered, and where the result is weaker than its consistency level.
-``wire.messages`` lists the one-letter keys of the metadata.
+``wire.metadata`` lists the one-letter keys of the metadata.
 """
 
 from typing import Any, Final

@@ -19,7 +19,8 @@ from dynacache.runtime.costs import REPLICATED_KEY_BYTES, REPLICATED_RECORD_COPI
 from dynacache.runtime.jobs import Job, Pause, run_at_once
 from dynacache.storage.changes import Cause
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import KEY_LIMIT_BYTES, WHOLE_GROUP
+from dynacache.wire.messages import KEY_LIMIT_BYTES
+from dynacache.wire.peers import WHOLE_GROUP
 
 Exceptions = list[list[int]] | None
 """The positions and error codes in an acknowledgement."""

@@ -7,7 +7,6 @@ from typing import Final
 
 import attrs
 
-from dynacache.coordinator.local.watermarks import BELOW_WATERMARK
 from dynacache.coordinator.write.quorum import Quorum, Requirements
 from dynacache.errors import (
     DiskFailed,
@@ -21,7 +20,7 @@ from dynacache.errors import (
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
-from dynacache.wire.messages import TAKEN_UNCOUNTED, TAKEN_UNSYNCED
+from dynacache.wire.peers import BELOW_WATERMARK, TAKEN_UNCOUNTED, TAKEN_UNSYNCED
 
 Answer = tuple[ConnectionId, Message]
 """A client's connection, and the reply that it gets if the write succeeds."""

@@ -18,7 +18,8 @@ from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
 from dynacache.versioning.records import packed
 from dynacache.wire import messages
-from dynacache.wire.messages import READ_REPLY, WHOLE_GROUP, WRITE, WRITE_ACK
+from dynacache.wire.messages import READ_REPLY, WRITE, WRITE_ACK
+from dynacache.wire.peers import WHOLE_GROUP
 
 _REPAIR: Final = frozenset(
     {messages.COMPARE, messages.COMPARED, messages.ENTRIES, messages.DIFFERENCES, messages.RECORDS, messages.PAGE}

@@ -24,13 +24,13 @@ import attrs
 from dynacache import features
 from dynacache.events import ConnectionId, Message
 from dynacache.node.catalogue.sync import CatalogueSync
-from dynacache.node.peers.fields import unpack
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.links import Link
 from dynacache.runtime.peer_health import PeerState
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
-from dynacache.wire.messages import LAG, LAG_REPLY
+from dynacache.wire.peers import Lag, LagReply
+from dynacache.wire.rows import ABSENT, build, unpack
 
 _POLL_S: Final = 1.0
 _SILENT_PROBES: Final = 2.5
@@ -40,14 +40,6 @@ _SILENT_PROBES: Final = 2.5
 class _Request(NamedTuple):
     number: int
     connection: ConnectionId
-
-
-class _LagReply(NamedTuple):
-    """The fields of LAG_REPLY. An unsolicited notice of a missed write has the number 0 and no sequence."""
-
-    request_number: int
-    is_lagging: bool
-    catalogue_sequence: int | None = None
 
 
 @attrs.frozen
@@ -136,7 +128,7 @@ class LagWatch:
     def _ask(self, link: Link) -> None:
         self._request_number += 1
         request = self._requests.setdefault(link.node_id, _Request(self._request_number, link.connection))
-        self.turn.effects.send(link.connection, (LAG, request.number))
+        self.turn.effects.send(link.connection, build(Lag, number=request.number))
 
     def _awaits(self, peer: NodeId, request_number: int) -> bool:
         return peer in self._requests and self._requests[peer].number == request_number
@@ -147,21 +139,20 @@ class LagWatch:
         if link.missed_ms and link.health.state is not PeerState.SLOW and self.is_repaired(peer, link.missed_ms):
             link.missed_ms = 0
         link.asked_on = max(link.asked_on, connection)  # a request on a replaced connection can arrive late
-        _, request_number, *_ = message
-        reply = _LagReply(
-            request_number, is_lagging=bool(link.missed_ms), catalogue_sequence=self.sync.catalogue.sequence
-        )
-        self.turn.effects.send(connection, (LAG_REPLY, *reply))
+        number = unpack(Lag, message).number
+        sequence = self.sync.catalogue.sequence
+        reply = build(LagReply, number=number, is_lagging=bool(link.missed_ms), catalogue_sequence=sequence)
+        self.turn.effects.send(connection, reply)
 
     def handle_reply(self, peer: NodeId, message: Message) -> None:
         """Handle a peer's answer, or its notice of a missed write."""
-        reply = unpack(_LagReply, message)
+        reply = unpack(LagReply, message)
         if reply.is_lagging:
             self._assume_missed({peer})
             self._requests.pop(peer, None)
             self._reporters.setdefault(peer, self._generation_of(peer))
-        elif self._awaits(peer, reply.request_number):
-            if reply.catalogue_sequence is None:
+        elif self._awaits(peer, reply.number):
+            if reply.catalogue_sequence is ABSENT:
                 raise ValueError("a confirmation must carry the sequence number of the catalogue")
             self._confirm_after_pull(peer, reply.catalogue_sequence)
         self._update()

@@ -23,7 +23,8 @@ from dynacache.repair.anti_entropy.scheduler import Ask, Delay, MergeLarge, Step
 from dynacache.repair.anti_entropy.session import Session
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, pack_numbers, unpack_numbers
 from dynacache.storage.merkle.listing import RESIDENT, TOMBSTONE, Listed
-from dynacache.wire.messages import ENTRIES, GROUP_LIMIT_KEYS, RECORDS, WHOLE_GROUP
+from dynacache.wire.messages import ENTRIES, GROUP_LIMIT_KEYS, RECORDS
+from dynacache.wire.peers import WHOLE_GROUP
 from dynacache.wire.positions import (
     ACK_EXCEPTIONS_AT,
     ACK_RECORDS_AT,

@@ -9,7 +9,6 @@ from typing import Protocol
 import attrs
 
 from dynacache.coordinator.local.store import LocalStore
-from dynacache.coordinator.local.watermarks import BELOW_WATERMARK
 from dynacache.errors import DynacacheError, NeedsWhole
 from dynacache.events import ConnectionId, Message
 from dynacache.repair.hints.store import Hint
@@ -21,7 +20,8 @@ from dynacache.runtime.timeline import timeout_class_ms
 from dynacache.runtime.turn import Turn
 from dynacache.types import Level, NodeId
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import WHOLE_GROUP, WRITE
+from dynacache.wire.messages import WRITE
+from dynacache.wire.peers import BELOW_WATERMARK, WHOLE_GROUP
 from dynacache.wire.positions import ACK_EXCEPTIONS_AT
 
 

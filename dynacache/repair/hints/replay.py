@@ -18,7 +18,6 @@ import attrs
 
 from dynacache.config.hints import HintConfig
 from dynacache.coordinator.local.store import LocalStore
-from dynacache.coordinator.local.watermarks import BELOW_WATERMARK
 from dynacache.errors import DynacacheError, NeedsWhole
 from dynacache.events import ConnectionId, Message
 from dynacache.repair.hints.offer import Offer, OfferedHint
@@ -31,7 +30,8 @@ from dynacache.runtime.timeline import timeout_class_ms
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import TAKEN_UNCOUNTED, WHOLE_GROUP, WRITE
+from dynacache.wire.messages import WRITE
+from dynacache.wire.peers import BELOW_WATERMARK, TAKEN_UNCOUNTED, WHOLE_GROUP
 from dynacache.wire.positions import ACK_EXCEPTIONS_AT
 
 _FINAL: Final = (TAKEN_UNCOUNTED, BELOW_WATERMARK)

@@ -2,7 +2,6 @@
 
 import pytest
 
-from dynacache.coordinator.local.watermarks import BELOW_WATERMARK
 from dynacache.coordinator.read.keys_in_use import CHECKS_LIMIT, CHECKS_PER_S, SHORT_COOLDOWN_S
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
@@ -21,6 +20,7 @@ from dynacache.wire.messages import (
     WRITE,
 )
 from dynacache.wire.metadata import META_FILL_TOKEN
+from dynacache.wire.peers import BELOW_WATERMARK
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -25,12 +25,11 @@ from dynacache.wire.messages import (
     READ_REPLY,
     SET,
     STALE_TABLE,
-    TAKEN_UNCOUNTED,
     VALUE,
-    WHOLE_GROUP,
     WRITE,
     WRITE_ACK,
 )
+from dynacache.wire.peers import TAKEN_UNCOUNTED, WHOLE_GROUP
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -12,19 +12,9 @@ from dynacache.node.peers import cluster_version
 from dynacache.types import Level
 from dynacache.versioning.records import packed
 from dynacache.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG
-from dynacache.wire.messages import (
-    CALL,
-    DONE,
-    FLAG_METADATA,
-    GET,
-    INCREMENT,
-    INVALIDATE,
-    VALUE,
-    WHOLE_GROUP,
-    WRITE,
-    WRITE_ACK,
-)
+from dynacache.wire.messages import CALL, DONE, FLAG_METADATA, GET, INCREMENT, INVALIDATE, VALUE, WRITE, WRITE_ACK
 from dynacache.wire.metadata import META_FILL_TOKEN
+from dynacache.wire.peers import WHOLE_GROUP
 from tests.coordinator.transaction.collection_requests import NUMBERS
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

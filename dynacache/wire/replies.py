@@ -1,0 +1,207 @@
+"""The messages from a node to a client, with one row for each (``wire.rows``)."""
+
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Any, Final, NamedTuple
+
+from dynacache.wire import messages as kinds
+from dynacache.wire.rows import ABSENT, Since, Table
+
+REPLIES: Final = Table()
+
+Rid = int
+"""The id that the client chose for its request, unique on its connection. It is 0 if no request is answered."""
+Metadata = Mapping[str, Any] | None
+"""Further results, under the keys of ``wire.metadata``."""
+
+
+@REPLIES.row(kinds.VALUE)
+class Value(NamedTuple):
+    """Answers a GET that found a value."""
+
+    rid: Rid
+    payload_flags: int
+    """How the payload is encoded."""
+    payload: bytes
+    """The value."""
+    metadata: Metadata = None
+
+
+@REPLIES.row(kinds.MISS)
+class Miss(NamedTuple):
+    """Answers a GET that found no value."""
+
+    rid: Rid
+    reason: int
+    """The number of a ``MissReason``."""
+    metadata: Metadata = None
+
+
+@REPLIES.row(kinds.HITS, since=2)
+class Hits(NamedTuple):
+    """Answers GET_HITS."""
+
+    rid: Rid
+    payload_flags: Sequence[int]
+    """The flags of each payload. With ``tells_misses``, -1 marks a miss."""
+    payloads: Sequence[bytes | None]
+    """The value of each key. It is nil for a miss, and where the key needs a GET."""
+    descriptions: Annotated[Sequence[Any], Since(5)] = ABSENT
+    """With ``describes``, [age (ms), TTL (ms) or 0, tags] or nil for each key."""
+
+
+@REPLIES.row(kinds.DONE)
+class Done(NamedTuple):
+    """Answers a request that returns no value."""
+
+    rid: Rid
+    applied: bool
+    """The request took effect."""
+    metadata: Metadata = None
+
+
+@REPLIES.row(kinds.NUMBER)
+class Number(NamedTuple):
+    """Answers a request that returns a number."""
+
+    rid: Rid
+    value: int | float
+    """A total, a length, a count or a fencing token."""
+    metadata: Metadata = None
+
+
+@REPLIES.row(kinds.RESULT)
+class Result(NamedTuple):
+    """Answers a CALL, a TRANSACT, a SCRIPT and other requests whose result can have any type."""
+
+    rid: Rid
+    result: Any
+    """What the operation returns."""
+    metadata: Metadata = None
+
+
+@REPLIES.row(kinds.BATCHED)
+class Batched(NamedTuple):
+    """Answers a BATCH."""
+
+    rid: Rid
+    refused: Sequence[int] | None
+    """The positions of the requests whose conditions do not hold. Unless it is nil, nothing was done."""
+    answers: Sequence[Any]
+    """The reply to each request, without its rid. It is empty after a refusal."""
+    metadata: Metadata = None
+
+
+@REPLIES.row(kinds.ERROR)
+class Error(NamedTuple):
+    """Reports that a request failed. With the rid 0, it says why the connection is about to be closed."""
+
+    rid: Rid
+    code: int
+    """The error code."""
+    text: str
+    """The cause, in words."""
+
+
+@REPLIES.row(kinds.REPORTED)
+class Reported(NamedTuple):
+    """Answers a REPORT or a COMMAND."""
+
+    rid: Rid
+    report: Mapping[str, Any]
+    """The fields of the report."""
+
+
+@REPLIES.row(kinds.PONG)
+class Pong(NamedTuple):
+    """Answers a PING."""
+
+    rid: Rid
+
+
+@REPLIES.row(kinds.SCANNED)
+class Scanned(NamedTuple):
+    """Answers a SCAN."""
+
+    rid: Rid
+    cursor: bytes
+    """The next cursor. It is empty at the end."""
+    keys: Sequence[bytes]
+    """The keys that were found."""
+    records: Annotated[Sequence[bytes | None], Since(2)] = ABSENT
+    """With ``FLAG_EXPORT``, the record of each key, or nil for a large one."""
+
+
+@REPLIES.row(kinds.SCANNED, since=6)
+class ScannedPartitions(NamedTuple):
+    """In this form, it answers a SCAN with ``partitions``."""
+
+    rid: Rid
+    cursor: bytes
+    """The next cursor. It is empty at the end."""
+    keys: Sequence[bytes]
+    """The keys that were found."""
+    counts: Sequence[int | None]
+    """The number of keys from each partition that was reached, or nil if this replica cannot answer for it."""
+
+
+@REPLIES.row(kinds.SUBSCRIBED)
+class Subscribed(NamedTuple):
+    """Answers a SUBSCRIBE, a LISTEN or a TRACK."""
+
+    rid: Rid
+    subscription: int
+    """The number of the subscription."""
+
+
+@REPLIES.row(kinds.HAPPENED)
+class Happened(NamedTuple):
+    """Answers EVENTS.
+
+    After SUBSCRIBE, the events are [change, key, time (ms), ...]. After LISTEN, they are [id, channel, payload_flags,
+    payload, ...]. After TRACK, they are [codes] as in ``wire.change_codes``, or with ``names`` [subjects, digests] as
+    in ``wire.named_changes``.
+    """
+
+    rid: Rid
+    last: int | None
+    """The number of the last event that was sent, or nil if there is no such subscription."""
+    lost: int
+    """How many events were lost before the first of these."""
+    events: Sequence[Any]
+    """The events in one flat list, which may be empty."""
+
+
+@REPLIES.row(kinds.TOPOLOGY)
+class Topology(NamedTuple):
+    """Is pushed after the handshake, and at each change."""
+
+    rid: Rid
+    table: object
+    """The member table."""
+    states: Mapping[str, int]
+    """The state of each member."""
+    node_ms: int | None = None
+    """The node's monotonic clock."""
+    compressions: Mapping[str, Any] | None = None
+    """How clients compress large values, by namespace."""
+    factors: Mapping[str, int] | None = None
+    """The replication factors that differ from the cluster's, by namespace."""
+    strong: Annotated[Sequence[str] | None, Since(2)] = None
+    """The strong namespaces."""
+    hot: Annotated[Sequence[int] | None, Since(2)] = None
+    """The hashes of the hot keys."""
+    colocated: Annotated[Sequence[str] | None, Since(3)] = None
+    """The colocated namespaces."""
+    own_levels: Annotated[Sequence[bytes] | None, Since(4)] = None
+    """The key prefixes of the namespaces whose default levels are not one and quorum. Nil stands for all."""
+    slotted: Annotated[Sequence[str] | None, Since(6)] = None
+    """The namespaces that are partitioned by hash slot."""
+
+
+@REPLIES.row(kinds.TIME)
+class Time(NamedTuple):
+    """Answers a STAMP that asks for the time, or that made requests late."""
+
+    rid: Rid
+    node_ms: int
+    """The node's monotonic clock."""
