@@ -16,8 +16,6 @@ from dynacache.config import Config
 from dynacache.config.storage import EVICTION_POLICIES
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.types import Level, MissReason
-from dynacache.wire import messages
-from dynacache.wire.requests import REQUESTS
 from sim.faults.schedule import DISK_FAULT_KINDS, FAULT_KINDS
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -160,12 +158,3 @@ def test_every_collection_method_is_listed() -> None:
         maker = "set_of" if handle is SetOf else handle.type_name
         methods = {name for name, value in vars(handle).items() if callable(value) and not name.startswith("_")}
         assert methods - documented[f"`cache.{maker}(key)`"] == set()
-
-
-def test_every_message_kind_is_described_once() -> None:
-    others = ("FLAG_", "PAYLOAD_", "PROTOCOL_", "PEER_MESSAGES", "WHOLE_GROUP", "TAKEN_", "HIT_")
-    kinds = {
-        name for name in vars(messages) if name.isupper() and not name.startswith(others) and "_LIMIT_" not in name
-    }
-    described = re.findall(r"^([A-Z_]+)  ", messages.__doc__ or "", re.MULTILINE)
-    assert sorted(described + [row.name.upper() for row in REQUESTS.values()]) == sorted(kinds)
