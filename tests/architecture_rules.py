@@ -100,8 +100,10 @@ USES_ASYNCIO = {
     "dynacache.client.io.asynchronous.background",  # anyio cannot start a task that outlives its starter
     "dynacache.client.io.asynchronous.cancellation",  # anyio does not shield from Task.cancel
     "dynacache.client.io.asynchronous.waiting",  # a future costs a third as much as anyio's event
-    "dynacache.bench.application",  # these three measure the client on asyncio
+    "dynacache.bench.application",  # these measure the client on asyncio
     "dynacache.bench.near_cache",
+    "dynacache.bench.overload.load",
+    "dynacache.bench.overload.senders",
     "dynacache.bench.replay",
 }
 WORLDLY_IMPORTS = {

@@ -20,6 +20,7 @@ from docs.measure.builds import measure_builds
 from docs.measure.failover import FIGURES, summarise_runs
 from docs.measure.features import measure_features
 from docs.measure.headline import USUAL_LOAD, derived_blocks
+from docs.measure.overload import tabulate_spikes
 from docs.measure.protocols import measure_protocols
 from docs.measure.redis_protocol import measure_commands
 from docs.measure.tables import TITLES, compared, markdown, number, quotient, write_block
@@ -30,6 +31,7 @@ from dynacache.bench.failover.run import measure_failover
 from dynacache.bench.hit_ratio import measure_hit_ratio
 from dynacache.bench.http_api import measure_http
 from dynacache.bench.options import BenchOptions
+from dynacache.bench.overload.run import measure_overload
 from dynacache.bench.replay import run_replay
 from dynacache.bench.report import log
 from dynacache.bench.rounds import changed, run_checked, run_rounds
@@ -232,6 +234,13 @@ def failover(run: Run) -> _Tables:
     yield "failover", f"{table}\n\nMedians of {plural(runs, 'run')}, with their range."
 
 
+def overload(run: Run) -> _Tables:
+    """A spike of writes."""
+    options = run.options(rounds=3)
+    table = tabulate_spikes(measure_overload(options).record["overload"])
+    yield "overload", f"{table}\n\nMedians of {plural(options.rounds_wanted, 'round')}, with their range."
+
+
 SECTIONS = {
     section.__name__: section
     for section in (
@@ -249,6 +258,7 @@ SECTIONS = {
         features,
         hit_ratios,
         failover,
+        overload,
     )
 }
 

@@ -16,6 +16,7 @@ from dynacache.bench.monitoring import measure_monitoring
 from dynacache.bench.near_cache import measure_near_cache
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.overhead import measure_overhead
+from dynacache.bench.overload.run import measure_overload
 from dynacache.bench.persistence import measure_persistence
 from dynacache.bench.redis_protocol import measure_resp
 from dynacache.bench.refill import measure_refill
@@ -55,6 +56,7 @@ BENCHMARKS: dict[str, Callable[[BenchOptions], Result]] = {
     "rolling": trials.measure_rolling,
     "refill": measure_refill,
     "failover": measure_failover,
+    "overload": measure_overload,
 }
 """By the option that selects them, in the order in which they run. They raise StartFailed or ValueError."""
 

@@ -50,6 +50,10 @@ class BenchOptions:
     """
     fault: Annotated[tuple[_Fault, ...], Parameter(negative=(), show_default=False)] = ()
     """The fault for --failover; repeatable. Default: all. The last three need Linux, root and iproute2."""
+    overload: _Benchmark = False
+    """Throughput, the latency of another client's reads and the time to recover, when writes arrive at three times the
+    capacity for --seconds (5). Runs one round. Includes Redis if installed.
+    """
     exchange: _Benchmark = False
     """Traffic and CPU time of anti-entropy for --entries entries with 0, 1 and 1,000 differences."""
     rest: _Benchmark = False

@@ -150,6 +150,20 @@ def test_a_missed_target_is_the_exit_code(command, flag, fields):
 
 
 @slow
+def test_overload(bench, redis_server_path):
+    report, _ = bench(f"--overload {SMALL}")
+    assert [row["system"] for row in report["overload"]] == ["dynacache", "dynacache, Redis port", "redis"]
+    assert all(row["capacity_keys_per_s"] > 0 for row in report["overload"])
+
+
+@pytest.mark.parametrize("option", ["--server 127.0.0.1:1", "--value-bytes 1MiB"])
+def test_overload_names_an_option_that_it_cannot_follow(command, option):
+    ran = command(f"bench --overload {option}")
+    assert ran.code == 1
+    assert option.split()[0] in ran.err
+
+
+@slow
 def test_failover(bench, redis_server_path):
     report, _ = bench("--failover --fault slow --seconds 1")
     native, through_redis, sentinel, retrying, cluster = report["failover"]

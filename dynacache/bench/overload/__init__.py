@@ -1,0 +1,1 @@
+"""`dynacache bench --overload`: a spike of writes, beside Redis."""
