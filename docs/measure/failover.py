@@ -9,7 +9,7 @@ from dynacache.bench.rounds import spread_of
 FIGURES = {
     "failed": "Failed calls",
     "longest_s": "Longest call, s",
-    "lost_s": "Lost time, s",
+    "lost_s": "Waiting, s",
     "lost_writes": "Lost writes",
     "doubled_writes": "Doubled writes",
     "stale_reads": "Stale reads",

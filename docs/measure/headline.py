@@ -79,12 +79,18 @@ def _latency() -> str:
     )
 
 
+def _rate_per_core(load: str, nodes: int) -> int:
+    cost_us = value_of(_row("cpu", load)[f"µs on {nodes} nodes"])
+    return 100 * math.floor(rate_per_node(cost_us) / 100)
+
+
 def _cores() -> str:
-    row = _row("cpu", USUAL_LOAD)
-    small, large = (100 * math.floor(rate_per_node(value_of(row[f"µs on {size} nodes"])) / 100) for size in (3, 16))
+    small, large = (_rate_per_core(USUAL_LOAD, nodes) for nodes in (3, 16))
+    single = _rate_per_core("one request at a time", 3)
     return (
         f"Plan one core for every {small:,} native requests per second in a cluster of three nodes, "
-        f"and for every {large:,} in a cluster of 16."
+        f"and for every {large:,} in a cluster of 16. That assumes {USUAL_LOAD}. "
+        f"With one request at a time, plan a core for every {single:,} on three nodes."
     )
 
 
@@ -125,7 +131,7 @@ def _failures() -> str:
 
 def _harm(row: Row) -> tuple[float, float, float]:
     """Return what a fault cost, with the most serious figure first."""
-    return value_of(row["Lost writes"]), value_of(row["Failed calls"]), value_of(row["Lost time, s"])
+    return value_of(row["Lost writes"]), value_of(row["Failed calls"]), value_of(row["Waiting, s"])
 
 
 def _describe_harm(lost_writes: float, failed_calls: float, waited_s: float) -> str:

@@ -45,7 +45,7 @@ class BenchOptions:
     --rate (500) reads per second, and the latency of those reads.
     """
     failover: _Benchmark = False
-    """Failed calls, lost time and lost writes while one of three hosts fails for --seconds (15), beside Redis Sentinel
+    """Failed calls, waiting and lost writes while one of three hosts fails for --seconds (15), beside Redis Sentinel
     and Redis Cluster. Needs redis-server and the `bench` extra.
     """
     fault: Annotated[tuple[_Fault, ...], Parameter(negative=(), show_default=False)] = ()

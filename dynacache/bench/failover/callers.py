@@ -11,7 +11,7 @@ from dynacache.bench.report import Record
 
 _INTERVAL_S: Final = 0.04
 _NOTICED_S: Final = 0.1
-"""A longer call counts as lost time."""
+"""A longer call counts as waiting."""
 _VALUES: Final = 300
 _COUNTERS: Final = 30
 _RECENT_KEYS: Final = 20
