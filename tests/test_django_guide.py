@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.test_docs import ROOT, read
+from tests.pages import ROOT, read
 
 SET_UP = """
 import django

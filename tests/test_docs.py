@@ -17,15 +17,9 @@ from dynacache.config.storage import EVICTION_POLICIES
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.types import Level, MissReason
 from sim.faults.schedule import DISK_FAULT_KINDS, FAULT_KINDS
+from tests.pages import ROOT, each_page, read
 
-ROOT = Path(__file__).resolve().parent.parent
-PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "docs").rglob("*.md"))]
 NAMESPACE_SETTINGS = {field.name for field in attrs.fields(NamespaceSettings) if field.init} - {"unknown"}
-each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-
-
-def read(path: Path) -> str:
-    return path.read_text(encoding="utf-8")
 
 
 def table(page: str, heading: str) -> list[list[str]]:

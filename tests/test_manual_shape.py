@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.test_docs import PAGES, ROOT, each_page, read
+from tests.pages import PAGES, ROOT, each_page, read
 
 DOCS = ROOT / "docs"
 GUIDES = sorted(DOCS.glob("guides/*.md"))
