@@ -88,6 +88,10 @@ class Call(Generic[ResultT]):
     """This attempt gets all the remaining time, because a retry would break the order on its key."""
     may_lower_level: bool = False
     """If too few replicas are reachable, it is retried at level ``one``."""
+    busy_refusals: int = 0
+    """How often a node has refused it as busy. That does not count as an attempt."""
+    outwaits_busy: bool = False
+    """It is part of a bulk load, so a busy refusal restarts its timeout."""
 
     @property
     def failed(self) -> bool:

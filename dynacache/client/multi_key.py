@@ -1,23 +1,14 @@
 """Operations on many keys: a list of independent calls and one combined result.
 
 They are not transactions. To see the outcome for each key, use a pipeline.
-
-`set_many` and `delete_many`: one WRITE_MANY for each node, and ordinary writes for the keys that it did not settle.
-
-Those writes carry the operation ids that the node derives, so sending one is an ordinary retry.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
-from itertools import chain, starmap
-from operator import itemgetter
+from itertools import starmap
 from typing import Any, Final
 
-import attrs
-
-from dynacache.client.calls import Call, call_of
-from dynacache.client.compression import compress
+from dynacache.client.calls import Call
 from dynacache.client.near import NearView
 from dynacache.client.options import Duration, optional_timeout_s
 from dynacache.client.requests import LevelName, Requests
@@ -27,26 +18,18 @@ from dynacache.client.values import Key, encode_keys, listed
 from dynacache.errors import (
     DynacacheError,
     InvalidRequest,
-    PermissionDenied,
     ProtocolError,
-    UncertainError,
-    error_from_code,
 )
 from dynacache.types import Level
 from dynacache.wire.messages import (
-    ERROR,
     GET_HITS,
     HIT_MISSED,
     HITS,
     HITS_LIMIT_KEYS,
-    MANY_LIMIT_KEYS,
     PAYLOAD_RAW,
-    RESULT,
-    SET,
     VALUE,
-    WRITE_MANY,
 )
-from dynacache.wire.requests import KEY_AT, RESULT_AT, TIMEOUT_AT, field_of, position, single_writes
+from dynacache.wire.requests import TIMEOUT_AT, position
 
 Grouping = Callable[[list[bytes]], Iterable[list[bytes]]]
 """Returns the keys that each node should be asked for. It may leave keys out."""
@@ -55,20 +38,11 @@ _ReadOptions = tuple[LevelName | None, Duration | None, Duration | None]
 
 _DEFAULT_OPTIONS: Final = (None, None, None)
 _MISSING: Final = object()
-_LEAST_KEYS: Final = 8
+LEAST_KEYS: Final = 8
 """With fewer, the risk of a second round trip outweighs the gain."""
-_LEAST_TIMEOUT_S: Final = 0.001
+LEAST_TIMEOUT_S: Final = 0.001
 _HITS_TIMEOUT_AT = TIMEOUT_AT[GET_HITS]
 _KEYS_AT = position(GET_HITS, "keys")
-
-LIMIT_BYTES: Final = 128 * 1024
-"""The payloads of one request."""
-_SMALL_BYTES: Final = LIMIT_BYTES // 8
-"""A larger value gains nothing from sharing a request."""
-PAUSE_S: Final = 60.0
-"""For how long to send only ordinary writes after a node has refused the request, as older clusters do."""
-
-Payload = tuple[int, bytes]
 
 
 def read_many(
@@ -94,7 +68,7 @@ def read_many(
         return found if all(only_hits) else {key: value for key, value in found.items() if value is not _MISSING}
     calls = get_calls(requests, rest, *options)
     silent = tuple({each.endpoint: None for each in asked if each.reply is None and each.endpoint})
-    timeout_s = max(asked[0].deadline_s - clock(), _LEAST_TIMEOUT_S)
+    timeout_s = max(asked[0].deadline_s - clock(), LEAST_TIMEOUT_S)
     for call in calls:
         call.timeout_s = timeout_s
         call.tried = silent
@@ -121,7 +95,7 @@ def _ask_for_hits(
     requests: Requests, keys: list[Key], options: _ReadOptions, group: Grouping
 ) -> tuple[list[bytes], list[Call[object]]]:
     """Return the encoded keys and the requests; none unless one replica may answer, without a session or near cache."""
-    if len(keys) < _LEAST_KEYS or requests.near is not None or requests.is_of_session:
+    if len(keys) < LEAST_KEYS or requests.near is not None or requests.is_of_session:
         return [], []
     level_name, timeout, max_staleness = options
     level, _ = requests.options.read(level_name, max_staleness)
@@ -219,149 +193,16 @@ def found_values(keys: Sequence[Key], calls: Sequence[Call[object]]) -> dict[Key
     return found
 
 
-def raise_failed(calls: Sequence[Call[object]], count: int = 0) -> None:
+def raise_failed(calls: Sequence[Call[object]]) -> None:
+    """Raise as `raise_first` does, if any of these calls has failed."""
+    raise_first([call.error for call in calls if call.error is not None], len(calls))
+
+
+def raise_first(failures: Sequence[DynacacheError], count: int) -> None:
     """Raise the first uncertain error, or else the first error, with a note of how many of ``count`` keys failed."""
-    failures: list[DynacacheError] = [call.error for call in calls if call.error is not None]
     if not failures:
         return
     error = next((failure for failure in failures if not failure.definite), failures[0])
-    if (count := count or len(calls)) > 1:
+    if count > 1:
         error.add_note(f"{len(failures)} of {count} keys failed; the others succeeded")
     raise error
-
-
-@attrs.define(eq=False)
-class BulkWriter:
-    """One for each client."""
-
-    clock: Callable[[], float]
-    paused_until_s: float = 0.0
-
-    def set_many(
-        self,
-        requests: Requests,
-        group: Grouping,
-        values: Mapping[Any, Any],
-        ttl: Duration | None,
-        tags: Iterable[Key],
-        level: LevelName | None,
-        timeout: Duration | None,
-    ) -> Steps[None]:
-        """Set keys, and raise as `raise_failed` does."""
-        tags = listed("tags", tags) or ()
-        items = list(values.items()) if hasattr(values, "items") else []
-        if self._may_send(requests, len(items)):
-            model = requests.set(*items[0], ttl=ttl, tags=tags, level=level, timeout=timeout)
-            keys, others = zip(*items, strict=True)
-            encoded = encode_keys(keys, requests.head)
-            if model.repeatable and len(set(encoded)) == len(encoded):
-                payloads = list(map(requests.codec.encode, others[1:]))
-                if requests.namespace in requests.compressions:
-                    payloads = list(starmap(compress, payloads))
-                first = field_of(model.message, "payload_flags"), field_of(model.message, "payload")
-                yield from self._write(requests, group, model, dict(zip(encoded, [first, *payloads], strict=True)))
-                return
-        yield (calls := set_calls(requests, values, ttl, level, timeout, tags))
-        raise_failed(calls)
-
-    def delete_many(
-        self,
-        requests: Requests,
-        group: Grouping,
-        keys: Iterable[Key],
-        level: LevelName | None,
-        timeout: Duration | None,
-    ) -> Steps[None]:
-        """Delete keys, and raise as `raise_failed` does."""
-        keys = listed("keys", keys)
-        if self._may_send(requests, len(keys)):
-            model = requests.delete(keys[0], level=level, timeout=timeout)
-            if model.repeatable:
-                yield from self._write(
-                    requests, group, model, dict.fromkeys(encode_keys(keys, requests.head), (0, b""))
-                )
-                return
-        yield (calls := delete_calls(requests, keys, level, timeout))
-        raise_failed(calls)
-
-    def _may_send(self, requests: Requests, count: int) -> bool:
-        is_plain = not requests.is_of_session and requests.namespace not in requests.strong
-        return count >= _LEAST_KEYS and is_plain and self.clock() >= self.paused_until_s
-
-    def _write(
-        self, requests: Requests, group: Grouping, model: Call[object], payloads: dict[bytes, Payload]
-    ) -> Steps[None]:
-        """Write each key as ``model`` writes its own."""
-        small = list(payloads)
-        largest = _largest(payloads.values())
-        if largest > _SMALL_BYTES:
-            small = [key for key in small if len(payloads[key][1]) <= _SMALL_BYTES]
-            largest = _largest(map(payloads.__getitem__, small))
-        groups = list(group(small))
-        sent = [pack(model, part, payloads, requests.next_id()) for keys in groups for part in _parts(keys, largest)]
-        calls: list[Call[object]] = []
-        if sum(map(len, groups)) < len(payloads):  # their values are large, or their first owners have failed
-            grouped = set(chain(*groups))
-            for part in _parts([key for key in payloads if key not in grouped], _largest(payloads.values())):
-                calls += _singles(pack(model, part, payloads, requests.next_id()))
-        yield [*sent, *calls]
-        again = [call for each in sent for call in _unsettled(each)]
-        if again:
-            if any(map(_is_unsupported, sent)):
-                self.paused_until_s = self.clock() + PAUSE_S
-            for call in again:
-                call.timeout_s = max(sent[0].deadline_s - self.clock(), _LEAST_TIMEOUT_S)
-            yield again
-        raise_failed([*calls, *again], len(payloads))
-
-
-def pack(
-    model: Call[object], keys: list[bytes], payloads: Mapping[bytes, Payload], operation_id: bytes
-) -> Call[object]:
-    """Return the WRITE_MANY that does for some keys what a plain set or delete does for its own."""
-    single = model.message
-    values = None
-    ttl_ms = 0
-    tags = None
-    if single[0] == SET:
-        values = list(chain.from_iterable(map(payloads.__getitem__, keys)))
-        ttl_ms, tags = field_of(single, "ttl_ms"), field_of(single, "tags")
-    message = [WRITE_MANY, 0, keys, values, field_of(single, "level"), 0, ttl_ms, operation_id, tags]
-    return Call(message, TIMEOUT_AT[WRITE_MANY], keys[0], model.decode, True, True, model.timeout_s, once=True)
-
-
-def _is_unsupported(sent: Call[object]) -> bool:
-    """Return whether a node has refused a WRITE_MANY as an older release would."""
-    match sent.reply:
-        case [kind, _, code, *_] if kind == ERROR:
-            return code in (InvalidRequest.code, PermissionDenied.code)
-    return False
-
-
-def _unsettled(sent: Call[object]) -> list[Call[object]]:
-    """Return the ordinary writes for the keys of a finished WRITE_MANY that may not have been written."""
-    reply = sent.reply
-    if reply is not None and reply[0] == RESULT and reply[RESULT_AT:] == [[]]:
-        return []
-    calls = _singles(sent)
-    errors: dict[Call[object], DynacacheError] = dict.fromkeys(calls, sent.error or UncertainError("malformed reply"))
-    if reply is not None and reply[0] == RESULT:
-        with suppress(LookupError, TypeError, ValueError):
-            errors = {calls[position]: error_from_code(code, text) for position, code, text in reply[RESULT_AT]}
-    for call, error in errors.items():
-        call.uncertain = None if error.definite else error
-        call.tried = (sent.endpoint,) if reply is None and sent.endpoint else ()
-    return list(errors)
-
-
-def _singles(many: Call[object]) -> list[Call[object]]:
-    return [call_of(message, message[KEY_AT], many.decode, many.timeout_s) for message in single_writes(many.message)]
-
-
-def _largest(payloads: Iterable[Payload]) -> int:
-    return max(map(len, map(itemgetter(1), payloads)), default=0)
-
-
-def _parts(keys: list[bytes], largest: int) -> Iterable[list[bytes]]:
-    count = max(1, min(MANY_LIMIT_KEYS, LIMIT_BYTES // (largest + 1)))
-    return [keys[start : start + count] for start in range(0, len(keys), count)]

@@ -1,8 +1,10 @@
-"""Admission control: client requests reach the core only when there is buffer memory for them.
+"""Admission control: client requests reach the core only when there is buffer memory, and time, for them.
 
 Small batches pass at once. Anything else joins its connection's backlog and is admitted in arrival order, one slice
 each time the socket is writable. A slice reserves its estimated size until its replies have left the process. A
 connection with a backlog is not read, so TCP slows its client down.
+
+Writes must first get their turn (``pacing``), and are refused if that takes too long (``shedding``).
 
 Reservations come from separate pools, so that one kind of traffic cannot starve another. A pool admits while it is
 below its size, so even the largest value gets its turn. Clients that hold an exhausted pool without making progress
@@ -29,17 +31,21 @@ from dynacache.entropy import monotonic_now
 from dynacache.events import ConnectionId, Message, Note, Received
 from dynacache.runtime.costs import ARRIVING_REQUEST_COPIES, PEER_MESSAGE_COPIES
 from dynacache.server.connections import Connection
+from dynacache.server.pacing import CHECK_INTERVAL_S, Pacing
 from dynacache.server.reply_sizes import MESSAGE_BYTES, Estimate, ReplySizes
+from dynacache.server.request_costs import cost_of, key_count
+from dynacache.server.shedding import UNDATED_PATIENCE_MS, Waited, shed
 from dynacache.server.transport import STALL_S, Transport
 from dynacache.storage.memory.workspace import Use, Workspace
-from dynacache.wire.messages import ERROR, GET, STAMP, VALUE
+from dynacache.wire.busy import busy_refusal
+from dynacache.wire.messages import ERROR, GET, STAMP, TIME, VALUE
 from dynacache.wire.positions import VALUE_PAYLOAD_AT
 from dynacache.wire.requests import RID_AT
 
 SMALL_BYTES: Final = 48 * 1024
 """What a connection may use without waiting for a pool."""
 
-_CHECK_INTERVAL_S: Final = 0.1
+_NOTICEABLE_WAIT_S: Final = 0.1
 _SHORT_READ_BYTES: Final = 4 * 1024
 _FIRST_GUESS_BYTES: Final = 128 * 1024
 _LEAST_GUESS_BYTES: Final = 4 * 1024
@@ -71,6 +77,10 @@ class _Flow:
     connection: Connection
     pool: _Pool
     backlog: list[Message] = attrs.field(factory=list)
+    queued_s: float = 0.0
+    """When the backlog's oldest request was read."""
+    paced_count: int = 0
+    """How many leading requests of the backlog have had their turn, and wait only for memory."""
     request_bytes: int = 0
     """The mean encoded size of a request in the backlog."""
     partial_bytes: int = 0
@@ -137,6 +147,11 @@ class Admission:
     """Whether a connection holds large replies until its further requests are answered. Those go first."""
     flows: dict[ConnectionId, _Flow] = attrs.field(factory=dict, init=False)
     """Only the connections that hold something."""
+    readers: dict[ConnectionId, None] = attrs.field(factory=dict, init=False)
+    """Those of them that hold large or unsent replies."""
+    pacing: Pacing = attrs.field(factory=Pacing, init=False)
+    refusals: dict[ConnectionId, list[Message]] = attrs.field(factory=dict, init=False)
+    """The replies to the writes that were shed. The loop sends them, and clears this."""
     unreserved: dict[ConnectionId, int] = attrs.field(factory=dict, init=False)
     """The id of each connection's unanswered get that has passed on a small guess. Pass its replies to `learn`."""
     is_input_full: bool = attrs.field(default=False, init=False)
@@ -196,11 +211,14 @@ class Admission:
             if count * MESSAGE_BYTES < SMALL_BYTES:
                 guess_bytes = connection.guess_bytes or _FIRST_GUESS_BYTES
                 sizes, guessed, _ = self._sizes.estimate(messages, SMALL_BYTES, guess_bytes, read_bytes // count)
-                if len(sizes) == count and sizes[0] <= SMALL_BYTES and not guessed:
+                is_small = len(sizes) == count and sizes[0] <= SMALL_BYTES and not guessed
+                if is_small and self.pacing.start_all(connection, messages):
                     return messages
         flow = self._flow(connection)
         if messages:
             flow.request_bytes = max(0, flow.partial_bytes + read_bytes - reader.pending_bytes) // len(messages)
+            if not flow.backlog:
+                flow.queued_s = monotonic_now()
             flow.backlog += messages
         flow.partial_bytes = reader.pending_bytes
         if flow.partial_bytes > SMALL_BYTES and self._workspace is not None:
@@ -280,11 +298,14 @@ class Admission:
             self._claim(flow, flow.pool.used_bytes)
 
     def resume(self, now_s: float) -> list[Received]:
-        """Return the slices of connections that waited for a pool. Call it last in a turn."""
+        """Return the slices of connections that waited for their turn or for a pool. Call it last in a turn."""
         if now_s >= self._check_s:
-            self._check_s = now_s + _CHECK_INTERVAL_S
+            self._check_s = now_s + CHECK_INTERVAL_S
             self._disconnect_stalled(now_s)
-        received = []
+            self.transport.attempt(None, self._check_waiting_writes, now_s)
+        received: list[Received] = []
+        if self.pacing.waiting:
+            self.transport.attempt(None, self._give_turns, received, now_s)
         # Large reads come last: the core refuses further reads in a turn that has built too many bytes.
         for pool in (self._writes, self._reads, self._large_reads, self._input):
             while pool.waiting and self._has_turn(pool):
@@ -299,6 +320,8 @@ class Admission:
     def next_deadline(self, now_s: float) -> float:
         """Return when `resume` is due."""
         due_s = self._check_s if self.is_input_full else math.inf
+        if self.pacing.waiting:
+            due_s = now_s if self.transport.attempt(None, self.pacing.has_turns) else self._check_s
         for pool in (self._writes, self._reads, self._large_reads, self._input):
             if pool.waiting:
                 due_s = min(due_s, now_s if self._has_turn(pool) else self._check_s)
@@ -327,18 +350,80 @@ class Admission:
         """Return the next slice, or queue the flow for its pool. ``granted`` is the pool whose turn it has."""
         messages = []
         if self._is_ready(flow) and not flow.connection.output_bytes:
-            if flow.backlog:
+            if flow.backlog and not flow.paced_count:
+                self._pace(flow, has_turn=False)
+            if flow.paced_count:
                 messages = self._admit_requests(flow, granted)
-            elif flow.reply is not None:
+            elif flow.reply is not None and not flow.backlog:
                 self._admit_built(flow, flow.reply, granted)
         self._update(flow, granted)
         return messages
+
+    def _give_turns(self, received: list[Received], now_s: float) -> None:
+        for number in self.pacing.turns():
+            flow = self.flows[number]
+            if messages := self.transport.attempt(flow.connection, self._admit_in_turn, flow, now_s):
+                received.append((number, messages))
+        if self.pacing.waiting:
+            self.pacing.note_saturation(now_s)
+
+    def _admit_in_turn(self, flow: _Flow, now_s: float) -> list[Message]:
+        """Return the next slice of a connection whose writes have waited for their turn."""
+        connection = flow.connection
+        if self._is_ready(flow) and not connection.output_bytes:
+            self._pace(flow, has_turn=True)
+        messages = self._admit(flow)
+        connection.admitted_s = now_s
+        waited_s = max(0.0, now_s - flow.queued_s)
+        self.pacing.note_wait(messages, waited_s)
+        if waited_s > _NOTICEABLE_WAIT_S and connection.dialect is not None:
+            connection.dialect.delayed(messages, now_s)
+        return messages
+
+    def _pace(self, flow: _Flow, *, has_turn: bool) -> None:
+        """Give the head of a backlog its turn, or else queue the connection for one."""
+        now_s = monotonic_now()
+        if has_turn or now_s < self.pacing.saturated_until_s:
+            self._shed(flow, now_s)
+        if flow.backlog:
+            flow.paced_count = self.pacing.start_some(flow.connection, flow.backlog, has_turn=has_turn)
+
+    def _shed(self, flow: _Flow, now_s: float) -> None:
+        """Refuse the writes that have waited for too long. A native client's estimate of the time may be wrong."""
+        now_ms = int(now_s * 1000)
+        waited_s = now_s - flow.queued_s
+        is_native = flow.connection.dialect is None
+        refused = shed(flow.backlog, Waited(flow.stamp, 1000 * waited_s, now_ms, is_native))
+        if refused:
+            self.pacing.note_wait(refused, waited_s)
+            self.pacing.statistics.busy_refusals += sum(map(key_count, refused))
+            replies = self.refusals.setdefault(flow.connection.number, [])
+            replies += [busy_refusal(message[RID_AT]) for message in refused]
+            if is_native:
+                replies.append((TIME, 0, now_ms))
+            if not flow.backlog and not flow.partial_bytes:
+                flow.stamp = None
+
+    def _check_waiting_writes(self, now_s: float) -> None:
+        """Shed the writes of connections that get no turn, and release the credit of writes that are stuck."""
+        if not self.pacing.waiting:
+            return
+        self.pacing.release_stuck(now_s)
+        for number in list(self.pacing.waiting):
+            flow = self.flows[number]
+            if flow.connection.dialect is not None and now_s - flow.queued_s < UNDATED_PATIENCE_MS / 1000:
+                continue  # there can be thousands of these
+            self._shed(flow, now_s)
+            if not any(map(cost_of, flow.backlog)):
+                self.pacing.leave_queue(number)
+                self._update(flow)
 
     def _admit_requests(self, flow: _Flow, granted: _Pool | None) -> list[Message]:
         reserved_bytes = flow.reserved_bytes()
         guess_bytes = flow.connection.guess_bytes or _FIRST_GUESS_BYTES
         room_bytes = self._window_bytes - reserved_bytes
-        sizes, guessed, written_bytes = self._sizes.estimate(flow.backlog, room_bytes, guess_bytes, flow.request_bytes)
+        paced = flow.backlog[: flow.paced_count]
+        sizes, guessed, written_bytes = self._sizes.estimate(paced, room_bytes, guess_bytes, flow.request_bytes)
         total_bytes = sum(sizes)
         pool = self._pool_for(flow, total_bytes, written_bytes)
         if not self._may_reserve(pool, granted, flow.held_bytes + reserved_bytes + total_bytes):
@@ -350,7 +435,11 @@ class Admission:
         flow.move_to(pool)
         if self._uploader is flow:
             self._uploader = None
-        return _take(flow, sizes, guessed)
+        messages = _take(flow, sizes, guessed)
+        flow.paced_count -= len(sizes)
+        if flow.backlog and not flow.paced_count and cost_of(flow.backlog[0]):
+            self.pacing.queue(flow.connection, flow.backlog)
+        return messages
 
     def _admit_built(self, flow: _Flow, reply: _BuiltReply, granted: _Pool | None) -> None:
         pool = self._pool_for(flow, reply.size_bytes, written_bytes=0)
@@ -387,7 +476,8 @@ class Admission:
         return self._workspace.claim(Use.BUFFERS, size_bytes, flow.connection.number)
 
     def _is_ready(self, flow: _Flow) -> bool:
-        has_turn = flow.connection.open and flow.queue is None and not self._holds_all
+        is_queued = flow.queue is not None or flow.connection.number in self.pacing.waiting
+        has_turn = flow.connection.open and not is_queued and not self._holds_all
         return has_turn and flow.has_waiting() and flow.reserved_bytes() < self._window_bytes
 
     def _update(self, flow: _Flow, granted: _Pool | None = None) -> None:
@@ -418,10 +508,16 @@ class Admission:
         self._input.used_bytes += input_bytes - flow.input_bytes
         flow.charged_bytes = charged_bytes
         flow.input_bytes = input_bytes
+        holds_replies = flow.connection.output_bytes or (charged_bytes > SMALL_BYTES and flow.pool is not self._writes)
+        if charged_bytes and holds_replies:
+            self.readers[flow.connection.number] = None
+        else:
+            self.readers.pop(flow.connection.number, None)
         self.is_input_full = self._input.used_bytes >= self._pool_bytes
 
     def _lost(self, connection: Connection) -> None:
         self.unreserved.pop(connection.number, None)
+        self.pacing.closed(connection.number)
         self._forget(connection)
 
     def _forget(self, connection: Connection) -> None:

@@ -318,8 +318,12 @@ class DataLoop:
         for dialect in self.dialects:
             if dialect.due_s <= now_s:
                 received += dialect.resume(now_s)
-        if self.admission.flows:
-            received += self.admission.resume(now_s)
+        admission = self.admission
+        if admission.flows:
+            received += admission.resume(now_s)
+        if admission.refusals:
+            self._send_refusals()
+        admission.pacing.turn += 1
         self.direct = None
         effects = self.core.handle(now, received, self._take_inputs() if pending else ())
         del received  # frees large values before their messages to the replicas are encoded
@@ -335,6 +339,12 @@ class DataLoop:
             if dialect.due_s < due_s:
                 due_s = max(dialect.due_s, monotonic_now())
         self.due_s = due_s if due_s < self._sweep_due_s else self._sweep_due_s  # noqa: FURB136 - hot path
+
+    def _send_refusals(self) -> None:
+        effects = Effects()
+        effects.sends.update(self.admission.refusals)
+        self.admission.refusals.clear()
+        self.deliver(effects)
 
     def _take_inputs(self) -> list[Input]:
         inputs = self.transport.inputs.copy()
@@ -445,7 +455,7 @@ class DataLoop:
         grant = connection.grant
         if grant is not None and not grant.is_root and not self.transport.access.allows(grant, message):
             return None
-        room_bytes = ROOM_BYTES if message[0] == GET or self.admission.flows else MANY_ROOM_BYTES
+        room_bytes = ROOM_BYTES if message[0] == GET or self.admission.readers else MANY_ROOM_BYTES
         reply = direct.read(self._now, connection.number, message, room_bytes)
         if reply is None:
             self._declined = connection.number
@@ -460,7 +470,7 @@ class DataLoop:
         if direct is None or self.transport.inputs or number in self.admission.flows or connection.reader.pending_bytes:
             return messages
         if len(messages) == 1:
-            room_bytes = ROOM_BYTES if messages[0][0] == GET or self.admission.flows else MANY_ROOM_BYTES
+            room_bytes = ROOM_BYTES if messages[0][0] == GET or self.admission.readers else MANY_ROOM_BYTES
             if (reply := direct.read(self._now, number, messages[0], room_bytes)) is None:
                 return messages
             replies = [reply]
@@ -507,11 +517,14 @@ class DataLoop:
 
     def _send_own(self, sends: dict[ConnectionId, list[Message]]) -> None:
         transport = self.transport
+        pacing = self.admission.pacing
         for number, messages in sends.items():
             connection = transport.by_number.get(number)
             if connection is None:
                 continue
             try:
+                if number in pacing.unanswered:
+                    pacing.answered(number, messages)
                 if number in self.admission.unreserved:
                     self.admission.learn(connection, messages)
                 if connection.dialect is not None:
@@ -579,6 +592,8 @@ class DataLoop:
         for piece in pieces:
             if connection.number in transport.by_number:
                 transport.send(connection, piece)
+        if connection.number in self.admission.pacing.unanswered:
+            self.admission.pacing.answered(connection.number, own)
         if connection.is_client:
             self.admission.sent(connection, own, sum(map(len, pieces)))
 

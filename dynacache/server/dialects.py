@@ -20,6 +20,9 @@ class Dialect(Protocol):
     def reply(self, replies: list[Message]) -> None:
         """Translate and send native replies."""
 
+    def delayed(self, requests: list[Message], now_s: float) -> None:
+        """Note that requests start only now, because they have waited for their turn."""
+
     def refusal(self, error: DynacacheError) -> bytes:
         """Return the bytes that explain why the connection is being closed."""
 

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from dynacache.client.batches import batch_call
+from dynacache.client.bulk_writes import pack
 from dynacache.client.calls import Call
-from dynacache.client.multi_key import pack
 from dynacache.client.requests import Requests
 from dynacache.client.results import read_applied, read_report
 from dynacache.datatypes.operations import OPERATIONS

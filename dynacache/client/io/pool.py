@@ -2,35 +2,39 @@
 
 import random
 import threading
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Generator, Iterator, Sequence
 from functools import lru_cache, partial
 from operator import attrgetter
 from typing import Any, Final
 
 import attrs
 
+from dynacache.client.backpressure import NOT_SENT, Backpressure, Urgency, urgency_of
+from dynacache.client.bulk_writes import BulkWriter
 from dynacache.client.calls import PAYLOAD_AT, Call, chunks
 from dynacache.client.health.breaker import Breaker, Outage, is_unanswered
 from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.io.host import Host, host_of
 from dynacache.client.io.link import Link
 from dynacache.client.io.monitor import Monitor
-from dynacache.client.multi_key import BulkWriter
 from dynacache.client.ordering import route
 from dynacache.client.results import error_of
 from dynacache.client.retries import LARGE_BYTES, first_timeout_ms, give_up, settle_all
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
 from dynacache.client.steps import Invoke, Sleep, Steps
-from dynacache.errors import ProtocolError, UnavailableError
+from dynacache.errors import Overloaded, ProtocolError, UnavailableError
 from dynacache.security.tls.contexts import context_of
+from dynacache.wire.busy import is_busy
 from dynacache.wire.messages import ERROR, SET
 
 CLOSED: Final = "the client is closed"
 _DOWN: Final = "no node answers, so the circuit breaker is open and the call was not sent"
 _DECISION_POLL_S: Final = 0.005
-Rounds = Iterator[Sequence[Call[object]] | Sleep]
-"""Steps that need no results and no cleanup, so a plain loop can take them."""
+_HOLD_POLL_S: Final = 0.4
+_HOLD_SHARE: Final = 0.7
+Rounds = Generator[Sequence[Call[object]] | Sleep, None, None]
+"""Steps that need no results, so a plain loop can take them. Close them if that loop is interrupted."""
 
 
 def _with_tls_context(settings: Settings) -> Settings:
@@ -51,6 +55,7 @@ class Pool:
     runtime: Any = attrs.field(default=None, init=False)
     """The state of the caching patterns (`dynacache.client.io.patterns`), from their first use."""
     bulk: BulkWriter = attrs.field(init=False)
+    backpressure: Backpressure = attrs.field(factory=Backpressure, init=False)
     plain_timeout_ms: int = attrs.field(init=False)
     """The timeout of a plain request's first attempt."""
     _first_timeout_ms: Callable[[float | None, bool], int] = attrs.field(init=False)
@@ -79,11 +84,38 @@ class Pool:
         return timeout_ms
 
     def rounds(self, calls: Sequence[Call[object]]) -> Rounds:
-        """Start the timeouts of calls, and yield those to attempt once and the pauses, until all have ended."""
+        """Start the timeouts of calls, and return their attempts and pauses."""
         now_s = self.host.monotonic()
         timeout_s = self.settings.options.timeout_s
         for call in calls:
             call.deadline_s = now_s + (call.timeout_s or timeout_s)
+        if self.backpressure.retrying and self.backpressure.is_full(urgency_of(calls)):
+            return self._hold_back(calls)
+        return self._attempts(calls)
+
+    def _hold_back(self, calls: Sequence[Call[object]]) -> Rounds:
+        """Fail calls that would add to an overload. Deletes first wait for room, while there is time for an attempt."""
+        backpressure = self.backpressure
+        urgency = urgency_of(calls)
+        now_s = self.host.monotonic()
+        until_s = now_s + _HOLD_SHARE * (calls[0].deadline_s - now_s) if urgency is Urgency.DELETE else now_s
+        while backpressure.is_full(urgency) and not self.closed:
+            left_s = until_s - self.host.monotonic()
+            if left_s <= 0:
+                error = Overloaded(NOT_SENT)
+                for call in calls:
+                    call.busy_refusals += 1
+                    give_up(call, error)
+                return
+            yield Sleep(min(left_s, _HOLD_POLL_S * self._random.random()))
+        ticket = object()
+        try:
+            backpressure.enter(ticket, urgency)  # or all that wait would be sent together
+            yield from self._attempts(calls)
+        finally:
+            backpressure.leave(ticket)
+
+    def _attempts(self, calls: Sequence[Call[object]]) -> Rounds:
         for batch in (calls,) if len(calls) == 1 else chunks(calls):
             if self.closed or self.breaker.is_suspicious:
                 yield from self._wait_for_decision(batch)
@@ -99,13 +131,19 @@ class Pool:
 
     def retries(self, calls: Sequence[Call[object]]) -> Rounds:
         """Continue `rounds` after an attempt in which a call has failed."""
-        while True:
-            calls, delay_s = self._settle(calls)
-            if delay_s and not self.closed:
-                yield Sleep(delay_s)
-            if not calls or not self._admit(calls):
-                return
-            yield calls
+        ticket = object()
+        try:
+            while True:
+                if any(is_busy(call.reply) for call in calls):
+                    self.backpressure.enter(ticket, urgency_of(calls))
+                calls, delay_s = self._settle(calls)
+                if delay_s and not self.closed:
+                    yield Sleep(delay_s)
+                if not calls or not self._admit(calls):
+                    return
+                yield calls
+        finally:
+            self.backpressure.leave(ticket)
 
     def outage(self) -> Outage | None:
         """Return the kind of outage while the circuit breaker is open, and otherwise None."""

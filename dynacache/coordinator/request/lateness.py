@@ -57,6 +57,12 @@ def is_update(message: Message) -> bool:
     return message[0] in _WRITES and not (only_reads(message) or is_overwrite(message))
 
 
+def age_of_stamp_ms(stamp: Message, now_ms: int) -> int:
+    """Return how long ago an unchecked ``STAMP`` was sent, or 0 if it does not say."""
+    sent_ms = stamp[_SENT_AT] if len(stamp) > _SENT_AT else None
+    return now_ms - sent_ms if type(sent_ms) is int else 0
+
+
 def time_left_ms(timeout_ms: int, age_ms: int) -> int:
     """Return for how long a write may still wait before its caller may have retried it.
 
@@ -93,8 +99,7 @@ class Lateness:
         now_ms = int(self.turn.now_s * 1000)
         if len(stamp) > _WANTS_TIME_AT and stamp[_WANTS_TIME_AT]:
             self.turn.effects.send(connection, (TIME, 0, now_ms))
-        sent_ms = stamp[_SENT_AT] if len(stamp) > _SENT_AT else None
-        return now_ms - sent_ms if type(sent_ms) is int else 0
+        return age_of_stamp_ms(stamp, now_ms)
 
     def refuse_late(
         self, connection: ConnectionId, age_ms: int, messages: list[Message]

@@ -191,6 +191,9 @@ class HttpConnection:
             meter.arrived(connection.number, requests, now_s)
         return self._admission.offer(connection, requests, 0) if connection.open else []
 
+    def delayed(self, requests: list[Message], now_s: float) -> None:
+        """Do nothing, because no state of this connection expires while its requests wait."""
+
     def may_read(self) -> bool:
         """Return whether to read from the socket, and go on if the output has drained."""
         connection = self.connection

@@ -158,6 +158,13 @@ class RespConnection:
             loop.meter.arrived(connection.number, requests, now_s)
         return loop.admission.offer(connection, requests, 0) if connection.number in self.owner.connections else []
 
+    def delayed(self, requests: list[Message], now_s: float) -> None:
+        """Renew the pins of writes, which began when their commands were parsed."""
+        pins = self.owner.shared.pins
+        pins.now_s = now_s
+        for request in requests:
+            pins.note(list(request))
+
     def refusal(self, error: DynacacheError) -> bytes:
         """Return the bytes that explain why the connection is being closed."""
         if isinstance(error, UncertainError) and self.session.slots.fails_as_one_server:

@@ -81,7 +81,8 @@ class AsyncPool(Pool):
         Usually a link is idle, and its next read is the reply. In any other case the general path takes over. An error
         is stored in ``call``. A plain request has none, and its error is raised.
         """
-        if owner is None or self.closed or self.breaker.is_suspicious or (call and self._cancelled):
+        may_be_refused = self.closed or self.breaker.is_suspicious or self.backpressure.retrying
+        if owner is None or may_be_refused or (call and self._cancelled):
             unsent = call or plain_call(message)
             await self._run_in_rounds((unsent,))
             return call.reply if call else unsent.result(0)
@@ -117,21 +118,24 @@ class AsyncPool(Pool):
         return call.reply if call else sent.result(0)
 
     async def _run_in_rounds(self, calls: Sequence[Call[object]]) -> None:
-        if self.breaker.is_suspicious:
+        if self.breaker.is_suspicious or self.backpressure.retrying:
             await checkpoint()  # a task that repeats a rejected call must not starve the others
         await self._take_rounds(self.rounds(calls))
 
     async def _take_rounds(self, rounds: Rounds) -> None:
-        for todo in rounds:
-            if isinstance(todo, Sleep):
-                with move_on_after(todo.seconds):
-                    await self.background.finished.wait()
-                continue
-            now_s = self.host.monotonic()
-            waiter = self.waiter(len(todo))
-            for call in todo:
-                call.waiter = waiter
-            await self._exchange(waiter, self._submit_all(todo, now_s))
+        try:
+            for todo in rounds:
+                if isinstance(todo, Sleep):
+                    with move_on_after(todo.seconds):
+                        await self.background.finished.wait()
+                    continue
+                now_s = self.host.monotonic()
+                waiter = self.waiter(len(todo))
+                for call in todo:
+                    call.waiter = waiter
+                await self._exchange(waiter, self._submit_all(todo, now_s))
+        finally:
+            rounds.close()
 
     def _submit_all(self, calls: Sequence[Call[object]], now_s: float) -> _Submitted:
         """Queue each call behind the cancelled request for its claim, or else for the node that the router chooses."""

@@ -183,7 +183,7 @@ class Backing:
                 return
             self.policy.counters.cache_errors += 1
             runtime.warn("a queued row is not in the cache, so it is written without delay", call.error)
-            if call.reply is not None:  # refused, so the old value is still there
+            if call.reply is not None or call.busy_refusals:  # refused, so the old value is still there
                 yield [removal]
         yield from queue.hasten(key, self._timeout_s)
 

@@ -18,6 +18,7 @@ from dynacache.gateway.http.api.rendering import InParts, with_value
 from dynacache.gateway.http.endpoints import Endpoint, Gateway, Steps
 from dynacache.gateway.http.messages import JSON, Request, Response, json_response
 from dynacache.security.rules import NO_KEYS, READ, Rule
+from dynacache.wire.busy import is_busy, is_removal
 from dynacache.wire.deadlines import without_margin_ms
 from dynacache.wire.messages import ERROR, RESULT
 from dynacache.wire.requests import RESULT_AT
@@ -60,7 +61,12 @@ class Invocation:
             yield from self.retry(batch)
 
     def retry(self, calls: Sequence[Call[Any]]) -> Steps[None]:
-        """Leave what the local node has failed to the client, which can wait and ask other nodes."""
+        """Leave what the local node has failed to the client, which can wait and ask other nodes.
+
+        A single write that was refused as busy is left to its HTTP client, because a retry here would add to the load.
+        """
+        if len(calls) == 1 and is_busy(calls[0].reply) and not is_removal(calls[0].message):
+            calls[0].once = True
         if any(call.reply is None or call.reply[0] == ERROR for call in calls):
             again, delay_s = settle_all(calls, self.gateway.root.config.policy, monotonic_now(), _RANDOM)
             if again:

@@ -1,0 +1,77 @@
+"""Stops a client from adding to an overload.
+
+A saturated node refuses requests as busy, and they are retried. While many are, new ones of their kind are not sent.
+Those that have begun thus go first, and no backlog builds up that would outlast the overload.
+
+Writes and quorum reads then fail at once. Deletes wait instead, and only for other deletes, because giving one up
+would leave stale data. Invalidations, locks and the rounds of a bulk load, which paces itself, are always sent.
+"""
+
+import enum
+from collections.abc import Sequence
+from typing import Final
+
+import attrs
+
+from dynacache.client.calls import Call
+from dynacache.wire.busy import is_quorum_get, is_removal
+from dynacache.wire.messages import BATCH, CALL, DELETE, INCREMENT, SET, TOUCH, WRITE_MANY
+from dynacache.wire.requests import field_of
+
+RETRYING_LIMIT: Final = 32
+NOT_SENT: Final = "the cluster is busy with this client's earlier requests, so this one was not sent"
+
+_WRITES: Final = frozenset({SET, TOUCH, INCREMENT, CALL, WRITE_MANY, BATCH})
+
+
+class Urgency(enum.IntEnum):
+    """The kinds of call. A batch has the highest of its calls."""
+
+    READ = enum.auto()
+    WRITE = enum.auto()
+    DELETE = enum.auto()
+    ALWAYS_SENT = enum.auto()
+
+
+@attrs.define(eq=False)
+class Backpressure:
+    """The batches of one client that are being retried after a busy refusal.
+
+    Each change is one operation on a set, so neither threads nor signal handlers can leave a count wrong.
+    """
+
+    retrying: set[object] = attrs.field(factory=set)
+    """A ticket for each batch. While there is none, calls skip this class."""
+    _by_urgency: dict[Urgency, set[object]] = attrs.field(factory=lambda: {each: set() for each in Urgency})
+
+    def is_full(self, urgency: Urgency) -> bool:
+        """Return whether new calls of a kind must not be sent now."""
+        return urgency is not Urgency.ALWAYS_SENT and len(self._by_urgency[urgency]) >= RETRYING_LIMIT
+
+    def enter(self, ticket: object, urgency: Urgency) -> None:
+        """Count a batch until it leaves."""
+        self.retrying.add(ticket)
+        self._by_urgency[urgency].add(ticket)
+
+    def leave(self, ticket: object) -> None:
+        """Stop counting a batch, if it was counted."""
+        for tickets in (*self._by_urgency.values(), self.retrying):
+            tickets.discard(ticket)
+
+
+def urgency_of(calls: Sequence[Call[object]]) -> Urgency:
+    """Return the kind of a batch. Local reads are always sent, unless they share it with other calls."""
+    queueing = [call for call in calls if call.changes or is_quorum_get(call.message)]
+    return max(map(_urgency, queueing), default=Urgency.ALWAYS_SENT)
+
+
+def _urgency(call: Call[object]) -> Urgency:
+    message = call.message
+    if not call.changes:
+        return Urgency.READ
+    if call.outwaits_busy:
+        return Urgency.ALWAYS_SENT
+    is_deleting_batch = message[0] == BATCH and any(kind == DELETE for kind, *_ in field_of(message, "requests"))
+    if is_deleting_batch or is_removal(message):
+        return Urgency.DELETE
+    return Urgency.WRITE if message[0] in _WRITES else Urgency.ALWAYS_SENT

@@ -1,0 +1,234 @@
+"""`set_many` and `delete_many`: one WRITE_MANY for each node, and ordinary writes for the keys that it did not settle.
+
+Those writes carry the operation ids that the node derives, so sending one is an ordinary retry.
+
+A large call runs in *rounds*, with one request in flight at each node, so it goes only as fast as the cluster. The
+client's default timeout starts again after each round that has written something. A call's own timeout is a total.
+"""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from itertools import chain, starmap, zip_longest
+from operator import itemgetter
+from typing import Any, Final
+
+import attrs
+
+from dynacache.client.calls import Call, call_of, chunks
+from dynacache.client.compression import compress
+from dynacache.client.multi_key import LEAST_KEYS, LEAST_TIMEOUT_S, Grouping, delete_calls, raise_first, set_calls
+from dynacache.client.options import Duration, optional_timeout_s
+from dynacache.client.requests import LevelName, Requests
+from dynacache.client.steps import Steps
+from dynacache.client.values import Key, encode_keys, listed
+from dynacache.errors import (
+    DynacacheError,
+    InvalidRequest,
+    Overloaded,
+    PermissionDenied,
+    UnavailableError,
+    UncertainError,
+    error_from_code,
+)
+from dynacache.wire.busy import is_busy
+from dynacache.wire.messages import (
+    ERROR,
+    MANY_LIMIT_KEYS,
+    RESULT,
+    SET,
+    WRITE_MANY,
+)
+from dynacache.wire.requests import KEY_AT, RESULT_AT, TIMEOUT_AT, field_of, single_writes
+
+LIMIT_BYTES: Final = 128 * 1024
+"""The payloads of one request."""
+_SMALL_BYTES: Final = LIMIT_BYTES // 8
+"""A larger value gains nothing from sharing a request."""
+PAUSE_S: Final = 60.0
+"""For how long to send only ordinary writes after a node has refused the request, as older clusters do."""
+
+Payload = tuple[int, bytes]
+_Round = Sequence[Call[object]]
+
+
+@attrs.define(eq=False)
+class BulkWriter:
+    """One for each client."""
+
+    clock: Callable[[], float]
+    paused_until_s: float = 0.0
+
+    def set_many(
+        self,
+        requests: Requests,
+        group: Grouping,
+        values: Mapping[Any, Any],
+        ttl: Duration | None,
+        tags: Iterable[Key],
+        level: LevelName | None,
+        timeout: Duration | None,
+    ) -> Steps[None]:
+        """Set keys, and raise as `raise_first` does."""
+        tags = listed("tags", tags) or ()
+        items = list(values.items()) if hasattr(values, "items") else []
+        if self._may_send(requests, len(items)):
+            model = requests.set(*items[0], ttl=ttl, tags=tags, level=level, timeout=timeout)
+            keys, others = zip(*items, strict=True)
+            encoded = encode_keys(keys, requests.head)
+            if model.repeatable and len(set(encoded)) == len(encoded):
+                payloads = list(map(requests.codec.encode, others[1:]))
+                if requests.namespace in requests.compressions:
+                    payloads = list(starmap(compress, payloads))
+                first = field_of(model.message, "payload_flags"), field_of(model.message, "payload")
+                rounds = _rounds(requests, group, model, dict(zip(encoded, [first, *payloads], strict=True)))
+                yield from self._write(requests, rounds, timeout)
+                return
+        yield from self._write(requests, list(chunks(set_calls(requests, values, ttl, level, timeout, tags))), timeout)
+
+    def delete_many(
+        self,
+        requests: Requests,
+        group: Grouping,
+        keys: Iterable[Key],
+        level: LevelName | None,
+        timeout: Duration | None,
+    ) -> Steps[None]:
+        """Delete keys, and raise as `raise_first` does."""
+        keys = listed("keys", keys)
+        if self._may_send(requests, len(keys)):
+            model = requests.delete(keys[0], level=level, timeout=timeout)
+            if model.repeatable:
+                payloads = dict.fromkeys(encode_keys(keys, requests.head), (0, b""))
+                yield from self._write(requests, _rounds(requests, group, model, payloads), timeout)
+                return
+        yield from self._write(requests, list(chunks(delete_calls(requests, keys, level, timeout))), timeout)
+
+    def _may_send(self, requests: Requests, count: int) -> bool:
+        is_plain = not requests.is_of_session and requests.namespace not in requests.strong
+        return count >= LEAST_KEYS and is_plain and self.clock() >= self.paused_until_s
+
+    def _write(self, requests: Requests, rounds: list[_Round], timeout: Duration | None) -> Steps[None]:
+        """Run the rounds one after another. A round that fails does not stop the others, while there is time."""
+        timeout_s = optional_timeout_s(timeout) or requests.options.timeout_s
+        is_load = timeout is None and len(rounds) > 1
+        left_s = timeout_s
+        failures: list[DynacacheError] = []
+        total = 0
+        for calls in rounds:
+            count = sum(map(_key_count, calls))
+            total += count
+            if left_s <= 0:
+                failures += [UnavailableError("the timeout passed before all keys were sent")] * count
+                continue
+            for call in calls:
+                call.timeout_s = left_s
+                call.outwaits_busy = is_load
+            began_s = self.clock()
+            failed = yield from self._write_round(calls)
+            failures += failed
+            has_progress = is_load and len(failed) < count
+            left_s = timeout_s if has_progress else left_s - (self.clock() - began_s)
+        raise_first(failures, total)
+
+    def _write_round(self, calls: _Round) -> Steps[list[DynacacheError]]:
+        """Run one round, and return the error of each key that has failed."""
+        yield calls
+        failures: list[DynacacheError] = []
+        again: list[Call[object]] = []
+        for call in calls:
+            if call.message[0] == WRITE_MANY and not _ended_busy(call):  # single writes would add to the load
+                again += _unsettled(call)
+            elif call.error is not None:
+                failures += [call.error] * _key_count(call)
+        if again:
+            if any(map(_is_unsupported, calls)):
+                self.paused_until_s = self.clock() + PAUSE_S
+            left_s = max(call.deadline_s for call in calls) - self.clock()
+            for call in again:
+                call.timeout_s = max(left_s, LEAST_TIMEOUT_S)
+                call.outwaits_busy = calls[0].outwaits_busy
+            yield again
+        return failures + [call.error for call in again if call.error is not None]
+
+
+def _rounds(requests: Requests, group: Grouping, model: Call[object], payloads: dict[bytes, Payload]) -> list[_Round]:
+    """Return the rounds that write each key as ``model`` writes its own."""
+    small = list(payloads)
+    largest = _largest(payloads.values())
+    if largest > _SMALL_BYTES:
+        small = [key for key in small if len(payloads[key][1]) <= _SMALL_BYTES]
+        largest = _largest(map(payloads.__getitem__, small))
+    groups = list(group(small))
+    queues: list[Iterable[_Round]] = [
+        [[pack(model, part, payloads, requests.next_id())] for part in _parts(keys, largest)] for keys in groups
+    ]
+    if sum(map(len, groups)) < len(payloads):  # their values are large, or their first owners have failed
+        grouped = set(chain(*groups))
+        singles: list[Call[object]] = []
+        for part in _parts([key for key in payloads if key not in grouped], _largest(payloads.values())):
+            singles += _singles(pack(model, part, payloads, requests.next_id()))
+        queues.append(chunks(singles))
+    return [list(chain(*heads)) for heads in zip_longest(*queues, fillvalue=())]
+
+
+def _key_count(call: Call[object]) -> int:
+    return len(call.message[KEY_AT]) if call.message[0] == WRITE_MANY else 1
+
+
+def _ended_busy(call: Call[object]) -> bool:
+    """Return whether a node, or this client's backpressure, has refused a call's last attempt as busy."""
+    if call.reply is None:
+        return call.busy_refusals > 0 and isinstance(call.error, Overloaded)
+    return is_busy(call.reply)
+
+
+def pack(
+    model: Call[object], keys: list[bytes], payloads: Mapping[bytes, Payload], operation_id: bytes
+) -> Call[object]:
+    """Return the WRITE_MANY that does for some keys what a plain set or delete does for its own."""
+    single = model.message
+    values = None
+    ttl_ms = 0
+    tags = None
+    if single[0] == SET:
+        values = list(chain.from_iterable(map(payloads.__getitem__, keys)))
+        ttl_ms, tags = field_of(single, "ttl_ms"), field_of(single, "tags")
+    message = [WRITE_MANY, 0, keys, values, field_of(single, "level"), 0, ttl_ms, operation_id, tags]
+    return Call(message, TIMEOUT_AT[WRITE_MANY], keys[0], model.decode, True, True, model.timeout_s, once=True)
+
+
+def _is_unsupported(sent: Call[object]) -> bool:
+    """Return whether a node has refused a WRITE_MANY as an older release would."""
+    match sent.reply:
+        case [kind, _, code, *_] if kind == ERROR and sent.message[0] == WRITE_MANY:
+            return code in (InvalidRequest.code, PermissionDenied.code)
+    return False
+
+
+def _unsettled(sent: Call[object]) -> list[Call[object]]:
+    """Return the ordinary writes for the keys of a finished WRITE_MANY that may not have been written."""
+    reply = sent.reply
+    if reply is not None and reply[0] == RESULT and reply[RESULT_AT:] == [[]]:
+        return []
+    calls = _singles(sent)
+    errors: dict[Call[object], DynacacheError] = dict.fromkeys(calls, sent.error or UncertainError("malformed reply"))
+    if reply is not None and reply[0] == RESULT:
+        with suppress(LookupError, TypeError, ValueError):
+            errors = {calls[position]: error_from_code(code, text) for position, code, text in reply[RESULT_AT]}
+    for call, error in errors.items():
+        call.uncertain = None if error.definite else error
+        call.tried = (sent.endpoint,) if reply is None and sent.endpoint else ()
+    return list(errors)
+
+
+def _singles(many: Call[object]) -> list[Call[object]]:
+    return [call_of(message, message[KEY_AT], many.decode, many.timeout_s) for message in single_writes(many.message)]
+
+
+def _largest(payloads: Iterable[Payload]) -> int:
+    return max(map(len, map(itemgetter(1), payloads)), default=0)
+
+
+def _parts(keys: list[bytes], largest: int) -> Iterable[list[bytes]]:
+    count = max(1, min(MANY_LIMIT_KEYS, LIMIT_BYTES // (largest + 1)))
+    return [keys[start : start + count] for start in range(0, len(keys), count)]

@@ -1,0 +1,237 @@
+"""Paces clients' writes, so that too many of them make a node slower and do not bring it down.
+
+A turn starts only `TURN_COST` of writes (``request_costs``), which keeps reads, pings and peers prompt. It starts none
+while `CREDIT_COST` of them are unanswered, which keeps the queues at other nodes short. The other writes stay in their
+connections' backlogs, and those connections take turns. ``shedding`` refuses the writes that wait for too long.
+
+Costly reads are paced in the same way. Each kind of traffic has a *lane* of its own, with those limits. So reads never
+queue behind writes, and a single write never queues behind bulk loads. Native requests, which cannot wait for long,
+never queue behind those of Redis and HTTP clients, which can.
+
+A write that stays unanswered for long is waiting for a stalled peer or a locked key, and stops counting.
+
+There is no I/O and no clock here. ``admission`` holds the backlogs.
+"""
+
+import math
+from collections.abc import Callable, Iterable, Iterator
+from itertools import product, repeat
+from operator import itemgetter
+from typing import Final, NamedTuple
+
+import attrs
+
+from dynacache.events import ConnectionId, Message
+from dynacache.server.connections import Connection
+from dynacache.server.request_costs import COSTS, cost_of, key_count
+from dynacache.wire.requests import RID_AT, only_reads
+
+TURN_COST: Final = 128
+CREDIT_COST: Final = 512
+INTERACTIVE_MESSAGES: Final = 5
+"""Four writes and their ``STAMP``."""
+INTERACTIVE_COST: Final = 16
+CHECK_INTERVAL_S: Final = 0.05
+"""How often waiting connections are checked."""
+STUCK_S: Final = 0.5
+"""A write stops counting after one or two such periods. While a peer is stalled, the period is one check."""
+
+_LEAST_SHARE: Final = 32
+_SATURATION_GAP_S: Final = 0.05
+"""A node counts as saturated for this long after a write has waited, because more may be waiting in the sockets."""
+_RID: Final = itemgetter(RID_AT)
+
+
+@attrs.define
+class PacingStatistics:
+    """Totals since the start. Each key of a bulk write counts as a write."""
+
+    waited_writes: int = 0
+    waited_s: float = 0.0
+    busy_refusals: int = 0
+    saturated_s: float = 0.0
+
+
+class _Traffic(NamedTuple):
+    """What the requests of a lane have in common."""
+
+    is_read: bool
+    is_bulk: bool
+    is_native: bool
+
+
+@attrs.define(eq=False)
+class _Lane:
+    turn: int = 0
+    """The latest turn that has used it."""
+    turn_cost: int = 0
+    """What that turn has started."""
+    unanswered_cost: int = 0
+    waiting: dict[ConnectionId, None] = attrs.field(factory=dict)
+
+    def room(self, turn: int) -> int:
+        """Return the cost that may start now. It is negative after a large write."""
+        if turn != self.turn:
+            self.turn = turn
+            self.turn_cost = 0
+        return TURN_COST - self.turn_cost if self.unanswered_cost < CREDIT_COST else 0
+
+
+def _new_lanes() -> dict[tuple[bool, bool, bool], _Lane]:
+    return {_Traffic(*flags): _Lane() for flags in product((False, True), repeat=len(_Traffic._fields))}
+
+
+@attrs.define(eq=False)
+class _Unanswered:
+    """The started writes of one connection."""
+
+    lane: _Lane
+    costs: dict[int, int]
+    """By request id."""
+
+
+@attrs.define(eq=False)
+class Pacing:
+    """Decides when the writes of each connection start."""
+
+    has_stalled_peer: Callable[[], bool] = lambda: False
+    statistics: PacingStatistics = attrs.field(factory=PacingStatistics, init=False)
+    unanswered: dict[ConnectionId, _Unanswered] = attrs.field(factory=dict, init=False)
+    """Pass the replies of these connections to `answered`."""
+    waiting: dict[ConnectionId, _Lane] = attrs.field(factory=dict, init=False)
+    turn: int = attrs.field(default=0, init=False)
+    """The loop raises this after it has collected a turn's requests."""
+    saturated_until_s: float = attrs.field(default=-math.inf, init=False)
+    _lanes: dict[tuple[bool, bool, bool], _Lane] = attrs.field(factory=_new_lanes, init=False)
+    _old_rids: dict[ConnectionId, list[int]] = attrs.field(factory=dict, init=False)
+    """The writes that were unanswered at ``_period_began_s``."""
+    _period_began_s: float = attrs.field(default=-math.inf, init=False)
+
+    def start_all(self, connection: Connection, messages: list[Message]) -> bool:
+        """Start the requests of a connection without a backlog, unless some must wait. Return whether they started."""
+        costs = {}
+        for message in messages:
+            if message[0] in COSTS and (cost := cost_of(message)):
+                costs[message[RID_AT]] = cost
+                last = message
+        if costs:
+            total = sum(costs.values())
+            lane = self._lane_for(connection, last, len(messages), total)
+            if lane.waiting or total > lane.room(self.turn):
+                return False
+            self._start(connection.number, lane, costs, total)
+        return True
+
+    def start_some(self, connection: Connection, backlog: list[Message], *, has_turn: bool) -> int:
+        """Start a connection's share of its backlog, and return how many requests that is. If none, it now waits.
+
+        ``has_turn``: the connection comes from `turns`.
+        """
+        first = next(filter(cost_of, backlog), None)
+        if first is None:
+            return len(backlog)
+        lane = self._lane_of_backlog(connection, backlog, first)
+        room = lane.room(self.turn) if has_turn or not lane.waiting else 0
+        share = max(_LEAST_SHARE, room // (len(lane.waiting) + 1)) if room > 0 else 0
+        costs = {}
+        count = 0
+        total = 0
+        for message in backlog:
+            if cost := cost_of(message):
+                if total >= share:
+                    break
+                costs[message[RID_AT]] = cost
+                total += cost
+            count += 1
+        if costs:
+            self._start(connection.number, lane, costs, sum(costs.values()))
+        elif not count:
+            self.queue(connection, backlog)
+        return count
+
+    def queue(self, connection: Connection, backlog: list[Message]) -> None:
+        """Let a connection wait for its next share. The first request of its backlog has a cost."""
+        lane = self._lane_of_backlog(connection, backlog, backlog[0])
+        lane.waiting[connection.number] = None
+        self.waiting[connection.number] = lane
+
+    def turns(self) -> Iterator[ConnectionId]:
+        """Take waiting connections out of their queues, for as long as there is room."""
+        for lane in self._lanes.values():
+            while lane.waiting and lane.room(self.turn) > 0:
+                connection = next(iter(lane.waiting))
+                self.leave_queue(connection)
+                yield connection
+
+    def has_turns(self) -> bool:
+        """Return whether a waiting connection could start writes now."""
+        return any(lane.waiting and lane.room(self.turn) > 0 for lane in self._lanes.values())
+
+    def answered(self, connection: ConnectionId, replies: list[Message]) -> None:
+        """Release the credit of the writes that these replies answer."""
+        try:
+            rids = set(map(_RID, replies))
+        except TypeError:  # the error for a malformed request repeats its id
+            rids = {rid for rid in map(_RID, replies) if type(rid) is int}
+        self._release(connection, rids)
+
+    def leave_queue(self, connection: ConnectionId) -> None:
+        """Stop a connection's wait."""
+        if lane := self.waiting.pop(connection, None):
+            del lane.waiting[connection]
+
+    def closed(self, connection: ConnectionId) -> None:
+        """Forget a connection."""
+        self.leave_queue(connection)
+        if unanswered := self.unanswered.pop(connection, None):
+            unanswered.lane.unanswered_cost -= sum(unanswered.costs.values())
+
+    def release_stuck(self, now_s: float) -> None:
+        """Stop counting the writes that have been unanswered for a whole period. Call it while connections wait."""
+        if now_s < self._period_began_s + STUCK_S and not self.has_stalled_peer():
+            return
+        for connection, rids in self._old_rids.items():
+            if connection in self.unanswered:
+                self._release(connection, rids)
+        self._old_rids = {connection: list(each.costs) for connection, each in self.unanswered.items()}
+        self._period_began_s = now_s
+
+    def note_saturation(self, now_s: float) -> None:
+        """Record that writes are waiting."""
+        until_s = now_s + _SATURATION_GAP_S
+        self.statistics.saturated_s += until_s - max(now_s, self.saturated_until_s)
+        self.saturated_until_s = until_s
+
+    def note_wait(self, messages: list[Message], waited_s: float) -> None:
+        """Record how long the writes among some requests have waited."""
+        count = sum(map(key_count, filter(cost_of, messages)))
+        self.statistics.waited_writes += count
+        self.statistics.waited_s += count * waited_s
+
+    def _lane_of_backlog(self, connection: Connection, backlog: list[Message], first: Message) -> _Lane:
+        count = len(backlog)
+        cost = sum(map(cost_of, backlog)) if count <= INTERACTIVE_MESSAGES else count
+        return self._lane_for(connection, first, count, cost)
+
+    def _lane_for(self, connection: Connection, sample: Message, count: int, cost: int) -> _Lane:
+        if connection.number in self.unanswered:
+            cost += len(self.unanswered[connection.number].costs)
+        is_bulk = count > INTERACTIVE_MESSAGES or cost > INTERACTIVE_COST
+        return self._lanes[only_reads(sample), is_bulk, connection.dialect is None]
+
+    def _start(self, connection: ConnectionId, lane: _Lane, costs: dict[int, int], total: int) -> None:
+        """Count writes. All those of a connection count in its latest lane."""
+        lane.turn_cost += total
+        if connection in self.unanswered:
+            earlier = self.unanswered[connection]
+            earlier.lane.unanswered_cost -= sum(earlier.costs.values())
+            costs |= earlier.costs
+            total = sum(costs.values())
+        lane.unanswered_cost += total
+        self.unanswered[connection] = _Unanswered(lane, costs)
+
+    def _release(self, connection: ConnectionId, rids: Iterable[int]) -> None:
+        unanswered = self.unanswered[connection]
+        unanswered.lane.unanswered_cost -= sum(map(unanswered.costs.pop, rids, repeat(0)))
+        if not unanswered.costs:
+            del self.unanswered[connection]

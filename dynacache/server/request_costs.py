@@ -1,0 +1,79 @@
+"""Estimates the work of unchecked requests, in units of one small set. A plain get costs nothing here."""
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from dynacache.events import Message
+from dynacache.wire.busy import is_quorum_get, is_removal
+from dynacache.wire.messages import (
+    BATCH,
+    CALL,
+    DELETE,
+    GET,
+    INCREMENT,
+    MANY_LIMIT_KEYS,
+    RESTORE,
+    SET,
+    TOUCH,
+    TRANSACT,
+    WRITE_MANY,
+)
+from dynacache.wire.requests import KEY_AT, RID_AT, only_reads, position
+
+COST_LIMIT: Final = 2 * MANY_LIMIT_KEYS
+"""The most that one request counts. Anything larger runs in slices, or waits for memory."""
+
+_UNIT_BYTES: Final = 16 * 1024
+_UNIT_MEMBERS: Final = 4
+_UPDATE_COST: Final = 2
+_PROGRAM_COST: Final = 8
+_GET_FLAGS_AT: Final = position(GET, "flags")
+_PAYLOAD_AT: Final = position(SET, "payload")
+_ENTRY_AT: Final = position(RESTORE, "entry")
+_ARGUMENTS_AT: Final = position(CALL, "arguments")
+_PROGRAM_AT: Final = position(TRANSACT, "program")
+
+
+def _items(fields: Any) -> int:
+    return sum([len(each) for each in fields if type(each) is list])
+
+
+def _get_cost(message: Message) -> int:
+    has_flags = len(message) > _GET_FLAGS_AT and message[_GET_FLAGS_AT]
+    return 1 if has_flags or is_quorum_get(message) else 0
+
+
+def _call_cost(message: Message) -> int:
+    return 1 if only_reads(message) else _UPDATE_COST + _items(message[_ARGUMENTS_AT]) // _UNIT_MEMBERS
+
+
+COSTS: Final[dict[int, Callable[[Message], int]]] = {
+    GET: _get_cost,
+    SET: lambda message: 1 + len(message[_PAYLOAD_AT]) // _UNIT_BYTES,
+    DELETE: lambda _: _UPDATE_COST,
+    TOUCH: lambda _: _UPDATE_COST,
+    INCREMENT: lambda _: 1,
+    CALL: _call_cost,
+    BATCH: lambda message: _UPDATE_COST * len(message[KEY_AT]),
+    WRITE_MANY: lambda message: len(message[KEY_AT]) * (_UPDATE_COST if is_removal(message) else 1),
+    TRANSACT: lambda message: _PROGRAM_COST + _items(message[_PROGRAM_AT]),
+    RESTORE: lambda message: 1 + len(message[_ENTRY_AT]) // _UNIT_BYTES,
+}
+"""The requests that are paced. Locks and invalidations wait by design. Messages and commands store no key."""
+
+
+def cost_of(message: Message) -> int:
+    """Return the cost of a request. A malformed one has none, because it only gets an error."""
+    estimate = COSTS.get(message[0])
+    try:
+        if estimate is None or type(message[RID_AT]) is not int:
+            return 0
+        cost = estimate(message)
+    except (LookupError, TypeError):
+        return 0
+    return cost if cost < COST_LIMIT else COST_LIMIT  # noqa: FURB136 - hot path
+
+
+def key_count(message: Message) -> int:
+    """Return how many requests one with a cost stands for in the metrics."""
+    return len(message[KEY_AT]) if message[0] == WRITE_MANY else 1
