@@ -3,7 +3,7 @@
 A saturated node refuses requests as busy, and they are retried. While many are, new ones of their kind are not sent.
 Those that have begun thus go first, and no backlog builds up that would outlast the overload.
 
-Writes and quorum reads then fail at once. Deletes wait instead, and only for other deletes, because giving one up
+Writes and costly reads then fail at once. Deletes wait instead, and only for other deletes, because giving one up
 would leave stale data. Invalidations, locks and the rounds of a bulk load, which paces itself, are always sent.
 """
 
@@ -14,8 +14,9 @@ from typing import Final
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.wire.busy import is_quorum_get, is_removal
-from dynacache.wire.messages import BATCH, CALL, DELETE, INCREMENT, SET, TOUCH, WRITE_MANY
+from dynacache.errors import Overloaded
+from dynacache.wire.busy import is_busy, is_quorum_get, is_removal
+from dynacache.wire.messages import BATCH, CALL, DELETE, GET_HITS, INCREMENT, SET, TOUCH, WRITE_MANY
 from dynacache.wire.requests import field_of
 
 RETRYING_LIMIT: Final = 32
@@ -60,9 +61,20 @@ class Backpressure:
 
 
 def urgency_of(calls: Sequence[Call[object]]) -> Urgency:
-    """Return the kind of a batch. Local reads are always sent, unless they share it with other calls."""
-    queueing = [call for call in calls if call.changes or is_quorum_get(call.message)]
+    """Return the kind of a batch. Plain gets are always sent, unless they share it with other calls."""
+    queueing = [call for call in calls if _may_queue(call)]
     return max(map(_urgency, queueing), default=Urgency.ALWAYS_SENT)
+
+
+def ended_busy(call: Call[object]) -> bool:
+    """Return whether a node, or this client, has refused a call's last attempt as busy."""
+    if call.reply is None:
+        return call.busy_refusals > 0 and isinstance(call.error, Overloaded)
+    return is_busy(call.reply)
+
+
+def _may_queue(call: Call[object]) -> bool:
+    return call.changes or call.message[0] in (GET_HITS, CALL) or is_quorum_get(call.message)
 
 
 def _urgency(call: Call[object]) -> Urgency:

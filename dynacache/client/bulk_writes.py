@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache.client.backpressure import ended_busy
 from dynacache.client.calls import Call, call_of, chunks
 from dynacache.client.compression import compress
 from dynacache.client.multi_key import LEAST_KEYS, LEAST_TIMEOUT_S, Grouping, delete_calls, raise_first, set_calls
@@ -24,13 +25,11 @@ from dynacache.client.values import Key, encode_keys, listed
 from dynacache.errors import (
     DynacacheError,
     InvalidRequest,
-    Overloaded,
     PermissionDenied,
     UnavailableError,
     UncertainError,
     error_from_code,
 )
-from dynacache.wire.busy import is_busy
 from dynacache.wire.messages import (
     ERROR,
     MANY_LIMIT_KEYS,
@@ -136,7 +135,7 @@ class BulkWriter:
         failures: list[DynacacheError] = []
         again: list[Call[object]] = []
         for call in calls:
-            if call.message[0] == WRITE_MANY and not _ended_busy(call):  # single writes would add to the load
+            if call.message[0] == WRITE_MANY and not ended_busy(call):  # single writes would add to the load
                 again += _unsettled(call)
             elif call.error is not None:
                 failures += [call.error] * _key_count(call)
@@ -173,13 +172,6 @@ def _rounds(requests: Requests, group: Grouping, model: Call[object], payloads: 
 
 def _key_count(call: Call[object]) -> int:
     return len(call.message[KEY_AT]) if call.message[0] == WRITE_MANY else 1
-
-
-def _ended_busy(call: Call[object]) -> bool:
-    """Return whether a node, or this client's backpressure, has refused a call's last attempt as busy."""
-    if call.reply is None:
-        return call.busy_refusals > 0 and isinstance(call.error, Overloaded)
-    return is_busy(call.reply)
 
 
 def pack(

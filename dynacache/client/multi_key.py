@@ -8,6 +8,7 @@ from functools import partial
 from itertools import starmap
 from typing import Any, Final
 
+from dynacache.client.backpressure import ended_busy
 from dynacache.client.calls import Call
 from dynacache.client.near import NearView
 from dynacache.client.options import Duration, optional_timeout_s
@@ -66,6 +67,8 @@ def read_many(
     if not rest:
         found = dict(zip(keys, map(hits.__getitem__, encoded), strict=True))
         return found if all(only_hits) else {key: value for key, value in found.items() if value is not _MISSING}
+    for each in filter(ended_busy, asked):  # a read for each key would add to the load
+        raise_failed([each])
     calls = get_calls(requests, rest, *options)
     silent = tuple({each.endpoint: None for each in asked if each.reply is None and each.endpoint})
     timeout_s = max(asked[0].deadline_s - clock(), LEAST_TIMEOUT_S)

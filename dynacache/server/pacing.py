@@ -24,6 +24,7 @@ import attrs
 from dynacache.events import ConnectionId, Message
 from dynacache.server.connections import Connection
 from dynacache.server.request_costs import COSTS, cost_of, key_count
+from dynacache.wire.messages import GET_HITS
 from dynacache.wire.requests import RID_AT, only_reads
 
 TURN_COST: Final = 128
@@ -217,7 +218,8 @@ class Pacing:
         if connection.number in self.unanswered:
             cost += len(self.unanswered[connection.number].costs)
         is_bulk = count > INTERACTIVE_MESSAGES or cost > INTERACTIVE_COST
-        return self._lanes[only_reads(sample), is_bulk, connection.dialect is None]
+        is_read = sample[0] == GET_HITS or only_reads(sample)
+        return self._lanes[is_read, is_bulk, connection.dialect is None]
 
     def _start(self, connection: ConnectionId, lane: _Lane, costs: dict[int, int], total: int) -> None:
         """Count writes. All those of a connection count in its latest lane."""

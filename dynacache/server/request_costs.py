@@ -10,6 +10,7 @@ from dynacache.wire.messages import (
     CALL,
     DELETE,
     GET,
+    GET_HITS,
     INCREMENT,
     MANY_LIMIT_KEYS,
     RESTORE,
@@ -24,6 +25,7 @@ COST_LIMIT: Final = 2 * MANY_LIMIT_KEYS
 """The most that one request counts. Anything larger runs in slices, or waits for memory."""
 
 _UNIT_BYTES: Final = 16 * 1024
+_UNIT_HITS: Final = 16
 _UNIT_MEMBERS: Final = 4
 _UPDATE_COST: Final = 2
 _PROGRAM_COST: Final = 8
@@ -49,6 +51,7 @@ def _call_cost(message: Message) -> int:
 
 COSTS: Final[dict[int, Callable[[Message], int]]] = {
     GET: _get_cost,
+    GET_HITS: lambda message: 1 + len(message[KEY_AT]) // _UNIT_HITS,
     SET: lambda message: 1 + len(message[_PAYLOAD_AT]) // _UNIT_BYTES,
     DELETE: lambda _: _UPDATE_COST,
     TOUCH: lambda _: _UPDATE_COST,

@@ -100,6 +100,9 @@ class Error(NamedTuple):
     """The error code."""
     text: str
     """The cause, in words."""
+    is_busy: bool = False
+    """The request was not run because it had queued for too long at a saturated node. Send it to the same node again.
+    Nodes before 0.7.0 omit this."""
 
 
 @REPLIES.row(kinds.REPORTED)
