@@ -160,6 +160,8 @@ class Options:
     """The kinds of fault that happen one at a time, while clients use the affected keys (``single_faults``)."""
     scripts: bool = attrs.field(default=False, kw_only=True)
     """Whether Lua scripts compute their keys in the first namespace, which must be colocated (``scripts``)."""
+    late_writes: bool = attrs.field(default=False, kw_only=True)
+    """Whether every kind of write meets a pause, and its key is then overwritten (``late_writes``)."""
     first_version: int = 0
     """The protocol version that founders announce until they are upgraded (``releases``), or 0 for the newest."""
     renewed_ttls: bool = False

@@ -39,6 +39,7 @@ from . import (
     i27_restarts,
     i28_scripts,
     i29_one_decider,
+    i30_late_writes,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -75,6 +76,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I27": i27_restarts.check,
     "I28": i28_scripts.check,
     "I29": i29_one_decider.check,
+    "I30": i30_late_writes.check,
 }
 """Invariant to its checker."""
 

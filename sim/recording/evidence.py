@@ -16,6 +16,7 @@ from .consensus import ConsensusHistory
 from .history import OperationRecord, StoreEvent
 from .loads import LoadCall, LoaderRun
 from .pushed import Delivery, Shortcut
+from .races import Race
 from .transactions import ScriptCall, Step
 
 
@@ -311,6 +312,7 @@ class Evidence:
     consensus: ConsensusHistory = attrs.field(factory=ConsensusHistory, kw_only=True)
     transactions: tuple[Step, ...] = attrs.field(default=(), kw_only=True)
     scripts: tuple[ScriptCall, ...] = attrs.field(default=(), kw_only=True)
+    races: tuple[Race, ...] = attrs.field(default=(), kw_only=True)
     store_events: tuple[StoreEvent, ...] = ()
     snapshots: dict[str, NodeSnapshot] = attrs.field(factory=dict)
     """The nodes that run at the end, by id."""

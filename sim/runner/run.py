@@ -33,6 +33,7 @@ from ..workload import (
     counter_ttls,
     hot_keys,
     http,
+    late_writes,
     loads,
     pause_races,
     pipelines,
@@ -132,6 +133,7 @@ def scenario_of(options: Options) -> Scenario:
         http.draw,
         scripts.draw,
         single_faults.draw,
+        late_writes.draw,
     )
     operations = [each for part in parts for each in part(options, draws)]
     schedules = (
@@ -146,6 +148,7 @@ def scenario_of(options: Options) -> Scenario:
     faults = machines.widened(options, draws, (each for part in schedules for each in part(options, draws)))
     faults += machines.outage(options, draws)
     faults += single_faults.faults(options, draws)
+    faults += late_writes.faults(options, draws)
     faults.sort(key=lambda each: each.at_s)
     schedule = renewed_ttls.with_partition(options, draws, faults)
     operations += ttls_in_faults.draw(options, draws, schedule)

@@ -17,7 +17,7 @@ from dynacache.types import Level
 from dynacache.wire.messages import PROTOCOL_VERSION_MAX
 
 from ..options import OLDEST_VERSION, TRANSACTIONS_VERSION, Options
-from ..workload import single_faults
+from ..workload import late_writes, single_faults
 from .draws import Draws, Stream
 
 _ABSENCE_SHARE: Final = 0.04
@@ -27,6 +27,7 @@ _SINGLE_FAULTS_ONE_IN: Final = 5
 _REDIS_SHARE: Final = 0.05
 _PAUSE_RACES_SHARE: Final = 0.4
 _SCRIPTS_SHARE: Final = 0.02
+_LATE_WRITES_SHARE: Final = 0.04
 _UPGRADE_SHARE: Final = 0.2
 _MACHINES_SHARE: Final = 0.6
 _MACHINES_LEAST_NODES: Final = 5
@@ -58,6 +59,8 @@ def draw(seed: int, **fixed: Any) -> Options:
         drawn |= _single_faults(draws, fixed.get("single_faults"))
     elif fixed.get("scripts", not fixed and _stream(draws, "lua scripts").chance(_SCRIPTS_SHARE)):
         drawn |= _scripts(draws)
+    elif fixed.get("late_writes", not fixed and _stream(draws, "late writes").chance(_LATE_WRITES_SHARE)):
+        drawn |= _late_writes(draws)
     elif fixed.get("planned_restarts", _stream(draws, "planned restarts").chance(_RESTARTS_SHARE)):
         drawn |= _planned_restarts(draws)
     else:
@@ -229,6 +232,22 @@ def _scripts(draws: Draws) -> dict[str, Any]:
         "operations_per_s": 5.0,
         "faults_per_minute": 30.0,
         "fault_kinds": ("cut", "split", "isolate", "reset", "pause", "crash", "stop"),
+    }
+
+
+def _late_writes(draws: Draws) -> dict[str, Any]:
+    """A few runs have only the pauses of their late writes, so that nothing excuses a lost value."""
+    return {
+        "late_writes": True,
+        "nodes": _stream(draws, "nodes").choice([3, 4, 4, 5]),
+        "workers": 1,
+        "client_timeout_s": _stream(draws, "client_timeout_s").choice([1.0, 2.0, 3.0]),
+        "clock_offset_ms": _stream(draws, "clock_offset_ms").choice([0, 20]),
+        "duration_s": late_writes.DURATION_S,
+        "operations_per_s": 2.0,
+        "redis_per_s": 0.5,
+        "faults_per_minute": 0.0,
+        "fault_kinds": ("pause",),
     }
 
 

@@ -22,6 +22,7 @@ from ..faults.schedule import Fault
 from ..options import FIRST_NAMESPACE, Options, factor_of
 from ..recording.evidence import Evidence, Gauge, NodeSnapshot, TableEvent
 from ..recording.history import OperationKind, OperationRecord, StoreCause
+from ..recording.races import Race
 from ..recording.transactions import ScriptCall
 from ..scenario.draws import Draws
 from ..scenario.machines import location_of, workers_beside
@@ -41,6 +42,7 @@ from .machine import Machine
 from .near_reader import SimNearReader
 from .network import Network
 from .process import Settings
+from .races import RaceClient, RunningRace
 from .recorder import Recorder
 from .redis_clients import RedisClient
 from .redis_dialogues import RedisWorkload
@@ -81,6 +83,8 @@ class World:
     consensus: Consensus = attrs.field(factory=Consensus)
     transactions: Transactions = attrs.field(factory=Transactions)
     scripts: list[ScriptCall] = attrs.field(factory=list, init=False)
+    races: list[Race] = attrs.field(factory=list, init=False)
+    race_clients: list[RaceClient] = attrs.field(factory=list, init=False)
     redis: RedisWorkload = attrs.field(init=False)
     releases: Releases = attrs.field(init=False)
     readers: list[SimNearReader] = attrs.field(factory=list)
@@ -164,6 +168,8 @@ class World:
             if options.transactions_per_s or options.redis_per_s or options.scripts:
                 self.transactions.level = options.write_level
                 self.transactions.clients.append(self._client(TransactionClient, name, index, secret))
+            if options.late_writes:
+                self.race_clients.append(self._client(RaceClient, name, index, secret))
             if options.consensus_per_s:
                 self.consensus.clients.append(self._client(ConsensusClient, name, index, secret))
         self.redis = RedisWorkload(options, self.history.append, self.transactions.steps.append)
@@ -245,10 +251,17 @@ class World:
                 self.heap.at(now_s + operation.at_s, self.transact, operation)
             elif operation.kind is OperationKind.REDIS:
                 self.heap.at(now_s + operation.at_s, self.redis.start, operation)
+            elif operation.kind is OperationKind.RACE:
+                self.heap.at(now_s + operation.at_s, self._start_race, operation)
             elif operation.kind is OperationKind.LOAD:
                 self.heap.at(now_s + operation.at_s, self.loaders[operation.client].start, operation)
             else:
                 self.heap.at(now_s + operation.at_s, self.clients[operation.client].start, operation)
+
+    def _start_race(self, operation: Operation) -> None:
+        index = operation.client
+        address = (operation.arguments["node"], PORT)
+        RunningRace(operation, self.race_clients[index], self.redis.clients[index], address, self.races.append).start()
 
     def transact(self, operation: Operation) -> None:
         """Begin an operation of the workloads of transactions and scripts."""
@@ -447,6 +460,7 @@ class World:
             consensus=self.consensus.history,
             transactions=tuple(self.transactions.steps),
             scripts=tuple(self.scripts),
+            races=tuple(self.races),
             store_events=tuple(recorder.store_events),
             snapshots=snapshots,
             witnessed=self.witnessed(),

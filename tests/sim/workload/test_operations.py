@@ -41,6 +41,7 @@ def test_every_kind_occurs_with_the_arguments_it_needs() -> None:
     operations = draw(OPTIONS, Draws(3))
     about_many = (*INVALIDATORS, OperationKind.SCAN, OperationKind.CONFIGURE, OperationKind.SUBSCRIBE)
     assert {each.kind for each in operations} == set(OperationKind) - {
+        OperationKind.RACE,
         OperationKind.BATCH,
         OperationKind.CALL,
         OperationKind.CONSENSUS,
