@@ -9,6 +9,7 @@ import attrs
 from tests.soak.clients import REDIS_PORT
 from tests.soak.cluster import MACHINES, PATIENCE_S, SoakFailed
 from tests.soak.partial_faults import break_link, slow_down_disk
+from tests.soak.spike import spike
 from tests.soak.stalls import drain, slow_down, stall
 from tests.soak.surges import surge
 from tests.soak.workloads.counters import RENEWED_TTL_S
@@ -84,6 +85,7 @@ def storm(cluster, machine, random):
 class Kind:
     name: str
     cause: object
+    """It may return figures to print."""
     lone_levels: tuple[str, ...] = ()
     """The levels at which the machine may answer reads alone. A starting one refuses `quorum` until it has a peer."""
     is_planned: bool = False
@@ -110,6 +112,7 @@ KINDS = (
     Kind("slow", slow_down),
     Kind("broken link", break_link, is_in_every_run=True),
     Kind("slow disk", slow_down_disk, is_in_every_run=True),
+    Kind("spike", spike, is_in_every_run=True),
     Kind("connection storm", storm),
     Kind("surge", surge),
     Kind("cut from peers", cut_from_peers, ("one", "quorum"), follows_calm=True),

@@ -192,10 +192,10 @@ class Soak:
             is_calm=kind.is_calm,
         )
         self.history.faults.append(fault)
-        kind.cause(self.cluster, machine, self._random)
+        figures = kind.cause(self.cluster, machine, self._random)
         self.cluster.wait_until(self.cluster.is_whole, f"the cluster recovers from the {kind.name} of {machine}")
         fault.ended = self.history.now()
-        self._say(fault)
+        self._say(f"{fault}: {figures}" if figures else fault)
         if not kind.is_planned:
             self._await_recovery()
         self._await_success()

@@ -8,7 +8,7 @@ import pytest
 
 from dynacache.harness.network_lab import Lab
 from dynacache.harness.processes import ProcessGroup
-from tests.soak import partial_faults, report, stalls, watch
+from tests.soak import partial_faults, report, spike, stalls, watch
 from tests.soak.cluster import HOSTS, Cluster, SoakFailed, balancer_config
 from tests.soak.faults import KINDS
 from tests.soak.history import Call, Fault, Finding, History, Outcome, Timeline
@@ -279,6 +279,21 @@ def test_a_slow_disk_may_not_hold_reads_again_and_again():
     assert not partial_faults.were_held([0.01, 3.1, 0.5, 0.01])
 
 
+def test_a_spike_applies_acknowledged_writes_and_no_refused_ones():
+    probes = {"done": Outcome.ACKNOWLEDGED, "busy": Outcome.REFUSED, "late": Outcome.UNKNOWN}
+    assert spike.probe_problem(probes, {"done"}) is None
+    assert spike.probe_problem(probes, {"done", "late"}) is None
+    assert "but applied" in spike.probe_problem(probes, {"done", "busy"})
+    assert "but lost" in spike.probe_problem(probes, {"late"})
+    assert "no write" in spike.probe_problem({"late": Outcome.UNKNOWN}, {})
+
+
+def test_service_has_returned_only_when_nearly_all_writes_succeed():
+    assert spike.is_normal([Outcome.ACKNOWLEDGED] * 19 + [Outcome.REFUSED])
+    assert not spike.is_normal([Outcome.ACKNOWLEDGED] * 18 + [Outcome.REFUSED, Outcome.UNKNOWN])
+    assert not spike.is_normal([])
+
+
 def faults_within(seconds, seed):
     """Return the kinds that a run applies if each takes 30 s."""
     applied = []
@@ -292,7 +307,7 @@ def faults_within(seconds, seed):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_run_keeps_to_its_duration_and_a_long_one_has_every_fault(seed):
-    assert sorted(faults_within(0, seed)) == ["broken link", "slow disk"]
+    assert sorted(faults_within(0, seed)) == ["broken link", "slow disk", "spike"]
     assert 8 <= len(faults_within(300, seed)) <= 11
     assert set(faults_within(1000, seed)) == {"drain", *(kind.name for kind in KINDS)}
 
