@@ -174,6 +174,21 @@ tests:
               summary: The disk of slow takes seconds to sync
               runbook: docs/operations/alerts.md#diskslow
 
+  - name: a saturated node queues writes for minutes, whether or not it refuses any
+    interval: 15s
+    input_series:
+      - {series: 'dynacache_saturated_seconds_total{instance="saturated"}', values: 0+14x16}
+      - {series: 'dynacache_saturated_seconds_total{instance="burst"}', values: 0x12 15+15x3}
+      - {series: 'dynacache_saturated_seconds_total{instance="busy"}', values: 0+5x16}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: DynacacheNodeSaturated
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: saturated}
+            exp_annotations:
+              summary: saturated gets more writes than it can apply
+              runbook: docs/operations/alerts.md#nodesaturated
+
   - name: a broken link names both ends
     interval: 15s
     input_series:

@@ -112,6 +112,14 @@ groups:
           summary: "{{ $labels.instance }} has trouble reaching other members"
           runbook: docs/operations/alerts.md#networktrouble
 
+      - alert: DynacacheNodeSaturated
+        expr: rate(dynacache_saturated_seconds_total[1m]) > 0.5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} gets more writes than it can apply"
+          runbook: docs/operations/alerts.md#nodesaturated
+
       - alert: DynacacheHighLatency
         expr: |
           histogram_quantile(0.99, sum without (operation) (

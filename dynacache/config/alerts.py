@@ -23,7 +23,7 @@ class AlertConfig:
     """The thresholds of the alerts that each node evaluates once a second."""
 
     window_s: float = attrs.field(default=30.0, validator=_between(1, 300))
-    """Period over which latency, hit ratio, refused writes and failed probes are measured."""
+    """Period over which latency, hit ratio, saturation, refused writes and failed probes are measured."""
 
     for_s: float = attrs.field(default=60.0, validator=_between(0, _DAY_S))
     """How long a condition must hold before its alert is raised. Above ``alerts.window_s``, one spike raises nothing.

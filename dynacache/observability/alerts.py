@@ -14,6 +14,7 @@ from dynacache.events import Note
 from dynacache.formatting import format_duration
 from dynacache.observability.latency import quantile_s
 from dynacache.observability.readings import Window
+from dynacache.observability.saturation import describe_saturation, is_saturated
 
 SEVERITIES: Final = {
     "NodeDown": "critical",
@@ -28,6 +29,7 @@ SEVERITIES: Final = {
     "DiskSlow": "warning",
     "BrokenLink": "warning",
     "NetworkTrouble": "warning",
+    "NodeSaturated": "warning",
     "HighLatency": "warning",
     "LowHitRatio": "warning",
 }
@@ -162,6 +164,10 @@ def _network_trouble(window: Window, config: AlertConfig) -> str | None:
     return f"{share:.0%} of gossip probes get no answer over UDP" if share > config.failed_probe_share else None
 
 
+def _node_saturated(window: Window, _: AlertConfig) -> str | None:
+    return describe_saturation(window) if is_saturated(window) else None
+
+
 def _high_latency(window: Window, config: AlertConfig) -> str | None:
     counts = window.latency()
     p99_ms = (quantile_s(counts, 0.99) or 0.0) * 1000
@@ -181,6 +187,7 @@ def _low_hit_ratio(window: Window, config: AlertConfig) -> str | None:
 _CHECKS: Final = {
     "MemoryPressure": _memory_pressure,
     "NetworkTrouble": _network_trouble,
+    "NodeSaturated": _node_saturated,
     "HighLatency": _high_latency,
     "LowHitRatio": _low_hit_ratio,
 }

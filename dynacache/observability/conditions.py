@@ -2,6 +2,8 @@
 
 Only peers can tell that a node is silent, slow or hidden behind a broken link, and only the node itself that it is
 isolated or lags. So every node reports what it observes, and any reader combines the reports.
+
+The server adds one more, saturated, which only informs operators (``saturation``).
 """
 
 from collections.abc import Mapping

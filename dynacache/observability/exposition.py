@@ -14,6 +14,7 @@ from dynacache.observability.conditions import OWN_CONDITIONS
 from dynacache.observability.latency import BOUNDS_S
 from dynacache.observability.readings import Scrape
 from dynacache.observability.requests import DEFAULT_LABEL
+from dynacache.observability.saturation import SATURATED
 
 _PLAIN: Final = (
     ("uptime_seconds", "uptime_s", "Time since the process started."),
@@ -22,6 +23,10 @@ _PLAIN: Final = (
     ("timeouts_total", "timeouts", "Writes and forwarded requests that timed out waiting for other nodes."),
     ("internal_errors_total", "internal_errors", "Bugs that ended a request or connection. Each is worth a report."),
     ("forwarded_requests_total", "forwarded", "Requests passed on to an owner."),
+    ("writes_queued_total", "waited_writes", "Written keys that had to wait because the node was busy."),
+    ("write_wait_seconds_total", "waited_s", "Sum of the waits of the queued keys."),
+    ("writes_refused_busy_total", "busy_refusals", "Written keys that waited too long, and were refused as busy."),
+    ("saturated_seconds_total", "saturated_s", "Time during which at least one write was queued."),
     ("entries", "storage_entries", "Entries held, including replicas."),
     ("tombstones", "storage_tombstones", "Tombstones held."),
     ("evictions_total", "storage_evicted", "Entries evicted."),
@@ -169,8 +174,8 @@ def _health(scrape: Scrape) -> Iterator[Metric]:
 def _conditions(scrape: Scrape) -> Iterator[Metric]:
     peers = dict(scrape.conditions)
     own = peers.pop(scrape.node, ())
-    text = "1 while this node is isolated, lagging or on standby."
-    yield _family("node_condition", text, {name: name in own for name in OWN_CONDITIONS}, "condition")
+    text = "1 while this node is isolated, lagging, on standby or saturated."
+    yield _family("node_condition", text, {name: name in own for name in (*OWN_CONDITIONS, SATURATED)}, "condition")
     samples = {(peer, name): 1 for peer, names in peers.items() for name in names}
     text = "1 for each peer that this node finds silent, slow, hidden behind a broken link or on standby."
     yield _family("member_condition", text, samples, "member", "condition")

@@ -21,6 +21,7 @@ from dynacache.observability.alerts import Alerts
 from dynacache.observability.latency import merged
 from dynacache.observability.readings import History, Reading, Scrape
 from dynacache.observability.requests import KEY_OPERATIONS, OTHER_LABEL, READ_OPERATIONS, RequestMeter
+from dynacache.observability.saturation import SATURATED, is_saturated
 from dynacache.observability.summary import HISTORY_S, HOT_KEYS_SHOWN, RECENT_S, summarize
 from dynacache.persistence.core import DiskFigures
 from dynacache.server.data_loop import DataLoop
@@ -66,7 +67,7 @@ class Monitor:
         """Return the reports that come from these measurements."""
         if not self.config.observability.metrics:
             return dict.fromkeys(("alerts", "summary", "history"), _refuse)
-        return {"alerts": self._alerts_report, "summary": self.summary, "history": self.past}
+        return {"alerts": self._alerts_report, "summary": self.summary, "history": self.past, "node": self._own_state}
 
     async def run(self) -> None:
         """Take readings and log changes of the alerts, until cancelled."""
@@ -93,6 +94,7 @@ class Monitor:
             "memory_at_floor": 0,
             **DiskFigures().by_name(),
             **{name: value for name, value in node.statistics().items() if isinstance(value, int | float)},
+            **attrs.asdict(self.loop.admission.pacing.statistics),
             **{f"members_{state}": states[state] for state in _STATES},
             "uptime_s": monotonic_now() - self._started_s,
             "ready": status["ready"],
@@ -135,7 +137,7 @@ class Monitor:
             **self._alerts_report(),
             **self._node.reports.ready(),
             "uptime_s": round(monotonic_now() - self._started_s, 1),
-            "conditions": observed_conditions(self._node.cluster),
+            "conditions": self._conditions(),
             "figures": summarize(window),
             "hot_keys": [(each.key, each.reads_per_s) for each in hot],
         }
@@ -148,6 +150,15 @@ class Monitor:
         """All nodes round the time alike, so that their figures can be added."""
         if not self._past or self._past[-1][0] != time_s:
             self._past.append((time_s, summarize(self._history.window(RECENT_S))))
+
+    def _conditions(self) -> dict[str, list[str]]:
+        conditions = observed_conditions(self._node.cluster)
+        if is_saturated(self._history.window(RECENT_S)):
+            conditions.setdefault(self.node_id, []).append(SATURATED)
+        return conditions
+
+    def _own_state(self) -> dict[str, Any]:
+        return {**self._node.reports.own_state(), "conditions": self._conditions()}
 
     def _alerts_report(self) -> dict[str, Any]:
         return {"node": self.node_id, "alerts": self.alerts.raised()}
@@ -176,7 +187,7 @@ class Monitor:
             namespace_bytes=size_bytes,
             alerts=self.alerts.raised(),
             resident_bytes=resident_bytes,
-            conditions=observed_conditions(node.cluster),
+            conditions=self._conditions(),
         )
 
 

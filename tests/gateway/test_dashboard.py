@@ -1,6 +1,7 @@
 """The dashboard in headless Chromium, against real nodes."""
 
 import signal
+import socket
 import time
 from collections.abc import Iterator
 
@@ -8,6 +9,9 @@ import pytest
 from selenium.webdriver import Keys
 
 from dynacache import Client
+from dynacache.bench.load.resp import encode_command
+from dynacache.cli import main
+from tests.acceptance.traffic import traffic
 from tests.gateway.browser import Browser, chromium
 from tests.gateway.web import Web
 from tests.processes.nodes import HOST, founding, free_ports, until
@@ -59,6 +63,38 @@ def test_a_killed_node_is_shown_down_with_its_alert_until_it_restarts(page, node
     requests = page.requests()
     assert f"{web.url}/api/v1/cluster" in requests
     assert [url for url in requests if not url.startswith(f"{web.url}/")] == []
+
+
+def test_a_node_that_redis_clients_saturate_is_shown_everywhere_until_they_stop(page, nodes, capsys):
+    port, redis_port = free_ports(2)
+    quick_alerts = ("--set", "alerts.window_s=2", "--set", "alerts.for_s=0")
+    [node] = nodes.found([port], "--http-port", "0", "--resp-port", str(redis_port), *quick_alerts)
+    web, name = Web.of(node), node.report()["node"]
+    commands = [encode_command(b"SET", b"%d" % number, b"v") for number in range(5000)]
+    expected = b"+OK\r\n" * len(commands)
+
+    def write():
+        with socket.create_connection((HOST, redis_port), 60) as connection, connection.makefile("rb") as replies:
+            connection.sendall(b"".join(commands))
+            assert replies.read(len(expected)) == expected
+
+    def status():
+        main(["cluster", "status", "--server", f"{HOST}:{port}"])
+        return capsys.readouterr().out
+
+    page.driver.get(web.url)
+    with traffic([write] * 4, rounds=0, pause_s=0):
+        page.wait_for("#alerts .warning", "NodeSaturated", name)
+        page.wait_for("#members tr", name, "Saturated")
+        until(lambda: "saturated" in status(), 60, "the status agrees")
+        series = b'dynacache_node_condition{condition="saturated"} 1'
+        until(lambda: series in web("GET", "/metrics").body, 60, "the metrics agree")
+    page.wait_for("#health", "Healthy")
+    assert "saturated" not in status()
+    samples = dict(line.rsplit(" ", 1) for line in web("GET", "/metrics").body.decode().splitlines())
+    assert float(samples["dynacache_writes_queued_total"]) > 0
+    assert float(samples["dynacache_write_wait_seconds_total"]) > 0
+    assert float(samples["dynacache_writes_refused_busy_total"]) == 0
 
 
 def test_a_paused_node_is_shown_silent_until_it_resumes(page, nodes):

@@ -18,6 +18,7 @@ TROUBLES = [
     ("NetworkTrouble", "n1", {"unreachable": ["n2"]}),
     ("NetworkTrouble", "n1", {"probes_failed": 1}),
     ("NodeDown", "n2", {"down": {"n2": "left"}}),
+    ("NodeSaturated", "n1", {"saturated_s": 1}),
 ]
 
 
@@ -79,6 +80,12 @@ def test_a_broken_link_is_raised_with_both_ends():
     assert watched.run(16, hidden=["n2"]) == [("alert.raised", "BrokenLink", "n1")]
     assert "from n1 to n2" in watched.alerts.raised()[0]["summary"]
     assert watched.run(1) == [("alert.cleared", "BrokenLink", "n1")]
+
+
+def test_a_saturated_node_reports_its_waits_and_refusals():
+    watched = Watched()
+    watched.run(100, saturated_s=0.9, waited_writes=1000, waited_s=250, busy_refusals=100)
+    assert watched.alerts.raised()[0]["summary"].endswith("wait 250 ms on average; refused as busy: 3,000 in 30 s")
 
 
 def test_a_missing_majority_is_raised_within_seconds():

@@ -20,7 +20,7 @@ const isTroubled = (group) => ["critical", "warning"].includes(group.state.tone)
 
 /** A member's liveness, conditions, ring membership and readiness in one word. */
 export function stateOf(member) {
-  const { silent, hidden, isolated, slow, lagging, standby } = member.conditions ?? {};
+  const { silent, hidden, isolated, saturated, slow, lagging, standby } = member.conditions ?? {};
   if (member.state === "dead") return { tone: "critical", label: "Down" };
   if (member.state === "left") return { tone: "warning", label: "Stopped" };
   if (isolated) return { tone: "critical", label: "Isolated" };
@@ -29,6 +29,7 @@ export function stateOf(member) {
   if (member.state === "suspect") return { tone: "warning", label: "Suspect" };
   if (!isUp(member)) return { tone: "warning", label: "No answer" };
   if (member.metrics?.disk_failed) return { tone: "critical", label: "Disk failed" };
+  if (saturated) return { tone: "warning", label: "Saturated" };
   if (slow) return { tone: "warning", label: "Slow", reporters: slow };
   if (member.place !== "normal") return { tone: "info", label: sentence(member.place) };
   if (member.warming_partitions) return { tone: "info", label: "Warming" };
