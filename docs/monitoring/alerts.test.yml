@@ -174,7 +174,7 @@ tests:
               summary: The disk of slow takes seconds to sync
               runbook: docs/operations/alerts.md#diskslow
 
-  - name: a saturated node queues writes for minutes, whether or not it refuses any
+  - name: a saturated node queues requests for minutes, whether or not it refuses any
     interval: 15s
     input_series:
       - {series: 'dynacache_saturated_seconds_total{instance="saturated"}', values: 0+14x16}
@@ -186,7 +186,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: saturated}
             exp_annotations:
-              summary: saturated gets more writes than it can apply
+              summary: saturated gets more requests than it can serve
               runbook: docs/operations/alerts.md#nodesaturated
 
   - name: a broken link names both ends

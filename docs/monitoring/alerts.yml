@@ -117,7 +117,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} gets more writes than it can apply"
+          summary: "{{ $labels.instance }} gets more requests than it can serve"
           runbook: docs/operations/alerts.md#nodesaturated
 
       - alert: DynacacheHighLatency

@@ -1,4 +1,4 @@
-"""A node is saturated while writes wait in its queue for most of the time.
+"""A node is saturated while requests wait in its queue for most of the time.
 
 Refusals cannot be the measure, because Redis clients are slowed and never refused.
 """
@@ -17,9 +17,9 @@ def is_saturated(window: Window) -> bool:
 
 
 def describe_saturation(window: Window) -> str:
-    """Say what the writers of a saturated node notice."""
-    text = "gets more writes than it can apply"
-    if waited := window.increase("waited_writes"):
+    """Say what the clients of a saturated node notice."""
+    text = "gets more requests than it can serve"
+    if waited := window.increase("waited_requests"):
         text += f"; they wait {window.increase('waited_s') / waited * 1000:,.0f} ms on average"
     if refused := window.increase("busy_refusals"):
         text += f"; refused as busy: {refused:,.0f} in {window.last.time_s - window.first.time_s:.0f} s"

@@ -85,6 +85,7 @@ class Monitor:
         transport = self.loop.transport
         engine = self._node.engine
         status = node.reports.status()
+        pacing = self.loop.admission.pacing.statistics
         gossip = node.members.swim.statistics().counters
         requests = self.meter.requests()
         members = [row for row in status["members"] if row["place"] not in FORMER_PLACES]
@@ -94,7 +95,6 @@ class Monitor:
             "memory_at_floor": 0,
             **DiskFigures().by_name(),
             **{name: value for name, value in node.statistics().items() if isinstance(value, int | float)},
-            **attrs.asdict(self.loop.admission.pacing.statistics),
             **{f"members_{state}": states[state] for state in _STATES},
             "uptime_s": monotonic_now() - self._started_s,
             "ready": status["ready"],
@@ -103,6 +103,10 @@ class Monitor:
             "requests": sum(requests.values()),
             "read_requests": reads,
             "write_requests": sum(requests.values()) - reads,
+            "waited_requests": pacing.waited_writes,
+            "waited_s": pacing.waited_s,
+            "busy_refusals": pacing.busy_refusals,
+            "saturated_s": pacing.saturated_s,
             "out_of_memory": node.turn.errors_by_type[OutOfMemory.__name__],
             "storage_used_bytes": engine.budget.used_bytes,
             "unevictable_bytes": engine.budget.used_bytes

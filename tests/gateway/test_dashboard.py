@@ -92,9 +92,9 @@ def test_a_node_that_redis_clients_saturate_is_shown_everywhere_until_they_stop(
     page.wait_for("#health", "Healthy")
     assert "saturated" not in status()
     samples = dict(line.rsplit(" ", 1) for line in web("GET", "/metrics").body.decode().splitlines())
-    assert float(samples["dynacache_writes_queued_total"]) > 0
-    assert float(samples["dynacache_write_wait_seconds_total"]) > 0
-    assert float(samples["dynacache_writes_refused_busy_total"]) == 0
+    assert float(samples["dynacache_requests_queued_total"]) > 0
+    assert float(samples["dynacache_request_wait_seconds_total"]) > 0
+    assert float(samples["dynacache_requests_refused_busy_total"]) == 0
 
 
 def test_a_paused_node_is_shown_silent_until_it_resumes(page, nodes):

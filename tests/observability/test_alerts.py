@@ -84,7 +84,7 @@ def test_a_broken_link_is_raised_with_both_ends():
 
 def test_a_saturated_node_reports_its_waits_and_refusals():
     watched = Watched()
-    watched.run(100, saturated_s=0.9, waited_writes=1000, waited_s=250, busy_refusals=100)
+    watched.run(100, saturated_s=0.9, waited_requests=1000, waited_s=250, busy_refusals=100)
     assert watched.alerts.raised()[0]["summary"].endswith("wait 250 ms on average; refused as busy: 3,000 in 30 s")
 
 

@@ -65,7 +65,7 @@ def is_normal(outcomes):
 
 
 def _busy_refusals(cluster):
-    return sum(cluster.metric(worker, "writes_refused_busy_total") or 0 for worker in WORKERS)
+    return sum(cluster.metric(worker, "requests_refused_busy_total") or 0 for worker in WORKERS)
 
 
 def _write(address, secret, name):
