@@ -1,0 +1,107 @@
+"""Which requests start, which wait, and which are refused as busy."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from dynacache.server.pacing import CHECK_INTERVAL_S, CREDIT_COST, STUCK_S, TURN_COST, Pacing
+from dynacache.server.request_costs import COSTS, cost_of
+from dynacache.server.shedding import Waited, shed
+from dynacache.types import Level
+from dynacache.wire.messages import DELETE, DONE, GET, INCREMENT, SET, STAMP
+from dynacache.wire.requests import REQUESTS
+
+NOW_MS = 100_000
+
+
+def client(number, dialect=None):
+    return SimpleNamespace(number=number, dialect=dialect)
+
+
+def sets(count, timeout_ms=1_000):
+    return [[SET, rid, b"%d" % rid, 0, b"", 0, timeout_ms] for rid in range(count)]
+
+
+def without_credit():
+    pacing = Pacing()
+    for number in range(CREDIT_COST // TURN_COST):
+        assert pacing.start_all(client(number), sets(TURN_COST))
+        pacing.turn += 1
+    assert pacing.start_some(client(99), sets(50), has_turn=False) == 0
+    assert not pacing.has_turns()
+    return pacing
+
+
+def test_every_write_has_a_cost_or_is_a_named_exception():
+    unpaced = {row.name for row in REQUESTS.values() if row.writes and row.kind not in COSTS}
+    assert unpaced == {"invalidate", "lock", "publish", "command"}
+
+
+@pytest.mark.parametrize("kind", COSTS)
+def test_a_request_without_an_id_costs_nothing(kind):
+    assert cost_of([kind]) == cost_of([kind, [], b"key"]) == 0
+
+
+def test_waiting_connections_share_each_turn():
+    pacing = Pacing()
+    started = dict.fromkeys(range(8), 0)
+    for number in started:
+        pacing.queue(client(number), sets(1_000))
+    for turn in range(1, 9):
+        for number in pacing.turns():
+            count = pacing.start_some(client(number), sets(1_000), has_turn=True)
+            started[number] += count
+            pacing.answered(number, [[DONE, rid] for rid in range(count)])
+            pacing.queue(client(number), sets(1_000))
+        assert sum(started.values()) == turn * TURN_COST
+        pacing.turn += 1
+    assert set(started.values()) == {TURN_COST}
+
+
+def test_other_kinds_of_traffic_do_not_wait_for_a_bulk_load():
+    pacing = without_credit()
+    assert pacing.start_all(client(50), sets(4))
+    assert pacing.start_all(client(51), [[GET, rid, b"key", Level.QUORUM] for rid in range(50)])
+    assert pacing.start_all(client(52, dialect="Redis"), sets(50))
+    assert not pacing.start_all(client(53), sets(50))
+
+
+@pytest.mark.parametrize("release", [lambda pacing: pacing.answered(0, [[DONE, 0]]), lambda pacing: pacing.closed(0)])
+def test_credit_returns_with_an_answer_or_a_closed_connection(release):
+    pacing = without_credit()
+    release(pacing)
+    assert list(pacing.turns()) == [99]
+
+
+@pytest.mark.parametrize("is_stalled", [True, False])
+def test_writes_that_wait_for_a_stalled_peer_or_for_long_stop_counting(is_stalled):
+    pacing = without_credit()
+    pacing.has_stalled_peer = lambda: is_stalled
+    pacing.release_stuck(0)
+    pacing.release_stuck(CHECK_INTERVAL_S)
+    assert pacing.has_turns() == is_stalled
+    pacing.release_stuck(STUCK_S)
+    assert not pacing.unanswered
+
+
+def refused_ids(backlog, queued_ms=0, is_native=True):
+    return [message[1] for message in shed(backlog, Waited(None, queued_ms, NOW_MS, is_native))]
+
+
+def test_only_old_writes_are_refused_and_the_rest_keeps_its_order():
+    old, new = [STAMP, 0, NOW_MS - 501], [STAMP, 0, NOW_MS - 499]
+    first, second, third = sets(3)
+    backlog = [old, first, [GET, 7, b"key"], second, new, third]
+    assert refused_ids(backlog) == [0, 1]
+    assert backlog == [old, [GET, 7, b"key"], new, third]
+
+
+def test_a_delete_outlasts_other_writes_unless_it_would_overtake_one():
+    deletes = [[DELETE, 2, b"other", 0, 1_000], [DELETE, 3, b"key", 0, 1_000]]
+    assert refused_ids([[STAMP, 0, NOW_MS - 550], [INCREMENT, 1, b"key", 1, 0, 4_000], *deletes]) == [1, 3]
+
+
+def test_http_writes_wait_longer_and_redis_writes_only_wait():
+    assert refused_ids(sets(1), 1_900, is_native=False) == []
+    assert refused_ids(sets(1), 2_100, is_native=False) == [0]
+    assert refused_ids(sets(1, timeout_ms=0), 60_000, is_native=False) == []
