@@ -48,6 +48,7 @@ _WIRE_TYPES = {
     Sequence: "array",
     list: "array",
     Mapping: "map",
+    dict: "map",
     bytes: "bin",
     NoneType: "nil",
     object: "any",

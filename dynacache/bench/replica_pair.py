@@ -21,6 +21,8 @@ from dynacache.versioning.records import packed
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.messages import RECORDS, WRITE_ACK
+from dynacache.wire.peers import Records, RecordsAck, numbered
+from dynacache.wire.rows import unpack
 
 PARTITIONS = 1024
 SKEW_MS = 20
@@ -28,7 +30,6 @@ _DELAY_S = 0.0005
 _TICK_S = 0.5
 _LEAST_TICK_S = 0.05
 _HASH_SEED = 77
-_RECORDS_FIELD = 4
 
 
 @attrs.define(eq=False)
@@ -77,11 +78,11 @@ class Replica:
         """Return True."""
         return True
 
-    def ask(self, node_id: NodeId, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
+    def ask(self, node_id: NodeId, request: Message, waiter: Waiter, timeout_ms: int) -> None:
         """Send a request to the other replica."""
         rid = self.pair.number()
         self.waiting[rid] = waiter
-        self.pair.carry((kind, rid, self.hybrid, *fields), self, is_answer=False)
+        self.pair.carry(numbered(request, rid, self.hybrid), self, is_answer=False)
 
     def reply(self, connection: ConnectionId, message: Message) -> None:
         """Send a reply; there is one connection."""
@@ -203,7 +204,8 @@ class ReplicaPair:
         self.messages += 1
         self.message_bytes += len(frame)
         if message[0] in (RECORDS, WRITE_ACK):
-            self.record_bytes += sum(map(len, message[_RECORDS_FIELD]))
+            fields = unpack(RecordsAck, message) if is_answer else unpack(Records, message)
+            self.record_bytes += sum(map(len, fields.payload))
         first, second = self.replicas
         receiver = second if sender is first else first
         heappush(self._heap, (self.now_s + _DELAY_S, self.number(), receiver, is_answer, frame))

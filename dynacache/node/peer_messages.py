@@ -8,7 +8,7 @@ then takes its requests for lost. After a bug in handling a reply, the connectio
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Protocol
 
 import attrs
 
@@ -68,14 +68,10 @@ from dynacache.wire.messages import (
     WRITE_ACK,
 )
 from dynacache.wire.peer_shapes import are_messages, has_shape, is_malformed
-
-# Replication is the hot path, so its handlers read single fields by position.
-_REQUEST_ID_AT: Final = 1
-_CLOCK_AT: Final = 2
-_DIGEST_AT: Final = 3
-_READ_PAYLOAD_AT: Final = 5
-_RESULT_AT: Final = 2
-"""The position of the result in the reply to a forwarded request."""
+from dynacache.wire.peers import Birth, Clock, Clocked, Membership, StaleTable, TableDigest, TablePush
+from dynacache.wire.positions import CLOCK_AT, DIGEST_AT, READ_PAYLOAD_AT, REQUEST_ID_AT
+from dynacache.wire.requests import RESULT_AT, RID_AT
+from dynacache.wire.rows import ABSENT, unpack, with_field
 
 
 @attrs.define(eq=False)
@@ -181,8 +177,8 @@ class PeerMessages:
         self.turn.effects.others.append(Close(connection, "a malformed message"))
 
     def _write(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        if message[_DIGEST_AT] != self.cluster.digest:
-            self.members.refuse_stale(connection, message[_REQUEST_ID_AT])
+        if message[DIGEST_AT] != self.cluster.digest:
+            self.members.refuse_stale(connection, message[REQUEST_ID_AT])
         elif self.around_write is None:
             self.replica.write(connection, message)
         else:
@@ -190,7 +186,7 @@ class PeerMessages:
                 self.replica.write(connection, message)
 
     def _read(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        payload = message[_READ_PAYLOAD_AT]
+        payload = message[READ_PAYLOAD_AT]
         if self.pacer is not None and None in payload:
             lacking = [key for key, version in zip(payload[::2], payload[1::2], strict=False) if version is None]
             if self.pacer.hold_read(connection, lacking, partial(self._answer_read, connection, message)):
@@ -198,15 +194,15 @@ class PeerMessages:
         self._answer_read(connection, message)
 
     def _answer_read(self, connection: ConnectionId, message: Message) -> None:
-        if message[_DIGEST_AT] != self.cluster.digest:
-            self.members.refuse_stale(connection, message[_REQUEST_ID_AT])
+        if message[DIGEST_AT] != self.cluster.digest:
+            self.members.refuse_stale(connection, message[REQUEST_ID_AT])
         else:
             self.replica.read(connection, message)
 
     def _reply(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        request_id = message[_REQUEST_ID_AT]
+        request_id = message[REQUEST_ID_AT]
         request = self.in_flight.pending.get(request_id)
-        self.turn.clock.observe(message[_CLOCK_AT], self.turn.wall_ms)
+        self.turn.clock.observe(message[CLOCK_AT], self.turn.wall_ms)
         if request is not None and request.replied(connection, message):
             self.in_flight.pending.pop(request_id, None)
 
@@ -219,7 +215,7 @@ class PeerMessages:
             self._refuse_late(connection, requests)
         elif digest != self.cluster.digest:
             for request in requests:
-                self.members.refuse_stale(connection, request[_REQUEST_ID_AT])
+                self.members.refuse_stale(connection, request[RID_AT])
         else:
             may_answer = self.pacer is None or not self.pacer.is_holding(connection)
             if may_answer and (replies := self.dispatcher.fast_path.answer_forwarded(-connection, requests)):
@@ -236,7 +232,7 @@ class PeerMessages:
         """Refuse forwarded requests that their clients have given up on. They could undo newer writes."""
         for request in requests:
             self.turn.counters.old_messages += 1
-            self.turn.fail(-connection, request[_REQUEST_ID_AT], NotReady(TOO_LATE))
+            self.turn.fail(-connection, request[RID_AT], NotReady(TOO_LATE))
 
     def _forward_reply(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         _, clock, replies, *optional = message
@@ -245,13 +241,14 @@ class PeerMessages:
         packed_positions = optional[0] if optional else ()
         for position in packed_positions:
             reply = replies[position]
-            reply[_RESULT_AT] = Listing.of_packed(reply[_RESULT_AT])
+            reply[RESULT_AT] = Listing.of_packed(reply[RESULT_AT])
         self.dispatcher.forwarder.take_replies(connection, replies)
 
     def _stale_table(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         """Merge the table of a peer that refused a request. Resend the request, or else treat it as lost."""
-        _, request_id, _clock, table, *_ = message
-        self.members.merge_table(table, connection)
+        refusal = unpack(StaleTable, message)
+        request_id = refusal.request_id
+        self.members.merge_table(refusal.table, connection)
         self.cluster.routes.refresh()
         request = self.in_flight.pending.get(request_id)
         if request is None:
@@ -264,26 +261,22 @@ class PeerMessages:
             self.in_flight.pending.pop(request_id, None)
 
     def _table(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        _, _clock, table, *optional = message
-        versions = optional[:2]  # the peer's and the cluster's
-        self.members.merge_table(table, connection)
-        self.members.merge_versions(peer.node_id, versions)
+        push = unpack(TablePush, message)
+        self.members.merge_table(push.table, connection)
+        self.members.merge_versions(peer.node_id, push)
         self.cluster.routes.refresh()
         self.handover.follow_peers()
         if not peer.outbound:
             self.members.greet(connection, peer.node_id)
 
     def _table_digest(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        _, digest, *_ = message
-        self.members.compare_table(digest, connection)
+        self.members.compare_table(unpack(TableDigest, message).table_digest, connection)
 
     def _membership(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        _, payload, *_ = message
-        self.members.handle_stream(connection, peer.node_id, payload, now)
+        self.members.handle_stream(connection, peer.node_id, unpack(Membership, message).payload, now)
 
     def _bootstrap(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        _, request, *_ = message
-        self.members.answer_bootstrap(connection, request, now)
+        self.members.answer_bootstrap(connection, unpack(Birth, message).content, now)
 
     def _background(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.background.serve(connection, peer.node_id, message)
@@ -301,11 +294,11 @@ class PeerMessages:
         self.handover.handle_acknowledgement(connection, peer.node_id, message)
 
     def _clock(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        reply = self.quarantine.reply_to(message)
-        _, _sequence, *optional = message
-        names = optional[0] if optional else ()
+        request = unpack(Clock, message)
+        reply = self.quarantine.reply_to(request)
+        names = request.late_peers
         if names and self.cluster.version in features.HIDDEN_PEERS:
-            reply = (*reply, self.hidden_peers.reach_of(names))
+            reply = with_field(Clocked, reply, "reach", self.hidden_peers.reach_of(names))
         self.turn.effects.send(connection, reply)
         self.cluster.links.suspect_named(names)
 
@@ -313,10 +306,10 @@ class PeerMessages:
         self.peer_watch.handle_reply(peer.node_id)
         self.handover.follow(self.cluster.links.link(peer.node_id))
         self.lag.heard_from(peer.node_id)
-        self.quarantine.handle_reply(peer.node_id, message, now)
-        _, _sequence, _wall_ms, *optional = message
-        if optional:
-            self.hidden_peers.handle_reach(peer.node_id, optional[0])
+        reply = unpack(Clocked, message)
+        self.quarantine.handle_reply(peer.node_id, reply, now)
+        if reply.reach is not ABSENT:
+            self.hidden_peers.handle_reach(peer.node_id, reply.reach)
 
     def _catalogue(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.catalogue.serve(connection, peer.node_id, message)

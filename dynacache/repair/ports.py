@@ -75,8 +75,8 @@ class RepairPort(Protocol):
         """Return whether a peer is connected."""
         ...
 
-    def ask(self, node_id: NodeId, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
-        """Send ``(kind, request_id, hybrid, *fields)`` on a peer's bulk link. Without one, fail in the next turn."""
+    def ask(self, node_id: NodeId, request: Message, waiter: Waiter, timeout_ms: int) -> None:
+        """Send an ``unnumbered`` request on a peer's bulk link. Without one, fail in the next turn."""
         ...
 
     def call_soon(self, work: Callable[[], None]) -> None:

@@ -36,7 +36,9 @@ from dynacache.server.discovery import Discovery
 from dynacache.types import Instant, Role
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import BIRTH, ERROR
+from dynacache.wire.peers import Birth
 from dynacache.wire.requests import REQUESTS
+from dynacache.wire.rows import build
 
 NOT_JOINED = "this node has not joined a cluster yet"
 WAITING_NOTE_INTERVAL_S = 5.0
@@ -78,7 +80,7 @@ class BootstrapCore:
         elif message[0] == BIRTH:
             reply = self.bootstrap.handle_request(now.monotonic_s, message[1] if len(message) > 1 else None)
             self.changed()
-            effects.send(connection, [BIRTH, reply])
+            effects.send(connection, build(Birth, content=reply))
         else:
             # A link from a node that finished first. Its requests fail at once, and it reconnects soon.
             effects.others.append(Close(connection, self.why_not_ready()))

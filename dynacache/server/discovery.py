@@ -23,6 +23,8 @@ from dynacache.parsing import format_address
 from dynacache.server.exchange import ask
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import BIRTH
+from dynacache.wire.peers import Birth
+from dynacache.wire.rows import build
 
 _ADDRESS_TIMEOUT_S = ASK_TIMEOUT_S * 0.8
 
@@ -66,7 +68,7 @@ class Discovery:
         hello = self.initiator()
         if question.is_anonymous:
             hello.cluster_id = b""
-        reply = await ask((host, port), hello, [BIRTH, question.message], BIRTH, self.tls(), name)
+        reply = await ask((host, port), hello, build(Birth, content=question.message), BIRTH, self.tls(), name)
         return reply[1] if len(reply) > 1 else None
 
     async def _ask_hosts(

@@ -21,8 +21,9 @@ from dynacache.runtime.turn import Turn
 from dynacache.strong.acceptor import ACCEPT, BALLOT, BALLOT_BYTES, PREPARE, Acceptor
 from dynacache.strong.configuration import Configuration, Member
 from dynacache.types import NodeId
-from dynacache.wire.messages import PAXOS, PAXOS_REPLY, PAXOS_STATUS
-from dynacache.wire.positions import CLOCK_AT, PAXOS_ANSWERS_AT, PAXOS_USAGE_AT
+from dynacache.wire.peers import Paxos, PaxosReply, PaxosStatus
+from dynacache.wire.positions import CLOCK_AT
+from dynacache.wire.rows import build, unpack
 
 Answers = list[Any] | None
 """The answers of a quorum, or None if there was none."""
@@ -48,8 +49,10 @@ class _Round(Pending):
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
         member = self.waiting.pop(connection, None)
-        if member is not None and message[PAXOS_ANSWERS_AT] is not None:
-            self.answers[member], self.usage = message[PAXOS_ANSWERS_AT], max(self.usage, message[PAXOS_USAGE_AT])
+        reply = unpack(PaxosReply, message)
+        if member is not None and reply.answers is not None:
+            self.answers[member] = reply.answers
+            self.usage = max(self.usage, reply.usage)
             if link := self.group.cluster.links.by_connection.get(connection):
                 link.health.answered()
         return self.step()
@@ -148,17 +151,19 @@ class Group:
             reported = link.connection, configuration.epoch if configuration else 0
             if link.connection and self._reported.get(node_id) != reported:
                 self._reported[node_id] = reported
-                wire = configuration and configuration.to_wire()
-                self.turn.effects.send(
-                    link.connection, (PAXOS_STATUS, self.incarnation, self.acceptor.generation, wire)
+                wire = configuration.to_wire() if configuration else None
+                status = build(
+                    PaxosStatus, incarnation=self.incarnation, generation=self.acceptor.generation, configuration=wire
                 )
+                self.turn.effects.send(link.connection, status)
 
     def take_status(self, node_id: NodeId, message: Message) -> None:
         """Handle a peer's ``PAXOS_STATUS``."""
-        self._peers[node_id] = max(self._peers.get(node_id, (0, 0)), (int(message[1]), int(message[2])))
+        status = unpack(PaxosStatus, message)
+        self._peers[node_id] = max(self._peers.get(node_id, (0, 0)), (int(status.incarnation), int(status.generation)))
         self.wake()
-        if message[3] is not None:
-            self.adopt(Configuration.from_wire(message[3]))
+        if status.configuration is not None:
+            self.adopt(Configuration.from_wire(status.configuration))
         self._note_change()
 
     def _note_change(self) -> None:
@@ -252,8 +257,16 @@ class Group:
         turn = self.turn
         own = None
         for connection, member in request.waiting.items():
-            fields = configuration.epoch, member.generation, self.cluster.digest, phase, items
-            message = (PAXOS, request_id, turn.clock.last, *fields)
+            message = build(
+                Paxos,
+                request_id=request_id,
+                clock=turn.clock.last,
+                epoch=configuration.epoch,
+                generation=member.generation,
+                digest=self.cluster.digest,
+                phase=phase,
+                items=items,
+            )
             if connection == _ITSELF:
                 own = message
             else:
@@ -298,10 +311,13 @@ class Group:
 
     def _answer(self, message: Message, send: Callable[[Message], Any]) -> None:
         """Before the first configuration, the member tables must agree too, because they define the quorum."""
-        _, request_id, _, epoch, generation, digest, phase, items = message[:8]
+        request = unpack(Paxos, message)
         acceptor = self.acceptor
-        answer = None
-        if acceptor.serves(epoch, generation) and (epoch or digest == self.cluster.digest):
-            answer = acceptor.answer(phase, items)
-        reply = (PAXOS_REPLY, request_id, self.turn.clock.last, answer, acceptor.used_bytes / self.limit_bytes)
+        answers = None
+        has_same_quorum = request.epoch or request.digest == self.cluster.digest
+        if acceptor.serves(request.epoch, request.generation) and has_same_quorum:
+            answers = acceptor.answer(request.phase, request.items)
+        usage = acceptor.used_bytes / self.limit_bytes
+        clock = self.turn.clock.last
+        reply = build(PaxosReply, request_id=request.request_id, clock=clock, answers=answers, usage=usage)
         acceptor.durable.when_synced(lambda: send(reply))

@@ -17,6 +17,8 @@ from dynacache.types import Role
 from dynacache.wire.codec import Message
 from dynacache.wire.handshake import Acceptor
 from dynacache.wire.messages import BIRTH, TABLE
+from dynacache.wire.peers import Birth, TablePush
+from dynacache.wire.rows import position, unpack
 
 
 class NodeAcceptor(Acceptor):
@@ -32,11 +34,11 @@ class NodeAcceptor(Acceptor):
 
     def receive(self, message: Message) -> list[Message]:
         if self.awaits_table:
-            if message[0] == BIRTH and len(message) > 1:
-                self._bootstrap.handle_foreign_request(self.peer_cluster_id, message[1])
+            if message[0] == BIRTH and len(message) > position(Birth, "content"):
+                self._bootstrap.handle_foreign_request(self.peer_cluster_id, unpack(Birth, message).content)
                 self._changed()
-            elif message[0] == TABLE and len(message) > 2:
-                self._bootstrap.handle_foreign_table(self.peer_cluster_id, message[2])
+            elif message[0] == TABLE and len(message) > position(TablePush, "table"):
+                self._bootstrap.handle_foreign_table(self.peer_cluster_id, unpack(TablePush, message).table)
             raise ClusterMismatch(
                 f"this node was started as a new cluster, but its peer belongs to cluster {self.peer_cluster_id.hex()}"
             )

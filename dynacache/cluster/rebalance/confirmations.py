@@ -16,8 +16,9 @@ from dynacache.events import ConnectionId, Message
 from dynacache.repair.ports import RepairPort
 from dynacache.repair.replica_state import pack_state, unpack_state
 from dynacache.types import NodeId
-from dynacache.wire.messages import FENCE, FENCED
-from dynacache.wire.positions import REPLICA_STATE_AT
+from dynacache.wire.peers import Fence, Fenced, unnumbered
+from dynacache.wire.positions import REQUEST_ID_AT
+from dynacache.wire.rows import build, unpack
 
 ASK_INTERVAL_S = 1.0
 """The pause between two FENCE requests to one member."""
@@ -118,12 +119,12 @@ class Confirmations:
             self.asked[name] = port.now_s
             self.fences_sent += 1
             question = _Question(self, name, self.own, is_alone, removals, self.stalemate)
-            port.ask(name, FENCE, (port.digest,), question, _ASK_TIMEOUT_MS)
+            port.ask(name, unnumbered(Fence, digest=port.digest), question, _ASK_TIMEOUT_MS)
 
     def answered(self, question: _Question, message: Message) -> None:
         """Count a reply for the table as it was when we asked. A malformed reply is ignored."""
         try:
-            warming, stale = unpack_state(message[REPLICA_STATE_AT], self.port.placement.numbers_end)
+            warming, stale = unpack_state(unpack(Fenced, message).state, self.port.placement.numbers_end)
         except (LookupError, TypeError, ValueError):
             return
         name = question.node_id
@@ -142,7 +143,9 @@ class Confirmations:
     def serve(self, connection: ConnectionId, message: Message, copies: Copies) -> None:
         """Answer a FENCE whose digest matches ours."""
         state = pack_state(copies.warming, copies.stale)
-        self.port.reply(connection, (FENCED, message[1], self.port.hybrid, state))
+        self.port.reply(
+            connection, build(Fenced, request_id=message[REQUEST_ID_AT], clock=self.port.hybrid, state=state)
+        )
 
 
 def _counts(table: MemberTable, entry: MemberEntry) -> bool:

@@ -5,6 +5,7 @@
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from typing import Any
 
 import attrs
 
@@ -20,9 +21,8 @@ from dynacache.runtime.turn import Turn
 from dynacache.types import Level, NodeId
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.page_diff import gain, is_large
-from dynacache.wire.messages import WRITE
-from dynacache.wire.peers import UNSYNCED
-from dynacache.wire.positions import ACK_EXCEPTIONS_AT
+from dynacache.wire.peers import UNSYNCED, Write, exceptions_of
+from dynacache.wire.rows import build
 
 
 @attrs.define(eq=False)
@@ -64,7 +64,7 @@ class RepairGroup(Pending):
         An unsynced record counts, as it does in the answer to a read: a read makes no promise about disks.
         """
         target = self.waiting.pop(connection, None)
-        exceptions = message[ACK_EXCEPTIONS_AT] if len(message) > ACK_EXCEPTIONS_AT else None
+        exceptions = exceptions_of(message)
         if target is None or (exceptions and exceptions != [UNSYNCED]):
             return self._finished()
         if self.tally is not None and self.tally.add(target.node_id, target.stands_for):
@@ -82,13 +82,17 @@ class RepairGroup(Pending):
 
     def _send(self, connection: ConnectionId, target: Target) -> None:
         hint_for = None if target.stands_for == target.node_id else target.stands_for
-        payload = [self.key, self._record_for(target)]
-        clock = self.turn.clock.last
-        digest = self.cluster.digest
-        message: Message = (WRITE, self._request_id, clock, digest, self.timeout_ms, hint_for, payload)
-        if self.confirmed_at:
-            is_batch = reports_conflicts = False
-            message = (*message, is_batch, reports_conflicts, self.confirmed_at)
+        confirmation: dict[str, Any] = {"confirmed_at": self.confirmed_at} if self.confirmed_at else {}
+        message = build(
+            Write,
+            request_id=self._request_id,
+            clock=self.turn.clock.last,
+            digest=self.cluster.digest,
+            remaining_ms=self.timeout_ms,
+            hint_for=hint_for,
+            payload=[self.key, self._record_for(target)],
+            **confirmation,
+        )
         self.turn.effects.send(connection, message)
 
     def _record_for(self, target: Target) -> bytes:

@@ -24,7 +24,8 @@ from dynacache.runtime.turn import Turn
 from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 from dynacache.wire.messages import TOUCHED
-from dynacache.wire.positions import TOUCHED_EVICTS_AT, TOUCHED_GROUPS_AT
+from dynacache.wire.peers import Touched
+from dynacache.wire.rows import build, unpack
 
 INTERVAL_S: Final = 10.0
 """The longest interval between digests."""
@@ -77,9 +78,11 @@ class TouchDigests:
         for node_id, fields in self._by_owner(self._take_slice()).items():
             link = self.cluster.links.link(node_id)
             if link.connection and not link.blocked and not link.down:  # A peer that is avoided as slow evicts too.
-                message: Message = (TOUCHED, 0, self.turn.clock.last, self.cluster.digest, fields)
-                if self.cluster.is_evicting:
-                    message = (*message, True)
+                optional = {"is_evicting": True} if self.cluster.is_evicting else {}
+                clock = self.turn.clock.last
+                message = build(
+                    Touched, request_id=0, clock=clock, digest=self.cluster.digest, groups=fields, **optional
+                )
                 self.turn.effects.send(link.connection, message)
                 self.sent += 1
                 self.sent_keys += _count_of(fields)
@@ -130,7 +133,8 @@ class TouchDigests:
 
     def _touched(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
         """Count a use for every hash of a digest. Raises ValueError for a malformed one."""
-        fields = message[TOUCHED_GROUPS_AT]
+        touched = unpack(Touched, message)
+        fields = touched.groups
         has_pairs = type(fields) is list and len(fields) % 2 == 0
         if not has_pairs or not all(type(field) is bytes for field in fields):
             raise ValueError("a touch digest must be a list of prefixes and hashes")
@@ -139,8 +143,7 @@ class TouchDigests:
             raise ValueError(f"touch digest: got {count} hashes, expected at most {DIGEST_LIMIT_COUNT} whole ones")
         for prefix, packed in zip(fields[::2], fields[1::2], strict=True):
             self.engine.groups.touch(prefix, struct.unpack(f">{len(packed) // HASH_BYTES}I", packed))
-        peer_reports_eviction = len(message) > TOUCHED_EVICTS_AT and message[TOUCHED_EVICTS_AT] is True
-        self.cluster.is_evicting |= peer_reports_eviction
+        self.cluster.is_evicting |= touched.is_evicting is True
         self.received += 1
         self.received_keys += count
 

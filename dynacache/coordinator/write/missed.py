@@ -12,7 +12,8 @@ from dynacache.coordinator.write.write import Write
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.turn import Turn
 from dynacache.types import Level, NodeId
-from dynacache.wire.messages import LAG_REPLY
+from dynacache.wire.peers import LagReply
+from dynacache.wire.rows import build
 
 
 @attrs.define(eq=False)
@@ -27,7 +28,7 @@ class MissedWrites:
         """Record that a write did not reach an owner, and notify it of the first one."""
         link = self.cluster.links.link(owner)
         if link.asked_on and not link.missed_ms:
-            self.turn.effects.send(link.asked_on, (LAG_REPLY, 0, True))
+            self.turn.effects.send(link.asked_on, build(LagReply, number=0, is_lagging=True))
         link.missed_ms = self.turn.now_ms
 
     def hint(self, write: Write, owner: NodeId, began_s: float) -> None:

@@ -32,8 +32,9 @@ from dynacache.repair.transfer.core import Transfer
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
 from dynacache.wire.marker_names import FLUSH
-from dynacache.wire.messages import REPORTED
+from dynacache.wire.replies import Reported
 from dynacache.wire.requests import fields_of
+from dynacache.wire.rows import build
 
 _LIST_LIMIT: Final = 65_536
 _NODE: Final = {"node": str}
@@ -110,7 +111,7 @@ class Commands:
         if isinstance(result, PendingChange):
             self._start_change(result, partial(self._reply, connection, request_id, result))
         else:
-            self.turn.effects.send(connection, (REPORTED, request_id, result))
+            self.turn.effects.send(connection, build(Reported, rid=request_id, report=result))
         self._log(connection, name, arguments)
 
     def _log(self, connection: ConnectionId, name: str, arguments: dict[str, object]) -> None:
@@ -162,7 +163,7 @@ class Commands:
         self, connection: ConnectionId, request_id: int, change: PendingChange, error: DynacacheError | None
     ) -> None:
         if error is None:
-            self.turn.effects.send(connection, (REPORTED, request_id, change.answer()))
+            self.turn.effects.send(connection, build(Reported, rid=request_id, report=change.answer()))
         else:
             self.turn.fail(connection, request_id, error)
 

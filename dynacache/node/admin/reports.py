@@ -42,7 +42,9 @@ from dynacache.runtime.in_flight import InFlight
 from dynacache.runtime.turn import Turn
 from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
-from dynacache.wire.messages import KEY_LIMIT_BYTES, REPORTED
+from dynacache.wire.messages import KEY_LIMIT_BYTES
+from dynacache.wire.replies import Reported
+from dynacache.wire.rows import build
 
 _DISK_PROBLEMS: Final = {
     "failed": "has failed, so its replicas count toward no write",
@@ -100,7 +102,7 @@ class Reports:
         except (InvalidRequest, NotReady) as error:
             self.turn.fail(connection, request.request_id, error)
             return
-        self.turn.effects.send(connection, (REPORTED, request.request_id, report))
+        self.turn.effects.send(connection, build(Reported, rid=request.request_id, report=report))
 
     def _build(self, topic: object, argument: object) -> dict[str, Any]:
         topics: dict[str, Callable[[], dict[str, Any]]] = {

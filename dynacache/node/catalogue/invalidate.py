@@ -34,9 +34,10 @@ from dynacache.types import Level, NodeId
 from dynacache.versioning.attachments import TAG_LIMIT_BYTES
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.wire.marker_names import FLUSH, PATTERN, TAG, marker_name
-from dynacache.wire.messages import DONE
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES, compile_pattern, whole_prefix
+from dynacache.wire.replies import Done
 from dynacache.wire.requests import fields_of
+from dynacache.wire.rows import build
 
 PACED_PER_S: Final = 5_000
 """Invalidations per second that a node starts while it holds more markers than its limits allow."""
@@ -167,7 +168,7 @@ class Invalidator:
 
     def _reply(self, connection: ConnectionId, request_id: int, error: DynacacheError | None) -> None:
         if error is None:
-            self.turn.effects.send(connection, (DONE, request_id, True))
+            self.turn.effects.send(connection, build(Done, rid=request_id, applied=True))
         else:
             self.turn.fail(connection, request_id, error)
 

@@ -19,13 +19,13 @@ from dynacache.types import NodeId
 from dynacache.versioning.records import packed
 from dynacache.wire import messages
 from dynacache.wire.messages import READ_REPLY, WRITE, WRITE_ACK
-from dynacache.wire.peers import WHOLE_GROUP
+from dynacache.wire.peers import WHOLE_GROUP, ReadReply, Write, WriteAck
+from dynacache.wire.positions import ACK_SERVED_AT
+from dynacache.wire.rows import build, unpack, with_field
 
 _REPAIR: Final = frozenset(
     {messages.COMPARE, messages.COMPARED, messages.ENTRIES, messages.DIFFERENCES, messages.RECORDS, messages.PAGE}
 )
-_ACK_WITH_RECORDS_FIELDS: Final = 6
-"""The answer to RECORDS is a WRITE_ACK with this many fields."""
 
 
 @attrs.define(eq=False)
@@ -44,7 +44,7 @@ class RecordFilter:
     def filter(self, connection: ConnectionId, peer: NodeId, message: Message) -> Message | None:
         """Return the message to handle, or None. Raises what handling a malformed message raises."""
         kind = message[0]
-        is_records_reply = kind == WRITE_ACK and len(message) >= _ACK_WITH_RECORDS_FIELDS
+        is_records_reply = kind == WRITE_ACK and len(message) > ACK_SERVED_AT
         is_repair = kind in _REPAIR or is_records_reply
         if not is_repair and kind not in (WRITE, READ_REPLY):
             return message
@@ -59,13 +59,14 @@ class RecordFilter:
 
     def _filter_write(self, connection: ConnectionId, message: Message) -> Message | None:
         """Return a WRITE, or refuse all of it if one of its records is suspect."""
-        _, request_id, _clock, _digest, _remaining_ms, _hint_for, payload, *_ = message
-        keys = payload[::2]
-        records = payload[1::2]
+        write = unpack(Write, message)
+        keys = write.payload[::2]
+        records = write.payload[1::2]
         if not any(map(self._is_suspect, keys, records)):
             return message
         refusal = [[WHOLE_GROUP, NotReady.code]]
-        self.turn.effects.send(connection, (WRITE_ACK, request_id, self.turn.clock.last, refusal))
+        reply = build(WriteAck, request_id=write.request_id, clock=self.turn.clock.last, exceptions=refusal)
+        self.turn.effects.send(connection, reply)
         return None
 
     def _is_suspect(self, key: bytes, record: bytes) -> bool:
@@ -74,6 +75,6 @@ class RecordFilter:
 
 def _without_records(read_reply: Message) -> Message:
     """Return a READ_REPLY with False in place of every answer that carries data."""
-    kind, request_id, clock, answers, *rest = read_reply
+    answers = unpack(ReadReply, read_reply).answers
     filtered = [False if type(answer) in (bytes, list) else answer for answer in answers]
-    return (kind, request_id, clock, filtered, *rest)
+    return with_field(ReadReply, read_reply, "answers", filtered)

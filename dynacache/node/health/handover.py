@@ -31,7 +31,8 @@ from dynacache.runtime.jobs import Job, Jobs, Task, Until
 from dynacache.runtime.links import Link
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
-from dynacache.wire.messages import LAG_REPLY, STANDBY, STANDBY_ACK
+from dynacache.wire.peers import LagReply, Standby, StandbyAck
+from dynacache.wire.rows import build, unpack
 
 PAUSE_LIMIT_S: Final = 0.8
 """The longest pause. It is shorter than the default timeouts, so the requests that have waited still succeed."""
@@ -137,21 +138,22 @@ class Handover:
         self._number += 1
         self._announces_standby = is_standby
         for subscriber in self._subscribers.values():
-            self.turn.effects.send(subscriber.connection, (STANDBY, self._number, is_standby))
+            self.turn.effects.send(subscriber.connection, build(Standby, number=self._number, is_standby=is_standby))
 
     def handle_acknowledgement(self, connection: ConnectionId, peer: NodeId, message: Message) -> None:
         """Handle a peer's STANDBY_ACK."""
         if peer in self._subscribers and connection < self._subscribers[peer].connection:
             return  # the peer has replaced that connection
-        _, number, *optional = message
-        was_passed_over = optional and optional[0] is True
+        acknowledgement = unpack(StandbyAck, message)
+        number = acknowledgement.number
+        was_passed_over = acknowledgement.was_passed_over is True
         if was_passed_over and self.cluster.is_witness(peer) and self._is_cut_off():
             self._deferred[connection] = partial(self.handle_acknowledgement, connection, peer, message)
             return
         self._deferred.pop(connection, None)
         self._subscribers[peer] = _Subscriber(connection, acknowledged=number)
         if number == _SUBSCRIBE:
-            self.turn.effects.send(connection, (STANDBY, self._number, self._announces_standby))
+            self.turn.effects.send(connection, build(Standby, number=self._number, is_standby=self._announces_standby))
         if was_passed_over and self._may_take_back() and not self.is_changing:
             self._begin(self.cluster.node_id, self._take_back())
 
@@ -204,9 +206,10 @@ class Handover:
             return
         self._subscribed_on[peer] = link.connection
         self._asked.add(peer)
-        message: Message = (STANDBY_ACK, _SUBSCRIBE)
         if self.cluster.version in features.RETURNS:
-            message = (*message, health.is_passed_over)
+            message = build(StandbyAck, number=_SUBSCRIBE, was_passed_over=health.is_passed_over)
+        else:
+            message = build(StandbyAck, number=_SUBSCRIBE)
         self.turn.effects.send(link.connection, message)
 
     def disconnected(self, item: Disconnected) -> None:
@@ -222,7 +225,8 @@ class Handover:
 
     def handle_announcement(self, connection: ConnectionId, peer: NodeId, message: Message) -> None:
         """Handle a peer's STANDBY."""
-        _, number, is_standby, *_ = message
+        announcement = unpack(Standby, message)
+        is_standby = announcement.is_standby
         link = self.cluster.links.link(peer)
         if connection != link.connection:
             return
@@ -233,14 +237,14 @@ class Handover:
             self.cluster.links.set_down(peer, False)
         link.health.handed_back()
         self.cluster.routes.set_standby(peer, is_standby)
-        self._begin(peer, self._acknowledge(connection, peer, number, is_standby=is_standby))
+        self._begin(peer, self._acknowledge(connection, peer, announcement.number, is_standby=is_standby))
 
     def _acknowledge(self, connection: ConnectionId, peer: NodeId, number: int, *, is_standby: bool) -> Job[None]:
         if not is_standby:
             yield from self._finish_writes()
             if self.cluster.links.link(peer).missed_ms:  # the usual notice takes another connection, and may be later
-                self.turn.effects.send(connection, (LAG_REPLY, 0, True))
-        self.turn.effects.send(connection, (STANDBY_ACK, number))
+                self.turn.effects.send(connection, build(LagReply, number=0, is_lagging=True))
+        self.turn.effects.send(connection, build(StandbyAck, number=number))
 
     # Waiting
 

@@ -23,7 +23,8 @@ from dynacache.runtime.peer_health import ROUND_S
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
 from dynacache.wire.deadlines import SILENCE_S
-from dynacache.wire.messages import CLOCK
+from dynacache.wire.peers import Clock
+from dynacache.wire.rows import build
 
 _ASK_INTERVAL_S: Final = 0.5
 _ASKED_MACHINES: Final = 3
@@ -126,7 +127,7 @@ class HiddenPeers:
     def _ask(self, links: list[Link]) -> None:
         if names := [link.node_id for link in self._in_question()]:
             for link in links:
-                self.turn.effects.send(link.connection, (CLOCK, 0, names))
+                self.turn.effects.send(link.connection, build(Clock, number=0, late_peers=names))
 
     def _set_relay(self, link: Link, relay: NodeId) -> None:
         if relay:

@@ -29,9 +29,10 @@ from dynacache.runtime.machines import MachineId
 from dynacache.runtime.peer_health import ROUND_S
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
-from dynacache.wire.messages import CLOCK
+from dynacache.wire.peers import Clock
+from dynacache.wire.rows import build
 
-_PING: Final = (CLOCK, 0)
+_PING: Final = build(Clock, number=0)
 """Every release answers a request for its time, and no measurement has the number 0."""
 _CHECK_AFTER_S: Final = 2.2
 """A link is checked if no ping was answered for this long. Among three machines, the clock requests are enough."""
@@ -143,7 +144,8 @@ class PeerWatch:
 
     def _ping(self, links: list[Link]) -> None:
         late = [link.node_id for link in self._suspects if link.health.quiet_s]
-        ping = (*_PING, late) if late and self.cluster.version in features.SHARED_SUSPICION else _PING
+        names_peers = late and self.cluster.version in features.SHARED_SUSPICION
+        ping = build(Clock, number=0, late_peers=late) if names_peers else _PING
         for link in links:
             self._pinged.add(link.connection)
             self.turn.effects.send(link.connection, ping)

@@ -36,7 +36,8 @@ from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import COUNTER_BITS, milliseconds
 from dynacache.versioning.layout import KIND_AT, decode
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import CLOCK, CLOCKED
+from dynacache.wire.peers import Clock, Clocked
+from dynacache.wire.rows import build
 
 _ASSESS_AT_ONCE_MS: Final = 50
 """A larger move of the wall clock is evaluated at once, and a smaller one with the next answers."""
@@ -111,25 +112,23 @@ class Quarantine:
         requests = self.watch.due_requests(now, sorted(workers))
         for machine, sequence in requests:
             link = min(workers[machine], key=lambda each: (not each.usable(), each.health.is_late))
-            self.turn.effects.send(link.connection, (CLOCK, sequence))
+            self.turn.effects.send(link.connection, build(Clock, number=sequence))
         return bool(requests)
 
     def next_due_s(self) -> float:
         """Return when ``tick`` is due."""
         return self.watch.next_round_s if self.turn.state.clock_safe else self.turn.now_s
 
-    def reply_to(self, message: Message) -> Message:
+    def reply_to(self, request: Clock) -> Message:
         """Return the answer to a peer's request for this machine's wall clock."""
-        _, sequence, *_ = message
-        return CLOCKED, sequence, self.turn.wall_ms
+        return build(Clocked, number=request.number, wall_ms=self.turn.wall_ms)
 
-    def handle_reply(self, node_id: NodeId, message: Message, now: Instant) -> None:
+    def handle_reply(self, node_id: NodeId, reply: Clocked, now: Instant) -> None:
         """Handle a peer's time."""
-        _, sequence, wall_ms, *_ = message
-        if type(sequence) is not int or type(wall_ms) is not int:
+        if type(reply.number) is not int or type(reply.wall_ms) is not int:
             raise TypeError("a peer's time must be an integer")
-        if sequence:  # a ping has none
-            self.watch.answered(self.cluster.routes.machines.of(node_id), sequence, wall_ms, now)
+        if reply.number:  # a ping has none
+            self.watch.answered(self.cluster.routes.machines.of(node_id), reply.number, reply.wall_ms, now)
             self._assess(now)
 
     def report(self) -> dict[str, object]:

@@ -27,14 +27,14 @@ from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.turn import NO_CLIENT, Turn
 from dynacache.types import Level, NodeId
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import READ
+from dynacache.wire.peers import Read, ReadReply, unnumbered
+from dynacache.wire.rows import unpack
 
 _WINDOW_BYTES: Final = 512 * 1024
 """The records that are being compared, read or sent at one time."""
 _LEAST_BYTES: Final = 32 * 1024
 """A smaller request counts as this much, which bounds the length of a turn."""
 _TIMEOUT_MS: Final = 1_000
-_ANSWERS_AT: Final = 3
 
 
 @attrs.frozen
@@ -45,7 +45,8 @@ class _Comparison:
     done: Callable[[list[bytes]], None]
 
     def answered(self, message: Message) -> None:
-        self.done([key for key, answer in zip(self.keys, message[_ANSWERS_AT], strict=True) if answer is not True])
+        answers = unpack(ReadReply, message).answers
+        self.done([key for key, answer in zip(self.keys, answers, strict=True) if answer is not True])
 
     def failed(self) -> None:
         self.done([])
@@ -116,9 +117,8 @@ class SoleCopies:
                     payload += [key, packed.version_prefix(live.record(entry))]
                 size_bytes = self._reserve(sum(size for *_, size in entries))
                 comparison = _Comparison(payload[::2], partial(self._compared, partition, size_bytes))
-                self.peer_requests.ask(
-                    taker, READ, (self.cluster.digest, _TIMEOUT_MS, payload), comparison, _TIMEOUT_MS
-                )
+                read = unnumbered(Read, digest=self.cluster.digest, remaining_ms=_TIMEOUT_MS, payload=payload)
+                self.peer_requests.ask(taker, read, comparison, _TIMEOUT_MS)
                 self._compared_count += len(entries)
                 yield size_bytes
 

@@ -32,7 +32,10 @@ from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.machines import Machines
 from dynacache.runtime.turn import NO_CLIENT, Turn
 from dynacache.types import MEMBER_STOPPING, Instant, NodeId
-from dynacache.wire.messages import BIRTH, MEMBERSHIP, PROTOCOL_VERSION_MAX, STALE_TABLE, TABLE, TABLE_DIGEST, TOPOLOGY
+from dynacache.wire.messages import PROTOCOL_VERSION_MAX
+from dynacache.wire.peers import Birth, Membership, StaleTable, TableDigest, TablePush
+from dynacache.wire.replies import Topology
+from dynacache.wire.rows import build
 
 GONE: Final = frozenset({MemberState.LEFT, MemberState.REMOVED})
 """The states of nodes that are no longer members."""
@@ -116,7 +119,8 @@ class Members:
     def refuse_stale(self, connection: ConnectionId, request_id: int) -> None:
         """Refuse a request from a peer with a different table. It merges this node's table and retries."""
         self.turn.counters.stale_tables += 1
-        self.turn.effects.send(connection, (STALE_TABLE, request_id, self.turn.clock.last, self.table.wire))
+        refusal = build(StaleTable, request_id=request_id, clock=self.turn.clock.last, table=self.table.wire)
+        self.turn.effects.send(connection, refusal)
 
     def write_entry(self, entry: MemberEntry) -> None:
         """Merge an entry into the table and broadcast it."""
@@ -149,11 +153,17 @@ class Members:
 
     def table_message(self) -> Message:
         """Return the message that carries our table."""
-        return (TABLE, self.turn.clock.last, self.table.wire, PROTOCOL_VERSION_MAX, self.cluster.version)
+        return build(
+            TablePush,
+            clock=self.turn.clock.last,
+            table=self.table.wire,
+            supported_version=PROTOCOL_VERSION_MAX,
+            cluster_version=self.cluster.version,
+        )
 
-    def merge_versions(self, peer: NodeId, announced: Message) -> None:
+    def merge_versions(self, peer: NodeId, push: TablePush) -> None:
         """Record the protocol versions at the end of a peer's TABLE message."""
-        self.versions.announced(peer, *announced)
+        self.versions.announced(peer, push.supported_version, push.cluster_version)
         self.update_version()
 
     def greet(self, connection: ConnectionId, peer: NodeId) -> None:
@@ -171,7 +181,7 @@ class Members:
     def answer_bootstrap(self, connection: ConnectionId, message: object, now: Instant) -> None:
         """Answer a node that is not part of the cluster yet."""
         reply = self.bootstrap.handle_request(now.monotonic_s, message)
-        self.turn.effects.send(connection, (BIRTH, reply))
+        self.turn.effects.send(connection, build(Birth, content=reply))
         table = self.bootstrap.table_in(message)
         if table is not None:
             self.merge_table(table, NO_CLIENT)
@@ -256,19 +266,19 @@ class Members:
             states[self.cluster.node_id] = MEMBER_STOPPING
         namespaces = self.namespaces
         hot = [hashed for hashed, key in self.hot.items() if covers is None or covers(key)]
-        return (
-            TOPOLOGY,
-            0,
-            self.table.wire_for_clients,
-            states,
-            int(self.turn.now_s * 1000),
-            namespaces.for_clients(),
-            namespaces.factors_for_clients(),
-            namespaces.strong_for_clients(),
-            hot,
-            namespaces.colocated_for_clients(),
-            namespaces.own_levels_for_clients(self.cluster.links.settings),
-            namespaces.slotted_for_clients(),
+        return build(
+            Topology,
+            rid=0,
+            table=self.table.wire_for_clients,
+            states=states,
+            node_ms=int(self.turn.now_s * 1000),
+            compressions=namespaces.for_clients(),
+            factors=namespaces.factors_for_clients(),
+            strong=namespaces.strong_for_clients(),
+            hot=hot,
+            colocated=namespaces.colocated_for_clients(),
+            own_levels=namespaces.own_levels_for_clients(self.cluster.links.settings),
+            slotted=namespaces.slotted_for_clients(),
         )
 
     def states(self) -> dict[NodeId, int]:
@@ -311,7 +321,7 @@ class Members:
         peer = next(filter(links.usable, in_turn), None)
         if peer is not None:
             self._compared_with = peer
-            self.turn.effects.send(links.link(peer).connection, (TABLE_DIGEST, self.table.digest))
+            self.turn.effects.send(links.link(peer).connection, build(TableDigest, table_digest=self.table.digest))
 
     def _broadcast_table(self) -> None:
         links = self.cluster.links.by_node.values()
@@ -387,7 +397,7 @@ class Members:
             return
         connection = self.cluster.links.link(node_id).connection or self.inbound.get(node_id, 0)
         if connection:
-            self.turn.effects.send(connection, (MEMBERSHIP, effect.payload))
+            self.turn.effects.send(connection, build(Membership, payload=effect.payload))
 
     def _node_at(self, address: Address | None) -> NodeId | None:
         return next((node_id for node_id, known in self.peers.items() if known == address), None)

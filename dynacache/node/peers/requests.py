@@ -12,6 +12,7 @@ from dynacache.runtime.in_flight import InFlight, Pending
 from dynacache.runtime.links import Links
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
+from dynacache.wire.peers import numbered
 
 
 @attrs.define(eq=False)
@@ -42,15 +43,15 @@ class PeerRequests:
     in_flight: InFlight
     _unsent: list[Waiter] = attrs.field(init=False, factory=list)
 
-    def ask(self, node_id: NodeId, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
-        """Send ``(kind, request id, clock, *fields)`` to a peer."""
+    def ask(self, node_id: NodeId, request: Message, waiter: Waiter, timeout_ms: int) -> None:
+        """Send an ``unnumbered`` request to a peer."""
         if not self.links.usable(node_id):
             self._unsent.append(waiter)
             return
         link = self.links.link(node_id)
         connection = link.bulk_connection or link.connection
         request_id = self.in_flight.add(_BackgroundRequest(connection, waiter), timeout_ms)
-        self.turn.effects.send(connection, (kind, request_id, self.turn.clock.last, *fields))
+        self.turn.effects.send(connection, numbered(request, request_id, self.turn.clock.last))
 
     def fail_unsent(self) -> None:
         """Fail the requests to peers that were unreachable."""

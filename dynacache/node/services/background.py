@@ -17,6 +17,7 @@ from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.wire.messages import FENCE
+from dynacache.wire.positions import CLOCK_AT, DIGEST_AT, REQUEST_ID_AT
 
 
 @attrs.define(eq=False)
@@ -35,16 +36,16 @@ class Background:
 
     def serve(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
         """Serve a peer's request. Raises if it is malformed."""
-        kind, request_id, clock, digest, *_ = message
+        kind = message[0]
         turn = self.turn
         if not turn.state.clock_safe and kind != FENCE:
             return
-        if not turn.clock.observe(clock, turn.wall_ms):
+        if not turn.clock.observe(message[CLOCK_AT], turn.wall_ms):
             turn.counters.skewed_messages += 1
             return
         turn.now_ms = milliseconds(turn.clock.last)
-        if digest != self.cluster.digest:
-            self.refuse_stale(connection, request_id)
+        if message[DIGEST_AT] != self.cluster.digest:
+            self.refuse_stale(connection, message[REQUEST_ID_AT])
             return
         self._handlers[kind](connection, node_id, message)
 

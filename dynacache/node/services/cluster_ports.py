@@ -5,8 +5,6 @@ on each new link, and withdraws it before it stops. An address counts only for t
 the next one may have no cluster port.
 """
 
-from typing import NamedTuple
-
 import attrs
 
 from dynacache import features
@@ -15,14 +13,8 @@ from dynacache.node.peers.members import Members
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
-from dynacache.wire.messages import CLUSTER_PORT
-
-
-class _Announcement(NamedTuple):
-    generation: int
-    host: str
-    port: int
-    """0 withdraws the address."""
+from dynacache.wire.peers import ClusterPort
+from dynacache.wire.rows import build, unpack
 
 
 @attrs.define(eq=False)
@@ -34,14 +26,14 @@ class ClusterPorts:
     members: Members
     changes: int = attrs.field(default=0, init=False)
     """Counts the changes of any announcement."""
-    _announcements: dict[NodeId, _Announcement] = attrs.field(factory=dict, init=False)
+    _announcements: dict[NodeId, ClusterPort] = attrs.field(factory=dict, init=False)
     _sent_on: dict[NodeId, ConnectionId] = attrs.field(factory=dict, init=False)
 
     def announce(self, address: Address | None) -> bool:
         """Set or withdraw this node's address. Return whether a turn is needed to send it. Call this regularly."""
         own = self.cluster.node_id
         host, port = address or ("", 0)
-        if self._record(own, _Announcement(self.members.table.entries[own].generation, host, port)):
+        if self._record(own, ClusterPort(self.members.table.entries[own].generation, host, port)):
             self._sent_on.clear()
         if not self._uninformed():
             return False
@@ -50,8 +42,7 @@ class ClusterPorts:
 
     def handle(self, peer: NodeId, message: Message) -> None:
         """Handle a peer's CLUSTER_PORT."""
-        _, generation, host, port, *_ = message
-        self._record(peer, _Announcement(generation, host, port))
+        self._record(peer, unpack(ClusterPort, message))
 
     def addresses(self) -> dict[NodeId, Address]:
         """Return the addresses of the nodes that clients should use now, which may include this one."""
@@ -70,7 +61,7 @@ class ClusterPorts:
         links = self.cluster.links
         return node_id in self.members.peers and links.usable(node_id) and links.link(node_id).health.rules.coordinates
 
-    def _record(self, node_id: NodeId, announcement: _Announcement) -> bool:
+    def _record(self, node_id: NodeId, announcement: ClusterPort) -> bool:
         """Return whether the announcement is new."""
         if self._announcements.get(node_id) == announcement:
             return False
@@ -90,4 +81,4 @@ class ClusterPorts:
     def _send(self) -> None:
         for peer, connection in self._uninformed().items():
             self._sent_on[peer] = connection
-            self.turn.effects.send(connection, (CLUSTER_PORT, *self._announcements[self.cluster.node_id]))
+            self.turn.effects.send(connection, build(ClusterPort, *self._announcements[self.cluster.node_id]))

@@ -14,13 +14,11 @@ from dynacache.node.peers.members import Members
 from dynacache.node.peers.requests import PeerRequests
 from dynacache.storage.engine import Engine
 from dynacache.wire.marker_names import FLUSH
-from dynacache.wire.messages import HOLDS, PAXOS_REPLY
+from dynacache.wire.peers import SWEEPING, Holds, HoldsReply, unnumbered
+from dynacache.wire.rows import build, unpack
 
 TIMEOUT_MS: Final = 700
 """A timeout class below a client's first attempt, so that it gets the reason for a failure."""
-
-_SWEEPING: Final = 2
-"""The answer of a node whose keys may all have been flushed, but are not removed yet. The others are booleans."""
 
 
 @attrs.define(eq=False)
@@ -34,11 +32,10 @@ class _Survey:
     error: DynacacheError | None = None
 
     def answered(self, message: Message) -> None:
-        _, _request_id, _clock, holds, *_ = message
-        self.add_answer(holds)
+        self.add_answer(unpack(HoldsReply, message).holds)
 
     def add_answer(self, holds: int) -> None:
-        if holds == _SWEEPING and self.refusal is not None:
+        if holds == SWEEPING and self.refusal is not None:
             self.add_outcome(
                 Overloaded(f"{self.subject} needs an empty namespace; flushed keys are still being removed")
             )
@@ -89,18 +86,20 @@ class NamespaceCheck:
         outstanding = len(peers) + 2  # the peers, this node and the extra check
         survey = _Survey(subject, refusal, outstanding, finished)
         for peer in peers:
-            self.peer_requests.ask(peer, HOLDS, (name,), survey, TIMEOUT_MS)
+            self.peer_requests.ask(peer, unnumbered(Holds, namespace=name), survey, TIMEOUT_MS)
         extra_check(survey.add_outcome)
         survey.add_answer(self._holds(name))
 
     def serve(self, connection: ConnectionId, message: Message) -> None:
         """Answer a peer."""
-        _, request_id, _clock, name, *_ = message
+        request = unpack(Holds, message)
         turn = self.members.turn
-        turn.effects.send(connection, (PAXOS_REPLY, request_id, turn.clock.last, self._holds(name)))
+        holds = self._holds(request.namespace)
+        reply = build(HoldsReply, request_id=request.request_id, clock=turn.clock.last, holds=holds)
+        turn.effects.send(connection, reply)
 
     def _holds(self, name: str) -> int:
-        """Return whether this node stores a key of a namespace, or ``_SWEEPING``."""
+        """Return whether this node stores a key of a namespace, or ``SWEEPING``."""
         census = self.engine.store.census
         invalidation = self.engine.invalidation
         prefixes = [prefix(name, layout) for layout in LAYOUTS | {0}]
@@ -111,5 +110,5 @@ class NamespaceCheck:
             return False
         if invalidation.unswept and invalidation.markers.get(FLUSH, name.encode()):
             invalidation.hurry()
-            return _SWEEPING
+            return SWEEPING
         return True

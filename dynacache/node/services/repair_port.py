@@ -18,15 +18,15 @@ from dynacache.runtime.ports import CataloguePort
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
 from dynacache.wire.messages import PAGE
+from dynacache.wire.peers import Page
+from dynacache.wire.positions import PAGE_CATALOGUE_AT
+from dynacache.wire.rows import with_field
 
 BUSY_PENDING_COUNT: Final = 2_000
 """Requests in flight at which a node counts as fully busy with clients."""
 
 _SOON_S: Final = 0.0005
 _RATE_WINDOW_S: Final = 0.1
-
-_SEQUENCE_AT: Final = 6
-"""The position at which a PAGE carries the sequence number of its sender's catalogue, unless that is 0."""
 
 
 @attrs.define(eq=False)
@@ -39,8 +39,8 @@ class _AfterCatalogue:
     page: Message = ()
 
     def answered(self, message: Message) -> None:
-        if message[0] == PAGE and len(message) > _SEQUENCE_AT:
-            sequence = message[_SEQUENCE_AT]
+        if message[0] == PAGE and len(message) > PAGE_CATALOGUE_AT:
+            sequence = message[PAGE_CATALOGUE_AT]
             if self.catalogue.is_behind(self.node_id, sequence):
                 self.page = message
                 self.catalogue.wait(self.node_id, sequence, self)
@@ -129,9 +129,9 @@ class NodeRepairPort:
         """Return whether a peer can be asked now."""
         return self.cluster.links.usable(node_id)
 
-    def ask(self, node_id: NodeId, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
+    def ask(self, node_id: NodeId, request: Message, waiter: Waiter, timeout_ms: int) -> None:
         """Ask a peer over its bulk link; see ``RepairPort.ask``."""
-        self.peer_requests.ask(node_id, kind, fields, _AfterCatalogue(self.catalogue_port, node_id, waiter), timeout_ms)
+        self.peer_requests.ask(node_id, request, _AfterCatalogue(self.catalogue_port, node_id, waiter), timeout_ms)
 
     def call_soon(self, work: Callable[[], None]) -> None:
         """Call ``work`` in the next turn, unless the node distrusts its clock by then."""
@@ -148,7 +148,7 @@ class NodeRepairPort:
     def reply(self, connection: ConnectionId, message: Message) -> None:
         """Answer on the connection that a request came on."""
         if message[0] == PAGE and self.catalogue.sequence:
-            message = (*message, self.catalogue.sequence)
+            message = with_field(Page, message, "catalogue_sequence", self.catalogue.sequence)
         self.turn.effects.send(connection, message)
 
     def note(self, event: str, level: str = "info", **fields: object) -> None:

@@ -18,8 +18,10 @@ from dynacache.node.peers.requests import PeerRequests
 from dynacache.redis.lua.scripts import Scripts
 from dynacache.redis.lua.sources import Source
 from dynacache.redis.replies import CommandError
-from dynacache.wire.messages import RESULT, SCRIPTS, SCRIPTS_REPLY
+from dynacache.wire.peers import ScriptsReply, ScriptsRequest, unnumbered
+from dynacache.wire.replies import Result
 from dynacache.wire.requests import fields_of
+from dynacache.wire.rows import build, unpack
 
 _DIGEST_BYTES: Final = 40
 """The length of a SHA-1 digest in hexadecimal."""
@@ -33,7 +35,7 @@ class _PeerReplies:
     finish: Callable[[bytes | None], None]
 
     def answered(self, message: Message) -> None:
-        _, _request_id, _clock, text, *_ = message
+        text = unpack(ScriptsReply, message).text
         self._count(text if type(text) is bytes else None)
 
     def failed(self) -> None:
@@ -69,21 +71,24 @@ class ScriptSharing:
         def finish(text: bytes | None) -> None:
             if text is not None and found is None:
                 self._apply("load", text)
-            self.members.turn.effects.send(connection, (RESULT, request_id, text))
+            self.members.turn.effects.send(connection, build(Result, rid=request_id, result=text))
 
         if found is not None or not peers:
             finish(found)
             return
         waiter = _PeerReplies(len(peers), finish)
         for peer in peers:
-            self.peer_requests.ask(peer, SCRIPTS, (action, argument), waiter, self.timeout_ms)
+            self.peer_requests.ask(
+                peer, unnumbered(ScriptsRequest, action=action, argument=argument), waiter, self.timeout_ms
+            )
 
     def serve_peer(self, connection: ConnectionId, message: Message) -> None:
         """Serve a peer. Raises InvalidRequest."""
-        _, request_id, _clock, action, argument, *_ = message
+        request = unpack(ScriptsRequest, message)
         turn = self.members.turn
-        found = self._apply(action, argument)
-        turn.effects.send(connection, (SCRIPTS_REPLY, request_id, turn.clock.last, found))
+        found = self._apply(request.action, request.argument)
+        reply = build(ScriptsReply, request_id=request.request_id, clock=turn.clock.last, text=found)
+        turn.effects.send(connection, reply)
 
     def _apply(self, action: object, argument: object) -> bytes | None:
         """Run an action on this node's scripts. Return the text of the script if the action finds one."""

@@ -30,8 +30,10 @@ from dynacache.strong.reconfiguration import Reconfiguration
 from dynacache.strong.service import Finished, Service, unsupported
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.wire.marker_names import TAG
-from dynacache.wire.messages import DONE, HOLDS, INVALIDATE, LOCK, PAXOS, PAXOS_STATUS, SCAN
+from dynacache.wire.messages import HOLDS, INVALIDATE, LOCK, PAXOS, PAXOS_STATUS, SCAN
+from dynacache.wire.replies import Done
 from dynacache.wire.requests import LEVEL_AT, field_of
+from dynacache.wire.rows import build
 
 
 class Strong:
@@ -136,7 +138,7 @@ class Strong:
 
         def finished(error: DynacacheError | None) -> None:
             if error is None:
-                turn.effects.send(connection, (DONE, request_id, True))
+                turn.effects.send(connection, build(Done, rid=request_id, applied=True))
             else:
                 turn.fail(connection, request_id, error)
 

@@ -23,18 +23,9 @@ from dynacache.repair.anti_entropy.scheduler import Ask, Delay, MergeLarge, Step
 from dynacache.repair.anti_entropy.session import Session
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, pack_numbers, unpack_numbers
 from dynacache.storage.merkle.listing import RESIDENT, TOMBSTONE, Listed
-from dynacache.wire.messages import ENTRIES, GROUP_LIMIT_KEYS, RECORDS
-from dynacache.wire.peers import WHOLE_GROUP
-from dynacache.wire.positions import (
-    ACK_EXCEPTIONS_AT,
-    ACK_RECORDS_AT,
-    ACK_SERVED_AT,
-    DIFFERENCES_CUT_SHORT_AT,
-    DIFFERENCES_LATER_AT,
-    DIFFERENCES_PARTITIONS_AT,
-    DIFFERENCES_ROOM_AT,
-    DIFFERENCES_WATERMARKS_AT,
-)
+from dynacache.wire.messages import GROUP_LIMIT_KEYS
+from dynacache.wire.peers import WHOLE_GROUP, Differences, Entries, Records, RecordsAck, exceptions_of
+from dynacache.wire.rows import ABSENT, unpack
 
 LEAVES_LIMIT = 256
 """The maximum number of leaves listed in one message."""
@@ -159,18 +150,13 @@ def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: s
         tags = pack_numbers("I", tags_of(listed, multiplier))
         counted = pack_numbers("I", [counts[leaf] for leaf in leaves])
         requests.append([partition, level, pack_numbers("H", leaves), counted, tags])
-    answer = yield Ask(ENTRIES, (multiplier, requests))
-    later.update(unpack_numbers("I", answer[DIFFERENCES_LATER_AT], LEAVES_LIMIT))
-    more.update(unpack_numbers("I", answer[DIFFERENCES_CUT_SHORT_AT], LEAVES_LIMIT))
-    decisions = Decisions(session, answer[DIFFERENCES_ROOM_AT], later)
-    watermarks = (
-        answer[DIFFERENCES_WATERMARKS_AT]
-        if len(answer) > DIFFERENCES_WATERMARKS_AT
-        else [0] * len(answer[DIFFERENCES_PARTITIONS_AT])
-    )
-    for (partition, missing, entries, keys), watermark in zip(
-        answer[DIFFERENCES_PARTITIONS_AT], watermarks, strict=True
-    ):
+    message = yield Ask.of(Entries, multiplier=multiplier, partitions=requests)
+    answer = unpack(Differences, message)
+    later.update(unpack_numbers("I", answer.later, LEAVES_LIMIT))
+    more.update(unpack_numbers("I", answer.cut_short, LEAVES_LIMIT))
+    decisions = Decisions(session, answer.room, later)
+    watermarks = [0] * len(answer.partitions) if answer.watermarks is ABSENT else answer.watermarks
+    for (partition, missing, entries, keys), watermark in zip(answer.partitions, watermarks, strict=True):
         level, listed = listings.pop(partition)
         missing_here = [listed[index] for index in unpack_numbers("I", missing, len(listed))]
         mine: Side = {each[1]: (Entry.of(each), each[6]) for each in missing_here}
@@ -237,17 +223,18 @@ def _exchange_records(session: Session, decisions: Decisions) -> Steps[None]:
         wanted = list(islice(decisions.wanted, WANTED_LIMIT))
         context.counters.records_sent += len(batch)
         payload = [field for _, key, record in batch for field in (key, record)]
-        answer = yield Ask(RECORDS, (payload, wanted, orders))
+        message = yield Ask.of(Records, payload=payload, wanted=wanted, orders=orders)
+        answer = unpack(RecordsAck, message)
         orders = []
-        refused = {position for position, _ in answer[ACK_EXCEPTIONS_AT] or ()}
+        refused = {position for position, _ in exceptions_of(message)}
         if WHOLE_GROUP in refused:
             refused = set(range(len(batch)))
         decisions.later.update(leaf for position, (leaf, _, _) in enumerate(batch) if position in refused)
         session.result.refused += len(refused)
         session.result.gained += len(batch) - len(refused)
-        served = answer[ACK_SERVED_AT]
+        served = answer.served
         if type(served) is not int or not 0 <= served <= len(wanted) or (wanted and not batch and not served):
             raise ValueError(f"records: got {served!r:.40} served, expected 1 to {len(wanted)}")
         for _ in range(served):
             decisions.wanted.popleft()
-        decisions.take(answer[ACK_RECORDS_AT])
+        decisions.take(answer.payload)

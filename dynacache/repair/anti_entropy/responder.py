@@ -36,12 +36,14 @@ from dynacache.repair.replica_state import unpack_partitions
 from dynacache.types import NodeId
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import COMPARE, COMPARED, DIFFERENCES, ENTRIES, GROUP_LIMIT_KEYS, RECORDS, WRITE_ACK
+from dynacache.wire.messages import COMPARE, ENTRIES, GROUP_LIMIT_KEYS, RECORDS
+from dynacache.wire.peers import Compare, CompareReply, Differences, Entries, Records, RecordsAck
+from dynacache.wire.rows import build, unpack
 
-_Body = tuple[object, ...]
-"""The differing positions, their digests, the levels of shallower trees, the dirty leaves, and perhaps sizes."""
+_Body = dict[str, Any]
+"""The fields of a COMPARED after its outcome."""
 
-_NOTHING: _Body = (b"", b"", [], None)
+_NOTHING: _Body = {"positions": b"", "digests": b"", "levels": [], "changed": None}
 
 
 @attrs.define(eq=False)
@@ -63,16 +65,16 @@ class Responder:
         context = self.context
         engine = context.engine
         forest = context.forest
-        _, request_id, clock, _, state, excluded, packed_nodes, packed_digests = message[:8]
-        nodes = list(unpack_numbers("I", packed_nodes, NODES_LIMIT))
-        digests = unpack_numbers("Q", packed_digests, NODES_LIMIT)
+        request = unpack(Compare, message)
+        nodes = list(unpack_numbers("I", request.nodes, NODES_LIMIT))
+        digests = unpack_numbers("Q", request.expected, NODES_LIMIT)
         if len(nodes) != len(digests) or not all(map(forest.is_node, nodes)):
             raise ValueError("compare: nodes and digests do not fit each other")
         view = context.peers.get(node_id) or PeerView(node_id, forest)
         is_swept = engine.cleanup.sweep(context.port.now_ms)
         context.absorb()
-        context.take_state(view, state)
-        left_out = unpack_partitions(excluded, context.port.placement.numbers_end)
+        context.take_state(view, request.state)
+        left_out = unpack_partitions(request.excluded, context.port.placement.numbers_end)
         if nodes[:1] == [TOP]:
             self._yield_turn(view)
         outcome = WAS_COMPARED
@@ -82,8 +84,15 @@ class Responder:
         elif not self._comparable(view, nodes, left_out):
             outcome = OTHER_SET
         else:
-            body = self._compared(view, nodes, digests, milliseconds(clock))
-        answer = (COMPARED, request_id, context.port.hybrid, context.state_for(view), outcome, *body)
+            body = self._compared(view, nodes, digests, milliseconds(request.clock))
+        answer = build(
+            CompareReply,
+            request_id=request.request_id,
+            clock=context.port.hybrid,
+            state=context.state_for(view),
+            outcome=outcome,
+            **body,
+        )
         self._reply(connection, message, answer)
 
     def _compared(self, view: PeerView, nodes: list[int], digests: Any, at_ms: int) -> _Body:
@@ -113,13 +122,15 @@ class Responder:
             dirty = pack_numbers("I", leaves) if len(leaves) <= DIRECT_LIMIT else None
         partitions = sorted({forest.partition(nodes[index]) for index in differing if forest.level(nodes[index]) > 0})
         sizes = [[each, count] for each in partitions if (count := engine.store.count_of(each)) > LISTED_LIMIT]
-        return (
-            pack_numbers("H", [index for index, _ in unequal]),
-            pack_numbers("Q", [our for _, our in unequal]),
-            [[partition, level] for partition, level in deeper.items()],
-            dirty,
-            *([sizes] if sizes and context.port.version in features.SPLIT_LEAVES else []),
-        )
+        body: _Body = {
+            "positions": pack_numbers("H", [index for index, _ in unequal]),
+            "digests": pack_numbers("Q", [our for _, our in unequal]),
+            "levels": [[partition, level] for partition, level in deeper.items()],
+            "changed": dirty,
+        }
+        if sizes and context.port.version in features.SPLIT_LEAVES:
+            body["sizes"] = sizes
+        return body
 
     def _record_equal(self, view: PeerView, nodes: list[int], comparable: BitMap, at_ms: int) -> None:
         """Record equal partitions. Two equal stale replicas both become complete."""
@@ -173,7 +184,9 @@ class Responder:
     def entries(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
         """Report the differing entries of some leaves."""
         context = self.context
-        _, request_id, _, _, multiplier, questions = message[:6]
+        request = unpack(Entries, message)
+        multiplier = request.multiplier
+        questions = request.partitions
         if not isinstance(questions, list) or len(questions) > SCAN_LIMIT:
             raise ValueError(f"entries: got {questions!r:.80}, expected at most {SCAN_LIMIT} partitions")
         if type(multiplier) is not int or not multiplier & 1 or not 0 < multiplier < 1 << 64:
@@ -195,15 +208,15 @@ class Responder:
                 listings.append(listing)
             else:
                 later += [context.forest.node(partition, level, leaf) for leaf in leaves]
-        answer = (
-            DIFFERENCES,
-            request_id,
-            context.port.hybrid,
-            context.engine.admission.room(),
-            [listing.fields() for listing in listings],
-            pack_numbers("I", later),
-            pack_numbers("I", [node for listing in listings for node in listing.more]),
-            [context.engine.absence.watermark(listing.partition) for listing in listings],
+        answer = build(
+            Differences,
+            request_id=request.request_id,
+            clock=context.port.hybrid,
+            room=context.engine.admission.room(),
+            partitions=[listing.fields() for listing in listings],
+            later=pack_numbers("I", later),
+            cut_short=pack_numbers("I", [node for listing in listings for node in listing.more]),
+            watermarks=[context.engine.absence.watermark(listing.partition) for listing in listings],
         )
         self._reply(connection, message, answer)
 
@@ -218,18 +231,27 @@ class Responder:
     def records(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
         """Merge records and store ghosts. Reply with the requested records, and merged ones that differ."""
         context = self.context
-        _, request_id, _, _, payload, wanted, orders = message[:7]
+        request = unpack(Records, message)
+        payload = request.payload
+        wanted = request.wanted
         if not isinstance(payload, list) or len(payload) & 1 or len(payload) > 2 * GROUP_LIMIT_KEYS:
             raise ValueError(f"records: got {payload!r:.80}, expected keys and records in turn")
         if not isinstance(wanted, list) or len(wanted) > WANTED_LIMIT or not all(type(key) is bytes for key in wanted):
             raise ValueError(f"records: got {wanted!r:.80}, expected at most {WANTED_LIMIT} keys")
         view = context.peers.get(node_id) or PeerView(node_id, context.forest)
-        self._store_ghosts(view, orders)
+        self._store_ghosts(view, request.orders)
         budget = Budget(min(MESSAGE_LIMIT_BYTES, context.pace.bytes_per_s))
         outgoing: list[bytes] = []
         exceptions = self._merge(view, payload, budget, outgoing)
         served = self._serve_requested(view, wanted, budget, outgoing)
-        answer = (WRITE_ACK, request_id, context.port.hybrid, exceptions or None, outgoing, served)
+        answer = build(
+            RecordsAck,
+            request_id=request.request_id,
+            clock=context.port.hybrid,
+            exceptions=exceptions or None,
+            payload=outgoing,
+            served=served,
+        )
         self._reply(connection, message, answer)
 
     def _merge(self, view: PeerView, payload: list[object], budget: Budget, outgoing: list[bytes]) -> list[list[int]]:

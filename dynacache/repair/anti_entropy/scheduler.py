@@ -5,9 +5,9 @@ and does no I/O. If the peer times out, refuses our member table or sends a malf
 and nothing needs undoing (see ``peer``). The ``ended`` callback runs exactly once.
 """
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 import attrs
 
@@ -15,16 +15,30 @@ from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.repair.anti_entropy.context import AntiEntropyContext, size_of
 from dynacache.types import NodeId
+from dynacache.wire.peers import unnumbered
 
 _T = TypeVar("_T")
+
+_Given = ParamSpec("_Given")
 
 
 @attrs.frozen
 class Ask:
-    """A request to the peer: its kind, and the fields after the table digest."""
+    """A request to the peer. It gets its id, clock and table digest when it is sent."""
 
-    kind: int
-    fields: tuple[object, ...]
+    declaration: Callable[..., tuple[Any, ...]]
+    fields: Mapping[str, object]
+
+    @classmethod
+    def of(
+        cls,
+        declaration: Callable[Concatenate[int, int, int, _Given], tuple[Any, ...]],
+        /,
+        *_: _Given.args,
+        **fields: _Given.kwargs,
+    ) -> Self:
+        """Return a request with the fields after the digest, which are given by keyword."""
+        return cls(declaration, fields)
 
 
 @attrs.frozen
@@ -147,7 +161,8 @@ class Runner:
             assert context.reconcile is not None
             context.reconcile(running.node_id, ask.keys, partial(self.proceed, running))
             return
-        size_bytes = size_of(ask.fields)
+        size_bytes = size_of(tuple(ask.fields.values()))
         context.counters.bytes_sent += size_bytes
         pace.moved(size_bytes, port.now_s)
-        port.ask(running.node_id, ask.kind, (port.digest, *ask.fields), running, context.settings.answer_timeout_ms)
+        request = unnumbered(ask.declaration, digest=port.digest, **ask.fields)
+        port.ask(running.node_id, request, running, context.settings.answer_timeout_ms)

@@ -21,16 +21,8 @@ from dynacache.repair.anti_entropy.peer import PeerView
 from dynacache.repair.anti_entropy.scheduler import Ask, Delay, GaveUp, Steps
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, TOP, WALK_LEVELS, pack_numbers, unpack_numbers
 from dynacache.repair.replica_state import pack_partitions
-from dynacache.wire.messages import COMPARE
-from dynacache.wire.positions import (
-    COMPARED_CHANGED_AT,
-    COMPARED_DIGESTS_AT,
-    COMPARED_LEVELS_AT,
-    COMPARED_OUTCOME_AT,
-    COMPARED_POSITIONS_AT,
-    COMPARED_SIZES_AT,
-    REPLICA_STATE_AT,
-)
+from dynacache.wire.peers import Compare, CompareReply
+from dynacache.wire.rows import ABSENT, unpack
 
 NODES_LIMIT = 512
 """The maximum number of digests in one message."""
@@ -187,35 +179,32 @@ class Session:
                 view.fresh.clear()
                 mine = context.digests(nodes, comparable)
                 expected = [view.expected(node, digest) for node, digest in zip(nodes, mine, strict=True)]
-                answer = yield Ask(
-                    COMPARE,
-                    (
-                        context.state_for(view),
-                        pack_partitions(context.excluded(view)),
-                        pack_numbers("I", nodes),
-                        pack_numbers("Q", expected),
-                    ),
+                message = yield Ask.of(
+                    Compare,
+                    state=context.state_for(view),
+                    excluded=pack_partitions(context.excluded(view)),
+                    nodes=pack_numbers("I", nodes),
+                    expected=pack_numbers("Q", expected),
                 )
-                outcome = answer[COMPARED_OUTCOME_AT]
-                context.take_state(view, answer[REPLICA_STATE_AT])
-                if outcome == OTHER_SET:
+                answer = unpack(CompareReply, message)
+                context.take_state(view, answer.state)
+                if answer.outcome == OTHER_SET:
                     return Compared(OTHER_SET, [], {}, None)
-                if outcome == WAS_COMPARED:
+                if answer.outcome == WAS_COMPARED:
                     context.absorb()
                     return self._read(nodes, mine, answer)
             yield Delay(_NOT_NOW_PAUSE_S)
         raise GaveUp
 
-    def _read(self, nodes: list[int], mine: Iterable[int], answer: list[object]) -> Compared:
+    def _read(self, nodes: list[int], mine: Iterable[int], answer: CompareReply) -> Compared:
         """Decode a reply, and clear the dirty marks under equal nodes."""
         context = self.context
         view = self.view
-        positions = unpack_numbers("H", answer[COMPARED_POSITIONS_AT], NODES_LIMIT)
-        theirs = unpack_numbers("Q", answer[COMPARED_DIGESTS_AT], NODES_LIMIT)
-        deeper = self._read_pairs("levels", answer[COMPARED_LEVELS_AT], PREFIX_BITS)
-        self.sizes |= (
-            self._read_pairs("sizes", answer[COMPARED_SIZES_AT], sys.maxsize) if len(answer) > COMPARED_SIZES_AT else {}
-        )
+        positions = unpack_numbers("H", answer.positions, NODES_LIMIT)
+        theirs = unpack_numbers("Q", answer.digests, NODES_LIMIT)
+        deeper = self._read_pairs("levels", answer.levels, PREFIX_BITS)
+        if answer.sizes is not ABSENT:
+            self.sizes |= self._read_pairs("sizes", answer.sizes, sys.maxsize)
         digests = list(mine)
         unequal = [
             (nodes[position], digests[position], digest) for position, digest in zip(positions, theirs, strict=True)
@@ -223,11 +212,7 @@ class Session:
         differing = {node for node, _, _ in unequal}
         equal = [node for node in nodes if node not in differing and not self._is_deeper(node, deeper)]
         view.clear(equal, self.comparable, asked=True)
-        dirty = (
-            None
-            if answer[COMPARED_CHANGED_AT] is None
-            else list(unpack_numbers("I", answer[COMPARED_CHANGED_AT], DIRECT_LIMIT))
-        )
+        dirty = None if answer.changed is None else list(unpack_numbers("I", answer.changed, DIRECT_LIMIT))
         forest = context.forest
         if dirty and not all(forest.is_node(n) and forest.level(n) >= 0 for n in dirty):
             raise ValueError("changed leaves: got a number that is no leaf")

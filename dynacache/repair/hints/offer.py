@@ -20,9 +20,8 @@ from dynacache.runtime.timeline import timeout_class_ms
 from dynacache.runtime.turn import Turn
 from dynacache.types import Level, NodeId
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import WRITE
-from dynacache.wire.peers import BELOW_WATERMARK, WHOLE_GROUP
-from dynacache.wire.positions import ACK_EXCEPTIONS_AT
+from dynacache.wire.peers import BELOW_WATERMARK, WHOLE_GROUP, Write, exceptions_of
+from dynacache.wire.rows import build
 
 
 @attrs.frozen(eq=False)
@@ -67,7 +66,15 @@ class Offer(Pending):
         timeout_ms = timeout_class_ms(self.in_flight.settings.write_timeout_ms)
         request_id = self.in_flight.add(self, timeout_ms)
         payload = [part for each in self.hints for part in (each.key, packed.wire(each.record))]
-        message = (WRITE, request_id, self.turn.clock.last, self.cluster.digest, timeout_ms, None, payload)
+        message = build(
+            Write,
+            request_id=request_id,
+            clock=self.turn.clock.last,
+            digest=self.cluster.digest,
+            remaining_ms=timeout_ms,
+            hint_for=None,
+            payload=payload,
+        )
         for target in self.route.others:
             link = self.cluster.links.link(target.node_id)
             connection = link.bulk_connection or link.connection
@@ -82,7 +89,7 @@ class Offer(Pending):
         """Record an owner's acknowledgement."""
         target = self._waiting.pop(connection, None)
         if target is not None:
-            exceptions = (message[ACK_EXCEPTIONS_AT] or ()) if len(message) > ACK_EXCEPTIONS_AT else ()
+            exceptions = exceptions_of(message)
             # Below an owner's watermark a hint counts as stored and evicted.
             self._taken.append((target, {position for position, code in exceptions if code != BELOW_WATERMARK}))
             for position, code in exceptions:

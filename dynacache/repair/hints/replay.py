@@ -30,9 +30,8 @@ from dynacache.runtime.timeline import timeout_class_ms
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import WRITE
-from dynacache.wire.peers import BELOW_WATERMARK, TAKEN_UNCOUNTED, WHOLE_GROUP
-from dynacache.wire.positions import ACK_EXCEPTIONS_AT
+from dynacache.wire.peers import BELOW_WATERMARK, TAKEN_UNCOUNTED, WHOLE_GROUP, Write, exceptions_of
+from dynacache.wire.rows import build
 
 _FINAL: Final = (TAKEN_UNCOUNTED, BELOW_WATERMARK)
 """Answers after which sending a hint again would change nothing."""
@@ -57,8 +56,7 @@ class _Delivery(Pending):
     hints: list[tuple[bytes, bytes]]
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
-        exceptions = message[ACK_EXCEPTIONS_AT] if len(message) > ACK_EXCEPTIONS_AT else None
-        refused = {each[0]: each[1] for each in exceptions if each[1] not in _FINAL} if exceptions else {}
+        refused = {position: code for position, code, *_ in exceptions_of(message) if code not in _FINAL}
         self.replay.delivered(self, refused)
         return True
 
@@ -232,7 +230,15 @@ class HintReplay:
         timeout_ms = timeout_class_ms(self.in_flight.settings.write_timeout_ms)
         request_id = self.in_flight.add(delivery, timeout_ms)
         payload = [part for key, hint in batch for part in (key, packed.wire(hint.record))]
-        message = (WRITE, request_id, self.turn.clock.last, self.cluster.digest, timeout_ms, None, payload)
+        message = build(
+            Write,
+            request_id=request_id,
+            clock=self.turn.clock.last,
+            digest=self.cluster.digest,
+            remaining_ms=timeout_ms,
+            hint_for=None,
+            payload=payload,
+        )
         self.turn.effects.send(connection, message)
 
     def _is_wanted(self, target: NodeId, key: bytes, hint: Hint) -> bool:

@@ -42,6 +42,7 @@ from dynacache.types import NodeId
 from dynacache.versioning.hybrid_clock import timestamp_at
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import PULL
+from dynacache.wire.peers import Pull, unnumbered
 from dynacache.wire.positions import CLOCK_AT
 
 _PROBE_S = 1.0
@@ -355,10 +356,9 @@ class Transfer:
         source.asked = asked = PendingPull(
             source, named, BitMap(named), cost, self.port.now_ms, self.port.now_s, on_page, self._on_failure
         )
-        fields = (self.port.digest, wanted, max(1, limit_bytes))
-        self.port.ask(
-            source.node_id, PULL, (*fields, leaves) if leaves else fields, asked, self.settings.pull_timeout_ms
-        )
+        optional = {"leaves": leaves} if leaves else {}
+        pull = unnumbered(Pull, digest=self.port.digest, wanted=wanted, limit_bytes=max(1, limit_bytes), **optional)
+        self.port.ask(source.node_id, pull, asked, self.settings.pull_timeout_ms)
 
     def _root(self, partition: int) -> int:
         """Return the root to send. A replica with ghosts has the root of one with the values, so it asks for all."""

@@ -24,7 +24,9 @@ from dynacache.repair.replica_state import pack_partitions, unpack_last_syncs, u
 from dynacache.repair.transfer.leaves import LEAVES_PER_PULL, LEVEL_LIMIT, EqualLeaves
 from dynacache.storage.uses import USES_LIMIT
 from dynacache.versioning.records import packed
+from dynacache.wire import peers
 from dynacache.wire.messages import KEY_LIMIT_BYTES
+from dynacache.wire.rows import ABSENT, position, unpack
 
 PARTITIONS_PER_PULL = 256
 
@@ -119,10 +121,10 @@ def part_bytes(part: Part) -> int:
 
 def read_pull(message: Message, placement: Placement) -> Pull:
     """Decode a PULL. Raises ValueError."""
-    fields = sequence(message, "PULL", 6, 64)
+    pull = unpack(peers.Pull, sequence(message, "PULL", position(peers.Pull, "limit_bytes") + 1, 64))
     wanted = []
-    items = sequence(fields[4], "partitions", 0, PARTITIONS_PER_PULL)
-    listed = sequence(fields[6], "leaves", len(items), len(items)) if len(fields) > 6 else [b""] * len(items)
+    items = sequence(pull.wanted, "partitions", 0, PARTITIONS_PER_PULL)
+    listed = [b""] * len(items) if pull.leaves is ABSENT else sequence(pull.leaves, "leaves", len(items), len(items))
     for item, leaves in zip(items, listed, strict=True):
         if (
             type(leaves) is not bytes
@@ -137,17 +139,17 @@ def read_pull(message: Message, placement: Placement) -> Pull:
         wanted.append(
             Wanted(partition, integer(cursor, "cursor", 0, U64_MAX), integer(root, "root", 0, U64_MAX), leaves)
         )
-    return Pull(wanted, integer(fields[5], "limit_bytes", 1, PAGE_LIMIT_BYTES))
+    return Pull(wanted, integer(pull.limit_bytes, "limit_bytes", 1, PAGE_LIMIT_BYTES))
 
 
 def read_page(message: Message, asked: Collection[int], placement: Placement) -> Page:
     """Decode the PAGE that answers a pull of ``asked``. Raises ValueError."""
-    fields = sequence(message, "PAGE", 6, 64)
-    warming, stale = unpack_state(fields[3], placement.numbers_end)
-    hints_left = integer(fields[4], "hints", 0, U64_MAX)
+    page = unpack(peers.Page, sequence(message, "PAGE", position(peers.Page, "parts") + 1, 64))
+    warming, stale = unpack_state(page.state, placement.numbers_end)
+    hints_left = integer(page.hints_left, "hints", 0, U64_MAX)
     left = set(asked)
     parts = []
-    for item in sequence(fields[5], "parts", 0, len(asked)):
+    for item in sequence(page.parts, "parts", 0, len(asked)):
         part = _part(item, placement.shift)
         if part.partition not in left:
             raise WireValueError(f"part: got partition {part.partition}, expected one that was asked for, once")
@@ -156,7 +158,7 @@ def read_page(message: Message, asked: Collection[int], placement: Placement) ->
     return Page(
         warming=warming,
         stale=stale,
-        last_syncs_ms=unpack_last_syncs(fields[3], placement.numbers_end),
+        last_syncs_ms=unpack_last_syncs(page.state, placement.numbers_end),
         hints_left=hints_left,
         parts=parts,
         size_bytes=sum(map(part_bytes, parts)),

@@ -24,7 +24,9 @@ from dynacache.storage.engine import Engine
 from dynacache.storage.refill import Refill
 from dynacache.storage.snapshot import PAGE_LOOKS_COUNT, HasRoom, Snapshot
 from dynacache.types import NodeId
-from dynacache.wire.messages import PAGE
+from dynacache.wire.peers import Page
+from dynacache.wire.positions import REQUEST_ID_AT
+from dynacache.wire.rows import build
 
 _LEAST_PAGE_BYTES = 4_096
 """The minimum page size on a busy node, so that every transfer finishes."""
@@ -89,8 +91,15 @@ class Server:
         self.bytes_out += size_bytes
         last_syncs_ms = self.last_syncs_ms if self.port.version in features.LAST_SYNCS else None
         state = pack_state(self.store.warming, self.store.stale, last_syncs_ms)
-        listed = [part.to_wire() for part in parts]
-        self.port.reply(connection, (PAGE, message[1], self.port.hybrid, state, self.hints_for(node_id), listed))
+        page = build(
+            Page,
+            request_id=message[REQUEST_ID_AT],
+            clock=self.port.hybrid,
+            state=state,
+            hints_left=self.hints_for(node_id),
+            parts=[part.to_wire() for part in parts],
+        )
+        self.port.reply(connection, page)
 
     def tick(self) -> None:
         """Drop idle snapshots."""

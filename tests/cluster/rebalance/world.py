@@ -16,6 +16,7 @@ from dynacache.repair.ports import Waiter
 from dynacache.repair.replica_state import pack_state
 from dynacache.types import NodeId
 from dynacache.wire.messages import FENCED
+from dynacache.wire.peers import Fence, unnumbered
 from tests.cluster.placement.strategies import cluster, entry
 
 
@@ -51,8 +52,8 @@ class FakeRing:
     def is_up(self, node_id: NodeId) -> bool:
         return node_id not in self.down or node_id in self.linked
 
-    def ask(self, node_id: NodeId, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
-        assert fields == (self.digest,)
+    def ask(self, node_id: NodeId, request: Message, waiter: Waiter, timeout_ms: int) -> None:
+        assert request == unnumbered(Fence, digest=self.digest)
         self.asked.append((node_id, waiter))
 
     def reply(self, connection: ConnectionId, message: Message) -> None:

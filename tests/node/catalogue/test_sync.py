@@ -10,17 +10,8 @@ from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, TimedO
 from dynacache.node.catalogue.sync import CatalogueSync
 from dynacache.types import Level
 from dynacache.versioning.records.packed import strip_local, write
-from dynacache.wire.messages import (
-    CATALOGUE,
-    CATALOGUE_PAGE,
-    CATALOGUE_PULL,
-    GET,
-    PAGE,
-    PULL,
-    READ_REPLY,
-    STALE_TABLE,
-    VALUE,
-)
+from dynacache.wire.messages import CATALOGUE, CATALOGUE_PAGE, CATALOGUE_PULL, GET, PAGE, READ_REPLY, STALE_TABLE, VALUE
+from dynacache.wire.peers import Pull, unnumbered
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
 
@@ -362,7 +353,7 @@ def test_a_transfer_page_is_requested_again_if_the_catalogue_pull_fails() -> Non
     cluster = cluster_of(2)
     n1 = cluster.nodes["n1"]
     cluster._turn("n1", [], [])
-    n1.repair_port.ask("n2", PULL, (0, [], 1_000), Waiter(), 1_000)
+    n1.repair_port.ask("n2", unnumbered(Pull, digest=0, wanted=[], limit_bytes=1_000), Waiter(), 1_000)
     rid, request = next(iter(n1.in_flight.pending.items()))
     assert request.replied(0, [PAGE, rid, 0, [b"", b""], 0, [], 5])
     del n1.in_flight.pending[rid]

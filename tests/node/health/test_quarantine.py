@@ -10,7 +10,8 @@ from dynacache.node.health.quarantine import is_dated_after
 from dynacache.types import Instant, Level
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import CLOCKED, DELETE, DONE, ERROR, GET, MISS, VALUE
+from dynacache.wire.messages import DELETE, DONE, ERROR, GET, MISS, VALUE
+from dynacache.wire.peers import Clocked
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 
@@ -318,7 +319,7 @@ def test_a_wrong_clock_is_distrusted_with_the_answer_that_makes_the_majority() -
     now = Instant(watch.next_round_s, round(watch.next_round_s * 1000 + watch.offset_ms))
     watch.max_skew_ms = 100
     for peer, sequence in watch.due_requests(now, ["n1", "n2"]):
-        node.quarantine.handle_reply(peer, [CLOCKED, sequence, now.wall_ms - 400], now)
+        node.quarantine.handle_reply(peer, Clocked(sequence, now.wall_ms - 400), now)
     assert not node.turn.state.clock_safe
 
 

@@ -9,6 +9,7 @@ from dynacache.events import ConnectionId, Message
 from dynacache.node.services.repair_port import BUSY_PENDING_COUNT
 from dynacache.repair.ports import Handler, RepairPort
 from dynacache.wire.messages import FENCE, FENCED
+from dynacache.wire.peers import Fence, unnumbered
 from tests.fake_cluster import FakeCluster
 
 
@@ -54,7 +55,7 @@ class RequestingCore:
         """Send the request once. No result may arrive within the turn."""
         if not self.asked:
             self.asked = True
-            self.port.ask("n2", FENCE, (self.digest,), self.waiter, self.timeout_ms)
+            self.port.ask("n2", unnumbered(Fence, digest=self.digest), self.waiter, self.timeout_ms)
             assert not self.waiter.answers
             assert not self.waiter.failures
 

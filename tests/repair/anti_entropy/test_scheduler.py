@@ -3,7 +3,8 @@
 import pytest
 
 from dynacache.repair.anti_entropy.scheduler import Ask, Delay, GaveUp, Runner, Steps
-from dynacache.wire.messages import COMPARE, COMPARED
+from dynacache.wire.messages import DIFFERENCES, ENTRIES
+from dynacache.wire.peers import Entries
 from tests.repair.anti_entropy.world import World
 
 
@@ -28,24 +29,28 @@ class _Story:
             self.closed += 1
 
 
+def _ask(multiplier: int = 1) -> Ask:
+    return Ask.of(Entries, multiplier=multiplier, partitions=[])
+
+
 def _world() -> tuple[World, Runner, list[object]]:
     world = World(("a", "b"))
     asked: list[object] = []
-    world.ask = lambda owner, to, kind, fields, waiter, timeout_ms: asked.append((to, kind, fields, waiter))  # type: ignore[method-assign]
+    world.ask = lambda owner, to, request, waiter, timeout_ms: asked.append((to, request, waiter))  # type: ignore[method-assign]
     return world, Runner(world.owners["a"].anti_entropy.context), asked
 
 
 def test_requests_and_replies_alternate() -> None:
     _, runner, asked = _world()
     story = _Story()
-    runner.start("b", story.steps(Ask(COMPARE, (1,)), Ask(COMPARE, (2,))), story.ended)
-    assert [each[1:3] for each in asked] == [(COMPARE, (runner.context.port.digest, 1))]  # type: ignore[index]
+    runner.start("b", story.steps(_ask(1), _ask(2)), story.ended)
+    assert [each[1] for each in asked] == [(ENTRIES, 0, 0, runner.context.port.digest, 1, [])]  # type: ignore[index]
     assert runner.is_running("b")
     assert runner.next_due_s() == float("inf")
-    asked[0][3].answered([COMPARED, 1])  # type: ignore[index]
+    asked[0][2].answered([DIFFERENCES, 1])  # type: ignore[index]
     assert len(asked) == 2
-    asked[1][3].answered([COMPARED, 2])  # type: ignore[index]
-    assert story.seen == [[COMPARED, 1], [COMPARED, 2]]
+    asked[1][2].answered([DIFFERENCES, 2])  # type: ignore[index]
+    assert story.seen == [[DIFFERENCES, 1], [DIFFERENCES, 2]]
     assert story.ends == [True]
     assert not runner.is_running("b")
     assert runner.context.counters.bytes_sent > 0
@@ -67,11 +72,11 @@ def test_a_pause_lasts_as_long_as_asked() -> None:
 def test_a_timeout_ends_the_session_and_a_late_reply_is_ignored() -> None:
     _, runner, asked = _world()
     story = _Story()
-    runner.start("b", story.steps(Ask(COMPARE, ()), Ask(COMPARE, ())), story.ended)
-    asked[0][3].failed()  # type: ignore[index]
+    runner.start("b", story.steps(_ask(), _ask()), story.ended)
+    asked[0][2].failed()  # type: ignore[index]
     assert (story.ends, story.closed) == ([False], 1)
-    asked[0][3].answered([COMPARED])  # type: ignore[index]
-    asked[0][3].failed()  # type: ignore[index]
+    asked[0][2].answered([DIFFERENCES])  # type: ignore[index]
+    asked[0][2].failed()  # type: ignore[index]
     assert (story.ends, len(asked)) == ([False], 1)
 
 
@@ -80,9 +85,9 @@ def test_giving_up_is_quiet_but_a_malformed_reply_raises() -> None:
     story = _Story()
     runner.start("b", story.steps(GaveUp()), story.ended)
     assert story.ends == [False]
-    runner.start("b", story.steps(Ask(COMPARE, ()), ValueError("nonsense")), story.ended)
+    runner.start("b", story.steps(_ask(), ValueError("nonsense")), story.ended)
     with pytest.raises(ValueError, match="nonsense"):
-        asked[0][3].answered([COMPARED])  # type: ignore[index]
+        asked[0][2].answered([DIFFERENCES])  # type: ignore[index]
     assert story.ends == [False, False]
     assert not runner.running
 
@@ -91,7 +96,7 @@ def test_a_request_waits_for_the_rate_limit() -> None:
     world, runner, asked = _world()
     story = _Story()
     runner.context.pace.moved(3 * runner.context.pace.bytes_per_s, world.now_s)
-    runner.start("b", story.steps(Ask(COMPARE, ())), story.ended)
+    runner.start("b", story.steps(_ask()), story.ended)
     assert not asked
     assert runner.next_due_s() == pytest.approx(world.now_s + 2.0)
     world.now_s += 2.1
@@ -103,7 +108,7 @@ def test_all_sessions_stop_when_owners_change() -> None:
     _, runner, _ = _world()
     story = _Story()
     for name in "bc":
-        runner.start(name, story.steps(Ask(COMPARE, ())), story.ended)
+        runner.start(name, story.steps(_ask()), story.ended)
     runner.stop_all()
     assert story.ends == [False, False]
     assert story.closed == 2

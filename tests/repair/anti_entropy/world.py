@@ -16,11 +16,13 @@ from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.config.repair import RepairConfig
 from dynacache.config.storage import StorageSettings
+from dynacache.events import Message
 from dynacache.repair.anti_entropy.core import AntiEntropy
 from dynacache.repair.ports import Waiter
 from dynacache.storage.engine import Engine
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed
+from dynacache.wire.peers import numbered
 
 START_MS = 1_700_000_000_000
 PARTITIONS = 16
@@ -73,8 +75,8 @@ class Owner:
     def is_up(self, node_id: str) -> bool:
         return node_id in self.world.owners and not self.world.is_cut(self.node_id, node_id)
 
-    def ask(self, node_id: str, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
-        self.world.ask(self, node_id, kind, fields, waiter, timeout_ms)
+    def ask(self, node_id: str, request: Message, waiter: Waiter, timeout_ms: int) -> None:
+        self.world.ask(self, node_id, request, waiter, timeout_ms)
 
     def reply(self, connection: int, message: Any) -> None:
         self.world.reply(connection, message)
@@ -225,14 +227,14 @@ class World:
 
     # The network
 
-    def ask(self, owner: Owner, to: str, kind: int, fields: Any, waiter: Waiter, timeout_ms: int) -> None:
+    def ask(self, owner: Owner, to: str, request: Message, waiter: Waiter, timeout_ms: int) -> None:
         """Deliver a request."""
         self._count += 1
         rid = self._count
         owner.waiting[rid] = waiter
-        self._asked[rid] = (owner.node_id, to, kind)
+        self._asked[rid] = (owner.node_id, to, request[0])
         heappush(self._heap, (self.now_s + timeout_ms / 1000, self._next(), ("timeout", owner.node_id, rid)))
-        self._carry((kind, rid, owner.hybrid, *fields), ("question", owner.node_id, to, rid))
+        self._carry(numbered(request, rid, owner.hybrid), ("question", owner.node_id, to, rid))
 
     def reply(self, connection: int, message: Any) -> None:
         """Deliver a reply. The connection is the request's number."""

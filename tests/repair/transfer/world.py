@@ -20,6 +20,7 @@ from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.config.transfer import TransferConfig
 from dynacache.errors import OutOfMemory
+from dynacache.events import Message
 from dynacache.repair.ports import Waiter
 from dynacache.repair.transfer.core import Transfer
 from dynacache.repair.transfer.messages import GHOST_BYTES
@@ -28,6 +29,7 @@ from dynacache.storage.engine import REFUSED
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import PULL
+from dynacache.wire.peers import numbered
 
 START_MS = 1_700_000_000_000
 ISSUER = ActorIssuer(7)
@@ -238,8 +240,8 @@ class Member:
     def is_up(self, node_id: str) -> bool:
         return self.world.linked(self.node_id, node_id)
 
-    def ask(self, node_id: str, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
-        self.world.ask(self, node_id, kind, fields, waiter, timeout_ms)
+    def ask(self, node_id: str, request: Message, waiter: Waiter, timeout_ms: int) -> None:
+        self.world.ask(self, node_id, request, waiter, timeout_ms)
 
     def call_soon(self, work: Any) -> None:
         """Leave the work to the next tick."""
@@ -330,12 +332,12 @@ class World:
         for member in list(self.members.values()):
             member.set_table(table)
 
-    def ask(self, member: Member, target: str, kind: int, fields: Any, waiter: Waiter, timeout_ms: int) -> None:
+    def ask(self, member: Member, target: str, request: Message, waiter: Waiter, timeout_ms: int) -> None:
         """Deliver a request."""
         self._count += 1
         rid = self._count
         self._open[rid] = (member.node_id, target, waiter)
-        message = _through_the_wire((kind, rid, member.hybrid, *fields))
+        message = _through_the_wire(numbered(request, rid, member.hybrid))
         self.pulls.append((member.node_id, target, message))
         self._later(self.delay_s, lambda: self._arrive(member.node_id, target, rid, message))
         self._later(timeout_ms / 1000, lambda: self._fail(rid))
