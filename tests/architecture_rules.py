@@ -18,7 +18,10 @@ from pathlib import Path
 
 import attrs
 
-from dynacache.wire import metadata
+from docs.generate import KIND_NAMES
+from dynacache.wire import messages, metadata
+from dynacache.wire.peers import PEERS
+from sim.world.traffic import LONGEST
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -87,6 +90,15 @@ SIMULATOR_WORLDLY = (
 """Modules of the simulator that know real time, terminals, processes or pytest; a run itself knows none of these."""
 FUNCTION_LINES_LIMIT = 70
 METADATA_KEYS = {value for name, value in vars(metadata).items() if name.startswith("META_")}
+MESSAGE_NAME = re.compile(r"(\w+_)?(message|reply|answer|acknowledgement|stamp)")
+READ_BY_NAME = (
+    "dynacache.repair.",
+    "dynacache.strong.group",
+    "dynacache.cluster.rebalance.",
+    "dynacache.node.",
+    "dynacache.coordinator.read.repair",
+)
+"""Their messages are off the hot path, apart from those of ``node.peer_messages``."""
 SHIFTS_OTHER_NUMBERS = {
     "dynacache.entropy",  # an incarnation
     "dynacache.redis.lua.helpers",  # a random seed
@@ -370,6 +382,64 @@ def named_record_fields(module: Module) -> list[str]:
     ]
 
 
+def named_positions(module: Module) -> list[str]:
+    """Positions in messages come from the tables in `wire`, not from a module's own constants.
+
+    The packages in `READ_BY_NAME` also use no bare number for a field after the kind and the request id.
+    """
+    if module.name == "dynacache.wire.requests":
+        return []
+    own = set(_literal_constants(module))
+    is_by_name = module.name.startswith(READ_BY_NAME)
+    return [
+        f"line {node.lineno}: reads {ast.unparse(node)}; take the field from its row in dynacache.wire"
+        for node in module.nodes
+        if isinstance(node, ast.Subscript)
+        and MESSAGE_NAME.fullmatch(getattr(node.value, "id", None) or getattr(node.value, "attr", ""))
+        and any(
+            getattr(part, "id", None) in own or (is_by_name and _is_field_number(part)) for part in ast.walk(node.slice)
+        )
+    ]
+
+
+def _is_field_number(node: ast.AST) -> bool:
+    return isinstance(node, ast.Constant) and type(node.value) is int and node.value > 1
+
+
+def _literal_constants(module: Module) -> Iterator[str]:
+    """Yield the top-level names that are set to a literal integer, or to a tuple or dictionary that has one."""
+    for node in module.tree.body:
+        if isinstance(node, ast.Assign | ast.AnnAssign):
+            values = getattr(node.value, "elts", None) or getattr(node.value, "values", [node.value])
+            if any(isinstance(value, ast.Constant) and type(value.value) is int for value in values):
+                yield from (
+                    each.id for each in ast.walk(node) if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Store)
+                )
+
+
+def message_literals(module: Module) -> list[str]:
+    """A message that is written as a literal is no longer than its row. `READ_BY_NAME` use the builder."""
+    kinds = {
+        name.rpartition(".")[2]: getattr(messages, name.rpartition(".")[2])
+        for _, name in imported_names(module)
+        if name.startswith("dynacache.wire.messages.")
+    }
+    breaches = []
+    for node in module.nodes:
+        if not isinstance(node, ast.Tuple | ast.List) or len(node.elts) < 2:
+            continue
+        first, second = (getattr(each, "id", "") for each in node.elts[:2])
+        if first not in kinds or second in kinds or KIND_NAMES.get(kinds[first]) != first:
+            continue
+        kind = kinds[first]
+        count = sum(not isinstance(each, ast.Starred) for each in node.elts)
+        if count > LONGEST.get(kind, count):
+            breaches.append(f"line {node.lineno}: {first} is longer than its row")
+        elif kind in PEERS and module.name.startswith(READ_BY_NAME) and module.name != "dynacache.node.peer_messages":
+            breaches.append(f"line {node.lineno}: build {first} by keyword")
+    return breaches
+
+
 def no_test_imports(module: Module) -> list[str]:
     """What tests share stands in a module of its own, not in a test module or a measuring script."""
     is_measuring = module.name.startswith("tests.measure.")
@@ -457,7 +527,14 @@ def sizes(module: Module) -> list[str]:
     return breaches
 
 
-FORMAT_RULES: tuple[Rule, ...] = (named_metadata, named_key_layout, named_timestamps, named_record_fields)
+FORMAT_RULES: tuple[Rule, ...] = (
+    named_metadata,
+    named_key_layout,
+    named_timestamps,
+    named_record_fields,
+    named_positions,
+    message_literals,
+)
 PRODUCT_RULES: tuple[Rule, ...] = (
     *FORMAT_RULES,
     import_ranks,

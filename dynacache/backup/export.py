@@ -255,7 +255,7 @@ def _is_same(first: bytes, second: bytes | None) -> bool:
 
 
 def _page(reply: Reply) -> _Page:
-    if len(reply) < 5:
+    if len(reply) <= SCANNED_RECORDS_AT:
         raise ProtocolError("a node does not support backups; finish the upgrade first")
     return reply[SCANNED_CURSOR_AT], dict(zip(reply[SCANNED_KEYS_AT], reply[SCANNED_RECORDS_AT], strict=True))
 

@@ -32,14 +32,12 @@ from dynacache.wire.metadata import (
     META_TAGS,
     META_UPDATED_MS,
 )
+from dynacache.wire.positions import DONE_METADATA_AT, METADATA_AT, VALUE_FLAGS_AT, VALUE_PAYLOAD_AT
 from dynacache.wire.requests import RESULT_AT
 
 TTL_MINIMUM_S: Final = 0.001
 
 # Plain gets and sets read their fields by position, because unpacking an optional tail builds a list.
-_FLAGS_AT: Final = 2
-_PAYLOAD_AT: Final = 3
-_METADATA_AT: Final = {VALUE: 4, MISS: 3, DONE: 3}
 
 Reply = Message
 Decode = Callable[[int, bytes], Any]
@@ -155,7 +153,7 @@ def read_value(reply: Reply, default: object, _: int, decode: Decode = decode_va
     """The value, or the default for a miss."""
     kind = reply[0]
     if kind == VALUE:
-        return decode(reply[_FLAGS_AT], reply[_PAYLOAD_AT])
+        return decode(reply[VALUE_FLAGS_AT], reply[VALUE_PAYLOAD_AT])
     if kind == MISS:
         return default
     raise _unexpected(reply)
@@ -216,7 +214,7 @@ def read_written(reply: Reply, default: object, _: int, decode: Decode = decode_
     if reply[0] != DONE:
         raise _unexpected(reply)
     is_applied = reply[RESULT_AT]
-    if len(reply) <= _METADATA_AT[DONE] or not (metadata := _metadata(reply)):
+    if len(reply) <= DONE_METADATA_AT or not (metadata := _metadata(reply)):
         return _APPLIED if is_applied else _REFUSED
     return Written(
         bool(is_applied), metadata.get(META_CONTEXT), _previous(metadata, default, decode), _receipt(metadata)
@@ -269,7 +267,7 @@ def part_reader(start: int | None, stop: int | None) -> Decoder:
     def read_part(reply: Reply, default: object, _: int) -> Any:
         if reply[0] != VALUE:
             return read_value(reply, default, 0)
-        is_whole = reply[_FLAGS_AT] & PAYLOAD_COMPRESSED or (start, stop) == (None, None)
+        is_whole = reply[VALUE_FLAGS_AT] & PAYLOAD_COMPRESSED or (start, stop) == (None, None)
         part = _sequence(reply)
         return part[start:stop] if is_whole else part
 
@@ -303,7 +301,7 @@ def _unexpected(reply: Reply) -> ProtocolError:
 
 
 def _metadata(reply: Reply) -> dict[str, Any]:
-    position = _METADATA_AT[reply[0]]
+    position = METADATA_AT[reply[0]]
     metadata = reply[position] if len(reply) > position else None
     if metadata is None:
         return {}

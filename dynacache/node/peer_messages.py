@@ -207,7 +207,7 @@ class PeerMessages:
             self.in_flight.pending.pop(request_id, None)
 
     def _forward(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        _, clock, digest, hops, requests = message[:5]
+        _, clock, digest, hops, requests, *_ = message
         _require_messages(requests)
         self.turn.clock.observe(clock, self.turn.wall_ms)
         age_ms = self.dispatcher.lateness.age_of_forward_ms(clock)

@@ -32,8 +32,10 @@ from dynacache.errors import (
 )
 from dynacache.types import NodeId, Role
 from dynacache.wire.codec import Message, pack_message
+from dynacache.wire.control import Hello, Welcome
 from dynacache.wire.credentials import is_token, token_id, token_key, verifier_of
 from dynacache.wire.messages import ERROR, HELLO, PROOF, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, WELCOME
+from dynacache.wire.rows import unpack
 
 MAGIC: Final = "dynacache"
 NONCE_BYTES: Final = 32
@@ -161,7 +163,7 @@ class Initiator:
         _check_clusters(self.cluster_id, cluster_id)
         offer = (version, self.version_min, self.version_max, int(self.role))
         said = _Transcript(*offer, self.cluster_id, self.node_id, self.nonce, cluster_id, node_id, nonce)
-        answer = self._prove(said, proof, message[6] if len(message) > 6 else ())
+        answer = self._prove(said, proof, unpack(Welcome, message).further_proofs)
         self.done = True
         self.version = version
         self.peer_node_id = node_id
@@ -262,7 +264,7 @@ class Acceptor:
         self.version = version
         self.peer_node_id = node_id
         self.peer_cluster_id = cluster_id
-        proofs = self._proofs(said, message[8] if len(message) > 8 else None)
+        proofs = self._proofs(said, unpack(Hello, message).token_id)
         return [WELCOME, version, self.cluster_id, self.node_id, self.nonce, *proofs]
 
     def _proofs(self, said: _Transcript, token: object) -> list[Any]:

@@ -8,12 +8,10 @@ from typing import Any, Final, NamedTuple
 
 from dynacache.errors import ProtocolError
 from dynacache.wire.cursors import pack_cursor
-from dynacache.wire.positions import SCANNED_CURSOR_AT, SCANNED_KEYS_AT
+from dynacache.wire.positions import SCANNED_COUNTS_AT, SCANNED_CURSOR_AT, SCANNED_KEYS_AT
 
 PARTITIONS_LIMIT: Final = 1_024
 """The most partitions in one list."""
-
-_COUNTS_AT: Final = SCANNED_KEYS_AT + 1
 
 
 class PartitionPage(NamedTuple):
@@ -25,18 +23,18 @@ class PartitionPage(NamedTuple):
 
 def has_counts(reply: Sequence[Any]) -> bool:
     """Return whether a node has followed the list. A strong namespace ignores it."""
-    return len(reply) > _COUNTS_AT
+    return len(reply) > SCANNED_COUNTS_AT
 
 
 def reached_count(reply: Sequence[Any]) -> int:
     """Return how many of the listed partitions a node has reached."""
-    return len(reply[_COUNTS_AT]) if has_counts(reply) else 1
+    return len(reply[SCANNED_COUNTS_AT]) if has_counts(reply) else 1
 
 
 def partition_pages(listed: Sequence[int], reply: Sequence[Any]) -> dict[int, PartitionPage]:
     """Return the pages of the partitions that a node has reached and could answer for. Raises ``ProtocolError``."""
     keys = reply[SCANNED_KEYS_AT]
-    counts = reply[_COUNTS_AT] if has_counts(reply) else [len(keys)]
+    counts = reply[SCANNED_COUNTS_AT] if has_counts(reply) else [len(keys)]
     if not isinstance(counts, list | tuple) or len(counts) > len(listed):
         raise ProtocolError("the reply to a scan does not fit its list of partitions")
     pages = {}

@@ -6,7 +6,7 @@ in requests are in ``wire.requests``.
 
 from typing import Final
 
-from dynacache.wire import peers, replies
+from dynacache.wire import control, peers, replies
 from dynacache.wire.rows import position
 
 # VALUE
@@ -14,8 +14,19 @@ VALUE_FLAGS_AT: Final = position(replies.Value, "payload_flags")
 VALUE_PAYLOAD_AT: Final = position(replies.Value, "payload")
 VALUE_METADATA_AT: Final = position(replies.Value, "metadata")
 
+# HITS
+HITS_DESCRIPTIONS_AT: Final = position(replies.Hits, "descriptions")
+
 # MISS
 MISS_REASON_AT: Final = position(replies.Miss, "reason")
+
+# DONE
+DONE_METADATA_AT: Final = position(replies.Done, "metadata")
+
+# The replies that can end in metadata, by kind
+METADATA_AT: Final = {
+    kind: row.fields["metadata"].at for kind, (row, *_) in replies.REPLIES.items() if "metadata" in row.fields
+}
 
 # ERROR
 ERROR_CODE_AT: Final = position(replies.Error, "code")
@@ -25,6 +36,7 @@ ERROR_TEXT_AT: Final = position(replies.Error, "text")
 SCANNED_CURSOR_AT: Final = position(replies.Scanned, "cursor")
 SCANNED_KEYS_AT: Final = position(replies.Scanned, "keys")
 SCANNED_RECORDS_AT: Final = position(replies.Scanned, "records")
+SCANNED_COUNTS_AT: Final = position(replies.ScannedPartitions, "counts")
 
 # SUBSCRIBED, and the requests that name a subscription
 SUBSCRIPTION_AT: Final = position(replies.Subscribed, "subscription")
@@ -32,6 +44,10 @@ SUBSCRIPTION_AT: Final = position(replies.Subscribed, "subscription")
 # HAPPENED
 HAPPENED_LAST_AT: Final = position(replies.Happened, "last")
 HAPPENED_EVENTS_AT: Final = position(replies.Happened, "events")
+
+# STAMP
+STAMP_SENT_AT: Final = position(control.Stamp, "sent_ms")
+STAMP_WANTS_TIME_AT: Final = position(control.Stamp, "wants_time")
 
 # Every message between nodes that has a request id
 REQUEST_ID_AT: Final = position(peers.Write, "request_id")

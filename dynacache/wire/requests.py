@@ -19,6 +19,7 @@ import attrs
 from dynacache.datatypes.operations import is_read
 from dynacache.errors import InvalidRequest
 from dynacache.wire import messages as kinds
+from dynacache.wire.replies import REPLIES
 
 _Message = Sequence[Any]
 
@@ -250,7 +251,7 @@ RID_AT: Final = 1
 """The position of the request id in every request and reply."""
 KEY_AT: Final = 2
 """The position of the key in a request on one key."""
-RESULT_AT: Final = 2
+RESULT_AT: Final = REPLIES[kinds.RESULT][0].fields["result"].at
 """The position of the result in ``RESULT``, ``NUMBER`` and ``DONE``."""
 LEVEL_AT: Final = positions("level")
 TIMEOUT_AT: Final = positions("timeout_ms")

@@ -17,9 +17,9 @@ from dynacache.errors import InvalidRequest, Overloaded, ProtocolError
 from dynacache.namespaces.names import split
 from dynacache.types import WriteCondition
 from dynacache.wire.marker_names import FLUSH, PATTERN, TAG
-from dynacache.wire.messages import CALL, DONE, ERROR, INVALIDATE, MISS, RESULT, SET
+from dynacache.wire.messages import CALL, DELETE, DONE, ERROR, INVALIDATE, MISS, RESULT, SET
 from dynacache.wire.metadata import META_FILL_TOKEN
-from dynacache.wire.requests import TIMEOUT_AT, field_of, single_writes
+from dynacache.wire.requests import TIMEOUT_AT, field_of, position, single_writes
 
 from ..recording.history import OperationKind
 from ..workload.batches import Write, writes_of
@@ -32,9 +32,8 @@ _EPOCHS = {
     OperationKind.INVALIDATE_TAG: TAG, OperationKind.INVALIDATE_PATTERN: PATTERN, OperationKind.FLUSH: FLUSH,
 }  # fmt: skip
 _CALLS = {operation.name: (number, operation.writes) for number, operation in OPERATIONS.items()}
-_CONDITION_AT = 6
-_TAGS_AT = 12
-_FILL_AT = 13
+_CONDITION_AT = position(DELETE, "condition")
+_TAGS_AT = position(SET, "tags")
 
 
 def first_call(requests: Requests, operation: Operation, kind: OperationKind, version: bytes | None) -> Call[Any]:

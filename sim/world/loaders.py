@@ -14,6 +14,7 @@ from dynacache.client.patterns.loading.policy import Policy
 from dynacache.client.steps import Invoke, Runtime, Shielded, Sleep, Steps
 from dynacache.wire.messages import FLAG_RECEIPT, GET
 from dynacache.wire.metadata import META_LEASE, META_RECEIPT
+from dynacache.wire.requests import position
 
 from ..recording.history import OperationKind
 from ..recording.loads import LoadCall, LoaderRun
@@ -22,7 +23,8 @@ from ..workload.operations import Operation
 from .clients import SimClient
 from .running import Running
 
-_FLAGS_AT, _LEASE_AT = 5, 9
+_FLAGS_AT = position(GET, "flags")
+_LEASE_AT = position(GET, "lease")
 
 
 @attrs.define(eq=False)

@@ -14,15 +14,14 @@ from dynacache.node import Node
 from dynacache.runtime.peer_health import PeerState
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.records import packed
+from dynacache.wire.peers import Write
+from dynacache.wire.rows import unpack
 
 from ..recording.evidence import BatchTaken, CatalogueEvent, Discarded, KeyHappening, NodeReport
 from ..recording.history import StoreCause, StoreEvent
 from ..recording.states import decode
 from .counts import Counts
 from .recorder import Recorder
-
-_IS_BATCH_AT = 7
-"""The field of a WRITE that marks an atomic batch."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -141,10 +140,11 @@ class Observer:
     @contextmanager
     def writing(self, message: Message) -> Iterator[None]:
         """Record a WRITE that the node handles within the block, if it is an atomic batch."""
-        if len(message) <= _IS_BATCH_AT or not message[_IS_BATCH_AT]:
+        write = unpack(Write, message)
+        if not write.is_batch:
             yield
             return
-        begin_sequence, hint_for, payload = self.recorder.next_sequence(), message[5], message[6]
+        begin_sequence, hint_for, payload = self.recorder.next_sequence(), write.hint_for, write.payload
         yield
         brought = tuple(
             (without_factor(key), dot)

@@ -10,6 +10,10 @@ from typing import Any
 from dynacache.events import Effects
 from dynacache.wire import messages as wire
 from dynacache.wire.codec import frame_of_messages, frame_of_packed, pack_message
+from dynacache.wire.control import CONTROL
+from dynacache.wire.peers import PEERS, ForwardReply, Records
+from dynacache.wire.replies import REPLIES
+from dynacache.wire.rows import unpack
 
 from .connections import Connection, Connections
 from .network import Address, Network
@@ -25,6 +29,22 @@ NAMES = {
     )
 }
 
+LONGEST = {kind: 1 + max(len(row.fields) for row in rows) for kind, rows in (PEERS | REPLIES | CONTROL).items()}
+"""The declared length of each kind of message."""
+
+
+def require_declared(messages: Iterable[Any]) -> None:
+    """Fail if a node sends a field that the row of its message lacks."""
+    for message in messages:
+        if len(message) > LONGEST[message[0]]:
+            raise AssertionError(f"message {message[0]} is longer than its row in dynacache.wire: {message!r:.200}")
+        if message[0] == wire.FORWARD_REPLY:
+            require_declared(unpack(ForwardReply, message).replies)
+
+
+def _has_only_ghosts(records: Records) -> bool:
+    return not (records.payload or records.wanted)
+
 
 def count_messages(recorder: Recorder, connection: Connection | None, messages: Iterable[Any]) -> None:
     """Count messages that leave for a peer."""
@@ -32,7 +52,7 @@ def count_messages(recorder: Recorder, connection: Connection | None, messages: 
         return
     counts = recorder.messages
     for message in messages:
-        has_only_ghosts = message[0] == wire.RECORDS and not (message[4] or message[5])
+        has_only_ghosts = message[0] == wire.RECORDS and _has_only_ghosts(unpack(Records, message))
         counts["GHOSTS" if has_only_ghosts else NAMES.get(message[0], "OTHER")] += 1
 
 
@@ -42,7 +62,10 @@ def send_effects(
     """Send one turn's messages and datagrams."""
     by_number, send = connections.by_number, network.send
     sends = effects.sends
+    for messages in sends.values():
+        require_declared(messages)
     if effects.shared:
+        require_declared(message for _, message in effects.shared)
         chunks_of: dict[int, list[bytes]] = {}
         for numbers, message in effects.shared:
             packed = pack_message(message)

@@ -93,7 +93,7 @@ class ReadBatch(Pending):
         link = self.cluster.links.by_connection.get(connection)
         if link is not None:
             self.cluster.links.succeeded(link, (self.turn.now_s - self._sent_at_s) * 1000)
-        if len(message) > 4:
+        if len(message) > READ_CATALOGUE_AT:
             catalogue_sequence, *optional = message[READ_CATALOGUE_AT:]
             if self._lacks_changes(catalogue_sequence, summary=optional[0] if optional else None):
                 items, answers = self._defer(items, answers, catalogue_sequence)

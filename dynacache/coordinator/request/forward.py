@@ -39,17 +39,8 @@ from dynacache.runtime.peer_health import ROUND_S
 from dynacache.runtime.turn import Turn
 from dynacache.wire.cursors import unpack_cursor
 from dynacache.wire.deadlines import with_margin_ms
-from dynacache.wire.messages import (
-    ANSWERS_LIMIT_BYTES,
-    BATCH,
-    ERROR,
-    FORWARD,
-    FORWARD_REPLY,
-    GET,
-    PONG,
-    SCAN,
-    TRANSACT,
-)
+from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, BATCH, ERROR, FORWARD, FORWARD_REPLY, GET, PONG, SCAN, TRANSACT
+from dynacache.wire.positions import ERROR_CODE_AT, ERROR_TEXT_AT
 from dynacache.wire.requests import (
     KEY_AT,
     LEASE_AT,
@@ -66,8 +57,6 @@ from dynacache.wire.requests import (
 
 _REFUSALS: Final = (ClockUnsafe.code, NotReady.code, NotEnoughReplicas.code)
 """Errors which say that the request was not run, for a reason that another owner may not have."""
-_CODE_AT: Final = 2
-_TEXT_AT: Final = 3
 _RESEND_LIMIT: Final = 3
 _GRACE_MS: Final = 200
 """How long after the request's own timeout the serving node's answer is awaited at least."""
@@ -289,9 +278,9 @@ class Forwarder:
             if remaining_ms <= 0:
                 return False
             forwarded.shorten(remaining_ms)
-        elif remaining_ms <= 0 and refusal[_CODE_AT] == NotEnoughReplicas.code:  # the next node would wait as long
+        elif remaining_ms <= 0 and refusal[ERROR_CODE_AT] == NotEnoughReplicas.code:  # the next node would wait as long
             return False
-        if refusal[_TEXT_AT] == TOO_LATE and not forwarded.was_late:
+        if refusal[ERROR_TEXT_AT] == TOO_LATE and not forwarded.was_late:
             forwarded.was_late = True
             forwarded.tried.remove(forwarded.connection)  # that node runs again, and may still be the coordinator
         forwarded.began_s = self.turn.now_s
@@ -470,7 +459,7 @@ def _is_timed_write(message: Message) -> bool:
 
 
 def _is_refusal(reply: Message) -> bool:
-    return bool(reply[0] == ERROR and reply[_CODE_AT] in _REFUSALS)
+    return bool(reply[0] == ERROR and reply[ERROR_CODE_AT] in _REFUSALS)
 
 
 def keep_waiting(turn: Turn, connection: ConnectionId, rid: int) -> None:

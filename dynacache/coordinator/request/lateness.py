@@ -29,6 +29,7 @@ from dynacache.runtime.turn import Turn
 from dynacache.types import Level
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.wire.messages import BATCH, DELETE, SET, STAMP, TIME, TRANSACT
+from dynacache.wire.positions import STAMP_SENT_AT, STAMP_WANTS_TIME_AT
 from dynacache.wire.requests import DEPENDENT_FLAGS, REQUESTS, field_of, only_reads
 
 AGE_SLACK_MS: Final = 250
@@ -38,8 +39,6 @@ TOO_LATE: Final = "the request arrived too late and was not run"
 
 _TRANSACTIONS: Final = (BATCH, TRANSACT)
 _WRITES: Final = frozenset(kind for kind in WRITE_TIMEOUT_AT if REQUESTS[kind].writes)
-_SENT_AT: Final = 2
-_WANTS_TIME_AT: Final = 3
 
 
 def is_overwrite(message: Message) -> bool:
@@ -59,7 +58,7 @@ def is_update(message: Message) -> bool:
 
 def age_of_stamp_ms(stamp: Message, now_ms: int) -> int:
     """Return how long ago an unchecked ``STAMP`` was sent, or 0 if it does not say."""
-    sent_ms = stamp[_SENT_AT] if len(stamp) > _SENT_AT else None
+    sent_ms = stamp[STAMP_SENT_AT] if len(stamp) > STAMP_SENT_AT else None
     return now_ms - sent_ms if type(sent_ms) is int else 0
 
 
@@ -97,7 +96,7 @@ class Lateness:
     def read_stamp(self, connection: ConnectionId, stamp: Message) -> int:
         """Return the age in ms of the requests after a stamp, or 0 if it is unknown. Send the time if asked."""
         now_ms = int(self.turn.now_s * 1000)
-        if len(stamp) > _WANTS_TIME_AT and stamp[_WANTS_TIME_AT]:
+        if len(stamp) > STAMP_WANTS_TIME_AT and stamp[STAMP_WANTS_TIME_AT]:
             self.turn.effects.send(connection, (TIME, 0, now_ms))
         return age_of_stamp_ms(stamp, now_ms)
 

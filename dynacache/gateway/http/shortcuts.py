@@ -37,7 +37,7 @@ from dynacache.wire.metadata import (
     META_TAGS,
     META_UPDATED_MS,
 )
-from dynacache.wire.positions import MISS_REASON_AT
+from dynacache.wire.positions import DONE_METADATA_AT, MISS_REASON_AT
 from dynacache.wire.requests import KEY_AT, OPERATION_ID_AT
 
 SHAPES_LIMIT: Final = 512
@@ -209,7 +209,7 @@ def usual_response(started: Started, reply: Message, date: bytes) -> bytes | Non
             )
             return _JSON % (len(body), version, date, body)
         if kind == DONE:
-            metadata = reply[3]
+            metadata = reply[DONE_METADATA_AT]
             expiry = _timestamp(metadata[META_EXPIRE_MS] // 1000) if metadata[META_EXPIRE_MS] else b"null"
             body = b'{"status": "success", "expires_at": %b}\n' % expiry
             return _JSON % (len(body), metadata[META_CONTEXT].hex().encode(), date, body)
