@@ -42,6 +42,8 @@ from dynacache.node.health.hidden_peers import HiddenPeers
 from dynacache.node.health.lag import LagWatch
 from dynacache.types import Instant, Role
 from dynacache.wire.codec import pack_message
+from dynacache.wire.messages import REPORT
+from tests.messages import named
 
 WALL_MS = 1_700_000_000_000
 CLIENT = 1_000_000
@@ -264,11 +266,11 @@ class FakeCluster:
 
     def partition(self, key: bytes) -> int:
         """Return the key's partition."""
-        return int(self.ask(next(iter(self.nodes)), [48, "owners", key], 0.0)[2]["partition"])
+        return int(self.ask(next(iter(self.nodes)), [REPORT, "owners", key], 0.0).report["partition"])
 
     def owners(self, key: bytes) -> list[str]:
         """Return the key's owners in order."""
-        return list(self.ask(next(iter(self.nodes)), [48, "owners", key], 0.0)[2]["owners"])
+        return list(self.ask(next(iter(self.nodes)), [REPORT, "owners", key], 0.0).report["owners"])
 
     def instant(self, name: str) -> Instant:
         """Return the time on a node's clocks."""
@@ -336,15 +338,15 @@ class FakeCluster:
 
     def _send(self, name: str, connection: int, message: Message) -> None:
         if connection == CLIENT:
-            reply = _through_the_wire(message)
-            if reply[1]:
-                self.replies.setdefault(reply[1], []).append(reply)
+            reply = named(_through_the_wire(message))
+            if reply.rid:
+                self.replies.setdefault(reply.rid, []).append(reply)
             else:
                 self.pushed.append(reply)
             return
         to = self._links.get((name, connection))
         if to is not None:
-            self._post(self.delay_s, name, to[0], to[1], _through_the_wire(message))
+            self._post(self.delay_s, name, to[0], to[1], named(_through_the_wire(message)))
 
     def _post(self, delay_s: float, source: str, target: str, connection: int, content: Any) -> None:
         self._sent += 1
@@ -364,7 +366,7 @@ class FakeCluster:
                 self._turn(target, [], [DatagramReceived(content, (source, 1))])
             elif (target, connection) in self._links:
                 self.seen.append((source, target, self._links[target, connection][1], content))
-                self._turn(target, [(connection, [content])], [])
+                self._turn(target, [(connection, [list(content)])], [])
 
     def _dial(self) -> None:
         for source, target in sorted(self._wanted):

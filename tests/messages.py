@@ -1,7 +1,30 @@
-"""Builds requests by the names of their fields."""
+"""Builds requests, and reads other messages, by the names of their fields."""
 
 from dynacache.wire.messages import PAYLOAD_RAW, SET
+from dynacache.wire.peers import PEERS
+from dynacache.wire.replies import REPLIES
 from dynacache.wire.requests import RID_AT, build
+from sim.world.traffic import require_declared
+
+_ROWS = PEERS | REPLIES
+
+
+class Named(list):
+    """A reply or a peer's message, with its fields as attributes. Reading an omitted field raises IndexError."""
+
+    __slots__ = ()
+
+    def __getattr__(self, name):
+        for row in _ROWS[self[0]] if self else ():
+            if name in row.fields:
+                return self[row.fields[name].at]
+        raise AttributeError(f"{self!r:.200} has no field {name!r}")
+
+
+def named(message):
+    """Return a message that a node has sent as `Named`. It must not be longer than its row."""
+    require_declared([message])
+    return Named(message)
 
 
 def set_message(key, payload, *, rid=None, payload_flags=PAYLOAD_RAW, **fields):

@@ -30,7 +30,7 @@ def write(cluster, keys=KEYS, node="n2"):
 def found(cluster, node="n3"):
     replies = cluster.ask_many(node, [[GET, key, Level.QUORUM] for key in KEYS], 0.5)
     assert {reply[0] for reply in replies} <= {VALUE, MISS}
-    return [reply[3] for reply in replies if reply[0] == VALUE]
+    return [reply.payload for reply in replies if reply[0] == VALUE]
 
 
 def entries(cluster):

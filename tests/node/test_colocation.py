@@ -48,7 +48,7 @@ def test_all_keys_share_one_partition_which_clients_know(factor):
 
 def test_a_client_cannot_name_a_layout():
     reply = started(3).ask("n1", [SET, prefix("1", names.COLOCATED) + b"k", RAW, b"v"])
-    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
+    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
 
 
 @pytest.mark.parametrize("knows_colocation", [True, False])
@@ -79,13 +79,13 @@ def test_the_setting_changes_only_while_the_namespace_is_empty():
     for colocated in (True, False):
         write(cluster, KEYS[:1])
         refusal = configure(cluster, colocated=colocated)
-        assert (refusal[2], "holds data" in refusal[3]) == (InvalidRequest.code, True)
+        assert (refusal.code, "holds data" in refusal.text) == (InvalidRequest.code, True)
         assert configure(cluster, colocated=not colocated, sliding=True)[0] == REPORTED
         assert found(cluster) == KEYS[:1]
         assert cluster.ask("n2", [INVALIDATE, ord("f"), b"1", b"", 0, 0], 0.5)[0] == DONE
         assert found(cluster) == []
         cluster.run(11.0)
-        assert configure(cluster, colocated=colocated)[2]["settings"]["colocated"] is colocated
+        assert configure(cluster, colocated=colocated).report["settings"]["colocated"] is colocated
 
 
 @pytest.mark.parametrize("change", [{"colocated": True}, {"mode": "strong"}])
@@ -95,19 +95,19 @@ def test_flushed_keys_only_delay_the_change(change):
         write(cluster)
         assert cluster.ask("n2", [INVALIDATE, ord("f"), b"1", b"", 0, 0], 0.5)[0] == DONE
     refusal = configure(cluster, **change)
-    assert (refusal[2], "still being removed" in refusal[3]) == (Overloaded.code, True)
+    assert (refusal.code, "still being removed" in refusal.text) == (Overloaded.code, True)
     assert configure(cluster, **change)[0] == REPORTED
 
 
 def test_refusals_name_their_cause():
     cluster = started(3)
-    assert "database 0" in configure(cluster, "", colocated=True)[3]
-    assert "strong" in configure(cluster, colocated=True, mode="strong")[3]
-    assert "true or false" in configure(cluster, colocated="yes")[3]
+    assert "database 0" in configure(cluster, "", colocated=True).text
+    assert "strong" in configure(cluster, colocated=True, mode="strong").text
+    assert "true or false" in configure(cluster, colocated="yes").text
     cluster.kill("n3")
     cluster.run(0.5)
     refusal = configure(cluster, colocated=True)
-    assert (refusal[2], "n3" in refusal[3]) == (InvalidRequest.code, True)
+    assert (refusal.code, "n3" in refusal.text) == (InvalidRequest.code, True)
     assert not cluster.nodes["n1"].namespaces.by_name
 
 
@@ -116,18 +116,18 @@ def test_the_setting_fails_without_retry_if_a_member_does_not_answer(is_set):
     cluster = started(colocated=True) if is_set else started()
     cluster.paused.add("n3")
     refusal = cluster.ask("n1", [COMMAND, "namespace_set", {"name": "1", "options": {"colocated": True}}], 0.9)
-    assert (refusal[2], "every member to be up" in refusal[3]) == (InvalidRequest.code, True)
+    assert (refusal.code, "every member to be up" in refusal.text) == (InvalidRequest.code, True)
 
 
 def test_the_setting_needs_protocol_version_3(monkeypatch):
     monkeypatch.setattr(cluster_version, "PROTOCOL_VERSION_MAX", 2)
-    assert "upgraded" in configure(started(3), colocated=True)[3]
+    assert "upgraded" in configure(started(3), colocated=True).text
 
 
 def test_a_founder_that_never_announced_its_version_is_reported_missing_not_old():
     cluster = FakeCluster(3, cut={frozenset(("n1", "n3")), frozenset(("n2", "n3"))})
     cluster.run(3.0)
-    assert "every member to be up; missing: n3" in configure(cluster, colocated=True)[3]
+    assert "every member to be up; missing: n3" in configure(cluster, colocated=True).text
 
 
 def test_writes_and_hints_that_raced_with_the_change_are_moved():

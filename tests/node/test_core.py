@@ -23,9 +23,9 @@ def test_a_stop_finishes_what_is_in_flight_then_announces() -> None:
     cluster.run(3.0)
     assert cluster.replies[min(cluster.replies)][0][0] == DONE
     assert "n1" in cluster.stopped
-    states = {row["node"]: row["state"] for row in cluster.ask("n2", [48, "status"])[2]["members"]}
+    states = {row["node"]: row["state"] for row in cluster.ask("n2", [48, "status"]).report["members"]}
     assert states == {"n1": "left", "n2": "alive", "n3": "alive"}
-    places = {row["node"]: row["place"] for row in cluster.ask("n2", [48, "status"])[2]["members"]}
+    places = {row["node"]: row["place"] for row in cluster.ask("n2", [48, "status"]).report["members"]}
     assert places["n1"] == "normal", "stopping is not leaving"
 
 
@@ -65,7 +65,7 @@ def test_a_node_whose_clock_is_behind_still_serves_with_monotonic_timestamps() -
     cluster.wall_offset_ms["n3"] = -400
     cluster.ask("n1", set_message(b"key", b"first", level=Level.ALL))
     assert cluster.ask("n3", set_message(b"key", b"second", level=Level.ALL))[0] == DONE
-    assert cluster.ask("n1", [GET, b"key", Level.ALL])[3] == b"second"
+    assert cluster.ask("n1", [GET, b"key", Level.ALL]).payload == b"second"
 
 
 _SCALARS = st.one_of(st.none(), st.booleans(), st.integers(-10, 2**64 - 1), st.binary(max_size=8), st.text(max_size=4))

@@ -12,7 +12,7 @@ from dynacache.versioning.records.packed import RAW, strip_local
 from dynacache.wire.messages import COMMAND, DELETE, DONE, GET, MISS, REPORTED, SET, VALUE, WRITE
 from dynacache.wire.peers import BELOW_WATERMARK
 from tests.fake_cluster import FakeCluster
-from tests.messages import set_message
+from tests.messages import named, set_message
 
 LIMIT_BYTES = 2_000_000
 KEY = b"price"
@@ -103,7 +103,7 @@ def test_a_full_noeviction_namespace_loses_nothing_and_accepts_deletes_of_held_k
     assert cluster.ask("n1", [COMMAND, "namespace_set", options])[0] == REPORTED
     keys = [b"\0\4kept%d" % number for number in range(16_000 if size == 1 else 1_500)]
     replies = ask_all(cluster, (set_message(key, bytes(size), level=Level.ALL) for key in keys))
-    assert {reply[2] for reply in replies if reply[0] != DONE} - {ReplicasFull.code} == {OutOfMemory.code}
+    assert {reply.code for reply in replies if reply[0] != DONE} - {ReplicasFull.code} == {OutOfMemory.code}
     held = [key for key, reply in zip(keys, replies, strict=True) if reply[0] == DONE]
     if is_node_down:
         cluster.kill("n3")
@@ -164,7 +164,7 @@ def test_a_read_returns_a_value_that_a_quorum_holds_while_one_replica_abstains(a
     assert cluster.ask("n1", set_message(KEY, b"current", level=Level.ALL))[0] == DONE
     cluster.nodes["n1"].engine.absence.evict(cluster.partition(KEY), KEY)
     cluster.run(TRACE_S)
-    assert cluster.ask(asked, [GET, KEY, Level.QUORUM])[3] == b"current"
+    assert cluster.ask(asked, [GET, KEY, Level.QUORUM]).payload == b"current"
 
 
 def test_a_replica_refuses_a_late_write_below_its_watermark_and_accepts_a_new_one() -> None:
@@ -176,10 +176,10 @@ def test_a_replica_refuses_a_late_write_below_its_watermark_and_accepts_a_new_on
     write = [WRITE, 999_999, cluster.instant("n3").wall_ms << 16, node.cluster.digest, 1_000, None]
     inbound = cluster.inbound("n1", "n3")
     effects = node.handle(cluster.instant("n1"), [(inbound, [[*write, [KEY, strip_local(late)]]])])
-    assert [answer[3] for answer in effects.sends[inbound]] == [[[0, BELOW_WATERMARK]]]
+    assert [named(answer).exceptions for answer in effects.sends[inbound]] == [[[0, BELOW_WATERMARK]]]
     assert cluster.holders(KEY) == ["n3"]
     assert cluster.ask("n3", set_message(KEY, b"new", level=Level.ALL))[0] == DONE
-    assert cluster.ask("n1", [GET, KEY, Level.ALL])[3] == b"new"
+    assert cluster.ask("n1", [GET, KEY, Level.ALL]).payload == b"new"
 
 
 def test_a_recently_evicted_tombstone_does_not_raise_the_watermark_over_writes_in_flight() -> None:

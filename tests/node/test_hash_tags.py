@@ -29,7 +29,7 @@ def test_keys_of_one_tag_have_the_same_owners() -> None:
         assert sorted(owners) == sorted(cluster.holders(keys[-1]))
         for node in cluster.nodes:
             assert all(reply[0] == VALUE for reply in cluster.ask_many(node, [[GET, key] for key in keys]))
-            assert cluster.ask(node, [REPORT, "explain", keys[3]])[2]["owners"] == owners
+            assert cluster.ask(node, [REPORT, "explain", keys[3]]).report["owners"] == owners
     others = {cluster.partition(tagged(tag=f"user:{number}", count=1)[0]) for number in range(50)}
     assert len(others) > 40, "other tags live elsewhere"
 
@@ -65,7 +65,7 @@ def test_scans_and_invalidations_take_the_application_key() -> None:
     fill(cluster, [*keys, other])
 
     def scan(start: bytes) -> list[bytes]:
-        return sorted(cluster.ask("n1", [SCAN, b"", start])[3])
+        return sorted(cluster.ask("n1", [SCAN, b"", start]).keys)
 
     assert scan(qualify("", b"{user:7}")) == keys
     assert scan(qualify("", b"{")) == keys

@@ -68,7 +68,7 @@ def test_a_hot_key_on_a_node_that_does_not_know_the_namespace_settings():
     cluster = FakeCluster(3, alert_config())
     restart_alone(cluster, "n1")
     replies = cluster.ask_many("n1", [[m.GET, KEYS[1]] for _ in range(100)], wait_s=1.0)
-    assert {(reply[0], reply[2]) for reply in replies} == {(m.ERROR, NotReady.code)}
+    assert {(reply[0], reply.code) for reply in replies} == {(m.ERROR, NotReady.code)}
 
 
 def test_misplaced_entries_wait_until_the_namespace_settings_are_known():

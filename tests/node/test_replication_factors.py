@@ -46,7 +46,7 @@ def fill(cluster: FakeCluster, name: str, count: int, level: int = Level.ALL, no
 def read(cluster: FakeCluster, node: str, name: str, keys: list[bytes], level: int = Level.QUORUM) -> list[bytes]:
     """Return the keys that a node does not find."""
     replies = cluster.ask_many(node, [[GET, qualify(name, key), level] for key in keys], 1.0)
-    return [key for key, reply in zip(keys, replies, strict=True) if reply[0] != VALUE or reply[3] != key + b"!"]
+    return [key for key, reply in zip(keys, replies, strict=True) if reply[0] != VALUE or reply.payload != key + b"!"]
 
 
 def settled(cluster: FakeCluster) -> bool:
@@ -217,13 +217,13 @@ def test_a_factor_is_chosen_once() -> None:
     cluster = cluster_of(4, **{ONE: 1})
     reply = set_factor(cluster, "n2", ONE, 2)
     assert reply[0] == ERROR
-    assert "make a new namespace with 2, or drop" in reply[3]
-    assert "make a new namespace without one, or drop" in set_factor(cluster, "n2", ONE, 0)[3]
+    assert "make a new namespace with 2, or drop" in reply.text
+    assert "make a new namespace without one, or drop" in set_factor(cluster, "n2", ONE, 0).text
     for number, factor in enumerate((2, 4, 5)):
         assert set_factor(cluster, "n1", f"name{number}", factor)[0] == REPORTED
     reply = set_factor(cluster, "n1", "more", 6)
     assert reply[0] == ERROR
-    assert "at most 4 additional factors" in reply[3]
+    assert "at most 4 additional factors" in reply.text
     assert set_factor(cluster, "n1", "again", 5)[0] == REPORTED
 
 
@@ -233,7 +233,7 @@ def test_a_factor_needs_every_member() -> None:
     cluster.run(1.0)
     reply = set_factor(cluster, "n1", ONE, 1)
     assert reply[0] == ERROR
-    assert "it continues to spread" in reply[3]
+    assert "it continues to spread" in reply.text
     cluster.restart("n3")
     cluster.run(2.0)
     assert cluster.nodes["n3"].namespaces.factor(ONE) == 1
@@ -249,8 +249,8 @@ def test_scans_see_the_keys_of_their_namespace_as_clients_know_them() -> None:
         while True:
             reply = cluster.ask("n2", [SCAN, cursor, prefix(name), None, 7])
             assert reply[0] == SCANNED, reply
-            found += reply[3]
-            cursor = reply[2]
+            found += reply.keys
+            cursor = reply.cursor
             if not cursor:
                 break
         assert sorted(found) == sorted(qualify(name, key) for key in keys)
@@ -261,7 +261,7 @@ def test_a_client_may_not_name_a_factor_itself() -> None:
     for message in ([GET, with_factor(qualify(ONE, b"k"), 1)], [DELETE, with_factor(qualify("other", b"k"), 2)]):
         reply = cluster.ask("n1", message)
         assert reply[0] == ERROR
-        assert "without a replication factor" in reply[3]
+        assert "without a replication factor" in reply.text
 
 
 def test_key_reports_use_the_partition_of_the_factor() -> None:
@@ -269,10 +269,10 @@ def test_key_reports_use_the_partition_of_the_factor() -> None:
     (key,) = fill(cluster, ONE, 1)
     qualified = qualify(ONE, key)
     (owner,) = cluster.owners(qualified)
-    reported = cluster.ask(owner, [REPORT, "explain", qualified])[2]
+    reported = cluster.ask(owner, [REPORT, "explain", qualified]).report
     assert reported["partition"] == cluster.partition(qualified)
     assert reported["copy"]["held"]
-    assert cluster.ask("n1", [REPORT, "table"])[2] is not None
+    assert cluster.ask("n1", [REPORT, "table"]).report is not None
     assert cluster.ask("n1", [DELETE, qualified, Level.ALL])[0] == DONE
     assert cluster.ask("n1", [GET, qualified, Level.ALL])[0] == MISS
 

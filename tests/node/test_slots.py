@@ -59,27 +59,27 @@ def test_an_inner_hash_tag_counts_only_in_a_slotted_namespace():
         return cluster.ask("n1", [BATCH, [[SET, qualify(name, key), RAW, b"v"] for key in keys], 0, 0])
 
     assert batch("1", b"cart:{7}", b"{7}:total", b"7")[0] != ERROR
-    assert "must have the same hash tag" in batch("1", b"cart:{7}", b"cart:{8}")[3]
-    assert "must begin with the same hash tag" in batch("2", b"cart:{7}", b"total:{7}")[3]
+    assert "must have the same hash tag" in batch("1", b"cart:{7}", b"cart:{8}").text
+    assert "must begin with the same hash tag" in batch("2", b"cart:{7}", b"total:{7}").text
 
 
 def test_refusals_name_their_cause():
     cluster = started(3)
-    assert "use a named one" in configure(cluster, "", slots=True)[3]
-    assert "strong namespace does not support slots" in configure(cluster, slots=True, mode="strong")[3]
-    assert "both colocated and" in configure(cluster, slots=True, colocated=True)[3]
+    assert "use a named one" in configure(cluster, "", slots=True).text
+    assert "strong namespace does not support slots" in configure(cluster, slots=True, mode="strong").text
+    assert "both colocated and" in configure(cluster, slots=True, colocated=True).text
     write(cluster)
     refusal = configure(cluster, slots=True)
-    assert (refusal[2], "slots: namespace 1 holds data" in refusal[3]) == (InvalidRequest.code, True)
+    assert (refusal.code, "slots: namespace 1 holds data" in refusal.text) == (InvalidRequest.code, True)
     members = cluster.nodes["n1"].members
     members.table = attrs.evolve(members.table, partition_count=32_768)
     request = [COMMAND, "namespace_set", {"name": "2", "options": {"slots": True}}]
-    assert "expected at most 16384" in cluster.ask("n1", request, 0.0)[3]
+    assert "expected at most 16384" in cluster.ask("n1", request, 0.0).text
 
 
 def test_the_setting_needs_protocol_version_6(monkeypatch):
     monkeypatch.setattr(cluster_version, "PROTOCOL_VERSION_MAX", 5)
-    assert "upgraded" in configure(started(3), slots=True)[3]
+    assert "upgraded" in configure(started(3), slots=True).text
 
 
 def test_it_is_turned_off_only_while_the_namespace_is_empty_or_by_a_drop():
@@ -87,7 +87,7 @@ def test_it_is_turned_off_only_while_the_namespace_is_empty_or_by_a_drop():
     assert configure(cluster, slots=False, colocated=True)[0] == REPORTED
     assert configure(cluster, slots=True, colocated=False)[0] == REPORTED
     write(cluster)
-    assert "holds data" in configure(cluster, slots=False)[3]
+    assert "holds data" in configure(cluster, slots=False).text
     assert configure(cluster, slots=True, default_ttl_ms=600_000)[0] == REPORTED
     assert cluster.ask("n2", [COMMAND, "namespace_drop", {"name": "1"}], 0.5)[0] == REPORTED
     assert found(cluster) == []
@@ -112,7 +112,7 @@ def test_an_earlier_client_is_served_by_the_first_owner_in_a_slotted_namespace_o
     for key, is_slotted in ((qualify("1", b"key"), True), (qualify("2", b"key"), False)):
         first, second, _ = cluster.owners(key)
         cluster.ask(second, set_message(key, b"v", level=Level.ALL))
-        assert cluster.ask(second, [GET_HITS, [key], 0, 0, True])[3] == [None if is_slotted else b"v"]
+        assert cluster.ask(second, [GET_HITS, [key], 0, 0, True]).payloads == [None if is_slotted else b"v"]
         hits = [cluster.nodes[name].turn.counters.hits for name in (first, second)]
         assert cluster.ask(second, [GET, key])[0] == VALUE
         hits[0 if is_slotted else 1] += 1

@@ -35,7 +35,7 @@ def test_other_namespaces_ignore_the_retry_flag_and_a_get_keeps_that_bit():
 
 
 def test_clients_learn_which_namespaces_are_strong():
-    assert strong_cluster(1).pushed[-1][7] == ["s"]
+    assert strong_cluster(1).pushed[-1].strong == ["s"]
 
 
 @pytest.mark.parametrize(

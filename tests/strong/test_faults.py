@@ -16,7 +16,7 @@ KEY = b"\x00\x01sk"
 def lock(nodes, name, owner, ttl_ms=1_000, renews=False):
     reply = nodes.ask(name, [LOCK, b"name", owner, ttl_ms, 0, renews], 0.05)
     assert reply[0] != ERROR, reply
-    return reply[2]
+    return reply.value
 
 
 def test_a_cluster_that_uses_nothing_strong_sends_nothing_for_it():
@@ -119,13 +119,13 @@ def test_a_lost_majority_needs_a_reset_which_keeps_what_survived():
 def test_the_first_configuration_is_created_on_one_side_only():
     nodes = Nodes(3)
     nodes.isolate("n3")
-    assert "first use" in nodes.ask("n3", [LOCK, b"name", b"minority", 60_000])[3]
+    assert "first use" in nodes.ask("n3", [LOCK, b"name", b"minority", 60_000]).text
     assert lock(nodes, "n1", b"majority", 60_000)
     nodes.kill("n2")
     nodes.cut = {frozenset(("n1", "n2")), frozenset(("n1", "n3"))}
     nodes.restart("n2")
     nodes.run(2)
-    assert "first use" in nodes.ask("n3", [LOCK, b"name", b"forgetful majority", 60_000])[3]
+    assert "first use" in nodes.ask("n3", [LOCK, b"name", b"forgetful majority", 60_000]).text
     nodes.heal()
     nodes.run(2)
     assert lock(nodes, "n3", b"other") == 0

@@ -98,7 +98,7 @@ def test_an_operation_id_applies_once_through_any_node():
     message = [INCREMENT, KEY, 5, 0, 0, 0, b"once"]
     add = set_message(KEY + b"2", b"\x01", payload_flags=0, flags=1, condition=1, operation_id=b"once")
     assert nodes.ask(first, message.copy())[::2] == [NUMBER, 5]
-    version = nodes.ask(first, add.copy())[3][META_CONTEXT]
+    version = nodes.ask(first, add.copy()).metadata[META_CONTEXT]
     nodes.kill(first)
     assert nodes.on(second).increment("k") == 6
     nodes.on(second).set("k2", 2)
@@ -176,7 +176,7 @@ def test_what_is_unsupported_or_malformed_is_refused():
         [LOCK, b"name", b"me", -1],
     ):
         reply = nodes.ask("n1", message, 0.0)
-        assert (reply[0], error_from_code(reply[2], "").fault) == (ERROR, "caller"), message
+        assert (reply[0], error_from_code(reply.code, "").fault) == (ERROR, "caller"), message
 
 
 def test_the_mode_changes_only_while_the_namespace_is_empty():
@@ -219,7 +219,7 @@ def test_a_full_namespace_evicts_nothing_and_still_deletes_and_locks():
     assert 15 < stored < 30
     assert all(cache.exists(str(number)) for number in range(stored))
     assert cache.increment("count") == 2
-    assert nodes.ask("n1", [LOCK, b"name", b"me", 1000])[2] > 0
+    assert nodes.ask("n1", [LOCK, b"name", b"me", 1000]).value > 0
     assert all(cache.delete(str(number)) for number in range(3))
     assert cache.set("new", bytes(10_000))
 

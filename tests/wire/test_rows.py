@@ -4,12 +4,30 @@ import pytest
 
 from docs.generate import COMMON_FIELDS, KIND_NAMES, field_docs
 from dynacache.features import NEWEST_VERSION
+from dynacache.wire import positions
 from dynacache.wire.control import CONTROL
 from dynacache.wire.messages import FENCE, LAG, STANDBY_ACK, WRITE_ACK
-from dynacache.wire.peers import PEERS, Fence, Lag, StandbyAck, WriteAck, exceptions_of, numbered, unnumbered
-from dynacache.wire.replies import REPLIES
-from dynacache.wire.requests import REQUESTS
-from dynacache.wire.rows import build, unpack, with_field
+from dynacache.wire.peers import (
+    PEERS,
+    Compare,
+    Entries,
+    Fence,
+    Lag,
+    Pull,
+    Read,
+    Records,
+    RecordsAck,
+    StandbyAck,
+    Touched,
+    Write,
+    WriteAck,
+    exceptions_of,
+    numbered,
+    unnumbered,
+)
+from dynacache.wire.replies import REPLIES, Done, Number, Result
+from dynacache.wire.requests import REQUESTS, RESULT_AT
+from dynacache.wire.rows import build, position, unpack, with_field
 
 ROWS = [row for table in (PEERS, REPLIES, CONTROL) for rows in table.values() for row in rows]
 
@@ -29,6 +47,19 @@ def test_later_fields_are_appended_and_optional():
         versions = [row.since, *(field.since for field in row.fields.values()), NEWEST_VERSION]
         assert versions == sorted(versions), row.declaration
         assert all(field.default is not ... for field in row.fields.values() if field.since > row.since)
+
+
+def test_the_rows_that_share_a_position_agree():
+    for row in ROWS:
+        if "request_id" in row.fields:
+            assert (row.fields["request_id"].at, row.fields["clock"].at) == (
+                positions.REQUEST_ID_AT,
+                positions.CLOCK_AT,
+            )
+    requests = (Write, Read, Touched, Fence, Compare, Entries, Records, Pull)
+    assert {position(each, "digest") for each in requests} == {positions.DIGEST_AT}
+    assert {position(Result, "result"), position(Number, "value"), position(Done, "applied")} == {RESULT_AT}
+    assert position(RecordsAck, "exceptions") == position(WriteAck, "exceptions")
 
 
 def test_a_message_ends_at_the_last_given_field():

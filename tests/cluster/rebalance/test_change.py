@@ -270,7 +270,7 @@ def test_fences_are_answered_and_ticks_are_faster_during_a_change() -> None:
     under_test = joining()
     assert list(under_test.core.handlers) == [FENCE]
     under_test.core.handlers[FENCE](3, "node-1", [FENCE, 4, 0, under_test.fake.digest])
-    assert under_test.fake.replies[0][1] == 4
+    assert under_test.fake.replies[0].request_id == 4
     assert under_test.core.next_due_s() < world(4).core.next_due_s()
     assert under_test.core.progress()["wants"] is None
     assert under_test.core.progress()["state"] == "joining"

@@ -53,7 +53,7 @@ class Load:
         if reply is None or reply[0] != VALUE:
             self.failed += 1
         else:
-            assert reply[3] == expected, (name, key)
+            assert reply.payload == expected, (name, key)
 
     def check_all(self) -> None:
         """Read everything from every node."""

@@ -18,6 +18,7 @@ from dynacache.types import NodeId
 from dynacache.wire.messages import FENCED
 from dynacache.wire.peers import Fence, unnumbered
 from tests.cluster.placement.strategies import cluster, entry
+from tests.messages import named
 
 
 @attrs.define(eq=False)
@@ -57,7 +58,7 @@ class FakeRing:
         self.asked.append((node_id, waiter))
 
     def reply(self, connection: ConnectionId, message: Message) -> None:
-        self.replies.append(message)
+        self.replies.append(named(message))
 
     def note(self, event: str, level: str = "info", **fields: object) -> None:
         self.notes.append(event)

@@ -14,7 +14,7 @@ CLUSTER.run(3.0)
 
 
 def ring_state(cluster: FakeCluster, name: str, by: str) -> str:
-    rows = cluster.ask(by, [REPORT, "status"])[2]["members"]
+    rows = cluster.ask(by, [REPORT, "status"]).report["members"]
     return str(next(row["place"] for row in rows if row["node"] == name))
 
 
@@ -41,11 +41,11 @@ def ring_state(cluster: FakeCluster, name: str, by: str) -> str:
     ],
 )
 def test_invalid_commands_are_refused_and_change_nothing(message: list[Any], said: str) -> None:
-    before = CLUSTER.ask("n1", [REPORT, "change"])[2]
+    before = CLUSTER.ask("n1", [REPORT, "change"]).report
     reply = CLUSTER.ask("n1", message)
-    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
-    assert said in reply[3]
-    assert CLUSTER.ask("n1", [REPORT, "change"])[2] == before
+    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
+    assert said in reply.text
+    assert CLUSTER.ask("n1", [REPORT, "change"]).report == before
 
 
 @pytest.mark.slow
@@ -77,25 +77,25 @@ def test_a_dead_member_is_removed_through_any_other() -> None:
 def test_a_member_that_has_never_been_seen_cannot_be_removed_yet() -> None:
     cluster = FakeCluster(3)
     reply = run_command(cluster, "n1", "remove", node="n3")
-    assert (reply[0], reply[2]) == (ERROR, NotReady.code)
-    assert "n1 has not heard from n3 yet" in reply[3]
+    assert (reply[0], reply.code) == (ERROR, NotReady.code)
+    assert "n1 has not heard from n3 yet" in reply.text
     cluster.run(3.0)
-    assert "n3 is alive" in run_command(cluster, "n1", "remove", node="n3")[3]
+    assert "n3 is alive" in run_command(cluster, "n1", "remove", node="n3").text
 
 
 def test_repair_covers_all_or_some_partitions() -> None:
     cluster = FakeCluster(3)
-    assert run_command(cluster, "n1", "repair")[2]["requested_partitions"] == 2 * 1024
+    assert run_command(cluster, "n1", "repair").report["requested_partitions"] == 2 * 1024
     cluster.run(60.0)
-    report = cluster.ask("n1", [REPORT, "repair"])[2]
+    report = cluster.ask("n1", [REPORT, "repair"]).report
     assert (report["requests"], report["requested_partitions"]) == (1, 0)
-    assert run_command(cluster, "n1", "repair", partitions=[5, 9])[2]["requested_partitions"] == 2 * 2
+    assert run_command(cluster, "n1", "repair", partitions=[5, 9]).report["requested_partitions"] == 2 * 2
 
 
 def test_handoff_limit_sets_the_transfer_rate() -> None:
     cluster = FakeCluster(3)
-    assert run_command(cluster, "n1", "handoff_limit", bytes_per_s=1_000_000)[2]["limit_bytes_per_s"] == 1_000_000
-    assert cluster.ask("n1", [REPORT, "handoff"])[2]["limit_bytes_per_s"] == 1_000_000
+    assert run_command(cluster, "n1", "handoff_limit", bytes_per_s=1_000_000).report["limit_bytes_per_s"] == 1_000_000
+    assert cluster.ask("n1", [REPORT, "handoff"]).report["limit_bytes_per_s"] == 1_000_000
 
 
 def test_commands_are_logged_and_a_stopping_node_refuses_them() -> None:
@@ -105,4 +105,4 @@ def test_commands_are_logged_and_a_stopping_node_refuses_them() -> None:
     assert noted == [{"command": "repair", "partitions": 2}]
     cluster.nodes["n1"].shutdown.stop(cluster.now_s + 60.0)
     reply = run_command(cluster, "n1", "repair")
-    assert (reply[0], reply[2]) == (ERROR, NotReady.code)
+    assert (reply[0], reply.code) == (ERROR, NotReady.code)

@@ -16,7 +16,7 @@ def test_a_record_is_reported_with_its_clock_and_expiry() -> None:
     cluster = FakeCluster(5, repair=False)
     owners = cluster.owners(b"key")
     cluster.ask(owners[0], set_message(b"key", b"value", level=Level.ALL, ttl_ms=60_000))
-    reported = cluster.ask(owners[1], [REPORT, "explain", b"key"])[2]
+    reported = cluster.ask(owners[1], [REPORT, "explain", b"key"]).report
     assert reported["owners"] == owners
     assert reported["role"] == "owner"
     assert (reported["warming"], reported["stale"], reported["hints"], reported["last_miss"]) == (
@@ -92,4 +92,4 @@ def test_explain_requires_a_key() -> None:
     for message in ([REPORT, "explain"], [REPORT, "explain", "text"], [REPORT, "explain", b""]):
         reply = cluster.ask("n1", message)
         assert reply[0] == ERROR
-        assert "expected a key" in reply[3]
+        assert "expected a key" in reply.text

@@ -29,8 +29,8 @@ def test_two_lost_members_are_removed_only_by_force(size):
     table = cluster.nodes["n1"].members.table
     for others in ([], ["n3"]):
         reply = run_command(cluster, "n1", "remove", node="n2", others=others)
-        assert (reply[0], reply[2]) == (ERROR, NotEnoughReplicas.code)
-        assert "cluster remove n2 n3 --accept-data-loss" in reply[3]
+        assert (reply[0], reply.code) == (ERROR, NotEnoughReplicas.code)
+        assert "cluster remove n2 n3 --accept-data-loss" in reply.text
     for others in (["n1"], ["n9"], [[]]):
         assert (
             run_command(cluster, "n1", "remove", node="n2", others=others, accept_data_loss=True)[2]
@@ -48,7 +48,7 @@ def test_two_lost_members_are_removed_only_by_force(size):
 
 def test_a_removal_that_can_be_confirmed_is_not_forced():
     reply = run_command(without(3, "n3"), "n1", "remove", node="n3", accept_data_loss=True)
-    assert (reply[0], "loss" in reply[2]) == (REPORTED, False)
+    assert (reply[0], "loss" in reply.report) == (REPORTED, False)
 
 
 def test_a_removal_that_got_stuck_names_the_remedy_and_can_be_forced():
@@ -56,8 +56,8 @@ def test_a_removal_that_got_stuck_names_the_remedy_and_can_be_forced():
     for name in ("n2", "n3"):
         cluster.nodes["n1"].ring.removals.request(name)
     cluster.run(10.0)
-    assert "--accept-data-loss" in cluster.ask("n1", [REPORT, "change"])[2]["stuck_removals"]["n2"]
-    assert run_command(cluster, "n1", "remove", node="n2")[2] == NotEnoughReplicas.code
+    assert "--accept-data-loss" in cluster.ask("n1", [REPORT, "change"]).report["stuck_removals"]["n2"]
+    assert run_command(cluster, "n1", "remove", node="n2").code == NotEnoughReplicas.code
     run_command(cluster, "n1", "remove", node="n2", others=["n3"], accept_data_loss=True)
     assert states(cluster, "n1") == [MemberState.NORMAL, MemberState.REMOVED, MemberState.REMOVED]
 
@@ -79,7 +79,10 @@ def test_sides_that_forced_each_other_out_form_one_ring_again():
 def test_the_only_replica_of_a_partition_is_removed_only_by_force():
     cluster = without(3, "n3", copies=1)
     owned = len(cluster.nodes["n1"].members.placement.owned_by("n3"))
-    assert run_command(cluster, "n1", "remove", node="n3")[2] == NotEnoughReplicas.code
-    assert run_command(cluster, "n1", "remove", node="n3", accept_data_loss=True)[2]["loss"]["partitions_lost"] == owned
+    assert run_command(cluster, "n1", "remove", node="n3").code == NotEnoughReplicas.code
+    assert (
+        run_command(cluster, "n1", "remove", node="n3", accept_data_loss=True).report["loss"]["partitions_lost"]
+        == owned
+    )
     cluster.run(30.0)
     assert not any(node.engine.warming for node in cluster.nodes.values())

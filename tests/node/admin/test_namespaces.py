@@ -47,7 +47,7 @@ def set_up(cluster: FakeCluster, name: str = "web", at: str = "n1", **options: A
     reply = run_command(cluster, at, "namespace_set", name=name, options=options)
     assert reply[0] == REPORTED, reply
     cluster.run(0.1)
-    return reply[2]
+    return reply.report
 
 
 def remaining_ttl_ms(cluster: FakeCluster, at: str, key: bytes) -> int | None:
@@ -55,7 +55,7 @@ def remaining_ttl_ms(cluster: FakeCluster, at: str, key: bytes) -> int | None:
     reply = cluster.ask(at, [GET, key, Level.QUORUM, 0, FLAG_METADATA])
     if reply[0] != VALUE:
         return None
-    expire_ms = int(reply[4][META_EXPIRE_MS])
+    expire_ms = int(reply.metadata[META_EXPIRE_MS])
     return expire_ms and expire_ms - WALL_MS - int(cluster.now_s * 1000)
 
 
@@ -137,7 +137,7 @@ def test_last_write_wins_keeps_one_value_and_counts_the_others() -> None:
     assert record is not None
     assert record.endswith(b"second")
     assert sum(node.engine.discarded for node in cluster.nodes.values()) >= 1
-    assert cluster.ask("n3", [GET, KEY, Level.ALL])[3] == b"second"
+    assert cluster.ask("n3", [GET, KEY, Level.ALL]).payload == b"second"
 
 
 def test_read_repair_counts_the_siblings_that_last_write_wins_discards() -> None:
@@ -150,7 +150,7 @@ def test_read_repair_counts_the_siblings_that_last_write_wins_discards() -> None
     cluster.heal()
     while not all(node.links.usable("n1") for node in cluster.nodes.values() if node.cluster.node_id != "n1"):
         cluster.run(0.01)
-    assert cluster.ask("n3", [GET, b"plain", Level.ALL])[3] == b"second"
+    assert cluster.ask("n3", [GET, b"plain", Level.ALL]).payload == b"second"
     assert cluster.record("n1", b"plain").endswith(b"second")  # type: ignore[union-attr]
     assert sum(node.engine.discarded for node in cluster.nodes.values()) == 1
 
@@ -159,13 +159,13 @@ def test_a_changed_version_is_a_conflict_with_nothing_changed() -> None:
     cluster = cluster_of()
     version = set_up(cluster, sliding=True)["version"]
     reply = run_command(cluster, "n2", "namespace_set", name="web", options={"key_events": True}, version=version - 1)
-    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
-    assert f"expected {version}" in reply[3]
+    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
+    assert f"expected {version}" in reply.text
     again = run_command(cluster, "n2", "namespace_set", name="web", options={"sliding": True}, version=version - 1)
-    assert again[2]["version"] == version  # the command is idempotent
+    assert again.report["version"] == version  # the command is idempotent
     done = run_command(cluster, "n2", "namespace_set", name="web", options={"key_events": True}, version=version)
-    assert done[2]["settings"]["sliding"]
-    assert done[2]["settings"]["key_events"]
+    assert done.report["settings"]["sliding"]
+    assert done.report["settings"]["key_events"]
 
 
 def test_conflicting_settings_converge_after_a_network_partition() -> None:
@@ -176,7 +176,7 @@ def test_conflicting_settings_converge_after_a_network_partition() -> None:
     second = run_command(cluster, "n2", "namespace_set", name="web", options={"default_ttl_ms": 2}, write_level=1)
     cluster.heal()
     cluster.run(5.0)
-    newest = max((reply[2]["version"], reply[2]["settings"]["default_ttl_ms"]) for reply in (first, second))
+    newest = max((reply.report["version"], reply.report["settings"]["default_ttl_ms"]) for reply in (first, second))
     for node in cluster.nodes.values():
         namespaces = node.namespaces
         assert (namespaces.version("web"), namespaces.named("web").default_ttl_ms) == newest
@@ -188,7 +188,7 @@ def test_a_command_that_misses_its_level_is_uncertain_and_kept() -> None:
     reply = run_command(
         cluster, "n1", "namespace_set", 3.0, name="web", options={"sliding": True}, write_level=int(Level.ALL)
     )
-    assert (reply[0], reply[2]) == (ERROR, TimedOut.code)
+    assert (reply[0], reply.code) == (ERROR, TimedOut.code)
     cluster.restart("n3")
     cluster.run(2.0)
     assert all(node.namespaces.named("web").sliding for node in cluster.nodes.values())
@@ -209,15 +209,15 @@ def test_a_command_that_misses_its_level_is_uncertain_and_kept() -> None:
 def test_invalid_settings_are_refused_and_change_nothing(arguments: dict[str, Any], said: str) -> None:
     cluster = cluster_of(1)
     reply = run_command(cluster, "n1", "namespace_set", **arguments)
-    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
-    assert said in reply[3]
+    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
+    assert said in reply.text
     assert cluster.nodes["n1"].catalogue.entries == {}
 
 
 def test_a_dropped_namespace_has_the_defaults_again() -> None:
     cluster = cluster_of()
     version = set_up(cluster, default_ttl_ms=5_000)["version"]
-    dropped = run_command(cluster, "n3", "namespace_drop", name="web", version=version)[2]
+    dropped = run_command(cluster, "n3", "namespace_drop", name="web", version=version).report
     assert dropped["version"] > version
     assert not dropped["is_set"]
     assert dropped["settings"]["default_ttl_ms"] == 0
@@ -230,7 +230,7 @@ def test_the_list_shows_namespaces_with_settings_or_entries() -> None:
     set_up(cluster, "set", sliding=True)
     for key in (KEY, KEY + b"2", b"plain", b"\x00\x00\x00odd"):
         assert cluster.ask("n1", set_message(key, b"value", level=Level.ALL))[0] == DONE
-    report = cluster.ask("n2", [REPORT, "namespaces"])[2]
+    report = cluster.ask("n2", [REPORT, "namespaces"]).report
     rows = {row["name"]: row for row in report["namespaces"]}
     assert [(name, rows[name]["entries"], rows[name]["is_set"]) for name in rows] == [
         ("", 2, False),
@@ -239,7 +239,7 @@ def test_the_list_shows_namespaces_with_settings_or_entries() -> None:
     ]
     assert all(row["bytes"] > 0 for row in rows.values() if row["entries"])
     assert report["other"] == {"entries": 0, "bytes": 0}
-    one = cluster.ask("n2", [REPORT, "namespaces", "web"])[2]
+    one = cluster.ask("n2", [REPORT, "namespaces", "web"]).report
     assert (one["node"], one["entries"]) == ("n2", 2)
     assert cluster.ask("n2", [REPORT, "namespaces", "Web"])[0] == ERROR
     assert cluster.ask("n2", [REPORT, "namespaces", 7])[0] == ERROR
@@ -249,7 +249,7 @@ def test_clients_learn_at_once_which_namespaces_compress() -> None:
     cluster = cluster_of()
     cluster.pushed.clear()
     set_up(cluster, compression="zstandard")
-    reported = [message[5] for message in cluster.pushed if message[0] == TOPOLOGY]
+    reported = [message.compressions for message in cluster.pushed if message[0] == TOPOLOGY]
     assert reported == [{"web": "zstandard"}] * 3
     set_up(cluster, sliding=True)
     assert len([message for message in cluster.pushed if message[0] == TOPOLOGY]) == 3
@@ -260,8 +260,8 @@ def test_a_malformed_key_is_refused(key: bytes) -> None:
     cluster = cluster_of(1)
     for message in ([GET, key], [SET, key, RAW, b"value"], [INCREMENT, key, 1]):
         reply = cluster.ask("n1", message)
-        assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
-        assert "key: got" in reply[3]
+        assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
+        assert "key: got" in reply.text
 
 
 def test_the_longest_key_of_a_namespace_is_accepted_everywhere() -> None:
@@ -286,7 +286,7 @@ def test_a_dropped_namespace_is_empty_everywhere_and_others_are_not() -> None:
         assert cluster.ask("n3", [GET, key, Level.QUORUM])[0] == VALUE
     cluster.run(5.0)
     assert cluster.holders(KEY) == []
-    report = cluster.ask("n1", [REPORT, "namespaces"])[2]
+    report = cluster.ask("n1", [REPORT, "namespaces"]).report
     assert "web" not in {row["name"] for row in report["namespaces"]}
 
 

@@ -8,18 +8,7 @@ from dynacache.config import Config, CoordinationConfig, StorageSettings
 from dynacache.errors import InvalidRequest, Overloaded, UncertainError, error_from_code
 from dynacache.types import Level, MissReason
 from dynacache.wire.marker_names import FLUSH, PATTERN, TAG, marker_name
-from dynacache.wire.messages import (
-    DELETE,
-    DONE,
-    ERROR,
-    FLAG_METADATA,
-    GET,
-    INCREMENT,
-    INVALIDATE,
-    MISS,
-    NUMBER,
-    TOUCH,
-)
+from dynacache.wire.messages import DELETE, DONE, ERROR, FLAG_METADATA, GET, INCREMENT, INVALIDATE, MISS, NUMBER, TOUCH
 from dynacache.wire.metadata import META_CONTEXT, META_TAGS
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
@@ -79,7 +68,7 @@ def test_a_partitioned_side_keeps_its_value_until_the_partition_heals() -> None:
         cluster.cut_link("n1", other)
     assert invalidate(cluster, "n2", TAG, b"t")[:1] == [DONE]
     assert invalidate(cluster, "n1", TAG, b"u", Level.ALL)[:1] == [ERROR]
-    assert isinstance(error_from_code(invalidate(cluster, "n1", TAG, b"u")[2], ""), UncertainError)
+    assert isinstance(error_from_code(invalidate(cluster, "n1", TAG, b"u").code, ""), UncertainError)
     assert found(cluster, "n1", b"k", Level.ONE), "available, and behind"
     cluster.heal()
     cluster.run(30.0)
@@ -197,30 +186,30 @@ def test_counters_start_at_zero_after_an_invalidation() -> None:
     assert invalidate(cluster, "n1", PATTERN, b"n")[:1] == [DONE]
     cluster.run(1.0)
     for count, name in enumerate(cluster.nodes, 1):
-        assert cluster.ask(name, [INCREMENT, b"n", 2, Level.ALL])[2] == 2 * count
+        assert cluster.ask(name, [INCREMENT, b"n", 2, Level.ALL]).value == 2 * count
 
 
 def test_touch_keeps_the_tags_and_does_not_restore_an_invalidated_value() -> None:
     cluster = FakeCluster(3)
     put(cluster, "n1", b"k", b"t", ttl_ms=60_000)
     for ttl_ms in (90_000, 30_000):
-        assert cluster.ask("n2", [TOUCH, b"k", ttl_ms, Level.QUORUM])[2] is True
-        assert cluster.ask("n1", [GET, b"k", Level.QUORUM, 0, FLAG_METADATA])[4][META_TAGS] == [b"t"]
+        assert cluster.ask("n2", [TOUCH, b"k", ttl_ms, Level.QUORUM]).applied is True
+        assert cluster.ask("n1", [GET, b"k", Level.QUORUM, 0, FLAG_METADATA]).metadata[META_TAGS] == [b"t"]
     cluster.run(1.0)
     assert invalidate(cluster, "n3", TAG, b"t")[:1] == [DONE]
-    assert cluster.ask("n1", [TOUCH, b"k", 90_000, Level.QUORUM])[2] is False
+    assert cluster.ask("n1", [TOUCH, b"k", 90_000, Level.QUORUM]).applied is False
     assert not found(cluster, "n2", b"k")
 
 
 def test_invalidating_a_version_keeps_newer_versions() -> None:
     cluster = FakeCluster(3)
     put(cluster, "n1", b"k")
-    first = cluster.ask("n1", [GET, b"k", Level.QUORUM, 0, FLAG_METADATA])[4][META_CONTEXT]
+    first = cluster.ask("n1", [GET, b"k", Level.QUORUM, 0, FLAG_METADATA]).metadata[META_CONTEXT]
     put(cluster, "n1", b"k")
-    assert cluster.ask("n2", [DELETE, b"k", Level.QUORUM, 0, 0, 0, first])[2] is False
+    assert cluster.ask("n2", [DELETE, b"k", Level.QUORUM, 0, 0, 0, first]).applied is False
     assert found(cluster, "n3", b"k")
-    second = cluster.ask("n1", [GET, b"k", Level.QUORUM, 0, FLAG_METADATA])[4][META_CONTEXT]
-    assert cluster.ask("n2", [DELETE, b"k", Level.QUORUM, 0, 0, 0, second])[2] is True
+    second = cluster.ask("n1", [GET, b"k", Level.QUORUM, 0, FLAG_METADATA]).metadata[META_CONTEXT]
+    assert cluster.ask("n2", [DELETE, b"k", Level.QUORUM, 0, 0, 0, second]).applied is True
     assert not found(cluster, "n3", b"k")
 
 
@@ -239,8 +228,8 @@ def test_at_the_pattern_limit_only_new_patterns_are_refused() -> None:
     for glob in (b"a*a", b"b*b", b"a*a"):
         assert invalidate(cluster, "n1", PATTERN, glob)[:1] == [DONE]
     refused = invalidate(cluster, "n2", PATTERN, b"c*c")
-    assert refused[2] == Overloaded.code
-    assert "128" not in refused[3]
+    assert refused.code == Overloaded.code
+    assert "128" not in refused.text
     cluster.run(9.0)
     assert invalidate(cluster, "n2", PATTERN, b"c*c")[:1] == [DONE], "older patterns have been retired"
 
@@ -250,7 +239,7 @@ def test_concurrent_invalidations_respect_the_limit() -> None:
     messages = [[INVALIDATE, PATTERN, b"", b"*:%d" % number, Level.QUORUM, 900] for number in range(40)]
     replies = cluster.ask_many("n1", messages, 1.0)
     assert [reply[0] for reply in replies].count(DONE) == 4
-    assert {reply[2] for reply in replies if reply[0] != DONE} == {Overloaded.code}
+    assert {reply.code for reply in replies if reply[0] != DONE} == {Overloaded.code}
     assert cluster.nodes["n1"].engine.invalidation.markers.get(FLUSH, b"") == 0
 
 
@@ -293,8 +282,8 @@ def test_markers_from_a_wrong_clock_are_dropped_with_the_catalogue() -> None:
 def test_bad_requests_get_a_clear_error_and_change_nothing(fields: list[Any]) -> None:
     cluster = FakeCluster(1, copies=1)
     reply = cluster.ask("n1", [INVALIDATE, *fields])
-    assert reply[2] == InvalidRequest.code
-    assert "got" in reply[3]
+    assert reply.code == InvalidRequest.code
+    assert "got" in reply.text
     assert not cluster.nodes["n1"].catalogue.entries
 
 
@@ -303,5 +292,5 @@ def test_bad_tags_are_refused(tags: Any) -> None:
     cluster = FakeCluster(1, copies=1)
     for flags in (0, FLAG_METADATA):
         reply = cluster.ask("n1", set_message(b"k", b"v", flags=flags, tags=tags))
-        assert reply[2] == InvalidRequest.code
-    assert cluster.ask("n1", [GET, b"k"])[2] == MissReason.NEVER_WRITTEN
+        assert reply.code == InvalidRequest.code
+    assert cluster.ask("n1", [GET, b"k"]).reason == MissReason.NEVER_WRITTEN

@@ -17,7 +17,7 @@ from dynacache.wire.metadata import META_FILL_TOKEN
 from dynacache.wire.peers import WHOLE_GROUP
 from tests.coordinator.transaction.collection_requests import NUMBERS
 from tests.fake_cluster import FakeCluster
-from tests.messages import set_message
+from tests.messages import named, set_message
 from tests.node.catalogue.few_markers import LIMIT, RETIRE_S, small
 from tests.node.catalogue.invalidations import found, invalidate, put
 
@@ -115,17 +115,17 @@ def test_reads_miss_at_the_moment_a_node_returns(reader: str, level: int) -> Non
 def test_counters_and_collections_of_a_returning_node_are_evicted_whole() -> None:
     cluster = small()
     for name in (b"kept", b"gone"):
-        assert cluster.ask("n3", [INCREMENT, name + b":n", 5, Level.ALL])[2] == 5
-        assert cluster.ask("n3", [CALL, name + b":s", NUMBERS["set.add"], [[b"a", b"b"]], Level.ALL])[2] == 2
+        assert cluster.ask("n3", [INCREMENT, name + b":n", 5, Level.ALL]).value == 5
+        assert cluster.ask("n3", [CALL, name + b":s", NUMBERS["set.add"], [[b"a", b"b"]], Level.ALL]).result == 2
     isolate(cluster, "n3")
     overflow(cluster, "n1", "prefix", b"gone")
     cluster.heal()
     cluster.run(3.0)
     for name, total, size in ((b"kept", 6, 3), (b"gone", 1, 1)):
-        assert cluster.ask("n3", [INCREMENT, name + b":n", 1, Level.QUORUM])[2] == total
-        assert cluster.ask("n3", [CALL, name + b":s", NUMBERS["set.add"], [[b"c"]], Level.QUORUM])[2] == 1
+        assert cluster.ask("n3", [INCREMENT, name + b":n", 1, Level.QUORUM]).value == total
+        assert cluster.ask("n3", [CALL, name + b":s", NUMBERS["set.add"], [[b"c"]], Level.QUORUM]).result == 1
         for node in cluster.nodes:
-            assert len(cluster.ask(node, [CALL, name + b":s", NUMBERS["set.members"], [], Level.QUORUM])[2]) == size
+            assert len(cluster.ask(node, [CALL, name + b":s", NUMBERS["set.members"], [], Level.QUORUM]).result) == size
 
 
 def test_hints_do_not_bring_back_values_on_either_side() -> None:
@@ -165,7 +165,9 @@ def test_old_records_are_refused_from_a_peer_until_it_has_caught_up() -> None:
     for key, record, refusal in ((gone, old, [[WHOLE_GROUP, NotReady.code]]), (b"new", new, None)):
         write = [WRITE, 7, node.turn.clock.last, node.cluster.digest, 1_000, None, [key, record]]
         effects = node.handle(cluster.instant("n1"), [(connection, [write])])
-        assert [message[3] for message in effects.sends[connection] if message[0] == WRITE_ACK] == [refusal]
+        assert [named(message).exceptions for message in effects.sends[connection] if message[0] == WRITE_ACK] == [
+            refusal
+        ]
         assert (cluster.record("n1", key) is None) == (refusal is not None)
 
 
@@ -203,9 +205,9 @@ def test_old_tagged_values_survive_a_rolling_restart_and_watermarks_do_too() -> 
 
 def test_a_fill_from_before_a_retired_marker_is_refused() -> None:
     cluster = small(1, 1)
-    token = cluster.ask("n1", [GET, b"k", Level.QUORUM, 0, FLAG_METADATA])[3][META_FILL_TOKEN]
+    token = cluster.ask("n1", [GET, b"k", Level.QUORUM, 0, FLAG_METADATA]).metadata[META_FILL_TOKEN]
     overflow(cluster, "n1", "tag", b"gone")
-    assert cluster.ask("n1", set_message(b"k", b"v", tags=[b"gone"], fill=token))[2] is False
+    assert cluster.ask("n1", set_message(b"k", b"v", tags=[b"gone"], fill=token)).applied is False
 
 
 def test_under_protocol_version_1_the_oldest_markers_are_folded(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -271,7 +273,7 @@ def test_invalidations_are_paced_while_markers_wait_to_be_retired() -> None:
     replies = cluster.ask_many("n1", burst, 0.5)
     accepted = sum(reply[0] == DONE for reply in replies)
     assert accepted == pytest.approx(PACED_PER_S * 0.2, rel=0.02)
-    assert {reply[2] for reply in replies[accepted:]} == {Overloaded.code}
+    assert {reply.code for reply in replies[accepted:]} == {Overloaded.code}
 
 
 @pytest.mark.slow

@@ -64,7 +64,7 @@ def test_an_idle_comparison_is_one_small_request_and_reply() -> None:
     cluster.run(30.0)
     seen = [content for _, _, _, content in cluster.seen if content[0] in (CATALOGUE, CATALOGUE_PULL, CATALOGUE_PAGE)]
     assert 20 <= len(seen) <= 70
-    assert all(content[7] == [] for content in seen if content[0] == CATALOGUE_PAGE)
+    assert all(content.payload == [] for content in seen if content[0] == CATALOGUE_PAGE)
 
 
 def test_a_partitioned_node_catches_up_when_the_link_returns() -> None:
@@ -112,9 +112,9 @@ def test_pages_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster.restart("n3")
     cluster.run(2.0)
     assert len(cluster.nodes["n3"].catalogue.entries) == 30
-    pages = [content for _, _, _, content in cluster.seen if content[0] == CATALOGUE_PAGE and content[7]]
+    pages = [content for _, _, _, content in cluster.seen if content[0] == CATALOGUE_PAGE and content.payload]
     assert len(pages) >= 8
-    assert max(len(content[7]) for content in pages) <= 3 * 5
+    assert max(len(content.payload) for content in pages) <= 3 * 5
 
 
 @pytest.mark.slow
@@ -237,7 +237,7 @@ def test_a_read_reply_carries_the_catalogue_sequence() -> None:
     change(cluster, "n2", b"Na", wait_s=1.0)
     cluster.seen.clear()
     assert cluster.ask("n1", [GET, b"k", Level.QUORUM])[0] == VALUE
-    assert [content[4] for content in replies(cluster)] == [1]
+    assert [content.catalogue_sequence for content in replies(cluster)] == [1]
 
 
 def quorum_read_over_a_lost_push(level: int) -> tuple[FakeCluster, int]:
@@ -277,7 +277,7 @@ def test_a_version_that_arrives_while_a_read_waits_is_not_mistaken_for_the_compa
     n1.engine.put(partition, b"k", newer)  # as from a coordinator whose write reached n1 alone
     cluster.run(1.0)
     assert n1.turn.counters.reads_held == 1
-    assert cluster.replies[rid][0][3] == b"newer"
+    assert cluster.replies[rid][0].payload == b"newer"
     assert cluster.record("n2", b"k") == strip_local(newer), "what a quorum read returns a quorum holds"
 
 

@@ -30,7 +30,7 @@ def assert_counted_in_turn(cluster, rids):
     cluster.run(2.0)
     replies = [reply for rid in rids for reply in cluster.replies[rid]]
     assert [reply for reply in replies if reply[0] != NUMBER] == []
-    assert sorted(reply[2] for reply in replies) == list(range(1, len(rids) + 1))
+    assert sorted(reply.value for reply in replies) == list(range(1, len(rids) + 1))
 
 
 @pytest.mark.slow
@@ -49,10 +49,10 @@ def test_increments_have_distinct_results_through_every_change(size):
     cluster.kill(first)
     rids += increment_everywhere(cluster, 10)
     cluster.restart(first)
-    assert not cluster.ask(first, [REPORT, "ready"], 0.0)[2]["ready"]
+    assert not cluster.ask(first, [REPORT, "ready"], 0.0).report["ready"]
     rids += increment_everywhere(cluster, 30)
     assert_counted_in_turn(cluster, rids)
-    assert cluster.ask(first, [REPORT, "ready"])[2]["ready"]
+    assert cluster.ask(first, [REPORT, "ready"]).report["ready"]
     assert not any(node.cluster.routes.standby for node in cluster.nodes.values())
 
 
@@ -124,7 +124,7 @@ def test_during_a_drain_a_write_waits_for_the_owner_that_serves_reads():
     cluster.paused.clear()
     cluster.run(0.1)
     assert cluster.replies[cluster.next_rid - 1][0][0] == DONE
-    assert cluster.ask(second, [GET, KEY], 0.0)[3] == b"new"
+    assert cluster.ask(second, [GET, KEY], 0.0).payload == b"new"
 
 
 @pytest.mark.parametrize("is_return", [False, True])
@@ -138,7 +138,7 @@ def test_a_silent_peer_delays_a_handover_but_fails_no_request(is_return):
     drain(cluster, first, undo=is_return)
     cluster.run(0.01)
     reply = cluster.ask(second, [INCREMENT, KEY, 1], PAUSE_LIMIT_S + 0.1)
-    assert (reply[0], reply[2]) == (NUMBER, 3)
+    assert (reply[0], reply.value) == (NUMBER, 3)
 
 
 def test_an_older_cluster_gets_no_announcement_and_a_drain_is_still_safe(monkeypatch):

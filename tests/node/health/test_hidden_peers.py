@@ -22,11 +22,11 @@ def break_link(cluster, fault, one, other):
 def value(cluster, name, key=b"k"):
     reply = cluster.ask(name, [GET, key, Level.ONE], 0.02)
     assert reply[0] != ERROR, reply
-    return None if reply[0] == MISS else reply[3]
+    return None if reply[0] == MISS else reply.payload
 
 
 def sums(cluster, names, key=b"k"):
-    return [cluster.ask(name, [INCREMENT, key, 1], 0.02)[2] for name in names]
+    return [cluster.ask(name, [INCREMENT, key, 1], 0.02).value for name in names]
 
 
 def hidden(cluster):
@@ -63,7 +63,7 @@ def test_one_node_decides_while_the_link_to_the_first_owner_is_broken(fault):
     for name in (first, second) * 3:
         cluster.ask(name, [INCREMENT, b"k", 1], 0)
     cluster.run(0.1)
-    assert sorted(replies[0][2] for replies in list(cluster.replies.values())[-6:]) == [1, 2, 3, 4, 5, 6]
+    assert sorted(replies[0].value for replies in list(cluster.replies.values())[-6:]) == [1, 2, 3, 4, 5, 6]
     cluster.heal()
     assert sums(cluster, [second, first] * 2) == [7, 8, 9, 10]
 
@@ -101,7 +101,7 @@ def test_a_cut_between_two_machines_leaves_each_key_one_coordinator(monkeypatch,
         for name in cluster.nodes:
             cluster.ask(name, [INCREMENT, key, 1], 0)
         cluster.run(0.05)
-        assert sorted(replies[0][2] for replies in list(cluster.replies.values())[-6:]) == [1, 2, 3, 4, 5, 6]
+        assert sorted(replies[0].value for replies in list(cluster.replies.values())[-6:]) == [1, 2, 3, 4, 5, 6]
 
 
 def test_a_hidden_owner_gets_no_fallback_node_that_would_keep_two_quorums_apart():
@@ -234,4 +234,4 @@ def test_a_relayed_update_follows_those_that_its_sender_has_decided(entry):
     for one in ("n5", "n6"):
         break_link(cluster, "both", one, "n1")
     cluster.run(0.05)
-    assert [cluster.replies[waiting][0][2], *sums(cluster, [entry], key)] == [2, 3]
+    assert [cluster.replies[waiting][0].value, *sums(cluster, [entry], key)] == [2, 3]

@@ -64,7 +64,7 @@ def test_a_counter_is_repaired_although_the_lagging_node_keeps_adding_to_it():
     cluster.ask(other, [INCREMENT, b"n", 1000], 1)
     heal_without_hints(cluster)
     wait_until_current(cluster, away, lambda: cluster.ask(away, [INCREMENT, b"n", 1, Level.ONE], 0.1))
-    assert cluster.ask(away, [INCREMENT, b"n", 1])[2] > 1000
+    assert cluster.ask(away, [INCREMENT, b"n", 1]).value > 1000
 
 
 def test_later_writes_and_expiring_entries_do_not_prolong_the_lag():

@@ -44,8 +44,8 @@ def test_healthy_nodes_send_no_pings():
 
 def test_a_forwarded_read_goes_to_another_owner():
     cluster, outsider = with_paused_coordinator()
-    assert cluster.ask(outsider, [GET, KEY], 1.35)[3] == b"old"
-    assert cluster.ask(outsider, [GET, KEY], 0.01)[3] == b"old"
+    assert cluster.ask(outsider, [GET, KEY], 1.35).payload == b"old"
+    assert cluster.ask(outsider, [GET, KEY], 0.01).payload == b"old"
 
 
 def test_a_forwarded_set_is_repeated_and_its_first_attempt_never_runs():
@@ -54,7 +54,7 @@ def test_a_forwarded_set_is_repeated_and_its_first_attempt_never_runs():
     assert cluster.ask(outsider, [SET, KEY, RAW, b"second"], 0.6)[0] == DONE
     cluster.paused.clear()
     cluster.run(0.5)
-    assert cluster.ask(outsider, [GET, KEY, Level.ALL])[3] == b"second"
+    assert cluster.ask(outsider, [GET, KEY, Level.ALL]).payload == b"second"
 
 
 def test_only_the_increment_in_flight_fails():
@@ -62,8 +62,8 @@ def test_only_the_increment_in_flight_fails():
     first, _, third = cluster.owners(KEY)
     cluster.paused.add(first)
     reply = cluster.ask(third, [INCREMENT, KEY, 1], 2.8)
-    assert (reply[0], reply[2]) == (ERROR, TimedOut.code)
-    assert cluster.ask(third, [INCREMENT, KEY, 10], 0.1)[2] == 10
+    assert (reply[0], reply.code) == (ERROR, TimedOut.code)
+    assert cluster.ask(third, [INCREMENT, KEY, 10], 0.1).value == 10
     cluster.paused.clear()
     cluster.run(0.3)
     assert cluster.nodes[third].forwarder.earlier_owners(cluster.partition(KEY), 0)[0] == (
@@ -77,10 +77,10 @@ def test_writes_are_withheld_from_a_node_that_a_client_suspects():
     cluster.paused.add(first)
     cluster.ask(third, [PING, [first, ["malformed"], "unknown"]], 0.7)
     replies = cluster.ask_many(second, [[INCREMENT, KEY, 1], [INCREMENT, KEY, 10]], 0.7)
-    assert [reply[2] for reply in replies] == [1, 11]
+    assert [reply.value for reply in replies] == [1, 11]
     cluster.paused.clear()
     cluster.run(0.3)
-    assert cluster.ask(second, [INCREMENT, KEY, 100])[2] == 111
+    assert cluster.ask(second, [INCREMENT, KEY, 100]).value == 111
 
 
 @pytest.mark.parametrize(("stalled", "seconds"), [((0,), 1.3), ((0, 2), 1.8), ((0, 1), 1.8)])
@@ -93,8 +93,8 @@ def test_a_wrong_suspicion_neither_fails_nor_repeats_a_write(stalled, seconds):
     cluster.run(seconds)
     cluster.paused.clear()
     cluster.run(0.3)
-    assert [reply[2] for reply in cluster.replies[max(cluster.replies)]] == [1]
-    assert cluster.ask(owners[1], [INCREMENT, KEY, 1])[2] == 2
+    assert [reply.value for reply in cluster.replies[max(cluster.replies)]] == [1]
+    assert cluster.ask(owners[1], [INCREMENT, KEY, 1]).value == 2
 
 
 def test_a_peer_that_answers_pings_may_take_long_for_a_request():
@@ -105,7 +105,7 @@ def test_a_peer_that_answers_pings_may_take_long_for_a_request():
     assert cluster.nodes[second].links.link(first).health.answers
     cluster.paused.clear()
     cluster.run(0.2)
-    assert cluster.replies[max(cluster.replies)][0][2] == 1
+    assert cluster.replies[max(cluster.replies)][0].value == 1
 
 
 def test_an_isolated_node_says_so_and_answers_reads_without_waiting():
@@ -115,9 +115,9 @@ def test_an_isolated_node_says_so_and_answers_reads_without_waiting():
     cluster.run(4.2)
     assert states_from(cluster, "n1")["n1"] == MEMBER_ISOLATED
     assert MEMBER_ISOLATED not in states_from(cluster, "n2").values()
-    assert cluster.ask("n1", [GET, KEY], 1.1)[3] == b"old"
+    assert cluster.ask("n1", [GET, KEY], 1.1).payload == b"old"
     for _ in range(10):
-        assert cluster.ask("n1", [GET, KEY], 0)[3] == b"old"
+        assert cluster.ask("n1", [GET, KEY], 0).payload == b"old"
         cluster.run(0.3)
     cluster.cut.clear()
     cluster.run(3)
@@ -131,9 +131,9 @@ def test_sets_skip_a_slow_first_owner_which_still_returns_them():
     assert states_from(cluster, second)[first] == MEMBER_SLOW
     assert cluster.ask(second, [SET, KEY, RAW, b"new"], 0.004)[0] == DONE
     for _ in range(2):
-        assert cluster.ask(second, [GET, KEY, Level.QUORUM], 0.004)[3] == b"new"
+        assert cluster.ask(second, [GET, KEY, Level.QUORUM], 0.004).payload == b"new"
     cluster.paused.clear()
-    assert cluster.ask(first, [GET, KEY], 2.5)[3] == b"new"
+    assert cluster.ask(first, [GET, KEY], 2.5).payload == b"new"
     assert states_from(cluster, second)[first] == 0
 
 

@@ -31,10 +31,10 @@ def test_a_node_whose_clock_jumps_serves_nothing_until_it_is_right(offset_ms: in
     cluster.run(0.6)
     for message in (set_message(b"key", b"value", level=Level.ONE), [GET, b"key", Level.ONE], [DELETE, b"key"]):
         reply = cluster.ask("n3", message)
-        assert (reply[0], reply[2]) == (ERROR, ClockUnsafe.code)
+        assert (reply[0], reply.code) == (ERROR, ClockUnsafe.code)
     assert ClockUnsafe.definite
     assert cluster.ask("n1", set_message(b"key", b"value", level=Level.QUORUM))[0] == DONE
-    assert cluster.ask("n2", [GET, b"key", Level.STRICT_QUORUM])[3] == b"value"
+    assert cluster.ask("n2", [GET, b"key", Level.STRICT_QUORUM]).payload == b"value"
     assert cluster.record("n3", b"key") is None, "it acknowledges nothing"
     assert cluster.ask("n1", [GET, b"key", Level.ALL, 300], 0.5)[0] == ERROR
     cluster.run(20.0)
@@ -42,7 +42,7 @@ def test_a_node_whose_clock_jumps_serves_nothing_until_it_is_right(offset_ms: in
     assert states["n3"] == "alive", "it stays in gossip"
     cluster.wall_offset_ms["n3"] = 0
     cluster.run(2.0)
-    assert cluster.ask("n3", [GET, b"key", Level.QUORUM])[3] == b"value"
+    assert cluster.ask("n3", [GET, b"key", Level.QUORUM]).payload == b"value"
     assert "clock.unsafe" in _notes(cluster, "n3")
     assert not cluster.nodes["n3"].engine.warming, "the jump was caught before it had dated anything"
 
@@ -53,8 +53,8 @@ def test_a_jump_is_caught_in_the_turn_that_first_sees_it() -> None:
     cluster.ask("n3", set_message(b"key", b"value", level=Level.ALL, ttl_ms=60_000))
     before = cluster.nodes["n3"].turn.clock.last
     cluster.wall_offset_ms["n3"] = HOUR_MS
-    assert cluster.ask("n3", set_message(b"key", b"later", level=Level.ONE), 0.0)[2] == ClockUnsafe.code
-    assert cluster.ask("n3", [GET, b"key", Level.ONE], 0.0)[2] == ClockUnsafe.code
+    assert cluster.ask("n3", set_message(b"key", b"later", level=Level.ONE), 0.0).code == ClockUnsafe.code
+    assert cluster.ask("n3", [GET, b"key", Level.ONE], 0.0).code == ClockUnsafe.code
     cluster.run(5.0)
     assert cluster.nodes["n3"].turn.clock.last >> 16 <= (before >> 16) + 6_000
     assert cluster.record("n3", b"key") is not None, "nothing expired by the wrong clock"
@@ -66,7 +66,7 @@ def test_a_jump_that_one_peer_contradicts_while_the_other_is_silent_affects_no_t
     cluster.paused.add("n2")
     cluster.wall_offset_ms["n3"] = HOUR_MS
     cluster.run(1.5)
-    assert cluster.ask("n3", set_message(b"key", b"value", level=Level.ONE))[2] == ClockUnsafe.code
+    assert cluster.ask("n3", set_message(b"key", b"value", level=Level.ONE)).code == ClockUnsafe.code
     cluster.wall_offset_ms["n3"] = 0
     cluster.paused.clear()
     cluster.run(2.0)
@@ -87,7 +87,7 @@ def test_an_unconfirmed_jump_back_extends_no_ttl(back_ms: int) -> None:
     cluster.run(2.5)
     node = cluster.nodes["n3"]
     assert node.turn.state.clock_safe
-    assert cluster.ask("n3", [GET, b"key", Level.ONE, 300], 0.5)[3] == b"value"
+    assert cluster.ask("n3", [GET, b"key", Level.ONE, 300], 0.5).payload == b"value"
     cluster.run(1.5)
     reply = cluster.ask("n3", [GET, b"key", Level.ONE, 300], 0.5)
     assert reply is None or reply[0] != VALUE, "its TTL has expired"
@@ -178,7 +178,7 @@ def test_clocks_that_jump_together_stop_no_node_for_long() -> None:
         cluster.wall_offset_ms = dict.fromkeys(cluster.nodes, offset_ms)
         cluster.run(0.7)
         assert cluster.ask("n1", set_message(b"key", b"value", level=Level.ALL))[0] == DONE
-        assert cluster.ask("n2", [GET, b"key", Level.ALL])[3] == b"value"
+        assert cluster.ask("n2", [GET, b"key", Level.ALL]).payload == b"value"
     assert not any(node.engine.warming for node in cluster.nodes.values())
     assert not any("clock.unsafe" in _notes(cluster, name) for name in cluster.nodes)
 
@@ -210,7 +210,7 @@ def _ran_ahead() -> FakeCluster:
     assert cluster.ask("n3", [GET, b"lives", Level.ONE, 100])[0] == MISS, "expired for it"
     cluster.heal()
     cluster.run(3.0)
-    assert cluster.ask("n3", [GET, b"stays"])[2] == ClockUnsafe.code
+    assert cluster.ask("n3", [GET, b"stays"]).code == ClockUnsafe.code
     return cluster
 
 
@@ -223,8 +223,8 @@ def test_a_clock_that_had_run_ahead_leaves_no_traces() -> None:
     cluster.run(10.0)
     assert node.turn.clock.last >> 16 <= cluster.instant("n3").wall_ms + 1
     for name in cluster.nodes:
-        assert cluster.ask(name, [GET, b"lives", Level.ALL])[3] == b"value"
-        assert cluster.ask(name, [GET, b"stays", Level.ALL])[3] == b"value"
+        assert cluster.ask(name, [GET, b"lives", Level.ALL]).payload == b"value"
+        assert cluster.ask(name, [GET, b"stays", Level.ALL]).payload == b"value"
         assert cluster.ask(name, [GET, b"future", Level.ALL])[0] == MISS
     assert cluster.ask("n3", set_message(b"stays", b"now", level=Level.ALL))[0] == DONE, "peers accept its writes"
 
@@ -263,7 +263,7 @@ def test_two_nodes_whose_clocks_disagree_both_stop_serving() -> None:
     cluster.wall_offset_ms["n2"] = 5_000
     cluster.run(4.0)
     replies = [cluster.ask(name, [GET, b"key"]) for name in cluster.nodes]
-    assert [reply[2] for reply in replies] == [ClockUnsafe.code] * 2
+    assert [reply.code for reply in replies] == [ClockUnsafe.code] * 2
     cluster.wall_offset_ms["n2"] = 0
     cluster.run(3.0)
     assert all(cluster.ask(name, [GET, b"key"])[0] == MISS for name in cluster.nodes)

@@ -25,4 +25,4 @@ def test_an_invalidation_at_level_one_is_repeated_with_its_true_date():
     cluster.run(12)
     for name in cluster.nodes:
         assert cluster.ask(name, [GET, b"before"])[0] == MISS
-        assert cluster.ask(name, [GET, b"after"])[3] == b"new"
+        assert cluster.ask(name, [GET, b"after"]).payload == b"new"

@@ -16,11 +16,11 @@ def test_a_drained_node_notifies_and_then_refuses_clients() -> None:
     cluster.ask("n1", set_message(b"key", b"value", level=Level.ALL))
     cluster.pushed.clear()
     drain(cluster, "n1")
-    reported = [message[3]["n1"] for message in cluster.pushed if message[0] == TOPOLOGY]
+    reported = [message.states["n1"] for message in cluster.pushed if message[0] == TOPOLOGY]
     assert reported[-1] == MEMBER_STOPPING
     reply = cluster.ask("n1", [GET, b"key"])
-    assert (reply[0], reply[2]) == (ERROR, NotReady.code)
-    assert cluster.ask("n1", [REPORT, "ready"])[2] == {
+    assert (reply[0], reply.code) == (ERROR, NotReady.code)
+    assert cluster.ask("n1", [REPORT, "ready"]).report == {
         "ready": False,
         "warming_partitions": 0,
         "reason": "the node is drained",
@@ -33,13 +33,13 @@ def test_a_drained_node_stays_a_replica_and_can_serve_again() -> None:
     assert cluster.ask("n2", set_message(b"key", b"value", level=Level.ALL))[0] == DONE
     assert "n1" in cluster.holders(b"key")
     cluster.run(5.0)
-    members = cluster.ask("n2", [REPORT, "status"])[2]["members"]
+    members = cluster.ask("n2", [REPORT, "status"]).report["members"]
     assert [(row["state"], row["place"]) for row in members] == [("alive", "normal")] * 3
     assert "n1" not in cluster.stopped
     cluster.pushed.clear()
     drain(cluster, "n1", undo=True)
     assert cluster.ask("n1", [GET, b"key"])[0] == VALUE
-    assert cluster.pushed[-1][3]["n1"] == 0
+    assert cluster.pushed[-1].states["n1"] == 0
 
 
 def test_hints_of_a_drained_node_move_to_another_node_or_stay() -> None:
@@ -79,7 +79,7 @@ def test_a_stop_notifies_clients_and_may_follow_a_drain() -> None:
     cluster.stop("n1", 2.0)
     drain(cluster, "n1", undo=True)
     assert cluster.nodes["n1"].cluster.state.is_stopping, "a stop cannot be undone"
-    assert cluster.ask("n1", [REPORT, "ready"])[2]["reason"] == "the node is stopping"
+    assert cluster.ask("n1", [REPORT, "ready"]).report["reason"] == "the node is stopping"
     cluster.run(2.5)
     assert "n1" in cluster.stopped
 
@@ -101,5 +101,5 @@ def test_a_sliced_operation_finishes_before_the_process_exits(monkeypatch: pytes
         cluster._turn("n1", [(acknowledged[0][4], [acknowledged[0][5]])], [])
     assert "n1" not in cluster.stopped
     cluster.run(5.0)
-    assert cluster.replies[cluster.next_rid - 1][0][2] == 1
+    assert cluster.replies[cluster.next_rid - 1][0].result == 1
     assert "n1" in cluster.stopped

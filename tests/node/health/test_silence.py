@@ -8,14 +8,14 @@ def test_an_increment_just_after_a_silent_partition_sees_the_missed_ones():
     cluster = FakeCluster()
     cluster.run(3.0)
     away, other, third = cluster.owners(b"count")
-    assert cluster.ask(away, [INCREMENT, b"count", 1])[2] == 1
+    assert cluster.ask(away, [INCREMENT, b"count", 1]).value == 1
     cluster.cut |= {frozenset((away, other)), frozenset((away, third))}
     cluster.nodes[other].links.set_down(away, True)
-    assert cluster.ask(other, [INCREMENT, b"count", 10])[2] == 11
+    assert cluster.ask(other, [INCREMENT, b"count", 10]).value == 11
     cluster.run(3.0)
     assert all(cluster.nodes[away].links.usable(peer) for peer in (other, third))
     cluster.cut.clear()
-    assert cluster.ask(away, [INCREMENT, b"count", 100])[2] == 111
+    assert cluster.ask(away, [INCREMENT, b"count", 100]).value == 111
 
 
 def test_a_node_that_hears_one_peer_does_not_lag():

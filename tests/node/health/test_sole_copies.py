@@ -30,7 +30,7 @@ def test_one_copy_outlasts_the_node(evicting, holder):
     evict_all(cluster, *evicting)
     stop(cluster, "n1")
     assert all(set(cluster.holders(key)) - {"n1"} == {holder} for key in keys)
-    assert cluster.ask("n3", [GET, keys[0], Level.QUORUM])[3].startswith(keys[0])
+    assert cluster.ask("n3", [GET, keys[0], Level.QUORUM]).payload.startswith(keys[0])
 
 
 @pytest.mark.parametrize("change", [set_message(b"key 0", b"new", level=Level.ALL), [DELETE, b"key 0", Level.ALL]])

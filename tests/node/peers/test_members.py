@@ -12,7 +12,7 @@ from tests.fake_cluster import FakeCluster
 
 
 def _states(cluster: FakeCluster, name: str) -> dict[str, str]:
-    return {row["node"]: row["state"] for row in cluster.ask(name, [48, "status"], 0.01)[2]["members"]}
+    return {row["node"]: row["state"] for row in cluster.ask(name, [48, "status"], 0.01).report["members"]}
 
 
 def test_a_node_that_starts_later_is_known_to_all_and_moves_no_partition() -> None:
@@ -22,7 +22,7 @@ def test_a_node_that_starts_later_is_known_to_all_and_moves_no_partition() -> No
     cluster.run(2.0)
     assert all(set(_states(cluster, name)) == {"n1", "n2", "n3", "n4"} for name in cluster.nodes)
     assert all(node.cluster.digest == before for node in cluster.nodes.values())
-    assert cluster.ask("n1", [48, "status"])[2]["members"][3]["partitions"] == 0
+    assert cluster.ask("n1", [48, "status"]).report["members"][3]["partitions"] == 0
 
 
 def test_a_killed_node_is_suspected_then_dead_while_requests_go_on() -> None:

@@ -20,7 +20,7 @@ from tests.storage.builders import key_of, value
 
 def values(cluster: FakeCluster, node: str, keys: list[bytes]) -> set[bytes | None]:
     replies = cluster.ask_many(node, [[GET, key, Level.STRICT_QUORUM] for key in keys], 0.5)
-    return {reply[3] if reply[0] == VALUE else None for reply in replies}
+    return {reply.payload if reply[0] == VALUE else None for reply in replies}
 
 
 def copies(cluster: FakeCluster, key: bytes) -> int:
@@ -238,7 +238,7 @@ def test_a_scan_is_refused_and_not_empty_before_namespaces_are_known() -> None:
     cluster, keys = restarted_in_isolation("n2", "n3", members=5)
     prefix = keys[0][:5]
     reply = cluster.ask("n2", [SCAN, b"", prefix, None, 100, 0, 0], 0.2)
-    assert (reply[0], reply[2]) == (ERROR, NotReady.code)
+    assert (reply[0], reply.code) == (ERROR, NotReady.code)
     cluster.heal()
     cluster.run(12.0)
     reply = cluster.ask("n2", [SCAN, b"", prefix, None, 100, 0, 0], 0.2)

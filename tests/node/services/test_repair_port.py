@@ -11,6 +11,7 @@ from dynacache.repair.ports import Handler, RepairPort
 from dynacache.wire.messages import FENCE, FENCED
 from dynacache.wire.peers import Fence, unnumbered
 from tests.fake_cluster import FakeCluster
+from tests.messages import named
 
 
 @attrs.define
@@ -33,7 +34,7 @@ def _answering(cluster: FakeCluster, name: str) -> list[int]:
     asked: list[int] = []
 
     def serve(connection: ConnectionId, node_id: str, message: Message) -> None:
-        asked.append(message[3])
+        asked.append(named(message).digest)
         node.repair_port.reply(connection, (FENCED, message[1], node.repair_port.hybrid, [b"", b""]))
 
     node.background._handlers[FENCE] = serve

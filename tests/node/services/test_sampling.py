@@ -22,7 +22,7 @@ NUMBERS = {operation.name: number for number, operation in OPERATIONS.items()}
 
 def report(cluster: FakeCluster, name: str, topic: str) -> dict[str, Any]:
     """One node's report."""
-    reported: dict[str, Any] = cluster.ask(name, [REPORT, topic], 0.0)[2]
+    reported: dict[str, Any] = cluster.ask(name, [REPORT, topic], 0.0).report
     return reported
 
 
@@ -54,9 +54,9 @@ def test_an_expired_value_is_distinguished_from_one_never_written() -> None:
     for seconds in (0.8, 5.0):
         cluster.run(seconds)
         for level in (Level.ONE, Level.QUORUM, Level.STRICT_QUORUM, Level.ALL):
-            assert cluster.ask("n1", [GET, b"brief", level])[2] == MissReason.EXPIRED
+            assert cluster.ask("n1", [GET, b"brief", level]).reason == MissReason.EXPIRED
     assert cluster.record("n1", b"brief") is None
-    assert cluster.ask("n1", [GET, b"never", Level.QUORUM])[2] == MissReason.NEVER_WRITTEN
+    assert cluster.ask("n1", [GET, b"never", Level.QUORUM]).reason == MissReason.NEVER_WRITTEN
 
 
 def test_rows_beyond_the_limit_are_reported_together() -> None:
@@ -95,8 +95,8 @@ def test_collection_reads_count_as_misses_and_writes_do_not(nodes: int, level: L
 
     for key in (b"page:held", b"page:brief", b"page:deleted"):
         call("set.add", key, [b"member"])
-    assert cluster.ask("n1", [TOUCH, b"page:brief", 700])[2] is True
-    assert cluster.ask("n1", [DELETE, b"page:deleted"])[2] is True
+    assert cluster.ask("n1", [TOUCH, b"page:brief", 700]).applied is True
+    assert cluster.ask("n1", [DELETE, b"page:deleted"]).applied is True
     cluster.run(3.0)
     before = cluster.nodes["n1"].counters.hits
     for key in (b"page:held", b"page:brief", b"page:deleted", b"page:never"):
@@ -121,7 +121,7 @@ def test_a_full_node_distinguishes_evicted_absent_and_flushed_keys() -> None:
 
     def reasons(prefix: bytes) -> Counter[MissReason]:
         replies = cluster.ask_many("n1", [[GET, prefix + b"%d" % each] for each in range(3_000)], 0.0)
-        return Counter(reply[2] for reply in replies if reply[0] == MISS)
+        return Counter(reply.reason for reply in replies if reply[0] == MISS)
 
     assert cluster.nodes["n1"].engine.statistics().forgetful_partitions > 300
     before, never = reasons(b"page:"), reasons(b"never:")

@@ -18,7 +18,7 @@ def test_the_next_coordinator_does_not_repeat_pops_whose_hint_was_lost(length):
 
     cluster.cut_link(first, second)
     cluster.cut_link(third, second)
-    assert [cluster.ask(first, call(QUEUE, "list.pop_left"))[2] for _ in range(3)] == [[job] for job in jobs[:3]]
+    assert [cluster.ask(first, call(QUEUE, "list.pop_left")).result for _ in range(3)] == [[job] for job in jobs[:3]]
     cluster.nodes[first].local.hints.remove(second, QUEUE)
     cluster.heal()
     cluster.run(0.5)  # until the first owner no longer reads a quorum, which would repair the second
@@ -29,4 +29,4 @@ def test_the_next_coordinator_does_not_repeat_pops_whose_hint_was_lost(length):
 
     cluster.stop(first, within_s=5)
     cluster.run(0.3)
-    assert cluster.ask(second, call(QUEUE, "list.pop_left"))[2] == [jobs[3]]
+    assert cluster.ask(second, call(QUEUE, "list.pop_left")).result == [jobs[3]]

@@ -222,9 +222,9 @@ def test_many_entries_that_expire_in_one_second_are_no_difference() -> None:
             view.due_s = world.now_s + 3.02
     world.forget_traffic()
     world.run(30)
-    outcomes = [message[4] for message in world.messages if message[0] == COMPARED]
+    outcomes = [message.outcome for message in world.messages if message[0] == COMPARED]
     assert NOT_NOW in outcomes
-    assert not any(unpack_numbers("H", message[5], 512) for message in world.messages if message[0] == COMPARED)
+    assert not any(unpack_numbers("H", message.positions, 512) for message in world.messages if message[0] == COMPARED)
     assert set(world.kinds) == {COMPARE, COMPARED}
     assert not any(world.owners["a"].engine.replica.roots)
 

@@ -88,7 +88,7 @@ def test_writes_and_deletes_missed_in_a_network_partition_are_repaired_without_r
     cluster.run(15)
     roots = _roots(cluster)
     assert roots[0] == roots[1] == roots[2]
-    assert cluster.ask("n3", [GET, keys[0], Level.ONE])[3] == b"new"
+    assert cluster.ask("n3", [GET, keys[0], Level.ONE]).payload == b"new"
     assert all((cluster.record("n3", key) or b"")[1:] == (cluster.record("n1", key) or b"")[1:] for key in keys)
     statistics = [node.statistics() for node in cluster.nodes.values()]
     assert sum(each["exchange_records_received"] for each in statistics) >= 80  # type: ignore[misc]
@@ -108,7 +108,7 @@ def test_writes_on_both_sides_of_a_network_partition_merge_and_conflicts_are_cou
     cluster.run(15)
     roots = _roots(cluster)
     assert roots[0] == roots[1] == roots[2]
-    winners = {cluster.ask(name, [GET, key, Level.ONE])[3] for key in keys for name in cluster.nodes}
+    winners = {cluster.ask(name, [GET, key, Level.ONE]).payload for key in keys for name in cluster.nodes}
     assert winners == {b"minority"}
     conflicts = [node.statistics()["exchange_conflicts_merged"] for node in cluster.nodes.values()]
     assert sum(conflicts) >= len(keys)  # type: ignore[arg-type]
@@ -202,7 +202,7 @@ def test_a_large_collection_converges_when_all_its_replicas_are_stale() -> None:
     assert not any(node.engine.stale for node in cluster.nodes.values())
     first, *others = [cluster.record(name, b"set") for name in cluster.nodes]
     assert all(packed.same(first, other) for other in others)
-    assert cluster.ask("n2", [CALL, b"set", NUMBERS["set.size"], [], Level.ONE, 500, 0])[2] == 3_003
+    assert cluster.ask("n2", [CALL, b"set", NUMBERS["set.size"], [], Level.ONE, 500, 0]).result == 3_003
 
 
 def test_repair_now_shows_in_the_progress_report() -> None:

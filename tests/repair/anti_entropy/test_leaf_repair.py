@@ -51,7 +51,7 @@ def test_lists_are_bounded_in_leaves_and_partitions() -> None:
         world.write(b"key%d" % index, b"value", "a", reaches=())
     world.run(60)
     assert world.equal()
-    lists = [message[5] for message in world.messages if message[0] == ENTRIES]
+    lists = [message.partitions for message in world.messages if message[0] == ENTRIES]
     assert len(lists) > 1
     assert all(len(parts) <= SCAN_LIMIT for parts in lists)
     assert all(sum(len(part[2]) // 2 for part in parts) <= LEAVES_LIMIT for parts in lists)
@@ -105,7 +105,7 @@ def test_before_version_3_leaves_are_listed_whole(monkeypatch: pytest.MonkeyPatc
     world.run(14)
     assert world.equal()
     assert {len(message) for message in world.messages if message[0] == COMPARED} == {9}
-    assert {part[1] for message in world.messages if message[0] == ENTRIES for part in message[5]} == {3}
+    assert {part[1] for message in world.messages if message[0] == ENTRIES for part in message.partitions} == {3}
 
 
 def test_missing_records_are_requested_in_bounded_messages() -> None:
@@ -118,8 +118,8 @@ def test_missing_records_are_requested_in_bounded_messages() -> None:
     world.run(30)
     assert world.equal()
     asked = [message for message in world.messages if message[0] == RECORDS]
-    assert sum(len(message[5]) for message in asked) >= 1_500
-    assert max(len(message[5]) for message in asked) <= WANTED_LIMIT
+    assert sum(len(message.wanted) for message in asked) >= 1_500
+    assert max(len(message.wanted) for message in asked) <= WANTED_LIMIT
     assert max(world.sizes) <= MESSAGE_LIMIT_BYTES + 10_000
 
 

@@ -10,6 +10,7 @@ from dynacache.repair.anti_entropy.tree_nodes import TOP, pack_numbers, unpack_n
 from dynacache.repair.replica_state import pack_partitions, pack_state
 from dynacache.storage.merkle.listing import GHOST
 from dynacache.wire.messages import COMPARE, COMPARED, DIFFERENCES, ENTRIES, RECORDS, WRITE_ACK
+from tests.messages import named
 from tests.repair.anti_entropy.world import Owner, World, replace_method
 
 _NO_STATE = [b"", b""]
@@ -58,8 +59,8 @@ def test_an_unequal_top_is_answered_with_the_dirty_leaves() -> None:
     owner.make(b"key1", b"other")
     _compare(owner, [TOP], [1])
     reply = replies[0]
-    assert unpack_numbers("Q", reply[6], 1)[0] == _top(owner)
-    [leaf] = unpack_numbers("I", reply[8], 10)
+    assert unpack_numbers("Q", named(reply).digests, 1)[0] == _top(owner)
+    [leaf] = unpack_numbers("I", named(reply).changed, 10)
     assert owner.anti_entropy.context.forest.partition(leaf) == owner.partition(b"key1")
     assert view.dirty
 
@@ -127,7 +128,7 @@ def test_records_are_merged_one_by_one_and_refusals_reported() -> None:
     _records(owner, [b"bad", b"bad", b"new", record])
     [reply] = replies
     assert reply[0] == WRITE_ACK
-    assert [position for position, _ in reply[3]] == [0]
+    assert [position for position, _ in named(reply).exceptions] == [0]
     assert reply[4:] == ([], 0)
     assert owner.held(b"new") == record
 
@@ -140,7 +141,7 @@ def test_a_merge_is_returned_to_an_owner_but_not_in_a_handover() -> None:
         _records(owner, [b"both%d" % place, theirs], asker=asker)
     third = owner.held(b"both0")
     assert third not in (None, theirs)
-    assert [reply[4] for reply in replies] == [[b"both0", third], []]
+    assert [named(reply).payload for reply in replies] == [[b"both0", third], []]
 
 
 def test_requested_records_are_served_in_order_and_counted() -> None:

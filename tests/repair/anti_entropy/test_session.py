@@ -10,7 +10,8 @@ from dynacache.repair.anti_entropy.scheduler import Ask, Delay, GaveUp
 from dynacache.repair.anti_entropy.session import DIRECT_LIMIT, NODES_LIMIT, NOT_NOW, OTHER_SET, WAS_COMPARED, Session
 from dynacache.repair.anti_entropy.tree_nodes import TOP, pack_numbers, unpack_numbers
 from dynacache.repair.replica_state import pack_partitions, pack_state
-from dynacache.wire.messages import COMPARE, COMPARED
+from dynacache.wire.messages import COMPARED
+from dynacache.wire.peers import Compare
 from tests.repair.anti_entropy.world import World, replace_method
 
 _NO_STATE = [b"", b""]
@@ -50,8 +51,8 @@ def _result(steps: Generator[Any, Any, Any], answer: Any) -> Any:
 
 def _nodes(ask: Any) -> list[int]:
     assert isinstance(ask, Ask)
-    assert ask.kind == COMPARE
-    return list(unpack_numbers("I", ask.fields[2], NODES_LIMIT))
+    assert ask.declaration is Compare
+    return list(unpack_numbers("I", ask.fields["nodes"], NODES_LIMIT))
 
 
 def test_an_equal_top_clears_every_mark() -> None:
@@ -62,7 +63,7 @@ def test_an_equal_top_clears_every_mark() -> None:
     expected = 0
     for root in session.context.engine.replica.roots:
         expected ^= root
-    assert ask.fields[3] == pack_numbers("Q", [expected])  # type: ignore[union-attr]
+    assert ask.fields["expected"] == pack_numbers("Q", [expected])  # type: ignore[union-attr]
     assert session.view.dirty
     compared = _result(steps, _answer())
     assert compared.unequal == []
@@ -81,9 +82,9 @@ def test_a_change_during_the_request_stays_marked() -> None:
 def test_both_sides_agree_on_the_excluded_partitions() -> None:
     session = _session()
     steps = session.open()
-    assert next(steps).fields[1] == b""  # type: ignore[union-attr]
+    assert next(steps).fields["excluded"] == b""  # type: ignore[union-attr]
     ask = steps.send(_answer(outcome=OTHER_SET, state=pack_state(BitMap([3]), BitMap([5]))))
-    assert ask.fields[1] == pack_partitions(BitMap([3, 5]))  # type: ignore[union-attr]
+    assert ask.fields["excluded"] == pack_partitions(BitMap([3, 5]))  # type: ignore[union-attr]
     assert session.comparable == BitMap(range(16)) - BitMap([3, 5])
     steps.send(_answer(outcome=OTHER_SET, state=pack_state(BitMap([4]), BitMap())))
     with pytest.raises(GaveUp):
@@ -236,7 +237,7 @@ def test_leaves_settled_one_level_higher_are_compared_there_and_stay_settled() -
     ask = next(steps)
     assert _nodes(ask) == [higher]
     mine = session.context.digests([higher], session.comparable)[0]
-    assert ask.fields[3] == pack_numbers("Q", [mine ^ 77])  # type: ignore[union-attr]
+    assert ask.fields["expected"] == pack_numbers("Q", [mine ^ 77])  # type: ignore[union-attr]
     assert view.settled.count == 1
     # A tree that grew by more than one level is compared at its new depth, which reopens the settled leaves.
     lower = forest.node(6, level - 2, 0)

@@ -23,6 +23,7 @@ from dynacache.storage.engine import Engine
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed
 from dynacache.wire.peers import numbered
+from tests.messages import named
 
 START_MS = 1_700_000_000_000
 PARTITIONS = 16
@@ -249,7 +250,7 @@ class World:
         body = msgpack.packb(message, use_bin_type=True)
         self.kinds.append(message[0])
         self.sizes.append(len(body))
-        self.messages.append(message)
+        self.messages.append(named(message))
         copies = 0 if self._wire.random() < self.loss else 1
         copies += self._wire.random() < self.repeat
         for _ in range(copies):
@@ -267,12 +268,12 @@ class World:
         if to not in self.owners or self.is_cut(source, to):
             return
         owner = self.owners[to]
-        message = msgpack.unpackb(body, raw=False, strict_map_key=False)
+        message = named(msgpack.unpackb(body, raw=False, strict_map_key=False))
         if what == "answer":
             waiter = owner.waiting.pop(rid, None)
             if waiter is not None:
                 waiter.answered(message)
-        elif message[3] != owner.digest:
+        elif message.digest != owner.digest:
             self.refused += 1
             waiter = self.owners[source].waiting.pop(rid, None) if source in self.owners else None
             if waiter is not None:

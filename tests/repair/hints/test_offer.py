@@ -91,7 +91,7 @@ def test_a_delta_is_dropped_when_each_owner_has_applied_it_or_lacks_the_collecti
     for member in (b"a", b"b"):
         cluster.seen.clear()
         cluster.ask("n1", [CALL, b"key", add, [[member]], Level.ALL, 100, 0])
-    change = next(content[6][1] for *_, content in cluster.seen if content[0] == WRITE)
+    change = next(content.payload[1] for *_, content in cluster.seen if content[0] == WRITE)
     assert packed.is_partial(change)
     node, partition = cluster.nodes["n1"], cluster.partition(b"key")
     for name in ("n1", "n2"):

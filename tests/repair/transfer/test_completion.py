@@ -52,7 +52,7 @@ def test_a_joiner_pulls_only_from_the_node_that_it_displaces() -> None:
     world.run_until_complete("x", 2.0)
     assert_holds_its_share(world, "x", keys)
     assert endings(world, "x") == {Ending.DISPLACED: len(gained)}
-    asked = {(target, item[0]) for name, target, message in world.pulls if name == "x" for item in message[4]}
+    asked = {(target, item[0]) for name, target, message in world.pulls if name == "x" for item in message.wanted}
     assert asked == {(x.placement.displaced(partition, "x"), partition) for partition in gained}
 
 

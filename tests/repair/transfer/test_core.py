@@ -161,14 +161,14 @@ def test_a_value_larger_than_a_page_is_sent_alone() -> None:
 
 def _truncated(message: Any) -> Any:
     if message[0] == PAGE:
-        for part in message[5]:
+        for part in message.parts:
             if part[3]:
                 part[3][-1] = part[3][-1][: -len(part[3][-1]) + 10]
     return message
 
 
 def _of_another_partition(message: Any) -> Any:
-    for part in message[5]:
+    for part in message.parts:
         part[0] = (part[0] + 1) % 16
     return message
 
@@ -181,7 +181,7 @@ def _of_another_partition(message: Any) -> Any:
         lambda message: message[:4],
         lambda message: [*message[:3], [b"\xff\xff", b""], *message[4:]],
         lambda message: [*message[:2], 1 << 63, *message[3:]],
-        lambda message: [*message[:5], [[*part[:4], b"short"] for part in message[5]] or 5],
+        lambda message: [*message[:5], [[*part[:4], b"short"] for part in message.parts] or 5],
     ],
 )
 def test_a_malformed_page_changes_nothing(tamper: Any) -> None:
@@ -189,7 +189,7 @@ def test_a_malformed_page_changes_nothing(tamper: Any) -> None:
     keys = fill(world, 300)
     world.restart("c")
     world.run(0.0)
-    world.tamper = lambda message: tamper(message) if message[5] else message
+    world.tamper = lambda message: tamper(message) if message.parts else message
     world.run(2.0)
     c = world.members["c"]
     assert c.core.malformed

@@ -54,7 +54,7 @@ def test_a_node_restarted_empty_gets_its_data_back() -> None:
     cluster.run(1.0)
     miss = cluster.ask("n3", [GET, b"never written", Level.ONE])
     assert miss[0] == MISS
-    assert cluster.ask("n3", [GET, keys[50], Level.ONE])[3] == keys[50] + b"v" * 20, "others are asked meanwhile"
+    assert cluster.ask("n3", [GET, keys[50], Level.ONE]).payload == keys[50] + b"v" * 20, "others are asked meanwhile"
     cluster.run(SETTLE_S)
     assert not engine.warming
     for key in keys:
@@ -81,12 +81,12 @@ def test_a_restarted_node_reports_a_miss_as_unknown_until_it_is_complete() -> No
         cluster.cut_link("n3", name)
     reply = cluster.ask("n3", [GET, b"nothing", Level.ONE, 100], 1.0)
     assert reply[0] in (ERROR, MISS)
-    assert reply[0] == ERROR or reply[2] == MissReason.UNREPAIRED
+    assert reply[0] == ERROR or reply.reason == MissReason.UNREPAIRED
     cluster.heal()
     cluster.run(SETTLE_S + 2.0)
     assert not cluster.nodes["n3"].engine.warming
     reply = cluster.ask("n3", [GET, b"nothing", Level.ALL])
-    assert (reply[0], reply[2]) == (MISS, MissReason.NEVER_WRITTEN)
+    assert (reply[0], reply.reason) == (MISS, MissReason.NEVER_WRITTEN)
 
 
 @pytest.mark.slow
@@ -113,7 +113,7 @@ def test_writes_during_the_transfer_are_not_lost_and_deletes_stay() -> None:
         if number % 4 == 1:
             assert reply[0] == MISS, key
         else:
-            assert reply[3] == (b"new" if number % 4 == 0 else key + b"v" * 20)
+            assert reply.payload == (b"new" if number % 4 == 0 else key + b"v" * 20)
 
 
 @pytest.mark.slow

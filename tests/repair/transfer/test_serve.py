@@ -37,7 +37,7 @@ def test_the_pages_hold_every_record_once() -> None:
     _, a = world_of()
     cursor, found, outcome = 0, [], MORE
     while outcome == MORE:
-        ((partition, outcome, cursor, records, _),) = pull(a, [5, cursor, 0])[5]
+        ((partition, outcome, cursor, records, _),) = pull(a, [5, cursor, 0]).parts
         assert partition == 5
         assert sum(map(len, records)) <= 4_096
         found += records[::2]
@@ -48,53 +48,53 @@ def test_the_pages_hold_every_record_once() -> None:
 
 def test_a_page_continues_with_the_next_partition_while_there_is_room() -> None:
     _, a = world_of(count=32, size=10)
-    parts = pull(a, *([partition, 0, 0] for partition in range(16)), limit=65_536)[5]
+    parts = pull(a, *([partition, 0, 0] for partition in range(16)), limit=65_536).parts
     assert [part[:2] for part in parts] == [[partition, LAST] for partition in range(16)]
-    parts = pull(a, *([partition, 0, 0] for partition in range(16)), limit=200)[5]
+    parts = pull(a, *([partition, 0, 0] for partition in range(16)), limit=200).parts
     assert 1 <= len(parts) < 16
 
 
 def test_a_page_ends_once_it_has_examined_enough_keys_however_few_bytes_it_has(monkeypatch) -> None:
     _, a = world_of(count=32, size=10)
     monkeypatch.setattr(a.store, "count_of", lambda partition: PAGE_LOOKS_COUNT // 2)
-    assert len(pull(a, *([partition, 0, 0] for partition in range(16)), limit=65_536)[5]) == 2
+    assert len(pull(a, *([partition, 0, 0] for partition in range(16)), limit=65_536).parts) == 2
     equal = [[partition, 0, a.store.root(partition)] for partition in range(16) if a.store.records[partition]]
-    assert len(pull(a, *equal)[5]) == len(equal) > 2
+    assert len(pull(a, *equal).parts) == len(equal) > 2
 
 
 def test_equal_roots_finish_a_partition_without_its_content() -> None:
     _, a = world_of()
-    assert pull(a, [5, 0, a.store.root(5)])[5] == [[5, LAST, 0, [], b""]]
+    assert pull(a, [5, 0, a.store.root(5)]).parts == [[5, LAST, 0, [], b""]]
     assert not a.store.snapshots
 
 
 def test_roots_are_compared_only_when_deferred_updates_have_been_applied() -> None:
     _, a = world_of()
     a.store.deferred_slices = 3
-    assert [pull(a, [5, 0, a.store.root(5)])[5][0][1] for _ in range(3)] == [BUSY, BUSY, LAST]
+    assert [pull(a, [5, 0, a.store.root(5)]).parts[0][1] for _ in range(3)] == [BUSY, BUSY, LAST]
 
 
 def test_a_lost_page_can_be_asked_for_again() -> None:
     _, a = world_of()
-    ((_, _, cursor, _, _),) = pull(a, [5, 0, 0])[5]
-    again = [pull(a, [5, cursor, 0])[5] for _ in range(2)]
+    ((_, _, cursor, _, _),) = pull(a, [5, 0, 0]).parts
+    again = [pull(a, [5, cursor, 0]).parts for _ in range(2)]
     assert again[0] == again[1]
 
 
 def test_a_cursor_of_another_snapshot_is_unknown() -> None:
     _, a = world_of()
-    ((_, _, cursor, _, _),) = pull(a, [5, 0, 0])[5]
+    ((_, _, cursor, _, _),) = pull(a, [5, 0, 0]).parts
     pull(a, [5, 0, 0])
-    assert pull(a, [5, cursor, 0])[5] == [[5, LOST, 0, [], b""]], "it was begun anew"
-    ((_, _, cursor, _, _),) = pull(a, [5, 0, 0])[5]
-    assert pull(a, [6, cursor, 0])[5] == [[6, LOST, 0, [], b""]], "another partition"
-    assert pull(a, [5, cursor, 0], puller="c")[5] == [[5, LOST, 0, [], b""]], "another puller"
+    assert pull(a, [5, cursor, 0]).parts == [[5, LOST, 0, [], b""]], "it was begun anew"
+    ((_, _, cursor, _, _),) = pull(a, [5, 0, 0]).parts
+    assert pull(a, [6, cursor, 0]).parts == [[6, LOST, 0, [], b""]], "another partition"
+    assert pull(a, [5, cursor, 0], puller="c").parts == [[5, LOST, 0, [], b""]], "another puller"
 
 
 def test_snapshots_are_limited_and_idle_ones_dropped() -> None:
     world, a = world_of(snapshot_limit=1, snapshot_idle_s=3.0)
-    assert pull(a, [0, 0, 0], puller="b")[5][0][1] == MORE
-    assert pull(a, [0, 0, 0], puller="c")[5] == [[0, BUSY, 0, [], b""]]
+    assert pull(a, [0, 0, 0], puller="b").parts[0][1] == MORE
+    assert pull(a, [0, 0, 0], puller="c").parts == [[0, BUSY, 0, [], b""]]
     assert a.core.server.open_count == 1
     assert a.core.next_due_s() == world.now_s + 3.0
     world.run(3.1)
@@ -110,17 +110,17 @@ def test_snapshots_are_limited_and_idle_ones_dropped() -> None:
 def test_a_busy_node_sends_small_pages() -> None:
     _, a = world_of()
     a.load = 1.0
-    ((_, outcome, _, records, _),) = pull(a, [5, 0, 0], limit=65_536)[5]
+    ((_, outcome, _, records, _),) = pull(a, [5, 0, 0], limit=65_536).parts
     assert outcome == MORE
     assert 3_000 < sum(map(len, records)) <= 4_096
 
 
 def test_the_serving_rate_is_limited() -> None:
     world, a = world_of(bytes_per_s=100_000)
-    outcomes = [pull(a, [each, 0, 0], limit=8_192)[5][0][1] for each in range(5)]
+    outcomes = [pull(a, [each, 0, 0], limit=8_192).parts[0][1] for each in range(5)]
     assert outcomes == [MORE, MORE, BUSY, BUSY, BUSY]
     world.run(1.0)
-    assert pull(a, [4, 0, 0])[5][0][1] == MORE
+    assert pull(a, [4, 0, 0]).parts[0][1] == MORE
 
 
 def test_a_page_reports_incomplete_replicas_and_hints() -> None:
@@ -128,10 +128,10 @@ def test_a_page_reports_incomplete_replicas_and_hints() -> None:
     a.store.warming.add(3)
     a.hints["b"] = 12
     page = pull(a)
-    assert page[3][0]
-    assert page[3][1] == b""
-    assert page[4] == 12
-    assert page[5] == []
+    assert page.state[0]
+    assert page.state[1] == b""
+    assert page.hints_left == 12
+    assert page.parts == []
 
 
 @pytest.mark.parametrize(
@@ -164,11 +164,11 @@ def test_only_owners_serve() -> None:
 
 def test_a_snapshot_omits_later_keys_and_removed_ones() -> None:
     _, a = world_of()
-    ((_, _, cursor, first, _),) = pull(a, [5, 0, 0])[5]
+    ((_, _, cursor, first, _),) = pull(a, [5, 0, 0]).parts
     keys = [key for key in a.store.records[5] if key not in first]
     new = next(b"new %d" % number for number in range(1_000) if key_hash(b"new %d" % number) >> a.store.shift == 5)
     a.store.put(new, record_of())
     del a.store.records[5][keys[0]]
-    ((_, outcome, _, rest, _),) = pull(a, [5, cursor, 0], limit=262_144)[5]
+    ((_, outcome, _, rest, _),) = pull(a, [5, cursor, 0], limit=262_144).parts
     assert outcome == LAST
     assert rest[::2] == keys[1:]

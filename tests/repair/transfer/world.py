@@ -30,6 +30,7 @@ from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import PULL
 from dynacache.wire.peers import numbered
+from tests.messages import named
 
 START_MS = 1_700_000_000_000
 ISSUER = ActorIssuer(7)
@@ -387,7 +388,7 @@ class World:
         if rid not in self._open:
             return
         member = self.members[target]
-        if message[3] != member.digest:
+        if message.digest != member.digest:
             self._later(self.delay_s, lambda: self._fail(rid))
             return
         assert message[0] == PULL
@@ -405,7 +406,7 @@ class World:
 
 
 def _through_the_wire(message: Any) -> Any:
-    return msgpack.unpackb(msgpack.packb(message, use_bin_type=True), raw=False, strict_map_key=False)
+    return named(msgpack.unpackb(msgpack.packb(message, use_bin_type=True), raw=False, strict_map_key=False))
 
 
 def fill(world: World, count: int, size: int = 16, names: str | None = None) -> list[bytes]:

@@ -35,7 +35,7 @@ def test_an_operation_goes_through_and_is_recorded() -> None:
     assert (record.outcome, record.result, record.client) == (Outcome.OK, True, 1)
     assert record.call_s == pytest.approx(world.safety_began_s + 0.5)
     evidence = world.evidence()
-    assert evidence.owners[b"k"] == tuple(evidence.owners[b"k"])
+    assert sorted(evidence.owners[b"k"]) == ["n1", "n2", "n3"]
     assert sorted(evidence.snapshots) == ["n1", "n2", "n3"]
     assert all(b"k" in each.records for each in evidence.snapshots.values())
     assert all(each.used_bytes == each.recounted_bytes for each in evidence.snapshots.values())
