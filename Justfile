@@ -41,6 +41,10 @@ outside := "tests/bench tests/cli tests/gateway tests/harness tests/processes te
 test *arguments:
     {{ if arguments == "" { just + " tests-marked 'not slow'" } else { pytest + " " + arguments } }}
 
+# Run ruff, and the quick tests of the packages that differ from a branch. Further arguments go to pytest.
+test-changed base="main" *arguments: fmt-check lint build
+    {{python}} -m tests.changed {{quote(base)}} {{arguments}}
+
 # Run the slow and service-backed tests.
 test-slow: (tests-marked "slow") acceptance
 

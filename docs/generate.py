@@ -24,11 +24,14 @@ import attrs
 
 import dynacache
 from dynacache.config import Config
-from dynacache.wire import control, messages, metadata, peers, replies, requests
+from dynacache.wire import control, metadata, peers, replies, requests
 from dynacache.wire.rows import ABSENT, Field, Table
+from tests.architecture_rules import FOLDERS, KIND_NAMES, RANKS
 
+_DOCS = Path(__file__).parent
 PAGES = [
-    Path(__file__).parent / "reference" / name for name in ("api.md", "configuration.md", "tuning.md", "protocol.md")
+    *(_DOCS / "reference" / name for name in ("api.md", "configuration.md", "tuning.md", "protocol.md")),
+    _DOCS / "internals" / "architecture.md",
 ]
 _BLOCK = re.compile(r"(<!-- generated: (.*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 _INTERNAL = {"carrier", "carry", "carry_load", "carry_steps", "pool", "requests", "timeout_s", "type_name"}
@@ -63,11 +66,6 @@ COMMON_FIELDS = {
     "state": "ReplicaState",
 }
 """The fields that are described once, each by the docstring of its type."""
-KIND_NAMES = {
-    number: name
-    for name, number in vars(messages).items()
-    if name.isupper() and not name.startswith(("FLAG_", "PAYLOAD_", "PROTOCOL_", "HIT_")) and "_LIMIT_" not in name
-}
 
 
 def markdown(docstring: str) -> list[str]:
@@ -195,6 +193,17 @@ def metadata_table() -> Iterator[str]:
     yield from table(["Key", "Meaning"], rows)
 
 
+def import_order() -> Iterator[str]:
+    """Yield the order of packages and of their folders, as the tests enforce it."""
+    layers = itertools.groupby(sorted(RANKS, key=RANKS.__getitem__), key=RANKS.__getitem__)
+    yield " → ".join(", ".join(f"`{name}`" for name in names) for _, names in layers)
+    rows = [
+        [f"`{package}`", " → ".join(f"`{name}`" if name else "its own modules" for name in folders)]
+        for package, folders in FOLDERS.items()
+    ]
+    yield from table(["Package", "Order of its folders"], rows)
+
+
 _LISTS: dict[str, Callable[[], Iterator[str]]] = {
     "options": partial(options, tuning=False),
     "tuning": partial(options, tuning=True),
@@ -205,6 +214,7 @@ _LISTS: dict[str, Callable[[], Iterator[str]]] = {
     "reserved_values": reserved_values,
     "requests": request_table,
     "metadata": metadata_table,
+    "import_order": import_order,
 }
 
 

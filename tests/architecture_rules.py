@@ -10,6 +10,7 @@ drives the node core and the client core, and knows nothing above them.
 """
 
 import ast
+import os
 import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
@@ -18,10 +19,10 @@ from pathlib import Path
 
 import attrs
 
-from docs.generate import KIND_NAMES
 from dynacache.wire import messages, metadata
 from dynacache.wire.peers import PEERS
 from sim.world.traffic import LONGEST
+from tests.changed import BASE_VARIABLE, changed_files
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -90,6 +91,11 @@ SIMULATOR_WORLDLY = (
 """Modules of the simulator that know real time, terminals, processes or pytest; a run itself knows none of these."""
 FUNCTION_LINES_LIMIT = 70
 METADATA_KEYS = {value for name, value in vars(metadata).items() if name.startswith("META_")}
+KIND_NAMES = {
+    number: name
+    for name, number in vars(messages).items()
+    if name.isupper() and not name.startswith(("FLAG_", "PAYLOAD_", "PROTOCOL_", "HIT_")) and "_LIMIT_" not in name
+}
 MESSAGE_NAME = re.compile(r"(\w+_)?(message|reply|answer|acknowledgement|stamp)")
 READ_BY_NAME = (
     "dynacache.repair.",
@@ -174,8 +180,12 @@ Rule = Callable[[Module], list[str]]
 
 
 def project_modules(folder: str) -> list[Module]:
-    """Every module under a top-level folder, in the order of their paths."""
+    """Every module under a top-level folder, sorted by path. `just test-changed` takes only the changed ones."""
     paths = sorted((ROOT / folder).rglob("*.py"))
+    if base := os.environ.get(BASE_VARIABLE):
+        changed = {ROOT / path for path in changed_files(base)}
+        have_rules_changed = Path(__file__).resolve() in changed
+        paths = [path for path in paths if have_rules_changed or path in changed]
     return [Module.parse(str(path.relative_to(ROOT)), path.read_text(encoding="utf-8")) for path in paths]
 
 

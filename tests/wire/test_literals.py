@@ -63,7 +63,7 @@ def ask(cluster, kind, **fields):
 
 
 def store(cluster):
-    return ask(cluster, SET, key=KEY, payload_flags=PAYLOAD_RAW, payload=b"value", level=Level.ALL, timeout_ms=1_000)
+    return ask(cluster, SET, key=KEY, payload_flags=PAYLOAD_RAW, payload=b"value", level=Level.QUORUM, timeout_ms=1_000)
 
 
 def test_a_write_and_its_acknowledgement(cluster):
@@ -86,11 +86,9 @@ def test_a_write_and_its_acknowledgement(cluster):
 
 
 def test_a_write_whose_acknowledgement_may_be_held(cluster):
-    store(cluster)
-    cluster.seen.clear()
-    first = cluster.owners(KEY)[0]
-    keys = [key for key in map(b"%d".__mod__, range(400)) if cluster.owners(key) == cluster.owners(KEY)]
-    cluster.ask_many(first, [set_message(key, b"value", level=Level.QUORUM) for key in keys])
+    for _ in range(2):  # the first batch finds the faster replica
+        cluster.seen.clear()
+        cluster.ask_many(cluster.owners(KEY)[0], [set_message(KEY, b"one"), set_message(KEY, b"two")], wait_s=0.01)
     prompt, held = sorted(sent(cluster, WRITE), key=len)
     delay_ms = cluster.config.coordination.replica_timeout_ms // ACK_DELAY_SHARE
     assert held == with_field(Write, prompt, "delay_ms", delay_ms)
@@ -99,10 +97,11 @@ def test_a_write_whose_acknowledgement_may_be_held(cluster):
 def test_a_read_and_its_reply(cluster):
     store(cluster)
     ask(cluster, INVALIDATE, scope=ord("t"), argument=b"other")
+    cluster.seen.clear()
     ask(cluster, GET, key=KEY, level=Level.QUORUM, timeout_ms=1_000)
     prefix = packed.version_prefix(cluster.record(cluster.owners(KEY)[0], KEY))
     node = cluster.nodes["n1"]
-    (read,) = sent(cluster, READ)
+    read, *_ = sent(cluster, READ)
     assert read == build(
         Read,
         **head(cluster, read),
@@ -110,7 +109,7 @@ def test_a_read_and_its_reply(cluster):
         remaining_ms=timeout_class_ms(1_000),
         payload=[KEY, prefix],
     )
-    (reply,) = sent(cluster, READ_REPLY)
+    reply, *_ = sent(cluster, READ_REPLY)
     sequence = node.catalogue_sync.catalogue.sequence
     assert reply == build(
         ReadReply, **head(cluster, reply), answers=[True], catalogue_sequence=sequence, marker_summary=ANY

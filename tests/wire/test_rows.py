@@ -2,7 +2,7 @@
 
 import pytest
 
-from docs.generate import COMMON_FIELDS, KIND_NAMES, field_docs
+from docs.generate import COMMON_FIELDS, field_docs
 from dynacache.features import NEWEST_VERSION
 from dynacache.wire import positions
 from dynacache.wire.control import CONTROL
@@ -28,6 +28,7 @@ from dynacache.wire.peers import (
 from dynacache.wire.replies import REPLIES, Done, Number, Result
 from dynacache.wire.requests import REQUESTS, RESULT_AT
 from dynacache.wire.rows import build, position, unpack, with_field
+from tests.architecture_rules import KIND_NAMES
 
 ROWS = [row for table in (PEERS, REPLIES, CONTROL) for rows in table.values() for row in rows]
 

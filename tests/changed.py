@@ -1,0 +1,81 @@
+"""Runs the quick tests of the packages that differ from a branch: ``python -m tests.changed main``.
+
+A change can also break the tests of the packages that import it. Only ``just check`` finds that.
+"""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+BASE_VARIABLE = "DYNACACHE_TEST_CHANGED_SINCE"
+"""With a branch in this variable, `test_architecture.py` checks only the modules that differ from it."""
+
+_ELSEWHERE = {
+    "__init__": ["test_init.py"],
+    "contrib": ["client", "processes/test_django*.py", "processes/test_savepoints.py", "processes/test_stores.py"],
+    "formatting": ["cli/test_output.py"],
+    "patterns": ["client/patterns"],
+    "simulator": ["sim"],
+    "testing": ["client/io/test_memory.py"],
+}
+"""The tests of the packages that have none under their own name."""
+_OF_THE_MANUAL = ["test_docs.py", "test_manual_shape.py", "test_*_page*.py"]
+
+
+def changed_files(base, root=ROOT):
+    """Return the paths that have changed since this checkout left ``base``, with uncommitted and untracked ones."""
+    commands = (
+        ["diff", "-z", "--name-only", "--no-renames", "--merge-base", base, "--"],
+        ["ls-files", "-z", "--others", "--exclude-standard"],
+    )
+    paths = set()
+    for command in commands:
+        done = subprocess.run(["git", *command], cwd=root, capture_output=True, text=True, check=False)
+        if done.returncode:
+            raise SystemExit(f"cannot compare with {base!r}: {done.stderr.strip()}")
+        paths.update(map(Path, filter(None, done.stdout.split("\0"))))
+    return sorted(paths)
+
+
+def _patterns(path):
+    match path.parts:
+        case ("dynacache", name, *_):
+            package = name.removesuffix(".py")
+            return _ELSEWHERE.get(package, [package, f"test_{package}.py"])
+        case ("sim", *_):
+            return ["sim"]
+        case ("tests", "acceptance", *_):
+            return []
+        case ("tests", *inside) if path.match("test_*.py"):
+            return ["/".join(inside)]
+        case ("tests", folder, _, *_):
+            return [folder]
+        case (top, *_) if top == "docs" or path.suffix == ".md":
+            return _OF_THE_MANUAL
+    return []
+
+
+def covering(path):
+    """Return the test files and folders for a changed path."""
+    return sorted(found.relative_to(ROOT) for pattern in _patterns(path) for found in (ROOT / "tests").glob(pattern))
+
+
+def main(base, *arguments):
+    """Run pytest with further ``arguments``, and return its exit code."""
+    selected = {Path("tests/test_architecture.py")}
+    for path in changed_files(base):
+        found = covering(path)
+        selected.update(found)
+        if not found:
+            sys.stderr.write(f"No quick tests are selected for {path}\n")
+    outermost = sorted(path for path in selected if selected.isdisjoint(path.parents))
+    options = ["-m", "not slow", "--numprocesses", "auto", "--dist", "loadgroup", *arguments]
+    options += ["--deselect", "tests/test_architecture.py::test_there_is_something_to_check"]
+    environment = os.environ | {BASE_VARIABLE: base, "PYTHONDONTWRITEBYTECODE": ""}
+    return subprocess.call([sys.executable, "-m", "pytest", *options, *outermost], cwd=ROOT, env=environment)
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:] or ["main"]))
