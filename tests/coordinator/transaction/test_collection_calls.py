@@ -53,9 +53,9 @@ def test_only_the_delta_is_replicated() -> None:
     call(cluster, "n1", "set.add", [b"member %d" % number for number in range(2_000)])
     cluster.seen.clear()
     call(cluster, "n1", "set.add", [b"one more"])
-    writes = [message for _, _, _, message in cluster.seen if type(message) is list and message[0] == WRITE]
+    writes = [message for _, _, _, message in cluster.seen if message[0] == WRITE]
     assert writes
-    assert max(len(write[6][1]) for write in writes) < 300
+    assert max(len(write.payload[1]) for write in writes) < 300
     assert call(cluster, "n3", "set.size", level=Level.ALL) == 2_001
 
 
@@ -142,14 +142,14 @@ def test_no_argument_of_a_client_costs_a_peer_its_connection() -> None:
     call(cluster, "n1", "list.push_right", [b"a"], level=Level.ALL)
     cluster.nodes["n2"].engine.store.remove(cluster.partition(KEY), KEY)  # so that it asks a peer first
     assert call(cluster, "n2", "list.remove", b"a", -(2**63)) == 1
-    assert call(cluster, "n2", "bitmap.positions", 0, 2**62)[2] == InvalidRequest.code
+    assert call(cluster, "n2", "bitmap.positions", 0, 2**62).code == InvalidRequest.code
 
 
 def test_a_collection_never_outgrows_one_message() -> None:
     cluster = FakeCluster(1)
     replies = [call(cluster, "n1", "list.push_right", [bytes(1 << 20)] * 5) for _ in range(4)]
     assert replies[:3] == [5, 10, 15]
-    assert replies[3][2] == InvalidRequest.code
+    assert replies[3].code == InvalidRequest.code
     assert call(cluster, "n1", "list.pop_left") == [bytes(1 << 20)]
     assert call(cluster, "n1", "list.length") == 14
 
@@ -176,12 +176,12 @@ def test_a_key_has_one_type() -> None:
     cluster = FakeCluster(3)
     call(cluster, "n1", "set.add", [b"a"])
     assert call(cluster, "n2", "hash.get", [b"a"])[:1] == [ERROR]
-    assert call(cluster, "n2", "list.push_right", [b"a"])[2] == WrongType.code
-    assert cluster.ask("n2", [GET, KEY])[2] == WrongType.code
-    assert cluster.ask("n2", [INCREMENT, KEY, 1])[2] == WrongType.code
+    assert call(cluster, "n2", "list.push_right", [b"a"]).code == WrongType.code
+    assert cluster.ask("n2", [GET, KEY]).code == WrongType.code
+    assert cluster.ask("n2", [INCREMENT, KEY, 1]).code == WrongType.code
     assert members(cluster, "n3") == {b"a"}
     assert cluster.ask("n2", [SET, KEY, 1, b"plain"])[:1] == [DONE]
-    assert call(cluster, "n3", "set.add", [b"a"])[2] == WrongType.code
+    assert call(cluster, "n3", "set.add", [b"a"]).code == WrongType.code
     cluster.ask("n2", [DELETE, KEY])
     assert call(cluster, "n3", "set.add", [b"b"]) == 1
     assert members(cluster, "n1") == {b"b"}
@@ -191,10 +191,10 @@ def test_a_metadata_read_returns_the_type_and_no_value() -> None:
     cluster = FakeCluster(3)
     call(cluster, "n1", "hash.set", [b"a", 1, b"x", b"b", 1, b"y"])
     reply = cluster.ask("n2", [GET, KEY, Level.QUORUM, 0, FLAG_METADATA])
-    assert (reply[0], reply[3]) == (VALUE, b"")
-    assert reply[4][META_COLLECTION] == [2, 2]
+    assert (reply[0], reply.payload) == (VALUE, b"")
+    assert reply.metadata[META_COLLECTION] == [2, 2]
     assert cluster.ask("n2", [GET, KEY, Level.QUORUM, 0, FLAG_NO_PAYLOAD])[0] == VALUE
-    assert "holds a hash" in cluster.ask("n2", [GET, KEY])[3]
+    assert "holds a hash" in cluster.ask("n2", [GET, KEY]).text
 
 
 def test_a_collection_that_was_deleted_or_emptied_is_a_miss_and_can_be_recreated() -> None:
@@ -203,7 +203,7 @@ def test_a_collection_that_was_deleted_or_emptied_is_a_miss_and_can_be_recreated
     assert call(cluster, "n1", "set.remove", [b"a"]) == 1
     assert cluster.ask("n2", [GET, KEY])[0] == MISS
     call(cluster, "n2", "set.add", [b"b", b"c"])
-    assert cluster.ask("n3", [DELETE, KEY])[2] is True
+    assert cluster.ask("n3", [DELETE, KEY]).applied is True
     assert members(cluster, "n1") == set()
     assert call(cluster, "n3", "hash.set", [b"field", 0, b"\x01"]) == 1
 
@@ -214,10 +214,10 @@ def test_the_ttl_applies_to_the_whole_collection() -> None:
     call(cluster, "n2", "set.add", [b"b"])
     cluster.run(8.0)
     assert members(cluster, "n3") == {b"a", b"b"}
-    assert cluster.ask("n1", [TOUCH, KEY, 20_000])[2] is True
+    assert cluster.ask("n1", [TOUCH, KEY, 20_000]).applied is True
     cluster.run(8.0)
     assert members(cluster, "n3") == {b"a", b"b"}
-    assert cluster.ask("n1", [TOUCH, KEY, 1_000])[2] is True
+    assert cluster.ask("n1", [TOUCH, KEY, 1_000]).applied is True
     cluster.run(2.0)
     assert members(cluster, "n2") == set()
     assert not cluster.holders(KEY) or call(cluster, "n2", "set.size") == 0
@@ -275,7 +275,7 @@ def test_reads_renew_a_collections_ttl_in_a_sliding_namespace() -> None:
 def test_invalidating_a_tag_removes_the_collection_and_its_members() -> None:
     cluster = FakeCluster(3)
     fields = [Level.ALL, 500, 0, [b"shoes"]]
-    assert cluster.ask("n1", [CALL, KEY, NUMBERS["set.add"], [[b"old"]], *fields])[2] == 1
+    assert cluster.ask("n1", [CALL, KEY, NUMBERS["set.add"], [[b"old"]], *fields]).result == 1
     assert cluster.ask("n2", [INVALIDATE, 116, b"", b"shoes"], 1.0)[0] == DONE
     assert members(cluster, "n3") == set()
     cluster.run(2.0)
@@ -318,7 +318,7 @@ def test_additions_need_one_node_at_level_one(place: int, operation: str, argume
     cut_off(cluster, names[place])
     cluster.run(3.0)
     reply = call(cluster, names[place], operation, *arguments, level=Level.ONE)
-    assert type(reply) is not list, reply
+    assert not isinstance(reply, list), reply
     assert call(cluster, names[place], operation, *arguments, level=Level.QUORUM)[0] == ERROR
 
 
@@ -340,13 +340,13 @@ def test_blind_additions_merge_with_the_rest() -> None:
     cluster.run(3.0)
     assert call(cluster, lonely, "set.add", [b"b", b"c"], level=Level.ONE) == 2
     assert call(cluster, lonely, "set.add", [b"d"], level=Level.ONE) == 1
-    assert cluster.ask(lonely, [INCREMENT, b"count", 2, Level.ONE])[2] in (2, 7)
+    assert cluster.ask(lonely, [INCREMENT, b"count", 2, Level.ONE]).value in (2, 7)
     call(cluster, owners[0], "set.remove", [b"a", b"b"])
     cluster.heal()
     cluster.run(40.0)
     for name in cluster.nodes:
         assert members(cluster, name) == {b"b", b"c", b"d"}
-        assert cluster.ask(name, [GET, b"count", Level.QUORUM])[3] == b"\x07"
+        assert cluster.ask(name, [GET, b"count", Level.QUORUM]).payload == b"\x07"
 
 
 def add(cluster: FakeCluster, name: str, kind: str, delta: int) -> Any:
