@@ -219,7 +219,7 @@ def test_a_poll_is_answered_by_a_change_or_on_time(cluster, near, other):
     rid = cluster.next_rid
     assert cluster.ask("n1", [EVENTS, 1, taken, 5000], 0.1) is None
     other.set("k", 1)
-    assert cluster.replies[rid][0][2] == taken + 1
+    assert cluster.replies[rid][0].last == taken + 1
 
 
 def test_a_node_without_near_caches_logs_nothing(cluster, near):

@@ -63,11 +63,11 @@ def test_earlier_writes_are_invalidated_and_later_ones_stay_despite_clock_skew(s
 def test_after_a_flush_one_caller_gets_the_lock_and_no_count_is_lost() -> None:
     cluster = FakeCluster(3)
     assert cluster.ask("n1", list(REMOVALS["flush"]), 0.01)[0] == DONE
-    assert [put(cluster, "n1", b"", condition=WriteCondition.IF_ABSENT)[2] for _ in range(2)] == [True, False]
-    assert [cluster.ask("n2", [INCREMENT, b"c", 1])[2] for _ in range(2)] == [1, 2]
+    assert [put(cluster, "n1", b"", condition=WriteCondition.IF_ABSENT).applied for _ in range(2)] == [True, False]
+    assert [cluster.ask("n2", [INCREMENT, b"c", 1]).value for _ in range(2)] == [1, 2]
     missed = cluster.ask("n3", [GET, b"loaded", Level.QUORUM, 0, FLAG_METADATA])
-    fill = set_message(b"loaded", b"fresh", fill=missed[3][META_FILL_TOKEN])
-    assert cluster.ask("n1", fill)[2] is True
+    fill = set_message(b"loaded", b"fresh", fill=missed.metadata[META_FILL_TOKEN])
+    assert cluster.ask("n1", fill).applied is True
 
 
 @pytest.mark.parametrize("was_ahead_ms", [0, 300])
@@ -78,7 +78,7 @@ def test_counters_created_in_the_millisecond_of_a_flush_keep_counting(was_ahead_
     cluster.wall_offset_ms["n1"] = 0  # hybrid time does not advance until the wall clock has caught up
     for number in range(20):
         assert cluster.ask("n1", list(REMOVALS["flush"]), 0.0)[0] == DONE
-        assert [cluster.ask("n1", [INCREMENT, b"c%d" % number, 1], 0.0007)[2] for _ in range(4)] == [1, 2, 3, 4]
+        assert [cluster.ask("n1", [INCREMENT, b"c%d" % number, 1], 0.0007).value for _ in range(4)] == [1, 2, 3, 4]
 
 
 AWAY = {
@@ -188,7 +188,7 @@ def test_an_append_at_a_node_that_has_not_received_an_invalidation_is_invalidate
     assert put(cluster, "n1", b"old", b"t")[0] == DONE
     AWAY["isolated"](cluster)
     assert cluster.ask("n3", [INVALIDATE, TAG, b"", b"t", Level.ONE])[0] == DONE
-    assert cluster.ask("n1", set_message(b"k", b"+new", flags=FLAG_APPEND))[2] == len(b"old+new")
+    assert cluster.ask("n1", set_message(b"k", b"+new", flags=FLAG_APPEND)).value == len(b"old+new")
     cluster.heal()
     cluster.run(5.0)
     assert [get(cluster, name) for name in cluster.nodes] == [None] * 3
@@ -197,14 +197,14 @@ def test_an_append_at_a_node_that_has_not_received_an_invalidation_is_invalidate
 def test_a_counter_that_gains_a_tag_is_not_invalidated_by_an_earlier_invalidation_of_it() -> None:
     cluster = FakeCluster(3, pinned=True)
     AWAY["isolated"](cluster)
-    assert cluster.ask("n3", [INCREMENT, b"k", 5, Level.ONE])[2] == 5
+    assert cluster.ask("n3", [INCREMENT, b"k", 5, Level.ONE]).value == 5
     acknowledged(cluster, "n1", "tag")
     assert cluster.ask("n1", set_message(b"k", msgpack.packb(100), payload_flags=0, tags=[b"t"]))[0] == DONE
     cluster.heal()
     cluster.run(15.0)
-    assert [cluster.ask("n3", [INCREMENT, b"k", 1, Level.QUORUM])[2] for _ in range(2)] == [106, 107]
+    assert [cluster.ask("n3", [INCREMENT, b"k", 1, Level.QUORUM]).value for _ in range(2)] == [106, 107]
     acknowledged(cluster, "n1", "tag")
-    assert cluster.ask("n3", [INCREMENT, b"k", 1, Level.QUORUM])[2] == 1
+    assert cluster.ask("n3", [INCREMENT, b"k", 1, Level.QUORUM]).value == 1
 
 
 def test_a_returning_node_does_not_answer_alone_before_it_has_pulled_all_invalidations(

@@ -69,7 +69,7 @@ def test_the_collection_is_removed(operation: str, event: str) -> None:
         assert cluster.ask(other, list(request), 0.005)
     cluster.run(2.0)
     (reply,) = cluster.replies[rid]
-    assert reply[0] == RESULT or not error_from_code(reply[2], "").definite
+    assert reply[0] == RESULT or not error_from_code(reply.code, "").definite
     assert not cluster.nodes[node].updater.context.acknowledgements.awaited
     assert cluster.ask(other, [DELETE, KEY, Level.ALL])[0] == DONE
     assert shown(cluster, operation) == [[]] * 3, "the rest of the operation has brought something back"

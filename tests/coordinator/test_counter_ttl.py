@@ -84,13 +84,13 @@ def test_digits_can_be_incremented(cluster, value, expected):
 def test_an_increment_of_a_float_returns_the_sum():
     cluster = FakeCluster(1)
     cluster.ask("n1", [SET, b"k", 0, msgpack.packb(5.5)])
-    assert cluster.ask("n1", [INCREMENT, b"k", 1])[2] == 6.5
+    assert cluster.ask("n1", [INCREMENT, b"k", 1]).value == 6.5
 
 
 def test_ttl_on_create_makes_a_fixed_window():
     cluster = FakeCluster(3)
     request = [INCREMENT, b"k", 1, 0, 0, 1000, None, None, True]
-    counts = [cluster.ask(f"n{turn % 3 + 1}", [*request], wait_s=0.4)[2] for turn in range(7)]
+    counts = [cluster.ask(f"n{turn % 3 + 1}", [*request], wait_s=0.4).value for turn in range(7)]
     assert counts == [1, 2, 3, 1, 2, 3, 1]
     assert cluster.ask("n1", [*request[:-1], "yes"])[0] == ERROR
 
@@ -100,7 +100,7 @@ def test_a_batch_shortens_the_ttl_of_the_whole_counter():
     cluster.ask("n1", [SET, b"k", 0, msgpack.packb(100)])
     cluster.ask("n2", [INCREMENT, b"k", 1])
     cluster.ask("n3", [BATCH, [[INCREMENT, b"k", 1, 0, 0, 1000]]])
-    assert msgpack.unpackb(cluster.ask("n1", [GET, b"k"], wait_s=1)[3]) == 102
+    assert msgpack.unpackb(cluster.ask("n1", [GET, b"k"], wait_s=1).payload) == 102
     assert cluster.ask("n1", [GET, b"k"])[0] == MISS
 
 

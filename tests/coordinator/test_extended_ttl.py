@@ -5,18 +5,7 @@ import pytest
 from dynacache.storage.records import is_tombstone
 from dynacache.types import Level, MissReason, WriteCondition
 from dynacache.versioning.records.packed import RAW, SLIDING
-from dynacache.wire.messages import (
-    CALL,
-    DONE,
-    FLAG_METADATA,
-    GET,
-    INCREMENT,
-    MISS,
-    RESULT,
-    TOUCH,
-    VALUE,
-    WRITE,
-)
+from dynacache.wire.messages import CALL, DONE, FLAG_METADATA, GET, INCREMENT, MISS, RESULT, TOUCH, VALUE, WRITE
 from dynacache.wire.metadata import META_FILL_TOKEN
 from tests.coordinator.interruptions import (
     ADD,
@@ -74,7 +63,7 @@ def test_a_replica_that_missed_an_extension_does_not_undo_it_with_its_tombstone(
     cluster = FakeCluster(3)
     first, _, last = cluster.owners(KEY)
     cluster.ask(first, list(OLD.get(kind, OLD["set"])))
-    assert cluster.ask(first, [TOUCH, KEY, 3_000])[2] is True
+    assert cluster.ask(first, [TOUCH, KEY, 3_000]).applied is True
     for other in cluster.nodes.keys() - {last}:
         cluster.cut_link(last, other)
     addition = [CALL, KEY, ADD, [[b"\x01more"]], Level.QUORUM, 0, 600_000]
@@ -109,31 +98,31 @@ def test_an_interrupted_addition_does_not_revive_members_that_were_seen_expired(
     cluster, owners = interrupted(kind, [CALL, KEY, ADD, [[b"\x01late"]], Level.QUORUM, 0, 600_000])
     members = [CALL, KEY, MEMBERS, [], Level.QUORUM]
     if is_created_again:
-        assert cluster.ask(owners[1], [CALL, KEY, ADD, [[b"\x01new"]], Level.QUORUM])[2] == 1
+        assert cluster.ask(owners[1], [CALL, KEY, ADD, [[b"\x01new"]], Level.QUORUM]).result == 1
     else:
-        assert cluster.ask(owners[1], list(members))[2] == []
+        assert cluster.ask(owners[1], list(members)).result == []
     for reply in after_healing(cluster, members):
-        assert set(reply[2]) - {b"\x01late"} == ({b"\x01new"} if is_created_again else set())
+        assert set(reply.result) - {b"\x01late"} == ({b"\x01new"} if is_created_again else set())
 
 
 def test_an_interrupted_touch_does_not_add_an_expired_count_to_the_next():
     cluster, owners = interrupted("counter", [TOUCH, KEY, 600_000])
-    assert cluster.ask(owners[1], [INCREMENT, KEY, 1])[2] == 1
-    assert {reply[3] for reply in after_healing(cluster, [GET, KEY, Level.QUORUM])} == {b"\x01"}
+    assert cluster.ask(owners[1], [INCREMENT, KEY, 1]).value == 1
+    assert {reply.payload for reply in after_healing(cluster, [GET, KEY, Level.QUORUM])} == {b"\x01"}
 
 
 def test_an_expiry_is_confirmed_once_and_keeps_a_fill_token_valid():
     cluster = FakeCluster(3)
     cluster.ask("n1", list(OLD["value"]))
     cluster.ask("n1", [TOUCH, KEY, 3_000], 4.0)
-    token, writes = cluster.ask("n1", [GET, KEY, Level.ONE, 0, FLAG_METADATA])[3][META_FILL_TOKEN], []
+    token, writes = cluster.ask("n1", [GET, KEY, Level.ONE, 0, FLAG_METADATA]).metadata[META_FILL_TOKEN], []
     for name in ("n1", "n1", "n2", "n3"):
         cluster.seen.clear()
         assert cluster.ask(name, [GET, KEY, Level.QUORUM])[0] == MISS
         writes.append(sum(message[0] == WRITE for *_, message in cluster.seen))
     assert writes == [2, 0, 0, 0]
-    assert cluster.ask("n2", set_message(KEY, b"new", tags=[], fill=token))[2] is True
-    assert cluster.ask("n3", [GET, KEY, Level.ALL])[3] == b"new"
+    assert cluster.ask("n2", set_message(KEY, b"new", tags=[], fill=token)).applied is True
+    assert cluster.ask("n3", [GET, KEY, Level.ALL]).payload == b"new"
 
 
 @pytest.mark.parametrize("writer", ["n2", "n3"])
@@ -170,7 +159,7 @@ def test_only_the_first_extension_of_a_version_needs_the_extra_write():
     writes = []
     for ttl_ms in (10_000, 20_000):
         cluster.seen.clear()
-        assert cluster.ask(first, [TOUCH, KEY, ttl_ms])[2] is True
+        assert cluster.ask(first, [TOUCH, KEY, ttl_ms]).applied is True
         writes.append(sum(message[0] == WRITE for *_, message in cluster.seen))
     assert writes == [3, 2]
     assert cluster.nodes[first].counters.read_repairs == 0
@@ -181,6 +170,6 @@ def test_keys_that_were_never_extended_or_have_one_replica_expire_without_a_tomb
         cluster = FakeCluster(size)
         cluster.ask("n1", list(OLD["value"]))
         if touches:
-            assert cluster.ask("n1", [TOUCH, KEY, 2_800])[2] is True
+            assert cluster.ask("n1", [TOUCH, KEY, 2_800]).applied is True
         cluster.ask("n1", set_message(KEY, b"new", level=Level.ALL, ttl_ms=3_000), 6.0)
         assert cluster.holders(KEY) == []

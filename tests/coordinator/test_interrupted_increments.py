@@ -31,8 +31,8 @@ def cut_off_during(increment):
 def test_after_a_set():
     cluster, others = cut_off_during([INCREMENT, KEY, 50])
     assert cluster.ask(others[0], [SET, KEY, 0, msgpack.packb(7)])[0] == DONE
-    assert cluster.ask(others[1], [INCREMENT, KEY, 1])[2] == 8
-    assert {msgpack.unpackb(reply[3]) for reply in after_healing(cluster, READ)} == {8}
+    assert cluster.ask(others[1], [INCREMENT, KEY, 1]).value == 8
+    assert {msgpack.unpackb(reply.payload) for reply in after_healing(cluster, READ)} == {8}
 
 
 @pytest.mark.parametrize("is_versioned", [False, True])
@@ -45,16 +45,16 @@ def test_after_a_delete(is_versioned):
 
 def test_without_a_reset_it_counts_once():
     cluster, others = cut_off_during([INCREMENT, KEY, 50])
-    assert cluster.ask(others[0], [INCREMENT, KEY, 1])[2] == 101
-    assert msgpack.unpackb(after_healing(cluster, READ)[-1][3]) == 151
+    assert cluster.ask(others[0], [INCREMENT, KEY, 1]).value == 101
+    assert msgpack.unpackb(after_healing(cluster, READ)[-1].payload) == 151
 
 
 @pytest.mark.parametrize("is_created_again", [False, True])
 def test_after_an_expiry_that_it_would_have_prevented(is_created_again):
     cluster, owners = interrupted("counter", [INCREMENT, KEY, 1, Level.QUORUM, 0, 600_000])
     if is_created_again:
-        assert cluster.ask(owners[1], [INCREMENT, KEY, 1])[2] == 1
-        assert {reply[3] for reply in after_healing(cluster, READ)} == {b"\x01"}
+        assert cluster.ask(owners[1], [INCREMENT, KEY, 1]).value == 1
+        assert {reply.payload for reply in after_healing(cluster, READ)} == {b"\x01"}
     else:
         assert cluster.ask(owners[1], list(READ))[0] == MISS
         assert {reply[0] for reply in after_healing(cluster, READ)} == {MISS}
@@ -77,7 +77,7 @@ def test_after_an_expiry_that_it_would_have_prevented(is_created_again):
 def test_in_a_collection(increment, reset, read, expected):
     cluster, others = cut_off_during(increment)
     assert cluster.ask(others[0], list(reset))[2] is not None
-    assert [reply[2] for reply in after_healing(cluster, read)] == [expected] * 6
+    assert [reply.result for reply in after_healing(cluster, read)] == [expected] * 6
 
 
 def test_an_increment_changes_the_version():
@@ -90,4 +90,4 @@ def test_an_increment_changes_the_version():
         reply = cluster.ask(
             "n3", set_message(KEY, b"\x00", payload_flags=0, condition=WriteCondition.IF_VERSION, context=context)
         )
-        assert (reply[0] == DONE and reply[2]) == succeeds
+        assert (reply[0] == DONE and reply.applied) == succeeds

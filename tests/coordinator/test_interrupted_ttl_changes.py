@@ -39,7 +39,7 @@ def change(cluster, name, request):
 
 
 def expiry(cluster, name):
-    return cluster.ask(name, [GET, KEY, Level.QUORUM, 0, FLAG_METADATA], 0.02)[4][META_EXPIRE_MS]
+    return cluster.ask(name, [GET, KEY, Level.QUORUM, 0, FLAG_METADATA], 0.02).metadata[META_EXPIRE_MS]
 
 
 def heal(cluster):

@@ -61,7 +61,7 @@ def test_a_lagging_node_reads_before_removing_the_last_member(cluster: FakeClust
 def test_a_lagging_node_reads_before_writing_to_a_collection_that_others_emptied(cluster: FakeCluster) -> None:
     assert change(cluster, "n3", "set.remove", [b"first", b"last"]) == 2
     assert held(cluster).pages.count == 0
-    assert cluster.ask("n2", [INCREMENT, KEY, 1], 0.02)[2] == WrongType.code
+    assert cluster.ask("n2", [INCREMENT, KEY, 1], 0.02).code == WrongType.code
     assert held(cluster).pages.count == 1
 
 
@@ -80,7 +80,7 @@ def test_missed_members_keep_their_tags_and_ttl(cluster: FakeCluster, end: str) 
 def test_a_lagging_node_does_not_change_the_keys_type(cluster: FakeCluster) -> None:
     empty_alone(cluster)
     assert change(cluster, "n2", "list.push_right", [b"a"], Level.ONE, 500) == WrongType.code
-    assert cluster.ask("n2", [INCREMENT, KEY, 1, Level.ONE, 500], 0.6)[2] == NotEnoughReplicas.code
+    assert cluster.ask("n2", [INCREMENT, KEY, 1, Level.ONE, 500], 0.6).code == NotEnoughReplicas.code
     assert healed(cluster) == {b"missed"}
 
 
@@ -123,7 +123,7 @@ def test_no_counter_covers_a_gap_that_a_quorum_cannot_close(cluster: FakeCluster
     cluster.cut_link("n3", "n1")
     cluster.nodes["n3"].engine.store.remove(cluster.partition(KEY), KEY)  # only n1 has the missed member now
     assert change(cluster, "n2", "set.remove", [b"first", b"last"], Level.ONE, 500) == 2
-    assert cluster.ask("n2", [INCREMENT, KEY, 1], 0.6)[2] == WrongType.code
+    assert cluster.ask("n2", [INCREMENT, KEY, 1], 0.6).code == WrongType.code
     assert healed(cluster) == {b"missed"}
 
 
@@ -150,8 +150,8 @@ def test_what_an_expired_collection_replaced_stays_deleted(earlier) -> None:
     cluster.ask(first, earlier)
     cluster.cut_link(away, first)
     cluster.cut_link(away, second)
-    version = cluster.ask(first, [GET, KEY, Level.QUORUM, 0, FLAG_METADATA])[4][META_CONTEXT]
-    assert cluster.ask(first, [DELETE, KEY, 0, 0, 0, WriteCondition.IF_VERSION, version])[2] is True
+    version = cluster.ask(first, [GET, KEY, Level.QUORUM, 0, FLAG_METADATA]).metadata[META_CONTEXT]
+    assert cluster.ask(first, [DELETE, KEY, 0, 0, 0, WriteCondition.IF_VERSION, version]).applied is True
     assert change(cluster, first, "set.add", [b"member"], Level.QUORUM, 500, 1_000) == 1
     cluster.run(5)
     cluster.heal()

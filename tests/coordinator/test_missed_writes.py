@@ -24,7 +24,7 @@ def missed(request, skew_ms=0):
 
 def value(cluster, name, level=Level.STRICT_QUORUM, key=b"k"):
     reply = cluster.ask(name, [GET, key, level], 0.06)
-    return None if reply[0] == MISS else reply[3]
+    return None if reply[0] == MISS else reply.payload
 
 
 @pytest.mark.parametrize("level", LEVELS)
@@ -50,7 +50,7 @@ def test_writing_again_keeps_the_order_of_a_pipeline_and_reports_the_final_versi
         name, [[SET, b"k", 0, b"\x02"], set_message(b"k", b"\x03", payload_flags=0, flags=FLAG_METADATA)]
     )
     read = cluster.ask(name, [GET, b"k", Level.STRICT_QUORUM, 0, FLAG_METADATA])
-    assert (read[3], read[4][META_CONTEXT]) == (b"\x03", last[3][META_CONTEXT])
+    assert (read.payload, read.metadata[META_CONTEXT]) == (b"\x03", last.metadata[META_CONTEXT])
 
 
 @pytest.mark.parametrize("fault", ["pause", "partition"])
@@ -68,10 +68,10 @@ def test_a_returning_node_consults_a_quorum_until_it_has_caught_up(fault):
     cluster.paused.clear()
     cluster.heal()
     assert [value(cluster, away, Level.ONE, key) for key in (b"v", b"d")] == [b"new", None]
-    assert cluster.ask(away, [INCREMENT, b"n", 1])[2] == 102
+    assert cluster.ask(away, [INCREMENT, b"n", 1]).value == 102
     cluster.run(2.5 * cluster.config.repair.exchange_interval_s)  # each peer starts a round every other interval
     assert not any(node.cluster.is_lagging for node in cluster.nodes.values())
-    assert cluster.ask(away, [GET, b"w"], 0)[3] == b"new"
+    assert cluster.ask(away, [GET, b"w"], 0).payload == b"new"
 
 
 def go_away(cluster, fault, away, others):
@@ -100,9 +100,9 @@ def test_a_node_catches_up_from_the_others_when_the_coordinator_of_its_missed_wr
         cluster.kill(coordinator)
     cluster.run(0.01)
     assert value(cluster, away, Level.ONE, b"v") == b"new"
-    assert cluster.ask(away, [INCREMENT, b"n", 1])[2] == 102
+    assert cluster.ask(away, [INCREMENT, b"n", 1]).value == 102
     cluster.run(6)
-    assert cluster.ask(away, [GET, b"w"], 0)[3] == b"new", "it answers alone again"
+    assert cluster.ask(away, [GET, b"w"], 0).payload == b"new", "it answers alone again"
 
 
 def test_a_node_that_has_missed_nothing_answers_alone_when_a_peer_fails():
@@ -111,4 +111,4 @@ def test_a_node_that_has_missed_nothing_answers_alone_when_a_peer_fails():
     cluster.ask(first, [SET, b"k", 1, b"value"])
     cluster.kill(first)
     cluster.run(0.01)
-    assert cluster.ask(second, [GET, b"k"], 0)[3] == b"value"
+    assert cluster.ask(second, [GET, b"k"], 0).payload == b"value"

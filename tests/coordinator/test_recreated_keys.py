@@ -21,7 +21,7 @@ KINDS = {
 
 
 def forget_a_delete(cluster, names):
-    assert cluster.ask(names[0], [DELETE, KEY])[2] is True
+    assert cluster.ask(names[0], [DELETE, KEY]).applied is True
     for name in names:
         node = cluster.nodes[name]
         node.engine.absence.evict_tombstone(cluster.partition(KEY), KEY)
@@ -56,5 +56,5 @@ def test_the_tombstone_is_left_out_if_every_owner_answers_in_time(is_paused, ver
     forget_a_delete(cluster, owners)
     if is_paused:
         cluster.paused.add(owners[2])
-    assert cluster.ask(owners[0], [INCREMENT, KEY, 1])[2] == 1
+    assert cluster.ask(owners[0], [INCREMENT, KEY, 1]).value == 1
     assert len(decode(cluster.record(owners[0], KEY)).dots) == versions

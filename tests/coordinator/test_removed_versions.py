@@ -5,14 +5,7 @@ import pytest
 from dynacache.coordinator.request.parse import parse
 from dynacache.coordinator.transaction.update import Update
 from dynacache.types import Level, WriteCondition
-from dynacache.wire.messages import (
-    DELETE,
-    DONE,
-    FLAG_METADATA,
-    GET,
-    INCREMENT,
-    MISS,
-)
+from dynacache.wire.messages import DELETE, DONE, FLAG_METADATA, GET, INCREMENT, MISS
 from dynacache.wire.metadata import META_CONTEXT
 from tests.coordinator.removals import RAW, REMOVALS, get, put
 from tests.coordinator.transaction.collection_requests import call
@@ -36,7 +29,7 @@ def test_a_compare_and_set_on_a_removed_version_fails(removal: str, before: bool
     for name in cluster.nodes:
         derived = put(cluster, name, b"from v1", version=version, condition=WriteCondition.IF_VERSION)
         assert derived[:1] == [DONE]
-        assert derived[2] is False
+        assert derived.applied is False
         assert get(cluster, name) is None
 
 
@@ -46,8 +39,8 @@ def test_a_client_that_saw_the_removal_may_overwrite_it() -> None:
     put(cluster, "n1", b"v1", b"t")
     assert cluster.ask("n2", list(REMOVALS["tag"]), 0.8)[0] == DONE
     version = version_of(cluster, "n1")
-    assert put(cluster, "n3", b"anew", version=version, condition=WriteCondition.IF_VERSION)[2] is True
-    assert put(cluster, "n2", b"late", version=version, condition=WriteCondition.IF_VERSION)[2] is False
+    assert put(cluster, "n3", b"anew", version=version, condition=WriteCondition.IF_VERSION).applied is True
+    assert put(cluster, "n2", b"late", version=version, condition=WriteCondition.IF_VERSION).applied is False
     assert get(cluster, "n1") == b"anew"
 
 
@@ -90,7 +83,7 @@ def test_invalidating_a_collection_version_removes_the_members_it_covers() -> No
     version = version_of(cluster, "n2", key=b"h")
     call(cluster, "n2", "hash.set", [b"changed", RAW, b"2", b"new", RAW, b"2"], key=b"h")
     for name, ended in (("n3", True), ("n1", False)):
-        assert (cluster.ask(name, [DELETE, b"h", Level.QUORUM, 0, 0, 0, version])[2] is True) is ended
+        assert (cluster.ask(name, [DELETE, b"h", Level.QUORUM, 0, 0, 0, version]).applied is True) is ended
         for each in cluster.nodes:
             assert set(call(cluster, each, "hash.fields", key=b"h")) == {b"changed", b"new"}
 
@@ -102,5 +95,5 @@ def test_a_later_increment_does_not_keep_an_invalidated_subtotal() -> None:
     version = version_of(cluster, "n1", key=b"c")
     cluster.ask("n1", [INCREMENT, b"c", 1, Level.ALL])
     cluster.ask("n3", [INCREMENT, b"c", 2, Level.ALL])
-    assert cluster.ask("n3", [DELETE, b"c", Level.ALL, 0, 0, 0, version])[2] is True
-    assert cluster.ask("n2", [INCREMENT, b"c", 0, Level.ALL])[2] == 2
+    assert cluster.ask("n3", [DELETE, b"c", Level.ALL, 0, 0, 0, version]).applied is True
+    assert cluster.ask("n2", [INCREMENT, b"c", 0, Level.ALL]).value == 2

@@ -15,7 +15,7 @@ from tests.messages import set_message
 
 
 def created_and_updated_ms(cluster: FakeCluster) -> tuple[int, int]:
-    metadata = cluster.ask("n1", [GET, b"k", Level.QUORUM, 0, FLAG_METADATA])[4]
+    metadata = cluster.ask("n1", [GET, b"k", Level.QUORUM, 0, FLAG_METADATA]).metadata
     return metadata[META_CREATED_MS], metadata[META_UPDATED_MS]
 
 

@@ -63,10 +63,10 @@ def test_a_read_writes_back_before_it_answers():
     turn, held = node.turn, cluster.record(first, b"k")
     unreplicated, _ = packed.write(held, ActorIssuer(99), turn.timestamp(), 0, packed.RAW, b"new", turn.now_ms)
     node.engine.put(cluster.partition(b"k"), b"k", unreplicated)
-    assert cluster.ask(first, [GET, b"k", Level.STRONG], 0.05)[3] == b"new"
+    assert cluster.ask(first, [GET, b"k", Level.STRONG], 0.05).payload == b"new"
     cluster.cut_link(first, second)
     cluster.cut_link(first, third)
-    assert [cluster.ask(name, [GET, b"k", Level.STRONG])[3] for name in (second, third)] == [b"new", b"new"]
+    assert [cluster.ask(name, [GET, b"k", Level.STRONG]).payload for name in (second, third)] == [b"new", b"new"]
 
 
 def test_a_delete_whose_read_fails_changes_nothing():

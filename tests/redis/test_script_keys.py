@@ -48,7 +48,7 @@ def begin(cluster, script, *arguments, node="n1", key=b"next", database="1"):
 def result(cluster, rid):
     reply = answer(cluster, rid)
     assert reply[0] == RESULT, reply
-    (encoded,), _written = reply[2]
+    (encoded,), _written = reply.result
     return encoded.split(b"\r\n")[-2].lstrip(b":")
 
 
@@ -163,7 +163,7 @@ def test_a_scan_continues_in_a_later_script(cluster, monkeypatch):
         cursor, *keys = evaluate(cluster, script, cursor, node=node).split()
         found += keys
     assert (cursor, found) == (b"0", sorted(b"v:%d" % number for number in range(1, 601)))
-    assert "too much" in answer(cluster, begin(cluster, "while true do redis.call('keys', '*x') end"))[3]
+    assert "too much" in answer(cluster, begin(cluster, "while true do redis.call('keys', '*x') end")).text
 
 
 def test_listing_another_database_explains_the_fix(cluster):

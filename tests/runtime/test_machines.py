@@ -42,7 +42,7 @@ def test_a_cut_off_machine_still_serves_level_one():
     cluster = cluster_of("aaabcdef")
     cut_off(cluster, ["n1", "n2", "n3"])
     assert acknowledged(cluster, "n1", Level.ONE) == len(KEYS)
-    assert {reply[3] for reply in cluster.ask_many("n2", [[GET, key] for key in KEYS])} == {b"value"}
+    assert {reply.payload for reply in cluster.ask_many("n2", [[GET, key] for key in KEYS])} == {b"value"}
 
 
 def test_two_machines_make_a_sloppy_quorum():

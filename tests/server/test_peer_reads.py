@@ -34,14 +34,14 @@ class Paced:
 
     def values_per_message(self):
         messages = [message for *_, message in self.cluster.seen if message[0] == FORWARD_REPLY]
-        return [count for message in messages if (count := sum(reply[0] == VALUE for reply in message[2]))]
+        return [count for message in messages if (count := sum(reply[0] == VALUE for reply in message.replies))]
 
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM])
 def test_forwarded_reads_are_answered_a_window_at_a_time_and_in_order(level):
     paced = Paced()
     replies = paced.ask(*[[GET, b"k", level] for _ in range(13)])
-    assert [reply[3] for reply in replies] == [LARGE] * 13
+    assert [reply.payload for reply in replies] == [LARGE] * 13
     assert paced.values_per_message() == [1] * 13
     assert list(paced.cluster.replies) == sorted(paced.cluster.replies)
 
@@ -51,7 +51,7 @@ def test_a_read_waits_for_earlier_replies_to_leave_and_other_requests_do_not():
     other = next(key for key in (b"%d" % number for number in range(999)) if paced.cluster.owners(key) == paced.owners)
     paced.unsent_bytes = SIZE
     large, written, small = paced.ask([GET, b"k"], [SET, other, 1, b"v"], [GET, other])
-    assert (large, written[0], small[3]) == (None, DONE, b"v")
+    assert (large, written[0], small.payload) == (None, DONE, b"v")
     paced.unsent_bytes = 0
     paced.cluster.run(0.01)
     assert paced.values_per_message() == [1, 1]
@@ -60,7 +60,7 @@ def test_a_read_waits_for_earlier_replies_to_leave_and_other_requests_do_not():
 def test_a_write_does_not_overtake_a_read_of_its_key():
     paced = Paced()
     before, _, after = paced.ask([GET, b"k"], [SET, b"k", 1, b"new"], [GET, b"k"])
-    assert (before[3], after[3]) == (LARGE, b"new")
+    assert (before.payload, after.payload) == (LARGE, b"new")
 
 
 def test_a_write_in_the_next_frame_does_not_overtake_a_waiting_read(monkeypatch):
@@ -71,7 +71,7 @@ def test_a_write_in_the_next_frame_does_not_overtake_a_waiting_read(monkeypatch)
     assert paced.ask(read, [SET, b"k", 1, b"new"])[1][0] == DONE
     paced.unsent_bytes = 0
     paced.cluster.run(0.01)
-    assert paced.cluster.replies[read[1]][0][3] == LARGE
+    assert paced.cluster.replies[read[1]][0].payload == LARGE
 
 
 def test_a_peer_that_takes_no_replies_leaves_no_read_queued():
@@ -94,4 +94,4 @@ def test_a_read_waits_for_memory_but_is_answered_in_time(monkeypatch, is_forward
     assert paced.ask(request) == [None]
     assert claims[0] == (Use.REPLIES, 4)
     paced.cluster.run(MEMORY_PATIENCE_S)
-    assert paced.cluster.replies[request[1]][0][3] == LARGE
+    assert paced.cluster.replies[request[1]][0].payload == LARGE

@@ -49,7 +49,7 @@ def put(key: bytes, value: bytes, condition: int = 0, context: bytes | None = No
 
 def read(cluster: FakeCluster, key: bytes, name: str = "n1", level: int = Level.ALL) -> Any:
     reply = cluster.ask(name, [GET, key, level])
-    return reply[3] if reply[0] == VALUE else None
+    return reply.payload if reply[0] == VALUE else None
 
 
 def batch(cluster: FakeCluster, *requests: list[Any], name: str = "n1", level: int = 0) -> Any:
@@ -69,12 +69,12 @@ def test_every_kind_is_done_and_answered_in_order() -> None:
         kinds = [put(A, b"new", flags=FLAG_PREVIOUS), [DELETE, B], [INCREMENT, C, 5]]
         reply = batch(cluster, *kinds, name=name)
         assert reply[0] == BATCHED
-        assert reply[2] is None
-        assert [answer[0] for answer in reply[3]] == [DONE, DONE, NUMBER]
-    assert reply[3][0][2]["p"] == [RAW, b"new"]
-    assert reply[3][2][1] == 25
+        assert reply.refused is None
+        assert [answer[0] for answer in reply.answers] == [DONE, DONE, NUMBER]
+    assert reply.answers[0][2]["p"] == [RAW, b"new"]
+    assert reply.answers[2][1] == 25
     assert (read(cluster, A), read(cluster, B), read(cluster, C)) == (b"new", None, msgpack.packb(25))
-    assert batch(cluster, put(B, b"back"), [TOUCH, A, 500])[2] is None
+    assert batch(cluster, put(B, b"back"), [TOUCH, A, 500]).refused is None
     cluster.run(0.6)
     assert (read(cluster, A), read(cluster, B)) == (None, b"back")
 
@@ -82,7 +82,7 @@ def test_every_kind_is_done_and_answered_in_order() -> None:
 def test_a_failed_condition_applies_nothing() -> None:
     cluster = FakeCluster()
     cluster.ask("n1", put(A, b"1"))
-    context = cluster.ask("n1", [GET, A, Level.QUORUM, 0, FLAG_METADATA])[4][META_CONTEXT]
+    context = cluster.ask("n1", [GET, A, Level.QUORUM, 0, FLAG_METADATA]).metadata[META_CONTEXT]
     before = [cluster.record(name, key) for name in cluster.nodes for key in (A, B, C)]
     refused = [
         ([put(B, b"x"), put(A, b"x", WriteCondition.IF_ABSENT)], [1]),
@@ -92,8 +92,8 @@ def test_a_failed_condition_applies_nothing() -> None:
     for requests, places in refused:
         assert batch(cluster, *requests)[2:] == [places, []]
     assert [cluster.record(name, key) for name in cluster.nodes for key in (A, B, C)] == before
-    assert batch(cluster, put(A, b"2", WriteCondition.IF_VERSION, context), put(B, b"2"))[2] is None
-    assert batch(cluster, put(B, b"3"), put(A, b"3", WriteCondition.IF_VERSION, context))[2] == [1]
+    assert batch(cluster, put(A, b"2", WriteCondition.IF_VERSION, context), put(B, b"2")).refused is None
+    assert batch(cluster, put(B, b"3"), put(A, b"3", WriteCondition.IF_VERSION, context)).refused == [1]
     assert (read(cluster, A), read(cluster, B)) == (b"2", b"2")
 
 
@@ -108,9 +108,9 @@ def test_an_invalid_write_applies_nothing() -> None:
 def test_keys_of_different_partitions_are_refused_by_name() -> None:
     cluster = FakeCluster()
     reply = batch(cluster, put(A, b"x"), put(b"cart:b", b"x"))
-    assert reply[2] == InvalidRequest.code
+    assert reply.code == InvalidRequest.code
     for word in ("{cart}:a", "cart:b", "hash tag"):
-        assert word in reply[3]
+        assert word in reply.text
     assert cluster.record("n1", A) is None
 
 
@@ -144,13 +144,13 @@ def test_malformed_batches_are_refused(fields: list[Any]) -> None:
 
 def test_a_batch_has_one_consistency_level() -> None:
     cluster = FakeCluster()
-    assert batch(cluster, put(A, b"x"), level=Level.STRONG)[2] == LevelNotAvailable.code
+    assert batch(cluster, put(A, b"x"), level=Level.STRONG).code == LevelNotAvailable.code
     owners = cluster.owners(A)
     for other in owners[1:]:
         cluster.cut_link(owners[0], other)
-    assert batch(cluster, put(A, b"x"), put(B, b"x"), name=owners[0], level=Level.ALL)[2] == NotEnoughReplicas.code
+    assert batch(cluster, put(A, b"x"), put(B, b"x"), name=owners[0], level=Level.ALL).code == NotEnoughReplicas.code
     assert held(cluster, owners[0]) == [False] * 3
-    assert batch(cluster, put(A, b"x"), put(B, b"x"), name=owners[0], level=Level.ONE)[2] is None
+    assert batch(cluster, put(A, b"x"), put(B, b"x"), name=owners[0], level=Level.ONE).refused is None
     assert held(cluster, owners[0]) == [True, True, False]
 
 
@@ -160,7 +160,7 @@ def test_each_replica_gets_one_message() -> None:
     batch(cluster, put(A, b"x"), put(B, b"y"), [INCREMENT, C, 1], level=Level.ALL)
     writes = [(target, message) for _, target, _, message in cluster.seen if message[0] == WRITE]
     assert len(writes) == len({target for target, _ in writes}) == 2
-    assert all(message[7] is True and message[6][::2] == [A, B, C] for _, message in writes)
+    assert all(message.is_batch is True and message.payload[::2] == [A, B, C] for _, message in writes)
 
 
 def test_a_coordinator_without_room_for_one_record_stores_none() -> None:
@@ -169,9 +169,9 @@ def test_a_coordinator_without_room_for_one_record_stores_none() -> None:
     half = (room.budget.limit_bytes - room.budget.used_bytes) * 2 // 3
     before = room.store.usage()
     reply = batch(cluster, put(A, b"x"), put(B, bytes(half)), put(C, bytes(half)))
-    assert reply[2] == OutOfMemory.code, reply
+    assert reply.code == OutOfMemory.code, reply
     assert room.store.usage() == before == room.store.recount()
-    assert batch(cluster, put(A, b"x"), put(B, bytes(half)))[2] is None
+    assert batch(cluster, put(A, b"x"), put(B, bytes(half))).refused is None
 
 
 def test_a_replica_without_room_for_one_record_takes_none() -> None:
@@ -180,7 +180,7 @@ def test_a_replica_without_room_for_one_record_takes_none() -> None:
     first, second, third = cluster.owners(A)
     full = cluster.nodes[third].engine
     full.store.set_limit(full.budget.used_bytes + 3_000)
-    assert batch(cluster, put(A, b"x"), put(B, bytes(10_000)), name=first, level=Level.QUORUM)[2] is None
+    assert batch(cluster, put(A, b"x"), put(B, bytes(10_000)), name=first, level=Level.QUORUM).refused is None
     assert held(cluster, second) == [True, True, False]
     assert held(cluster, third) == [False] * 3, "repair may bring single ones later"
 
@@ -191,10 +191,10 @@ def test_a_fallback_stores_all_or_none() -> None:
     cluster.run(3.0)
     owners = cluster.owners(A)
     cluster.kill(owners[2])
-    assert batch(cluster, put(A, b"x"), put(B, b"x"), put(C, b"x"), name=owners[0])[2] is None
+    assert batch(cluster, put(A, b"x"), put(B, b"x"), put(C, b"x"), name=owners[0]).refused is None
     (stand_in,) = set(cluster.nodes) - set(owners)
     assert not cluster.nodes[stand_in].hints.total_bytes
-    assert batch(cluster, put(A, b"y"), put(B, b"y"), name=owners[0])[2] is None
+    assert batch(cluster, put(A, b"y"), put(B, b"y"), name=owners[0]).refused is None
     assert sorted(cluster.nodes[stand_in].hints.keys(owners[2])) == [A, B]
 
 
@@ -203,12 +203,12 @@ def test_a_fallback_stores_none_when_one_record_must_grow_before_another_shrinks
     cluster.run(3.0)
     owners = cluster.owners(A)
     cluster.kill(owners[2])
-    assert batch(cluster, put(A, b"x"), put(B, bytes(500)), name=owners[0])[2] is None
+    assert batch(cluster, put(A, b"x"), put(B, bytes(500)), name=owners[0]).refused is None
     (stand_in,) = set(cluster.nodes) - set(owners)
     hints = cluster.nodes[stand_in].hints
     hints.settings = HintConfig(target_limit_bytes=hints.total_bytes + 100)
     before = [hint.record for _, _, hint in hints.items()]
-    assert batch(cluster, put(A, bytes(400)), put(B, b"x"), name=owners[0])[2] is None
+    assert batch(cluster, put(A, bytes(400)), put(B, b"x"), name=owners[0]).refused is None
     assert [hint.record for _, _, hint in hints.items()] == before
 
 
@@ -221,9 +221,9 @@ def test_what_the_coordinator_lacks_is_read_first() -> None:
     for key in (A, B):
         node.engine.store.remove(cluster.partition(key), key)
     requests = [put(A, b"new", WriteCondition.IF_ABSENT), put(B, b"new", flags=FLAG_PREVIOUS)]
-    assert batch(cluster, *requests, name=owners[0])[2] == [0]
+    assert batch(cluster, *requests, name=owners[0]).refused == [0]
     reply = batch(cluster, *requests[1:], put(C, b"new", WriteCondition.IF_ABSENT), name=owners[0])
-    assert reply[3][0][2]["p"] == [RAW, b"old"]
+    assert reply.answers[0][2]["p"] == [RAW, b"old"]
     assert read(cluster, A) == b"old"
     assert read(cluster, B) == read(cluster, C) == b"new"
 
@@ -252,8 +252,8 @@ def test_both_sides_of_a_network_partition_may_apply_their_batches() -> None:
     for left, right in ((one, other), (one, third)):
         cluster.cut_link(left, right)
     for side in (one, other):
-        assert batch(cluster, put(B, side.encode()), [INCREMENT, C, 1], name=side, level=Level.ONE)[2] is None
-    assert batch(cluster, put(A, b"x", WriteCondition.IF_ABSENT), name=one)[2] == NotEnoughReplicas.code
+        assert batch(cluster, put(B, side.encode()), [INCREMENT, C, 1], name=side, level=Level.ONE).refused is None
+    assert batch(cluster, put(A, b"x", WriteCondition.IF_ABSENT), name=one).code == NotEnoughReplicas.code
     cluster.heal()
     cluster.run(10.0)
     assert len({read(cluster, B, name) for name in cluster.nodes}) == 1
@@ -267,9 +267,11 @@ def test_collections_are_changed_together_with_values() -> None:
         reply = batch(cluster, put(A, name.encode()), [*add], name=name, level=Level.ALL)
         assert reply[2:] == [None, [[DONE, True], [RESULT, added]]]
     before = cluster.record("n1", B)
-    assert batch(cluster, [CALL, B, NUMBERS["set.remove"], [[b"x"]]], put(C, b"z", WriteCondition.IF_PRESENT))[2] == [1]
-    assert batch(cluster, [CALL, B, NUMBERS["set.remove"], [[b"x"]]], [INCREMENT, A, 1])[2] == WrongType.code
-    assert batch(cluster, [CALL, B, NUMBERS["set.size"], []])[3] == [[RESULT, 2]]
+    assert batch(
+        cluster, [CALL, B, NUMBERS["set.remove"], [[b"x"]]], put(C, b"z", WriteCondition.IF_PRESENT)
+    ).refused == [1]
+    assert batch(cluster, [CALL, B, NUMBERS["set.remove"], [[b"x"]]], [INCREMENT, A, 1]).code == WrongType.code
+    assert batch(cluster, [CALL, B, NUMBERS["set.size"], []]).answers == [[RESULT, 2]]
     assert batch(cluster, [CALL, B, NUMBERS["set.remove"], [[b"z"]]])[2:] == [None, [[RESULT, 0]]]
     assert cluster.record("n1", B) == before
 
@@ -281,10 +283,12 @@ def test_a_replica_without_the_collection_is_sent_the_whole_and_takes_all_at_onc
     cluster.nodes[second].engine.store.remove(cluster.partition(B), B)
     cluster.seen.clear()
     reply = batch(cluster, put(A, b"1"), [CALL, B, NUMBERS["set.add"], [[b"y"]]], [TOUCH, C, 1], name=first)
-    assert reply[2] == [2]
+    assert reply.refused == [2]
     reply = batch(cluster, put(A, b"1"), [CALL, B, NUMBERS["set.add"], [[b"y"]]], name=first)
-    assert reply[2] is None
-    assert [message[6][::2] for _, target, _, message in cluster.seen if message[0] == WRITE and target == second] == [
+    assert reply.refused is None
+    assert [
+        message.payload[::2] for _, target, _, message in cluster.seen if message[0] == WRITE and target == second
+    ] == [
         [A, B],
         [A, B],
     ]
@@ -318,9 +322,9 @@ def test_a_batch_and_a_session_exchange_timestamps() -> None:
     for name in cluster.nodes:
         for request, refused in ((put(A, b"x"), None), (put(A, b"x", WriteCondition.IF_ABSENT), [0])):
             reply = cluster.ask(name, [BATCH, [request], Level.STRICT_QUORUM, 0, make_mark(ahead)])
-            assert reply[2] == refused
-            assert parse_mark(reply[4][META_SESSION_MARK])[0] >= ahead
-    assert cluster.ask("n1", [BATCH, [put(A, b"x")], 0, 0, b"no mark"])[2] == InvalidRequest.code
+            assert reply.refused == refused
+            assert parse_mark(reply.metadata[META_SESSION_MARK])[0] >= ahead
+    assert cluster.ask("n1", [BATCH, [put(A, b"x")], 0, 0, b"no mark"]).code == InvalidRequest.code
 
 
 def test_a_batch_in_a_namespace_with_its_own_replication_factor() -> None:
@@ -329,7 +333,7 @@ def test_a_batch_in_a_namespace_with_its_own_replication_factor() -> None:
     cluster.ask("n1", [COMMAND, "namespace_set", {"name": "wide", "options": {"replication_factor": 5}}], 2.0)
     keys = [qualify("wide", b"{t}%d" % number) for number in range(3)]
     for name in cluster.nodes:
-        assert batch(cluster, *[put(key, name.encode()) for key in keys], name=name, level=Level.ALL)[2] is None
+        assert batch(cluster, *[put(key, name.encode()) for key in keys], name=name, level=Level.ALL).refused is None
         assert [read(cluster, key) for key in keys] == [name.encode()] * 3
     assert cluster.ask("n1", [GET, keys[0][:-1] + b"9"])[0] == MISS
 
@@ -337,5 +341,5 @@ def test_a_batch_in_a_namespace_with_its_own_replication_factor() -> None:
 def test_a_batch_cannot_hold_a_restore() -> None:
     """A batch needs the write role, and a restore the admin role."""
     reply = batch(FakeCluster(1), [RESTORE, A, b"entry"])
-    assert reply[2] == InvalidRequest.code
-    assert f"a request of kind {RESTORE}" in reply[3]
+    assert reply.code == InvalidRequest.code
+    assert f"a request of kind {RESTORE}" in reply.text

@@ -39,15 +39,15 @@ def test_ping() -> None:
 
 def test_the_plain_path_and_the_parsed_path_give_the_same_errors() -> None:
     reply = CLUSTER.ask("n1", [SET, b"", RAW, b"value"])
-    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
-    assert "key: got 0 bytes" in reply[3]
+    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
+    assert "key: got 0 bytes" in reply.text
     reply = CLUSTER.ask("n1", set_message(b"key", b"value", level=Level.STRONG, condition=1))
-    assert (reply[0], reply[2]) == (ERROR, LevelNotAvailable.code)
+    assert (reply[0], reply.code) == (ERROR, LevelNotAvailable.code)
 
 
 def test_a_peer_message_from_a_client_is_refused() -> None:
     reply = CLUSTER.ask("n1", [WRITE, 0, 0, 100, None, []])
-    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
+    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
 
 
 def test_one_bad_message_in_a_batch_spares_the_others() -> None:
@@ -75,7 +75,7 @@ def test_a_stopping_node_refuses_definitely() -> None:
     cluster.nodes["n1"].cluster.state.is_drained = True
     for message in ([GET, b"key", Level.ONE], [SET, b"key", RAW, b"value"]):
         reply = cluster.ask("n1", message)
-        assert (reply[0], reply[2]) == (ERROR, NotReady.code)
+        assert (reply[0], reply.code) == (ERROR, NotReady.code)
     assert cluster.holders(b"key") == []
 
 
@@ -189,7 +189,7 @@ def test_a_delayed_write_does_not_undo_a_later_one() -> None:
     assert cluster.ask("n2", set_message(b"key", b"later", level=Level.ALL))[0] == DONE
     reply, _ = _send(cluster, stamp, set_message(b"key", b"earlier", rid=1, level=Level.ALL))
     assert (reply[0], reply[2]) == (ERROR, NotReady.code)
-    assert cluster.ask("n3", [GET, b"key", Level.ALL])[3] == b"later"
+    assert cluster.ask("n3", [GET, b"key", Level.ALL]).payload == b"later"
 
 
 def test_a_delayed_first_attempt_does_not_revive_a_retried_write() -> None:
@@ -203,7 +203,7 @@ def test_a_delayed_first_attempt_does_not_revive_a_retried_write() -> None:
     cluster.run(0.8)
     reply, _ = _send(cluster, stamp, message)
     assert (reply[0], reply[2]) == (ERROR, NotReady.code)
-    assert cluster.ask("n3", [GET, b"key", Level.ALL])[3] == b"later"
+    assert cluster.ask("n3", [GET, b"key", Level.ALL]).payload == b"later"
 
 
 def test_a_bug_is_logged_and_answered_and_spares_the_other_requests(monkeypatch):
@@ -211,7 +211,7 @@ def test_a_bug_is_logged_and_answered_and_spares_the_other_requests(monkeypatch)
     cluster.nodes["n1"].turn.raises_bugs = False
     monkeypatch.setattr("dynacache.coordinator.write.writer.packed.write", lambda *_: len(5))
     failed, served = cluster.ask_many("n1", [[SET, b"key", 1, b"value"], [GET, b"key"]])
-    assert (failed[0], failed[2], served[0]) == (ERROR, UncertainError.code, MISS)
+    assert (failed[0], failed.code, served[0]) == (ERROR, UncertainError.code, MISS)
     (note,) = [note for _, note in cluster.notes if note.event == "message.failed"]
     assert (note.level, "writer.py" in note.fields["at"]) == ("error", True)
     assert cluster.nodes["n1"].counters.malformed_messages == 0

@@ -58,7 +58,7 @@ class Rig:
 
     def read(self):
         replies = self.cluster.ask_many("n1", [[GET, key, Level.ALL] for key in VALUES])
-        return {key: reply[3] for key, reply in zip(VALUES, replies, strict=True) if reply[0] != MISS}
+        return {key: reply.payload for key, reply in zip(VALUES, replies, strict=True) if reply[0] != MISS}
 
     def total(self, name):
         return sum(getattr(node.counters, name) for node in self.cluster.nodes.values())
@@ -151,7 +151,7 @@ def test_keys_that_reach_the_wrong_node_are_retried_at_their_owners():
 )
 def test_a_malformed_request_is_refused(fields):
     reply = Rig(1).cluster.ask("n1", [WRITE_MANY, *fields])
-    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
+    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
 
 
 def test_get_hits_marks_misses_on_request():
@@ -160,7 +160,7 @@ def test_get_hits_marks_misses_on_request():
     replies = [
         cluster.ask(name, [GET_HITS, [b"absent"], 1, 0, tells]) for name, tells in ((first, 1), (first, 0), (second, 1))
     ]
-    assert [reply[2] for reply in replies] == [[HIT_MISSED], [0], [0]]
+    assert [reply.payload_flags for reply in replies] == [[HIT_MISSED], [0], [0]]
     assert (cluster.nodes[first].counters.misses, cluster.nodes[first].counters.hits) == (1, 0)
 
 

@@ -101,7 +101,7 @@ def test_a_fill_loses_to_an_invalidation_that_its_coordinator_learns_of_later(in
     cluster.cut_link(second, third)
     assert cluster.ask(second, invalidation)[0] == DONE
     with patch("dynacache.coordinator.transaction.updater.Single.run", side_effect=AssertionError):
-        assert cluster.ask(first, fill(b"k", lease, token, tags=[b"t"]), 0.01)[2] is True
+        assert cluster.ask(first, fill(b"k", lease, token, tags=[b"t"]), 0.01).applied is True
     cluster.heal()
     cluster.run(5.0)
     assert [cluster.ask(name, [GET, b"k"])[0] for name in cluster.nodes] == [MISS] * 3

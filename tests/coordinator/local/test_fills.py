@@ -21,7 +21,7 @@ from tests.messages import set_message
 def shown(cluster: FakeCluster, name: str, key: bytes = b"k") -> bytes | None:
     reply = cluster.ask(name, [GET, key, Level.QUORUM])
     assert reply[0] in (VALUE, MISS)
-    return reply[3] if reply[0] == VALUE else None
+    return reply.payload if reply[0] == VALUE else None
 
 
 def test_a_fill_is_stored_when_nothing_happened() -> None:
@@ -30,8 +30,8 @@ def test_a_fill_is_stored_when_nothing_happened() -> None:
     assert fill(cluster, "n2", b"k", token, b"t")[:1] == [DONE]
     assert [shown(cluster, name) for name in ("n1", "n2", "n3")] == [b"loaded"] * 3
     reply = cluster.ask("n3", [GET, b"k", Level.QUORUM, 0, FLAG_METADATA])
-    assert reply[4][META_TAGS] == [b"t"]
-    assert META_FILL_TOKEN not in reply[4]
+    assert reply.metadata[META_TAGS] == [b"t"]
+    assert META_FILL_TOKEN not in reply.metadata
 
 
 def test_a_fill_after_a_delete_is_stored_too() -> None:
@@ -39,7 +39,7 @@ def test_a_fill_after_a_delete_is_stored_too() -> None:
     cluster.ask("n1", set_message(b"k", b"old", level=Level.QUORUM))
     cluster.ask("n1", [DELETE, b"k", Level.QUORUM])
     token = miss(cluster, "n2", b"k")
-    assert fill(cluster, "n3", b"k", token)[2] is True
+    assert fill(cluster, "n3", b"k", token).applied is True
     assert shown(cluster, "n1") == b"loaded"
 
 
@@ -53,8 +53,8 @@ def test_a_fill_does_not_hide_a_later_write_that_was_evicted() -> None:
         cluster.ask("n1", set_message(b"other%d" % number, bytes(100), level=Level.ONE), 0.0)
     gone = [key for key in keys if shown(cluster, "n1", key) is None]
     assert gone
-    assert [fill(cluster, "n1", key, tokens[key])[2] for key in gone] == [False] * len(gone)
-    assert fill(cluster, "n1", b"new", miss(cluster, "n1", b"new"))[2] is True
+    assert [fill(cluster, "n1", key, tokens[key]).applied for key in gone] == [False] * len(gone)
+    assert fill(cluster, "n1", b"new", miss(cluster, "n1", b"new")).applied is True
 
 
 @pytest.mark.parametrize("full", ["n1", "n2"])
@@ -72,8 +72,8 @@ def test_a_fill_token_from_an_earlier_cluster_is_refused() -> None:
     cluster = FakeCluster(1)
     founded = cluster.nodes["n1"].fill_limits.founded_ms << 16
     before, since = (make_fill_token(None, fingerprint(b"k"), time) for time in (founded - 1, founded))
-    assert fill(cluster, "n1", b"k", before)[2] is False
-    assert fill(cluster, "n1", b"k", since)[2] is True
+    assert fill(cluster, "n1", b"k", before).applied is False
+    assert fill(cluster, "n1", b"k", since).applied is True
 
 
 @pytest.mark.parametrize(
@@ -93,12 +93,12 @@ def test_a_fill_is_refused_if_the_key_changed_after_its_miss(after: list[Any], w
     token = miss(cluster, "n1", b"k")
     cluster.run(0.01)
     assert cluster.ask("n2", list(after), wait_s)[0] == DONE
-    assert fill(cluster, "n3", b"k", token, b"t")[2] is False
+    assert fill(cluster, "n3", b"k", token, b"t").applied is False
     assert shown(cluster, "n1") == (b"newer" if after[0] == SET else None)
     cluster.run(1.0)
     if after[0] != SET:
         token = miss(cluster, "n1", b"k")
-        assert fill(cluster, "n3", b"k", token, b"t")[2] is True, "the next one is begun after it"
+        assert fill(cluster, "n3", b"k", token, b"t").applied is True, "the next one is begun after it"
         assert shown(cluster, "n2") == b"loaded"
 
 
@@ -113,7 +113,7 @@ def test_a_slow_fill_across_a_network_partition_is_dropped_when_it_heals(after: 
     for other in ("n2", "n3"):
         cluster.cut_link("n1", other)
     assert cluster.ask("n2", list(after))[0] == DONE
-    assert fill(cluster, "n1", b"k", token, b"t", level=Level.ONE)[2] is True, "n1 cannot know"
+    assert fill(cluster, "n1", b"k", token, b"t", level=Level.ONE).applied is True, "n1 cannot know"
     assert cluster.ask("n1", [GET, b"k", Level.ONE])[0] == VALUE
     cluster.heal()
     cluster.run(20.0)
@@ -127,9 +127,9 @@ def test_a_token_expires_and_is_bound_to_its_key() -> None:
     cluster = FakeCluster(3, Config(coordination=CoordinationConfig(fill_lifetime_ms=2_000)))
     token = miss(cluster, "n1", b"k")
     assert fill(cluster, "n1", b"other", token)[:1] == [ERROR]
-    assert cluster.ask("n1", set_message(b"k", b"x", level=2, condition=1, fill=token))[2] == InvalidRequest.code
+    assert cluster.ask("n1", set_message(b"k", b"x", level=2, condition=1, fill=token)).code == InvalidRequest.code
     cluster.run(3.0)
-    assert fill(cluster, "n1", b"k", token)[2] is False
+    assert fill(cluster, "n1", b"k", token).applied is False
 
 
 def test_a_token_dated_in_the_future_is_refused() -> None:
@@ -153,7 +153,7 @@ def test_an_invalidated_value_is_a_miss_for_that_reason() -> None:
     assert cluster.ask("n2", [INVALIDATE, TAG, b"", b"t", Level.QUORUM])[0] == DONE
     for name in cluster.nodes:
         for level in (Level.ONE, Level.QUORUM, Level.ALL):
-            assert cluster.ask(name, [GET, b"k", level])[2] == MissReason.INVALIDATED
+            assert cluster.ask(name, [GET, b"k", level]).reason == MissReason.INVALIDATED
 
 
 @pytest.mark.parametrize("is_forgotten", [False, True])
@@ -161,11 +161,11 @@ def test_invalidating_a_version_keeps_only_a_fill_that_is_known_to_be_later(is_f
     """A fill that has not seen the version may have been loaded before it, and a version has no timestamp to tell."""
     cluster = FakeCluster(3)
     cluster.ask("n1", set_message(b"k", b"old", level=Level.ALL, ttl_ms=1_000))
-    version = cluster.ask("n1", [GET, b"k", Level.ALL, 0, FLAG_METADATA])[4][META_CONTEXT]
+    version = cluster.ask("n1", [GET, b"k", Level.ALL, 0, FLAG_METADATA]).metadata[META_CONTEXT]
     if is_forgotten:
         cluster.run(4.0)
     else:
         cluster.ask("n1", [DELETE, b"k", Level.ALL])
-    assert fill(cluster, "n1", b"k", miss(cluster, "n1", b"k"))[2] is True
+    assert fill(cluster, "n1", b"k", miss(cluster, "n1", b"k")).applied is True
     cluster.ask("n1", [DELETE, b"k", Level.ALL, 0, 0, 0, version])
     assert shown(cluster, "n1") == (None if is_forgotten else b"loaded")

@@ -20,7 +20,7 @@ def test_a_delta_does_not_apply_to_an_expired_but_stored_collection(end: str) ->
     before = cluster.record("n2", key)
     assert before is not None
     assert cluster.ask("n1", [CALL, key, add, [[b"b"]], Level.ALL, 500, 60_000])[0] == RESULT
-    change = next(content[6][1] for _, _, _, content in reversed(cluster.seen) if content[0] == WRITE)
+    change = next(content.payload[1] for _, _, _, content in reversed(cluster.seen) if content[0] == WRITE)
     assert packed.is_partial(change)
     local, engine, partition = cluster.nodes["n2"].local, cluster.nodes["n2"].engine, cluster.partition(key)
     engine.store.remove(partition, key)

@@ -123,7 +123,7 @@ def test_a_large_message_is_stored_once_and_sent_over_several_turns(cluster):
         listen(cluster, number, [b"c"])
     polls = [[EVENTS, number, 0, 5000] for number in range(20)]
     replies = cluster.ask_many("n1", [*polls, [PUBLISH, b"c", 1, bytes(600_000)]], 0.0)
-    assert sum(bool(reply[4]) for reply in replies[:20]) == 2
+    assert sum(bool(reply.events) for reply in replies[:20]) == 2
     assert [len(drain(cluster, number)[1]) for number in range(20)] == [1] * 20
 
 

@@ -185,7 +185,7 @@ def test_a_retried_write_is_emitted_once_and_a_refused_one_never() -> None:
     cluster, numbers = watched()
     for _ in range(2):
         cluster.ask("n1", set_message(b"a", b"v", payload_flags=0, operation_id=b"operation"))
-    assert cluster.ask("n1", set_message(b"a", b"w", payload_flags=0, condition=1))[2] is False
+    assert cluster.ask("n1", set_message(b"a", b"w", payload_flags=0, condition=1)).applied is False
     assert pending_events(cluster, numbers) == [("n1", KeyChange.SET, b"a")]
 
 
@@ -253,7 +253,7 @@ def test_unacknowledged_events_are_sent_again() -> None:
     cluster.ask("n1", [SET, b"a", 0, b"v"])
     first = cluster.ask("n1", [EVENTS, numbers["n1"], 0, 0])
     assert cluster.ask("n1", [EVENTS, numbers["n1"], 0, 0])[2:] == first[2:]
-    assert cluster.ask("n1", [EVENTS, numbers["n1"], first[2], 0])[4] == []
+    assert cluster.ask("n1", [EVENTS, numbers["n1"], first.last, 0]).events == []
 
 
 def test_a_lost_connection_loses_only_the_poll() -> None:
@@ -264,7 +264,7 @@ def test_a_lost_connection_loses_only_the_poll() -> None:
     cluster.ask("n2", [SET, b"a", 0, b"v"])
     cluster.ask("n1", [SET, b"a", 0, b"v"])
     assert rid not in cluster.replies
-    assert cluster.ask("n1", [EVENTS, numbers["n1"], 0, 0])[4][1] == b"a"
+    assert cluster.ask("n1", [EVENTS, numbers["n1"], 0, 0]).events[1] == b"a"
 
 
 def test_an_idle_subscriber_is_dropped_and_then_costs_nothing() -> None:
@@ -293,10 +293,10 @@ def test_unsubscribing_frees_the_slot_at_once_and_is_idempotent() -> None:
 def test_a_repeated_subscribe_uses_one_slot_and_misses_nothing() -> None:
     cluster = FakeCluster(config=SWITCHED_ON)
     for _ in range(2):
-        assert cluster.ask("n1", [SUBSCRIBE, b"", 15, 77], 0.0)[2] == 77
+        assert cluster.ask("n1", [SUBSCRIBE, b"", 15, 77], 0.0).subscription == 77
         cluster.ask("n1", [SET, b"a", 0, b"v"])
     assert len(cluster.nodes["n1"].sampling.key_events) == 1
-    assert len(cluster.ask("n1", [EVENTS, 77, 0, 0])[4]) == 2 * 3
+    assert len(cluster.ask("n1", [EVENTS, 77, 0, 0]).events) == 2 * 3
 
 
 def test_a_full_node_reuses_a_disconnected_subscribers_slot() -> None:
@@ -305,10 +305,10 @@ def test_a_full_node_reuses_a_disconnected_subscribers_slot() -> None:
         cluster.ask("n1", [SUBSCRIBE, b"a", 15, number], 0.0)
     cluster.tell("n1", Disconnected(CLIENT))
     for number in range(1, SUBSCRIPTIONS_LIMIT):
-        assert cluster.ask("n1", [EVENTS, number, 0, 0], 0.0)[2] == 0, "it is back in time, and has lost nothing"
+        assert cluster.ask("n1", [EVENTS, number, 0, 0], 0.0).last == 0, "it is back in time, and has lost nothing"
     assert cluster.ask("n1", [SUBSCRIBE, b"a", 15, 1_000], 0.0)[0] == SUBSCRIBED
     assert cluster_error(cluster, [SUBSCRIBE, b"", 15, 1_001]) == (Overloaded.code, "64 clients already subscribe")
-    assert cluster.ask("n1", [EVENTS, 0, 0, 0], 0.0)[2] is None
+    assert cluster.ask("n1", [EVENTS, 0, 0, 0], 0.0).last is None
 
 
 def test_events_are_off_until_switched_on_and_subscribers_are_limited() -> None:
@@ -325,12 +325,12 @@ def test_namespace_settings_override_the_default() -> None:
     assert cluster.ask("n2", [SUBSCRIBE, b"\0\x04teamuser:"])[0] == SUBSCRIBED
     assert cluster_error(cluster, [SUBSCRIBE, b""])[1] == "key events are off"
     cluster = FakeCluster(config=SWITCHED_ON)
-    number = cluster.ask("n2", [SUBSCRIBE, b"\0\x04team"])[2]
+    number = cluster.ask("n2", [SUBSCRIBE, b"\0\x04team"]).subscription
     cluster.ask("n2", [SET, b"\0\x04teamkey", 0, b"v"])
-    assert cluster.ask("n2", [EVENTS, number, 0, 0])[4][1] == b"\0\x04teamkey"
+    assert cluster.ask("n2", [EVENTS, number, 0, 0]).events[1] == b"\0\x04teamkey"
     cluster.ask("n1", [COMMAND, "namespace_set", {"name": "team", "options": {"key_events": False}}], 1.0)
     reply = cluster.ask("n2", [EVENTS, number, 0, 0])
-    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
+    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
     assert not cluster.nodes["n2"].sampling.key_events
 
 
@@ -363,4 +363,4 @@ def cluster_error(cluster: FakeCluster, message: list[object]) -> tuple[int, str
         *("changes: got 0", "changes: got 16", "expected a subscription id", "wait_ms: got 60000"),
         *("fields of the wrong number", "expected a namespace prefix", "subscription: got b'1'"),
     )
-    return reply[2], next((text for text in known if text in reply[3]), reply[3])
+    return reply.code, next((text for text in known if text in reply.text), reply.text)

@@ -57,16 +57,16 @@ def test_a_reply_is_bounded_and_counts_only_its_hits():
     cluster = FakeCluster()
     for key, size in ((b"small", 1), (b"large", 4 * HIT_LIMIT_BYTES)):
         cluster.ask("n1", [SET, key, 1, bytes(size)])
-    assert cluster.ask("n1", [GET_HITS, [b"large", b"absent", b"small"]])[3] == [None, None, b"\0"]
+    assert cluster.ask("n1", [GET_HITS, [b"large", b"absent", b"small"]]).payloads == [None, None, b"\0"]
     counters = cluster.nodes["n1"].turn.counters
     assert (counters.reads, counters.hits, counters.misses) == (1, 1, 0)
 
 
 @pytest.mark.parametrize("keys", [None, b"k", [], [b""], ["k"], [b"k"] * (HITS_LIMIT_KEYS + 1)])
 def test_malformed_keys_are_refused(keys):
-    assert "expected a list of 1 to" in FakeCluster(1).ask("n1", [GET_HITS, keys])[3]
+    assert "expected a list of 1 to" in FakeCluster(1).ask("n1", [GET_HITS, keys]).text
 
 
 def test_irregular_keys_are_left_to_a_get():
     keys = [b"\0", b"\0\5a", b"\0\4own\2k", bytes(2_000)]
-    assert FakeCluster().ask("n1", [GET_HITS, keys])[3] == [None] * len(keys)
+    assert FakeCluster().ask("n1", [GET_HITS, keys]).payloads == [None] * len(keys)

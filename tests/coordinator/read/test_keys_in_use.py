@@ -66,10 +66,10 @@ def test_a_confirmed_hit_is_stored_on_the_replica_that_abstained(asked, level):
 def test_a_cache_fill_is_stored_again_where_only_its_ghost_is_left():
     cluster = FakeCluster(3, repair=False)
     cluster.run(2.0)
-    token = cluster.ask("n1", [GET, KEY, Level.QUORUM, 0, FLAG_METADATA])[3][META_FILL_TOKEN]
-    assert cluster.ask("n1", set_message(KEY, b"loaded", level=Level.ALL, fill=token))[2] is True
+    token = cluster.ask("n1", [GET, KEY, Level.QUORUM, 0, FLAG_METADATA]).metadata[META_FILL_TOKEN]
+    assert cluster.ask("n1", set_message(KEY, b"loaded", level=Level.ALL, fill=token)).applied is True
     assert cluster.nodes["n3"].engine.evictor.evict_one()
-    assert cluster.ask("n1", [GET, KEY, Level.ALL])[3] == b"loaded"
+    assert cluster.ask("n1", [GET, KEY, Level.ALL]).payload == b"loaded"
     assert cluster.holders(KEY) == ["n1", "n2", "n3"]
 
 
@@ -165,7 +165,7 @@ def test_a_read_keeps_a_replica_that_an_absent_owner_may_confirm_later():
 
 def test_an_update_does_not_build_on_a_replica_that_its_read_could_not_confirm():
     cluster = with_an_owner_away()
-    assert cluster.ask("n1", [INCREMENT, KEY, 1, Level.STRICT_QUORUM])[2] == 1
+    assert cluster.ask("n1", [INCREMENT, KEY, 1, Level.STRICT_QUORUM]).value == 1
 
 
 def test_a_replica_that_all_other_owners_abstain_on_is_evicted():

@@ -60,13 +60,13 @@ READS = {
     "fetch": lambda cluster, name: ask_each(cluster, name, FLAG_METADATA),
     "range": lambda cluster, name: ask_each(cluster, name, 0, None, None, [0, 9]),
     "lease": lambda cluster, name: ask_each(cluster, name, FLAG_METADATA, None, None, None, [b"h" * 16, 1000, 0.0]),
-    "batch": lambda cluster, name: cluster.ask(name, [BATCH, [[GET, key] for key in KEYS], ONE], 0.03)[3],
-    "program": lambda cluster, name: cluster.ask(
-        name, [TRANSACT, KEYS, "test", [[GET, key] for key in KEYS], "", ONE], 0.03
-    )[2],
-    "sliced program": lambda cluster, name: cluster.ask(
-        name, [TRANSACT, KEYS, "test", [[GET, key] for key in KEYS], "", ONE, 0, True], 0.03
-    )[2],
+    "batch": lambda cluster, name: cluster.ask(name, [BATCH, [[GET, key] for key in KEYS], ONE], 0.03).answers,
+    "program": lambda cluster, name: (
+        cluster.ask(name, [TRANSACT, KEYS, "test", [[GET, key] for key in KEYS], "", ONE], 0.03).result
+    ),
+    "sliced program": lambda cluster, name: (
+        cluster.ask(name, [TRANSACT, KEYS, "test", [[GET, key] for key in KEYS], "", ONE, 0, True], 0.03).result
+    ),
 }
 
 
@@ -77,12 +77,12 @@ def test_values(way):
 
 def test_a_key_that_was_created_meanwhile():
     cluster, away = returned()
-    assert cluster.ask(away, [GET, CREATED, ONE], 0.03)[3] == b"newer"
+    assert cluster.ask(away, [GET, CREATED, ONE], 0.03).payload == b"newer"
 
 
 def test_the_length_of_a_value():
     cluster, away = returned()
-    assert cluster.ask(away, [GET, CHANGED, ONE, 0, FLAG_LENGTH], 0.03)[2] == len(b"newer")
+    assert cluster.ask(away, [GET, CHANGED, ONE, 0, FLAG_LENGTH], 0.03).value == len(b"newer")
 
 
 def test_many_keys_are_left_to_single_gets():
@@ -95,21 +95,21 @@ def test_a_collection(in_batch):
     cluster, away = returned()
     size = call(MEMBERS, "set.size")
     if in_batch:
-        assert cluster.ask(away, [BATCH, [size], ONE], 0.03)[3][0][1] == 2
+        assert cluster.ask(away, [BATCH, [size], ONE], 0.03).answers[0][1] == 2
     else:
-        assert cluster.ask(away, [*size, ONE], 0.03)[2] == 2
+        assert cluster.ask(away, [*size, ONE], 0.03).result == 2
 
 
 def test_a_session_that_has_seen_the_old_value():
     cluster, away = returned()
     mark = make_mark(0, packed.version_digest(cluster.record(away, CHANGED)))
-    assert cluster.ask(away, [GET, CHANGED, Level.STRICT_QUORUM, 0, 0, None, mark], 0.03)[3] == b"newer"
+    assert cluster.ask(away, [GET, CHANGED, Level.STRICT_QUORUM, 0, 0, None, mark], 0.03).payload == b"newer"
 
 
 def test_a_scan():
     cluster, away = returned()
     partition = partition_of_key(CHANGED, cluster.nodes[away].cluster.partition_shift)
-    assert cluster.ask(away, [SCAN, pack_cursor(partition), b""], 0.03)[3] == [CHANGED, CREATED, MEMBERS]
+    assert cluster.ask(away, [SCAN, pack_cursor(partition), b""], 0.03).keys == [CHANGED, CREATED, MEMBERS]
 
 
 def test_a_scan_is_served_when_every_owner_lags(monkeypatch):

@@ -27,9 +27,9 @@ def cluster():
 def test_one_holder_through_any_node(cluster):
     assert [is_granted(cluster, node, node.encode()) for node in cluster.nodes] == [True, False, False, False]
     assert is_granted(cluster, "n2", b"n1")
-    assert not cluster.ask("n3", [LEASE, b"k", [b"n3", 0, 0]], 0.05)[2]
+    assert not cluster.ask("n3", [LEASE, b"k", [b"n3", 0, 0]], 0.05).applied
     assert not is_granted(cluster, "n3", b"n3")
-    assert cluster.ask("n3", [LEASE, b"k", [b"n1", 0, 0]], 0.05)[2]
+    assert cluster.ask("n3", [LEASE, b"k", [b"n1", 0, 0]], 0.05).applied
     assert is_granted(cluster, "n3", b"n3")
     cluster.run(1.0)
     assert is_granted(cluster, "n4", b"n4")
@@ -65,7 +65,7 @@ def test_a_fill_releases_the_lease_through_any_node(cluster, is_overtaken):
         if is_overtaken:
             cluster.ask("n2", [DELETE, key], 0.05)
         fill = set_message(key, b"value", level=1, fill=token, lease=[b"a", 1000, 0])
-        assert cluster.ask(node, fill, 0.05)[2] is not is_overtaken
+        assert cluster.ask(node, fill, 0.05).applied is not is_overtaken
         assert not any(each.updater.leases.held for each in cluster.nodes.values())
 
 
@@ -95,7 +95,7 @@ def test_a_full_table_drops_the_oldest_lease(monkeypatch):
 )
 def test_bad_requests(message):
     reply = FakeCluster(1, copies=1).ask("n1", message)
-    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
+    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
 
 
 def test_a_failure_is_forgotten_with_its_value_and_beyond_the_limit(monkeypatch):

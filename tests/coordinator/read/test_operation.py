@@ -52,8 +52,8 @@ def test_a_quorum_read_returns_the_newest_and_repairs_the_older_before_it_answer
     cluster = FakeCluster(3)
     cluster.ask("n1", set_message(b"key", b"old", level=Level.ALL))
     _write_at(cluster, "n2", b"key", b"new")
-    assert cluster.ask("n2", [GET, b"key", Level.QUORUM])[3] == b"new"
-    newest = [name for name in cluster.nodes if cluster.ask(name, [GET, b"key", Level.ONE])[3] == b"new"]
+    assert cluster.ask("n2", [GET, b"key", Level.QUORUM]).payload == b"new"
+    newest = [name for name in cluster.nodes if cluster.ask(name, [GET, b"key", Level.ONE]).payload == b"new"]
     assert len(newest) >= 2, "a write quorum holds what a quorum read returned"
 
 
@@ -61,7 +61,7 @@ def test_quorum_reads_are_monotonic() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", set_message(b"key", b"old", level=Level.ALL))
     _write_at(cluster, "n2", b"key", b"new")
-    seen = [cluster.ask(name, [GET, b"key", Level.QUORUM])[3] for name in ("n2", "n1", "n3", "n1", "n3")]
+    seen = [cluster.ask(name, [GET, b"key", Level.QUORUM]).payload for name in ("n2", "n1", "n3", "n1", "n3")]
     assert seen == [b"new"] * 5
 
 
@@ -70,8 +70,8 @@ def test_concurrent_writes_are_siblings_with_one_winner_everywhere() -> None:
     _write_at(cluster, "n1", b"key", b"first")
     _write_at(cluster, "n2", b"key", b"second")
     replies = [cluster.ask(name, [GET, b"key", Level.ALL, 0, FLAG_SIBLINGS]) for name in cluster.nodes]
-    assert {reply[3] for reply in replies} == {b"second"}
-    assert all([each[1] for each in reply[4][META_SIBLINGS]] == [b"first"] for reply in replies)
+    assert {reply.payload for reply in replies} == {b"second"}
+    assert all([each[1] for each in reply.metadata[META_SIBLINGS]] == [b"first"] for reply in replies)
     assert [node.counters.conflicts_seen for node in cluster.nodes.values()] == [1, 1, 1]
 
 
@@ -83,9 +83,9 @@ def test_a_fallback_alone_answers_no_strict_read() -> None:
     cluster.cut_link(owner, third)
     assert cluster.ask(fallback, set_message(b"key", b"hinted", level=Level.QUORUM))[0] == DONE
     assert cluster.ask(owner, set_message(b"key", b"newer", level=Level.STRICT_QUORUM))[0] == DONE
-    assert cluster.ask(fallback, [GET, b"key", Level.QUORUM])[3] == b"hinted"
+    assert cluster.ask(fallback, [GET, b"key", Level.QUORUM]).payload == b"hinted"
     for level in (Level.STRICT_QUORUM, Level.ALL):
-        assert cluster.ask(fallback, [GET, b"key", level])[2] == NotEnoughReplicas.code
+        assert cluster.ask(fallback, [GET, b"key", level]).code == NotEnoughReplicas.code
 
 
 def test_with_one_replica_a_strict_read_during_a_join_waits_until_the_new_owner_holds_it_too() -> None:
@@ -98,12 +98,13 @@ def test_with_one_replica_a_strict_read_during_a_join_waits_until_the_new_owner_
     (old,) = placement.owners(cluster.partition(key))
     cluster.paused = {"n4"}
     assert (
-        cluster.ask(old, set_message(key, b"value", level=Level.STRICT_QUORUM, timeout_ms=300), 0.4)[2] == TimedOut.code
+        cluster.ask(old, set_message(key, b"value", level=Level.STRICT_QUORUM, timeout_ms=300), 0.4).code
+        == TimedOut.code
     )
     assert cluster.ask(old, [GET, key, Level.STRICT_QUORUM, 300], 0.4)[0] == ERROR
     cluster.paused = set()
     cluster.run(2.0)
-    assert cluster.ask(old, [GET, key, Level.STRICT_QUORUM, 300], 0.4)[3] == b"value"
+    assert cluster.ask(old, [GET, key, Level.STRICT_QUORUM, 300], 0.4).payload == b"value"
     assert cluster.record("n4", key) is not None
 
 
@@ -118,9 +119,9 @@ def test_a_miss_at_one_needs_two_answers() -> None:
 def test_a_delete_is_a_miss_with_its_reason() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", set_message(b"key", b"value", level=Level.ALL))
-    assert cluster.ask("n1", [DELETE, b"key", Level.QUORUM])[2] is True
+    assert cluster.ask("n1", [DELETE, b"key", Level.QUORUM]).applied is True
     for level in (Level.ONE, Level.QUORUM, Level.ALL):
-        assert cluster.ask("n1", [GET, b"key", level])[2] == MissReason.DELETED
+        assert cluster.ask("n1", [GET, b"key", level]).reason == MissReason.DELETED
 
 
 def test_an_expired_value_is_gone_at_the_same_instant_everywhere() -> None:
@@ -136,7 +137,7 @@ def test_a_key_that_one_owner_evicted_is_read_from_the_others_and_restored() -> 
     cluster = FakeCluster(3)
     cluster.ask("n1", set_message(b"key", b"value", level=Level.ALL))
     _evict(cluster, "n1", b"key")
-    assert cluster.ask("n1", [GET, b"key", Level.QUORUM])[3] == b"value"
+    assert cluster.ask("n1", [GET, b"key", Level.QUORUM]).payload == b"value"
     assert "n1" in cluster.holders(b"key")
 
 
@@ -146,7 +147,7 @@ def test_a_version_older_than_an_evicted_one_is_not_returned() -> None:
     _write_at(cluster, "n1", b"key", b"new")
     _evict(cluster, "n1", b"key")
     reply = cluster.ask("n1", [GET, b"key", Level.QUORUM])
-    assert (reply[0], reply[2]) == (MISS, MissReason.EVICTED)
+    assert (reply[0], reply.reason) == (MISS, MissReason.EVICTED)
 
 
 def test_a_fully_evicted_key_misses_with_reason_evicted() -> None:
@@ -154,7 +155,7 @@ def test_a_fully_evicted_key_misses_with_reason_evicted() -> None:
     cluster.ask("n1", set_message(b"key", b"value", level=Level.ALL))
     for name in cluster.nodes:
         _evict(cluster, name, b"key")
-    assert cluster.ask("n1", [GET, b"key", Level.QUORUM])[2] == MissReason.EVICTED
+    assert cluster.ask("n1", [GET, b"key", Level.QUORUM]).reason == MissReason.EVICTED
 
 
 def test_a_warming_node_answers_unknown_and_is_repaired_by_reads() -> None:
@@ -164,9 +165,9 @@ def test_a_warming_node_answers_unknown_and_is_repaired_by_reads() -> None:
     cluster.restart("n3")
     cluster.run(0.1)
     assert len(cluster.nodes["n3"].engine.warming) == 1024
-    assert cluster.ask("n3", [GET, b"key", Level.QUORUM])[3] == b"value"
+    assert cluster.ask("n3", [GET, b"key", Level.QUORUM]).payload == b"value"
     assert "n3" in cluster.holders(b"key")
-    assert cluster.ask("n3", [GET, b"nothing", Level.QUORUM])[2] == MissReason.NEVER_WRITTEN, "two others know"
+    assert cluster.ask("n3", [GET, b"nothing", Level.QUORUM]).reason == MissReason.NEVER_WRITTEN, "two others know"
 
 
 @pytest.mark.parametrize("level", [Level.STRICT_QUORUM, Level.ALL])
@@ -178,11 +179,11 @@ def test_a_failed_read_still_repairs_a_restarted_node(level: int) -> None:
     cluster.restart("n2")
     cluster.run(2.0)
     assert cluster.record("n2", b"key") is None
-    assert cluster.ask("n1", [GET, b"key", level])[2] == NotEnoughReplicas.code
+    assert cluster.ask("n1", [GET, b"key", level]).code == NotEnoughReplicas.code
     assert cluster.record("n2", b"key") is not None
-    assert cluster.ask("n1", [GET, b"key", level])[2] == NotEnoughReplicas.code, "it is data, but does not count"
+    assert cluster.ask("n1", [GET, b"key", level]).code == NotEnoughReplicas.code, "it is data, but does not count"
     cluster.nodes["n2"].engine.warming.clear()
-    assert cluster.ask("n1", [GET, b"key", level])[3] == b"value"
+    assert cluster.ask("n1", [GET, b"key", level]).payload == b"value"
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
@@ -191,11 +192,11 @@ def test_a_warming_replicas_value_is_returned_but_does_not_count(asked: str) -> 
     cluster.ask("n1", set_message(b"key", b"value", level=Level.ALL))
     cluster.nodes["n2"].engine.warming.update(range(1024))
     reply = cluster.ask(asked, [GET, b"key", Level.QUORUM, 0, FLAG_RECEIPT])
-    assert reply[3] == b"value"
-    assert reply[4][META_RECEIPT]["degraded"] is True
-    assert cluster.ask(asked, [GET, b"key", Level.QUORUM])[3] == b"value"
-    assert cluster.ask(asked, [GET, b"key", Level.STRICT_QUORUM])[2] == NotEnoughReplicas.code
-    assert cluster.ask(asked, [GET, b"key", Level.ONE])[3] == b"value"
+    assert reply.payload == b"value"
+    assert reply.metadata[META_RECEIPT]["degraded"] is True
+    assert cluster.ask(asked, [GET, b"key", Level.QUORUM]).payload == b"value"
+    assert cluster.ask(asked, [GET, b"key", Level.STRICT_QUORUM]).code == NotEnoughReplicas.code
+    assert cluster.ask(asked, [GET, b"key", Level.ONE]).payload == b"value"
 
 
 def test_a_warming_replicas_newer_value_is_merged_and_spread() -> None:
@@ -203,7 +204,7 @@ def test_a_warming_replicas_newer_value_is_merged_and_spread() -> None:
     cluster.ask("n1", set_message(b"key", b"old", level=Level.ALL))
     _write_at(cluster, "n3", b"key", b"new")
     cluster.nodes["n3"].engine.warming.update(range(1024))
-    assert cluster.ask("n3", [GET, b"key", Level.STRICT_QUORUM])[3] == b"new"
+    assert cluster.ask("n3", [GET, b"key", Level.STRICT_QUORUM]).payload == b"new"
     cluster.run(0.1)
     assert all((cluster.record(name, b"key") or b"").endswith(b"new") for name in cluster.nodes)
 
@@ -232,9 +233,9 @@ def test_a_stale_replicas_recent_writes_are_trusted() -> None:
     cluster = FakeCluster(3, repair=False)
     _stale(cluster, "n3")
     _write_at(cluster, "n3", b"key", b"young")
-    assert cluster.ask("n1", [GET, b"key", Level.ALL])[2] == NotEnoughReplicas.code
+    assert cluster.ask("n1", [GET, b"key", Level.ALL]).code == NotEnoughReplicas.code
     cluster.run(0.1)
-    assert cluster.ask("n1", [GET, b"key", Level.STRICT_QUORUM])[3] == b"young"
+    assert cluster.ask("n1", [GET, b"key", Level.STRICT_QUORUM]).payload == b"young"
 
 
 def test_a_read_of_only_stale_replicas_returns_their_value_and_says_so() -> None:
@@ -242,9 +243,9 @@ def test_a_read_of_only_stale_replicas_returns_their_value_and_says_so() -> None
     _write_at(cluster, "n3", b"key", b"value")
     _stale(cluster, "n1", "n2", "n3")
     reply = cluster.ask("n1", [GET, b"key", Level.QUORUM, 0, FLAG_RECEIPT])
-    assert (reply[3], reply[4][META_RECEIPT]["degraded"]) == (b"value", True)
+    assert (reply.payload, reply.metadata[META_RECEIPT]["degraded"]) == (b"value", True)
     assert cluster.holders(b"key") == ["n3"], "a value from only stale replicas is not used for repair"
-    assert cluster.ask("n1", [GET, b"nothing", Level.QUORUM])[2] == MissReason.UNREPAIRED
+    assert cluster.ask("n1", [GET, b"nothing", Level.QUORUM]).reason == MissReason.UNREPAIRED
 
 
 def test_a_read_restarts_when_the_owners_change() -> None:
@@ -281,14 +282,14 @@ def test_a_miss_is_recorded_with_the_answer_of_each_replica() -> None:
 def test_only_answers_of_incomplete_owners_are_a_miss_of_reason_unrepaired(level: int) -> None:
     cluster = _two_restarted()
     reply = cluster.ask("n2", [GET, b"nothing", level, 300], 0.5)
-    assert (reply[0], reply[2]) == (MISS, MissReason.UNREPAIRED)
+    assert (reply[0], reply.reason) == (MISS, MissReason.UNREPAIRED)
 
 
 @pytest.mark.parametrize("level", [Level.STRICT_QUORUM, Level.ALL])
 def test_only_unknown_answers_are_an_error_at_higher_levels(level: int) -> None:
     cluster = _two_restarted()
     reply = cluster.ask("n2", [GET, b"nothing", level, 300], 0.5)
-    assert (reply[0], reply[2]) == (ERROR, NotEnoughReplicas.code)
+    assert (reply[0], reply.code) == (ERROR, NotEnoughReplicas.code)
 
 
 def test_a_silent_replica_is_hedged_within_milliseconds() -> None:
@@ -330,15 +331,15 @@ def test_a_quorum_read_with_one_answer_is_degraded_and_says_so() -> None:
     for name in ("n2", "n3"):
         cluster.kill(name)
     reply = cluster.ask("n1", [GET, b"key", Level.QUORUM, 0, FLAG_RECEIPT])
-    assert (reply[3], reply[4][META_RECEIPT]["degraded"]) == (b"value", True)
+    assert (reply.payload, reply.metadata[META_RECEIPT]["degraded"]) == (b"value", True)
 
 
 def test_a_read_asks_all_owners_if_the_client_has_seen_a_newer_version() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", set_message(b"key", b"old", level=Level.ALL))
     _write_at(cluster, "n3", b"key", b"new")
-    context = cluster.ask("n3", [GET, b"key", Level.ONE, 0, FLAG_METADATA])[4][META_CONTEXT]
-    assert cluster.ask("n1", [GET, b"key", Level.QUORUM, 0, 0, context])[3] == b"new"
+    context = cluster.ask("n3", [GET, b"key", Level.ONE, 0, FLAG_METADATA]).metadata[META_CONTEXT]
+    assert cluster.ask("n1", [GET, b"key", Level.QUORUM, 0, 0, context]).payload == b"new"
 
 
 def _two_restarted() -> FakeCluster:

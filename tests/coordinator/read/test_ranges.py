@@ -36,7 +36,7 @@ def test_every_node_returns_only_the_range() -> None:
     for name in cluster.nodes:
         for level in (Level.ONE, Level.QUORUM, Level.ALL):
             assert cluster.ask(name, [GET, b"text", level, 0, FLAG_LENGTH])[::2] == [NUMBER, 6]
-            assert cluster.ask(name, [GET, b"text", level, 0, 0, None, None, [1, -1]])[3] == msgpack.packb("röße")
+            assert cluster.ask(name, [GET, b"text", level, 0, 0, None, None, [1, -1]]).payload == msgpack.packb("röße")
             reply = cluster.ask(name, [GET, b"raw", level, 0, 0, None, None, [-3, None]])
             assert (reply[0], *reply[2:]) == (VALUE, RAW, b"xxx")
     assert cluster.ask("n1", [GET, b"none", 0, 0, FLAG_LENGTH])[0] == MISS
@@ -47,11 +47,11 @@ def test_the_length_of_a_value_without_one_is_an_error() -> None:
     cluster = FakeCluster()
     cluster.ask("n1", [SET, b"number", 0, b"\x07"])
     cluster.ask("n1", [SET, b"packed", PAYLOAD_COMPRESSED, b"frame"])
-    assert cluster.ask("n1", [GET, b"number", 0, 0, FLAG_LENGTH])[2] == WrongType.code
+    assert cluster.ask("n1", [GET, b"number", 0, 0, FLAG_LENGTH]).code == WrongType.code
     assert cluster.ask("n1", [GET, b"packed", 0, 0, FLAG_LENGTH])[2:4] == [PAYLOAD_COMPRESSED, b"frame"]
     cluster.ask("n1", [CALL, b"set", ADD, [[b"member"]]])
     for request in ([GET, b"set", 0, 0, FLAG_LENGTH], set_message(b"set", b"x", flags=FLAG_APPEND)):
-        assert cluster.ask("n1", request)[2] == WrongType.code
+        assert cluster.ask("n1", request).code == WrongType.code
     for other in ("n2", "n3"):
         cluster.cut_link("n1", other)
     reply = cluster.ask("n1", [GET, b"number", Level.ALL, 0, FLAG_LENGTH], 3.0)
@@ -66,7 +66,7 @@ def test_an_undecodable_map_is_an_error_and_closes_no_connection() -> None:
         set_message(b"map", TEXT, payload_flags=0, level=Level.QUORUM, flags=FLAG_APPEND),
         [INCREMENT, b"map", 1],
     ):
-        assert cluster.ask("n1", request)[2] == WrongType.code
+        assert cluster.ask("n1", request).code == WrongType.code
     assert not [note for _, note in cluster.notes if note.event == "message.malformed"]
 
 
@@ -77,13 +77,13 @@ def test_a_session_learns_the_version_of_a_range() -> None:
     whole = cluster.ask("n1", [GET, b"raw", 0, 0, 0, None, mark])
     for flags, part in ((FLAG_LENGTH, None), (0, [1, None])):
         reply = cluster.ask("n1", [GET, b"raw", 0, 0, flags, None, mark, part])
-        assert parse_mark(reply[-1][META_SESSION_MARK])[1] == parse_mark(whole[4][META_SESSION_MARK])[1]
+        assert parse_mark(reply[-1][META_SESSION_MARK])[1] == parse_mark(whole.metadata[META_SESSION_MARK])[1]
 
 
 @pytest.mark.parametrize("part", [7, [1], [1, 2, 3], ["a", None], [True, None], [2**31, None]])
 def test_malformed_parts_are_refused(part: object) -> None:
     cluster = FakeCluster(1)
-    assert cluster.ask("n1", [GET, b"k", 0, 0, 0, None, None, part])[2] == InvalidRequest.code
+    assert cluster.ask("n1", [GET, b"k", 0, 0, 0, None, None, part]).code == InvalidRequest.code
 
 
 def test_appends_concatenate_and_keep_the_attributes_of_the_value() -> None:
@@ -92,10 +92,10 @@ def test_appends_concatenate_and_keep_the_attributes_of_the_value() -> None:
     assert cluster.ask("n1", first)[::2] == [NUMBER, 3]
     for name in cluster.nodes:
         reply = cluster.ask(name, set_message(b"log", b"+", level=Level.ALL, flags=FLAG_APPEND))
-    assert reply[2] == 6
+    assert reply.value == 6
     fetched = cluster.ask("n2", [GET, b"log", Level.ALL, 0, 1])
-    assert fetched[3] == b"one+++"
-    assert fetched[4][META_TAGS] == [b"tag"]
-    assert fetched[4][META_EXPIRE_MS] > 0
-    assert cluster.ask("n1", set_message(b"log", TEXT, payload_flags=0, flags=FLAG_APPEND))[2] == WrongType.code
-    assert cluster.ask("n1", [GET, b"log"])[3] == b"one+++"
+    assert fetched.payload == b"one+++"
+    assert fetched.metadata[META_TAGS] == [b"tag"]
+    assert fetched.metadata[META_EXPIRE_MS] > 0
+    assert cluster.ask("n1", set_message(b"log", TEXT, payload_flags=0, flags=FLAG_APPEND)).code == WrongType.code
+    assert cluster.ask("n1", [GET, b"log"]).payload == b"one+++"

@@ -36,14 +36,14 @@ def _loaded(config: Config | None = None) -> FakeCluster:
 
 def test_level_one_is_answered_from_the_local_replica() -> None:
     cluster = _loaded()
-    assert cluster.ask("n2", [GET, b"key 1", Level.ONE])[3] == b"value 1"
+    assert cluster.ask("n2", [GET, b"key 1", Level.ONE]).payload == b"value 1"
     assert [content for *_, content in cluster.seen if content[0] == READ] == []
 
 
 def test_a_batch_at_quorum_is_one_message_to_one_peer() -> None:
     cluster = _loaded()
     replies = cluster.ask_many("n2", [[GET, b"key %d" % index, Level.QUORUM] for index in range(40)])
-    assert [reply[3] for reply in replies] == [b"value %d" % index for index in range(40)]
+    assert [reply.payload for reply in replies] == [b"value %d" % index for index in range(40)]
     read_messages = [content for *_, content in cluster.seen if content[0] == READ]
     assert len(read_messages) == 1
     assert not any(content[0] == WRITE for *_, content in cluster.seen), "equal replicas need no repair"
@@ -52,7 +52,7 @@ def test_a_batch_at_quorum_is_one_message_to_one_peer() -> None:
 def test_the_answer_for_equal_versions_carries_no_record() -> None:
     cluster = _loaded()
     cluster.ask("n2", [GET, b"key 1", Level.QUORUM])
-    answers = [content[3] for *_, content in cluster.seen if content[0] == READ + 1]
+    answers = [content.answers for *_, content in cluster.seen if content[0] == READ + 1]
     assert answers == [[True]]
 
 
@@ -77,7 +77,7 @@ def test_plain_and_flagged_reads_agree(level: int) -> None:
 def test_a_key_that_every_replica_misses() -> None:
     cluster = _loaded()
     reply = cluster.ask("n1", [GET, b"nothing", Level.QUORUM])
-    assert (reply[0], reply[2]) == (MISS, MissReason.NEVER_WRITTEN)
+    assert (reply[0], reply.reason) == (MISS, MissReason.NEVER_WRITTEN)
 
 
 @pytest.mark.slow
@@ -105,11 +105,11 @@ def test_the_limit_of_requests_in_flight_refuses_definitely() -> None:
     assert cluster.ask("n1", [GET, b"key 2", Level.ALL], 0.0) is None
     for message in ([GET, b"key 1", Level.ALL], set_message(b"key 1", b"new", level=Level.QUORUM)):
         reply = cluster.ask("n1", message, 0.0)
-        assert (reply[0], reply[2]) == (ERROR, Overloaded.code)
+        assert (reply[0], reply.code) == (ERROR, Overloaded.code)
     cluster.paused = set()
     cluster.run(1.0)
     reply = cluster.ask("n1", [GET, b"key 1", Level.QUORUM])
-    assert (reply[0], reply[3]) == (VALUE, b"value 1")
+    assert (reply[0], reply.payload) == (VALUE, b"value 1")
 
 
 @pytest.mark.parametrize("flags", [0, 1], ids=["plain", "with metadata"])
@@ -118,7 +118,7 @@ def test_a_frame_full_of_reads_of_large_values_is_bounded(flags: int) -> None:
     cluster.ask("n1", set_message(b"large", b"x" * 40_000, level=Level.ALL))
     replies = cluster.ask_many("n1", [[GET, b"large", Level.ONE, 0, flags] for _ in range(10)])
     assert [reply[0] for reply in replies] == [VALUE] * 3 + [ERROR] * 7
-    assert {reply[2] for reply in replies[3:]} == {Overloaded.code}
+    assert {reply.code for reply in replies[3:]} == {Overloaded.code}
     assert cluster.ask("n1", [GET, b"large", Level.ONE])[0] == VALUE, "the next turn starts anew"
 
 
@@ -138,10 +138,10 @@ def test_a_sole_owner_reports_the_same_miss_on_both_read_paths(level: int) -> No
         plain, recorded = cluster.ask("n1", [GET, key, level]), node.turn.misses.last(key)
         flagged, recorded_by_operation = cluster.ask("n1", [GET, key, level, 0, 2]), node.turn.misses.last(key)
         assert plain[0] == flagged[0] == MISS
-        assert plain[2] == flagged[2]
+        assert plain.reason == flagged.reason
         assert recorded is not None
         assert recorded_by_operation is not None
         assert recorded | {"at_ms": 0} == recorded_by_operation | {"at_ms": 0}
-        reasons.append(plain[2])
+        reasons.append(plain.reason)
     assert reasons == [MissReason.NEVER_WRITTEN, MissReason.DELETED, MissReason.EXPIRED, MissReason.EVICTED]
     assert node.turn.counters.misses == 8

@@ -36,7 +36,7 @@ def test_a_read_at_level_all_repairs_a_replica_that_missed_a_write() -> None:
 def test_a_read_at_the_replica_that_missed_it_repairs_its_own_replica() -> None:
     cluster = FakeCluster(3)
     _n3_missed(cluster)
-    assert cluster.ask("n3", [GET, b"key", Level.QUORUM])[3] == b"value"
+    assert cluster.ask("n3", [GET, b"key", Level.QUORUM]).payload == b"value"
     assert cluster.record("n3", b"key") is not None
 
 
@@ -47,8 +47,8 @@ def test_a_quorum_read_whose_repair_fails_is_marked_unrepaired() -> None:
     full.store.set_limit(1)
     cluster.kill("n2")
     reply = cluster.ask("n1", [GET, b"key", Level.QUORUM, 300, 2], 0.6)
-    assert reply[3] == b"value"
-    assert reply[4][META_RECEIPT]["unrepaired"] is True
+    assert reply.payload == b"value"
+    assert reply.metadata[META_RECEIPT]["unrepaired"] is True
     assert cluster.nodes["n1"].counters.unrepaired_reads == 1
 
 
@@ -66,7 +66,7 @@ def test_a_tombstone_that_cannot_be_repaired_to_a_quorum_is_an_unrepaired_miss()
     cluster.nodes["n3"].engine.store.set_limit(1)
     cluster.kill("n2")
     assert cluster.ask("n1", [GET, b"key", Level.QUORUM, 300], 0.6)[::2] == [MISS, MissReason.UNREPAIRED]
-    by_reason = cluster.ask("n1", [REPORT, "misses"], 0.0)[2]["by_reason"]
+    by_reason = cluster.ask("n1", [REPORT, "misses"], 0.0).report["by_reason"]
     assert by_reason["unrepaired"] == sum(by_reason.values()) == 1
 
 

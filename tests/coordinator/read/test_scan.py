@@ -29,8 +29,8 @@ def page(cluster: FakeCluster, name: str, cursor: bytes, *rest: Any) -> tuple[by
     reply = cluster.ask(name, [SCAN, cursor, *(rest or (b"",))], 0.1)
     assert reply is not None
     assert reply[0] == SCANNED, reply
-    assert len(reply[2]) <= CURSOR_LIMIT_BYTES
-    return reply[2], reply[3]
+    assert len(reply.cursor) <= CURSOR_LIMIT_BYTES
+    return reply.cursor, reply.keys
 
 
 def scan(cluster: FakeCluster, name: str, *rest: Any) -> list[bytes]:
@@ -157,7 +157,7 @@ def test_scanning_one_partition_of_a_complete_replica() -> None:
     assert cursor == pack_cursor(partition + 1)
     cluster.nodes["n2"].engine.warming.add(partition)
     reply = cluster.ask("n2", [SCAN, pack_cursor(partition), b"", None, 0, 0, FLAG_ONE_PARTITION])
-    assert (reply[0], reply[2]) == (ERROR, NotEnoughReplicas.code)
+    assert (reply[0], reply.code) == (ERROR, NotEnoughReplicas.code)
     assert b"k7" in page(cluster, "n2", pack_cursor(partition))[1]
 
 
@@ -167,7 +167,7 @@ def test_a_partition_of_which_no_replica_is_complete_is_an_error() -> None:
     for node in cluster.nodes.values():
         node.engine.warming.add(3)
     reply = cluster.ask("n1", [SCAN, pack_cursor(3), b""])
-    assert (reply[0], reply[2]) == (ERROR, NotEnoughReplicas.code)
+    assert (reply[0], reply.code) == (ERROR, NotEnoughReplicas.code)
     assert page(cluster, "n1", b"")[0] == pack_cursor(3)
 
 
@@ -187,8 +187,8 @@ def test_a_partition_of_which_no_replica_is_complete_is_an_error() -> None:
 )
 def test_malformed_scans_are_refused(message: list[Any], text: str) -> None:
     reply = FakeCluster(1).ask("n1", message, 0.0)
-    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
-    assert text in reply[3]
+    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
+    assert text in reply.text
 
 
 # What was there throughout is returned.
@@ -294,8 +294,8 @@ def test_keys_present_throughout_the_scan_are_returned(seed: int, steps: list[st
         if reply is None or reply[0] == ERROR:
             cluster.run(1.0)
             continue
-        cursor = reply[2]
-        found += reply[3]
+        cursor = reply.cursor
+        found += reply.keys
         if not cursor:
             break
         if left and trouble.random.random() < 0.4:
@@ -393,5 +393,5 @@ def test_a_list_of_partitions_is_answered_from_local_replicas_alone():
 @pytest.mark.parametrize("listed", [[], [4], [3, 3], [3, 2], [3, "4"], [3, 2**40], 3, list(range(3, 2_000))])
 def test_a_malformed_list_of_partitions_is_refused(listed):
     reply = FakeCluster(1).ask("n1", [SCAN, pack_cursor(3), b"", None, 0, 0, 0, listed])
-    assert reply[2] == InvalidRequest.code
-    assert "partitions" in reply[3]
+    assert reply.code == InvalidRequest.code
+    assert "partitions" in reply.text

@@ -42,33 +42,33 @@ def test_a_replica_with_the_sessions_version_answers_alone() -> None:
     cluster = FakeCluster(3)
     written = put(cluster, "n1", b"value")
     assert written[0] == DONE
-    reply = get(cluster, "n1", written[3][META_SESSION_MARK])
-    assert (reply[0], reply[3]) == (VALUE, b"value")
+    reply = get(cluster, "n1", written.metadata[META_SESSION_MARK])
+    assert (reply[0], reply.payload) == (VALUE, b"value")
     assert (alone(cluster), asked(cluster)) == (1, 1), "only the write has read"
-    assert parse_mark(reply[4][META_SESSION_MARK])[1] == parse_mark(written[3][META_SESSION_MARK])[1]
+    assert parse_mark(reply.metadata[META_SESSION_MARK])[1] == parse_mark(written.metadata[META_SESSION_MARK])[1]
 
 
 def test_a_session_that_remembers_nothing_of_a_key_asks_a_strict_quorum() -> None:
     cluster = FakeCluster(3)
     put(cluster, "n1", b"value")
-    assert get(cluster, "n2", NEW)[3] == b"value"
+    assert get(cluster, "n2", NEW).payload == b"value"
     assert (alone(cluster), asked(cluster)) == (0, 2), "the write and the read"
 
 
 def test_a_replica_that_is_behind_or_ahead_does_not_answer_alone() -> None:
     cluster = FakeCluster(3, repair=False)
-    old = put(cluster, "n1", b"old")[3][META_SESSION_MARK]
+    old = put(cluster, "n1", b"old").metadata[META_SESSION_MARK]
     cluster.cut_link("n1", "n3")
     cluster.cut_link("n2", "n3")
-    new = put(cluster, "n1", b"new", old)[3][META_SESSION_MARK]
-    assert get(cluster, "n3", new)[2] == NotEnoughReplicas.code
+    new = put(cluster, "n1", b"new", old).metadata[META_SESSION_MARK]
+    assert get(cluster, "n3", new).code == NotEnoughReplicas.code
     for node in cluster.nodes.values():
         for target, hinted, _ in list(node.hints.items()):
             node.hints.remove(target, hinted)
     cluster.heal()
     cluster.run(0.05)
-    assert get(cluster, "n3", new)[3] == b"new"
-    assert get(cluster, "n1", old)[3] == b"new"
+    assert get(cluster, "n3", new).payload == b"new"
+    assert get(cluster, "n1", old).payload == b"new"
     assert alone(cluster) == 0
 
 
@@ -76,25 +76,25 @@ def test_a_delete_that_the_session_saw_is_remembered_like_a_value() -> None:
     cluster = FakeCluster(3)
     put(cluster, "n1", b"value")
     deleted = cluster.ask("n1", [DELETE, b"key", STRICT, 0, 0, 0, None, None, NEW])
-    assert (deleted[0], deleted[2]) == (DONE, True)
+    assert (deleted[0], deleted.applied) == (DONE, True)
     before = asked(cluster)
-    reply = get(cluster, "n1", deleted[3][META_SESSION_MARK])
-    assert (reply[0], reply[2]) == (MISS, MissReason.DELETED)
+    reply = get(cluster, "n1", deleted.metadata[META_SESSION_MARK])
+    assert (reply[0], reply.reason) == (MISS, MissReason.DELETED)
     assert (alone(cluster), asked(cluster)) == (1, before)
 
 
 def test_every_write_answers_with_a_mark_and_a_refused_one_with_no_version() -> None:
     cluster = FakeCluster(3)
     added = cluster.ask("n1", [INCREMENT, b"count", 2, STRICT, 0, 0, None, NEW])
-    assert (added[0], added[2]) == (NUMBER, 2)
-    assert get(cluster, "n1", added[3][META_SESSION_MARK], b"count")[0] == VALUE
+    assert (added[0], added.value) == (NUMBER, 2)
+    assert get(cluster, "n1", added.metadata[META_SESSION_MARK], b"count")[0] == VALUE
     put(cluster, "n1", b"value", ttl_ms=5_000)
     touched = cluster.ask("n1", [TOUCH, b"key", 60_000, STRICT, 0, NEW])
-    assert get(cluster, "n1", touched[3][META_SESSION_MARK])[0] == VALUE
+    assert get(cluster, "n1", touched.metadata[META_SESSION_MARK])[0] == VALUE
     assert alone(cluster) == 2
     refused = cluster.ask("n1", set_message(b"key", b"x", level=STRICT, condition=1, seen=NEW))
-    assert refused[2] is False
-    assert parse_mark(refused[3][META_SESSION_MARK])[1] == 0
+    assert refused.applied is False
+    assert parse_mark(refused.metadata[META_SESSION_MARK])[1] == 0
 
 
 @pytest.mark.slow
@@ -114,10 +114,10 @@ def test_a_sessions_write_supersedes_its_read_despite_a_slow_clock() -> None:
     cluster = FakeCluster(3, wall_offset_ms={"n1": 400})
     cluster.paused = {"n3"}
     cluster.nodes["n1"].links.link("n3").health.set_slow(True)  # or the write would wait for its first owner
-    seen = put(cluster, "n1", b"first")[3][META_SESSION_MARK]
+    seen = put(cluster, "n1", b"first").metadata[META_SESSION_MARK]
     cluster.paused = set()
     assert put(cluster, "n3", b"second", seen)[0] == DONE
-    assert [get(cluster, name, seen)[3] for name in cluster.nodes] == [b"second"] * 3
+    assert [get(cluster, name, seen).payload for name in cluster.nodes] == [b"second"] * 3
 
 
 def test_a_value_that_the_session_saw_expire_is_expired_everywhere() -> None:
@@ -133,7 +133,7 @@ def test_an_impossible_timestamp_is_refused_and_changes_nothing() -> None:
     cluster = FakeCluster(3)
     far = make_mark((WALL_MS + 10**9) << 16)
     for reply in (get(cluster, "n1", far), put(cluster, "n1", b"value", far)):
-        assert (reply[0], reply[2]) == (ERROR, SessionAhead.code)
+        assert (reply[0], reply.code) == (ERROR, SessionAhead.code)
     assert cluster.holders(b"key") == []
     assert put(cluster, "n1", b"value")[0] == DONE
 
@@ -141,14 +141,14 @@ def test_an_impossible_timestamp_is_refused_and_changes_nothing() -> None:
 @pytest.mark.parametrize("mark", [b"short", 5, "text"])
 def test_the_error_for_a_malformed_mark_names_it(mark: Any) -> None:
     reply = get(FakeCluster(3), "n1", mark)
-    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
-    assert "seen: got" in reply[3]
+    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
+    assert "seen: got" in reply.text
 
 
 def call(cluster: FakeCluster, name: str, mark: bytes, operation: str, *arguments: Any) -> tuple[Any, bytes]:
     """Do something to a collection in a session; return (result, mark)."""
     reply = cluster.ask(name, [CALL, b"key", NUMBERS[operation], list(arguments), STRICT, 0, 0, None, mark])
-    return reply[2], reply[3][META_SESSION_MARK]
+    return reply.result, reply.metadata[META_SESSION_MARK]
 
 
 def test_a_replica_with_the_sessions_collection_answers_alone() -> None:
@@ -172,7 +172,7 @@ def test_a_replica_that_missed_a_sessions_overwrite_does_not_count_the_old_value
     cluster.ask("n3", [INCREMENT, b"key", 5, Level.ALL])
     cluster.cut_link("n1", "n3")
     cluster.cut_link("n2", "n3")
-    mark = cluster.ask("n1", set_message(b"key", b"\x64", payload_flags=0, level=STRICT, seen=NEW))[3][
+    mark = cluster.ask("n1", set_message(b"key", b"\x64", payload_flags=0, level=STRICT, seen=NEW)).metadata[
         META_SESSION_MARK
     ]
     for node in cluster.nodes.values():
@@ -181,10 +181,10 @@ def test_a_replica_that_missed_a_sessions_overwrite_does_not_count_the_old_value
     cluster.heal()
     cluster.run(0.05)
     if in_batch:
-        assert cluster.ask("n3", [BATCH, [[INCREMENT, b"key", 1]], STRICT, 0, mark])[3][0][1] == 101
+        assert cluster.ask("n3", [BATCH, [[INCREMENT, b"key", 1]], STRICT, 0, mark]).answers[0][1] == 101
     else:
-        assert cluster.ask("n3", [INCREMENT, b"key", 1, STRICT, 0, 0, None, mark])[2] == 101
-    assert get(cluster, "n1", NEW)[3] == b"\x65"
+        assert cluster.ask("n3", [INCREMENT, b"key", 1, STRICT, 0, 0, None, mark]).value == 101
+    assert get(cluster, "n1", NEW).payload == b"\x65"
 
 
 @pytest.mark.parametrize("in_batch", [False, True])
@@ -203,7 +203,7 @@ def test_a_session_removes_what_it_saw_at_a_replica_that_missed_it(in_batch: boo
     cluster.run(0.05)
     if in_batch:
         removal = [CALL, b"key", NUMBERS["set.remove"], [[b"b"]]]
-        assert cluster.ask("n3", [BATCH, [removal], STRICT, 0, mark])[3][0][1] == 1
+        assert cluster.ask("n3", [BATCH, [removal], STRICT, 0, mark]).answers[0][1] == 1
     else:
         assert call(cluster, "n3", mark, "set.remove", [b"b"])[0] == 1
     assert call(cluster, "n1", NEW, "set.members")[0] == [b"a"]

@@ -22,7 +22,7 @@ def test_any_node_serves_any_key() -> None:
     outsider = _outsider(cluster)
     assert cluster.ask(outsider, set_message(KEY, b"value", level=Level.QUORUM))[0] == DONE
     assert sorted(cluster.holders(KEY)) == sorted(cluster.owners(KEY))
-    assert cluster.ask(outsider, [GET, KEY, Level.QUORUM])[3] == b"value"
+    assert cluster.ask(outsider, [GET, KEY, Level.QUORUM]).payload == b"value"
     assert cluster.ask(outsider, [GET, b"none at all", Level.QUORUM])[0] == MISS
 
 
@@ -30,11 +30,13 @@ def test_any_node_serves_any_key() -> None:
 def test_a_long_list_stays_packed_at_the_forwarder(version: int) -> None:
     cluster = FakeCluster(5)
     values = [b"%01000d" % number for number in range(400)]
-    assert cluster.ask(cluster.owners(KEY)[0], [CALL, KEY, NUMBERS["list.push_right"], [values], Level.ALL])[2] == 400
+    assert (
+        cluster.ask(cluster.owners(KEY)[0], [CALL, KEY, NUMBERS["list.push_right"], [values], Level.ALL]).result == 400
+    )
     for node in cluster.nodes.values():
         node.cluster.version = version
     cluster.seen.clear()
-    assert cluster.ask(_outsider(cluster), [CALL, KEY, NUMBERS["list.range"], []], 0.03)[2] == values
+    assert cluster.ask(_outsider(cluster), [CALL, KEY, NUMBERS["list.range"], []], 0.03).result == values
     (reply,) = [content for *_, content in cluster.seen if content[0] == FORWARD_REPLY]
     assert list(reply[3:]) == ([[0]] if version == 3 else [])
 
@@ -69,7 +71,7 @@ def test_an_increment_with_an_unknown_outcome_is_not_retried() -> None:
     cluster.cut_link(outsider, owners[0])
     cluster.run(0.1)
     reply = cluster.replies[max(cluster.replies)][0]
-    assert (reply[0], reply[2]) == (ERROR, ConnectionLost.code)
+    assert (reply[0], reply.code) == (ERROR, ConnectionLost.code)
     assert ConnectionLost.definite is False
 
 
@@ -107,7 +109,7 @@ def test_no_reachable_node_is_a_definite_error() -> None:
     for name in ("n1", "n2", "n3"):
         cluster.cut_link("n4", name)
     reply = cluster.ask("n4", [INCREMENT, KEY, 1, Level.QUORUM])
-    assert (reply[0], reply[2]) == (ERROR, NotEnoughReplicas.code)
+    assert (reply[0], reply.code) == (ERROR, NotEnoughReplicas.code)
 
 
 def test_a_joined_node_owns_nothing_and_forwards() -> None:
@@ -115,7 +117,7 @@ def test_a_joined_node_owns_nothing_and_forwards() -> None:
     cluster.join("n4")
     cluster.run(1.0)
     assert cluster.ask("n4", [INCREMENT, KEY, 2, Level.QUORUM])[0] == NUMBER
-    assert cluster.ask("n1", [INCREMENT, KEY, 3, Level.QUORUM])[2] == 5
+    assert cluster.ask("n1", [INCREMENT, KEY, 3, Level.QUORUM]).value == 5
     assert "n4" not in cluster.holders(KEY)
 
 
@@ -161,7 +163,7 @@ def test_a_write_that_may_have_been_applied_is_never_called_refused() -> None:
         cluster.cut_link(outsider, owners[0])
         cluster.run(3.0)
         (reply,) = cluster.replies[max(cluster.replies)]
-        assert reply[0] == DONE or (reply[0] == ERROR and not error_from_code(reply[2], "").definite)
+        assert reply[0] == DONE or (reply[0] == ERROR and not error_from_code(reply.code, "").definite)
 
 
 def test_an_owner_that_is_not_serving_is_skipped() -> None:
@@ -176,7 +178,7 @@ def test_an_owner_that_is_not_serving_is_skipped() -> None:
         cluster.nodes[fallback].cluster.state.is_drained = True
     cluster.nodes[outsider].cluster.state.is_drained = False
     reply = cluster.ask(outsider, [INCREMENT, KEY, 2, Level.QUORUM])
-    assert (reply[0], reply[2]) == (ERROR, NotReady.code), "with nobody else to ask, the refusal is passed on"
+    assert (reply[0], reply.code) == (ERROR, NotReady.code), "with nobody else to ask, the refusal is passed on"
 
 
 def _with_connecting_first_owner() -> tuple[FakeCluster, str]:
@@ -191,10 +193,10 @@ def _with_connecting_first_owner() -> tuple[FakeCluster, str]:
 def test_writes_that_an_owner_refuses_for_lack_of_replicas_go_to_the_next_in_order() -> None:
     cluster, third = _with_connecting_first_owner()
     replies = cluster.ask_many(third, [[INCREMENT, KEY, delta] for delta in (1, 10, 100)])
-    assert [reply[2] for reply in replies] == [1, 11, 111]
+    assert [reply.value for reply in replies] == [1, 11, 111]
 
 
 def test_a_refused_write_does_not_run_after_a_later_one() -> None:
     cluster, third = _with_connecting_first_owner()
     refused, done = cluster.ask_many(third, [[INCREMENT, KEY, 1], set_message(KEY, b"later", level=Level.ONE)])
-    assert (refused[0], refused[2], done[0]) == (ERROR, NotEnoughReplicas.code, DONE)
+    assert (refused[0], refused.code, done[0]) == (ERROR, NotEnoughReplicas.code, DONE)

@@ -75,7 +75,7 @@ def test_add_has_one_winner_whichever_nodes_are_asked(first_owner):
     for name in cluster.nodes:
         cluster.ask(name, put(b"lock", 1, WriteCondition.IF_ABSENT), 0)
     cluster.run(0.1)
-    outcomes = [reply[2] for (reply,) in cluster.replies.values() if reply[0] == m.DONE]
+    outcomes = [reply.applied for (reply,) in cluster.replies.values() if reply[0] == m.DONE]
     assert outcomes.count(True) == 1
     assert outcomes.count(False) >= 2
 
@@ -84,7 +84,7 @@ def test_add_has_one_winner_whichever_nodes_are_asked(first_owner):
 def test_a_long_pipeline_on_one_key_takes_a_few_round_trips(owner):
     cluster = FakeCluster()
     replies = cluster.ask_many(cluster.owners(b"k")[owner], [append(b"k") for _ in range(200)], 10 * cluster.delay_s)
-    assert [reply[2] for reply in replies] == list(range(1, 201))
+    assert [reply.value for reply in replies] == list(range(1, 201))
 
 
 @pytest.mark.parametrize(("level", "is_stored"), [(Level.ONE, False), (Level.QUORUM, True), (Level.ALL, True)])
@@ -111,7 +111,7 @@ def test_a_read_is_never_older_than_the_read_before_it(levels, sent_after_ms):
         start = cluster.next_rid
         cluster.ask_many(first, [[m.GET, b"k", int(each)] for each in levels], sent_after_ms / 1000)
         cluster.ask(third, put(b"k", number + 10), 0.1)
-        values = [msgpack.unpackb(cluster.replies[start + index][0][3]) for index in range(len(levels))]
+        values = [msgpack.unpackb(cluster.replies[start + index][0].payload) for index in range(len(levels))]
         assert values == sorted(values)
 
 
@@ -129,7 +129,7 @@ def test_a_request_that_timed_out_in_the_queue_is_not_run():
     cluster = FakeCluster()
     cluster.delay_s = 0.2
     first, second = cluster.ask_many(cluster.owners(b"k")[0], [append(b"k"), append(b"k", timeout_ms=300)], 1)
-    assert (first[2], second[0], second[2]) == (1, m.ERROR, Overloaded.code)
+    assert (first.value, second[0], second.code) == (1, m.ERROR, Overloaded.code)
 
 
 def test_queues_are_bounded_and_dropped_with_their_connection():
@@ -138,8 +138,8 @@ def test_queues_are_bounded_and_dropped_with_their_connection():
     order = cluster.nodes[name].key_order
     order.limit_bytes = 500
     replies = cluster.ask_many(name, [append(b"k") for _ in range(3)], 0)
-    assert [reply and reply[2] for reply in replies] == [None, None, Overloaded.code]
+    assert [reply and reply.code for reply in replies] == [None, None, Overloaded.code]
     cluster.tell(name, Disconnected(CLIENT))
     cluster.run(0.1)
     assert order.queued_bytes == 0
-    assert cluster.ask(name, [m.GET, b"k"])[3] == b"x"
+    assert cluster.ask(name, [m.GET, b"k"]).payload == b"x"

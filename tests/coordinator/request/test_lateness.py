@@ -24,7 +24,7 @@ def last_reply(cluster):
 
 
 def count(cluster):
-    return cluster.ask(cluster.owners(KEY)[1], [INCREMENT, KEY, 0, Level.ALL], 1)[2]
+    return cluster.ask(cluster.owners(KEY)[1], [INCREMENT, KEY, 0, Level.ALL], 1).value
 
 
 def with_paused_coordinator():
@@ -128,4 +128,4 @@ def test_a_withheld_update_survives_the_loss_of_the_connection():
     assert cluster.ask(outsider, [INCREMENT, KEY, 1], 0.1) is None
     cluster.kill(first)
     cluster.run(1)
-    assert last_reply(cluster)[2] == 1
+    assert last_reply(cluster).value == 1

@@ -70,4 +70,4 @@ def test_a_pinned_set_waits_for_an_earlier_one_that_its_first_owner_may_repeat()
     assert node.counters.forwarded == 0
     cluster.run(1.0)
     assert node.counters.forwarded == 1
-    assert cluster.ask(name, [GET, b"key", Level.ALL])[3] == b"second"
+    assert cluster.ask(name, [GET, b"key", Level.ALL]).payload == b"second"

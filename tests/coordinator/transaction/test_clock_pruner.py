@@ -60,7 +60,7 @@ def test_pruning_waits_for_an_owner_that_may_hold_unseen_increments():
     for _ in range(3):
         ask(cluster, INCREMENT, b"k", 1, node="n3")
     assert longest_clock(cluster, b"k") <= PRUNE_ABOVE_ACTORS
-    assert msgpack.unpackb(ask(cluster, GET, b"k", Level.ALL)[3]) == 1034
+    assert msgpack.unpackb(ask(cluster, GET, b"k", Level.ALL).payload) == 1034
 
 
 def test_nothing_is_pruned_while_a_member_speaks_protocol_1():
@@ -76,6 +76,6 @@ def test_nothing_is_pruned_while_a_member_speaks_protocol_1():
 def test_recreating_an_expired_collection_adds_no_actor():
     cluster = FakeCluster(3)
     for _ in range(20):
-        assert ask(cluster, CALL, b"k", NUMBERS["hash.increment"], [b"field", 1])[2] == 1
+        assert ask(cluster, CALL, b"k", NUMBERS["hash.increment"], [b"field", 1]).result == 1
         assert longest_clock(cluster, b"k") == 2
-        assert ask(cluster, TOUCH, b"k", 20)[2] is True
+        assert ask(cluster, TOUCH, b"k", 20).applied is True

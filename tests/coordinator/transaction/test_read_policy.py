@@ -71,4 +71,4 @@ def test_writes_and_touches_of_one_turn_share_a_record_and_keep_their_replies():
     assert [reply[::2] for reply in cluster.ask_many(first, requests(), SOON_S)] == expected
     assert cluster.nodes[second].counters.replica_writes == before + 1
     for members in ([b"\x01more"], []):
-        assert cluster.ask(second, [CALL, KEY, NUMBERS["set.members"], []], 1.1)[2] == members
+        assert cluster.ask(second, [CALL, KEY, NUMBERS["set.members"], []], 1.1).result == members

@@ -71,9 +71,9 @@ def test_readers_and_writers_through_every_node_see_all_of_it_or_none():
         if len(sizes) % 15 == 0:
             pushes += [send(cluster, name, call(LOG, "list.push_right", [stored_element(b"x")])) for name in others]
         cluster.run(0.001)
-    lengths = [int(reply[1:]) for reply in answer(cluster, rid)[2][0]]
+    lengths = [int(reply[1:]) for reply in answer(cluster, rid).result[0]]
     assert lengths == list(range(lengths[0], lengths[0] + count))
-    assert not [each for each in sizes if lengths[0] <= answer(cluster, each)[2] < lengths[-1]]
+    assert not [each for each in sizes if lengths[0] <= answer(cluster, each).result < lengths[-1]]
     assert len(pushes) > 6
     assert {answer(cluster, each)[0] for each in pushes} == {RESULT}
     assert is_free(cluster)
@@ -128,7 +128,7 @@ def test_writes_wait_beyond_their_timeout_and_follow_it(place):
     assert cluster.ask(name, put(B, b"x"))[0] == DONE
     cluster.run(5.5)
     assert (rid in cluster.replies, increment in cluster.replies) == (False, False)
-    assert (answer(cluster, increment)[2], answer(cluster, rid)[0]) == (11, RESULT)
+    assert (answer(cluster, increment).value, answer(cluster, rid)[0]) == (11, RESULT)
     assert not any(link.health.is_late for link in cluster.nodes[name].links.by_node.values())
 
 
@@ -136,7 +136,7 @@ def test_a_write_whose_client_has_given_up_is_not_run():
     cluster = teach(FakeCluster(), slow(1))
     begin_slow(cluster, [put(A, b"mine")])
     late = send(cluster, cluster.owners(A)[0], set_message(A, b"late", timeout_ms=300))
-    assert (answer(cluster, late)[2], value(cluster, A)) == (Overloaded.code, b"mine")
+    assert (answer(cluster, late).code, value(cluster, A)) == (Overloaded.code, b"mine")
 
 
 @pytest.mark.parametrize("write", [put(A, b"mine"), [INCREMENT, A, 5], call(A, "set.add", [b"m"])], ids=str)
@@ -178,8 +178,8 @@ def test_it_starts_again_if_a_key_was_written_before_its_first_use():
     cluster.ask("n1", call(A, "set.add", [b"old"]))
     rid = begin_slow(cluster, [])
     cluster.ask("n1", [DELETE, A], 0.02)
-    assert (answer(cluster, rid)[2], len(attempts) > 1) == ([RESULT, 1], True)
-    assert cluster.ask("n2", call(A, "set.members"))[2] == [b"m"]
+    assert (answer(cluster, rid).result, len(attempts) > 1) == ([RESULT, 1], True)
+    assert cluster.ask("n2", call(A, "set.members")).result == [b"m"]
 
 
 def test_a_replica_without_the_collection_is_sent_the_whole():
@@ -211,7 +211,7 @@ def test_it_ends_without_its_client():
     begin_slow(cluster, [put(A, b"10")])
     send(cluster, first, [INCREMENT, A, 100])
     cluster.tell(first, Disconnected(CLIENT, None))
-    assert answer(cluster, send(cluster, second, [INCREMENT, A, 1]))[2] == 11
+    assert answer(cluster, send(cluster, second, [INCREMENT, A, 1])).value == 11
     assert is_free(cluster)
 
 
@@ -226,16 +226,16 @@ def test_a_coordinator_that_dies_leaves_all_or_nothing_and_no_key_held(is_sent):
         cluster.run(0.0005)
     cluster.run(0.002)
     cluster.kill(first)
-    assert [answer(cluster, each)[2] for each in (rid, waiting)] == [ConnectionLost.code] * 2
+    assert [answer(cluster, each).code for each in (rid, waiting)] == [ConnectionLost.code] * 2
     assert is_free(cluster)
     assert [len(cluster.holders(key)) for key in keys] == [2 * is_sent] * 2
-    assert cluster.ask(third, [INCREMENT, keys[0], 1])[2] == 1 + is_sent
+    assert cluster.ask(third, [INCREMENT, keys[0], 1]).value == 1 + is_sent
 
 
 def test_one_that_takes_too_long_changes_nothing():
     cluster = teach(FakeCluster(), slow(5))
     rid = begin_slow(cluster, [put(A, b"x")], timeout_ms=1_000)
-    assert (answer(cluster, rid)[2], is_free(cluster), cluster.holders(A)) == (Overloaded.code, True, [])
+    assert (answer(cluster, rid).code, is_free(cluster), cluster.holders(A)) == (Overloaded.code, True, [])
 
 
 def test_waiting_for_earlier_ones_does_not_count_as_its_time():
@@ -245,7 +245,7 @@ def test_waiting_for_earlier_ones_does_not_count_as_its_time():
         [TRANSACT, [qualify("", b"{t}%d" % at)], "test", [[INCREMENT, A, 1]], "", 0, 0, True] for at in range(8)
     ]
     rids = [send(cluster, cluster.owners(A)[1], request) for request in requests]
-    assert [answer(cluster, rid)[2][0][1] for rid in rids] == list(range(1, 9))
+    assert [answer(cluster, rid).result[0][1] for rid in rids] == list(range(1, 9))
 
 
 def test_each_attempt_has_the_whole_timeout_and_writes_wait_for_all():
@@ -259,14 +259,14 @@ def test_each_attempt_has_the_whole_timeout_and_writes_wait_for_all():
     rid = send(cluster, second, [TRANSACT, [B], "test", [], "", 0, 0, True])
     cluster.run(0.05)
     increment = send(cluster, third, [INCREMENT, A, 1])
-    assert (answer(cluster, rid)[0], answer(cluster, increment)[2], cluster.now_s > 104) == (RESULT, 2, True)
+    assert (answer(cluster, rid)[0], answer(cluster, increment).value, cluster.now_s > 104) == (RESULT, 2, True)
 
 
 def test_one_without_room_changes_nothing():
     storage = attrs.evolve(Config().storage, limit_bytes=3 * 2**20, eviction="noeviction")
     cluster = FakeCluster(config=Config(storage=storage))
     rid = begin(cluster, "n1", [f"SET {{t}}{at} {'x' * 600}" for at in range(6_000)])
-    assert (answer(cluster, rid)[2], is_free(cluster)) == (OutOfMemory.code, True)
+    assert (answer(cluster, rid).code, is_free(cluster)) == (OutOfMemory.code, True)
     assert cluster.holders(qualify("", b"{t}0")) == []
 
 
@@ -316,4 +316,4 @@ def test_read_repair_does_not_overtake_the_records_on_their_way_to_a_replica(rea
     assert [cluster.record(late, key)[-3:] for key in (A, B)] == [b"old", b"old"]
     cluster.heal()
     cluster.run(0.1)
-    assert cluster.replies[read][0][3] == b"new"
+    assert cluster.replies[read][0].payload == b"new"

@@ -41,7 +41,7 @@ def test_the_client_gets_the_total_and_all_replicas_agree(size: int) -> None:
     cluster = filled(size)
     for name, expected in (("n1", 5_000), (f"n{size}", 1_000)):
         reply = cluster.ask(name, list(REMOVAL), 1.0)
-        assert (reply[0], reply[2]) == (RESULT, expected)
+        assert (reply[0], reply.result) == (RESULT, expected)
     assert [len(replies) for replies in cluster.replies.values()] == [1] * len(cluster.replies)
     for name in cluster.nodes:
         assert call(cluster, name, "sorted_set.size", level=Level.ALL) == 0
@@ -61,7 +61,7 @@ def test_no_turn_decodes_many_pages(monkeypatch: pytest.MonkeyPatch) -> None:
                 return effects
 
             monkeypatch.setattr(node, "handle", handle)
-        assert cluster.ask("n1", list(REMOVAL), 1.0)[2] == 5_000
+        assert cluster.ask("n1", list(REMOVAL), 1.0).result == 5_000
     assert max(counts) <= 4 * (2 * LOOKED_AT / PAGE_MEMBERS + 1)
 
 
@@ -72,7 +72,7 @@ def test_others_are_served_between_two_parts() -> None:
     assert cluster.ask("n1", set_message(b"other", b"\x01", payload_flags=0, level=Level.ONE), 0.0)[0] == DONE
     assert rid not in cluster.replies
     cluster.run(1.0)
-    assert cluster.replies[rid][0][2] == 5_000
+    assert cluster.replies[rid][0].result == 5_000
 
 
 def test_many_readers_of_as_many_large_collections_are_all_answered() -> None:
@@ -81,7 +81,7 @@ def test_many_readers_of_as_many_large_collections_are_all_answered() -> None:
     for key in keys:
         cluster.ask("n1", [CALL, key, NUMBERS["sorted_set.add"], [entries, 0]], 0.0)
     requests = [[CALL, key, NUMBERS["sorted_set.range"], [0, 1, False]] for key in keys]
-    assert [reply[2] for reply in cluster.ask_many("n1", requests, 1.0)] == [[b"0", 0.0]] * len(keys)
+    assert [reply.result for reply in cluster.ask_many("n1", requests, 1.0)] == [[b"0", 0.0]] * len(keys)
 
 
 def test_an_undecodable_member_is_an_error_in_any_turn() -> None:
@@ -97,8 +97,8 @@ def test_an_undecodable_member_is_an_error_in_any_turn() -> None:
     node.local.sorted_views = SortedViews.standalone()
     for request in (REMOVAL, [CALL, KEY, NUMBERS["sorted_set.rank"], [b"1", False]]):
         reply = cluster.ask("n1", list(request), 0.5)
-        assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
-        assert "cannot be read" in reply[3]
+        assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
+        assert "cannot be read" in reply.text
 
 
 def test_a_timed_out_call_is_answered_and_dropped() -> None:
@@ -109,7 +109,7 @@ def test_a_timed_out_call_is_answered_and_dropped() -> None:
     ):
         cluster.nodes["n1"].local.sorted_views = SortedViews.standalone()
         reply = cluster.ask("n1", request, 0.1)
-        assert (reply[0], reply[2]) == (ERROR, TimedOut.code)
+        assert (reply[0], reply.code) == (ERROR, TimedOut.code)
     assert not cluster.nodes["n1"].in_flight.pending
     assert call(cluster, "n1", "sorted_set.size") == COUNT
 
@@ -134,8 +134,8 @@ def test_a_batch_refuses_what_cannot_be_done_at_once() -> None:
     cluster = filled()
     push = [CALL, KEY + b"list", NUMBERS["list.push_left"], [[b"x"] * COUNT]]
     reply = cluster.ask("n1", [BATCH, [*[push] * 7, [*push[:2], NUMBERS["list.trim"], [0, 1]]]], 0.5)
-    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
-    assert "outside the transaction" in reply[3]
+    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
+    assert "outside the transaction" in reply.text
     assert cluster.holders(push[1]) == []
-    assert cluster.ask("n1", [BATCH, [REMOVAL[:4]]], 0.5)[3] == [[RESULT, 5_000]]
+    assert cluster.ask("n1", [BATCH, [REMOVAL[:4]]], 0.5).answers == [[RESULT, 5_000]]
     assert [member_count(cluster.record(name, KEY)) for name in cluster.nodes] == [1_000] * 3

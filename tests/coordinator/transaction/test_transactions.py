@@ -133,7 +133,7 @@ def test_operations_together_give_what_they_give_one_by_one(way):
             replies = together.ask_many(name, [list(each) for each in requests], 0.1)
             replies = [[reply[0], *reply[2:]] for reply in replies]
         else:
-            replies = transact(together, chosen, requests, name)[2]
+            replies = transact(together, chosen, requests, name).result
         expected = [singly.ask(name, list(each), 0.01) for each in requests]
         assert list(map(essence, replies)) == [essence([each[0], *each[2:]]) for each in expected], requests
         for key in chosen:
@@ -165,7 +165,7 @@ def test_forwarded_writes_from_many_connections_keep_their_replies_and_survive_a
     for is_refused, start in ((False, 0), (True, 10)):
         cluster.nodes[first].cluster.state.is_drained = is_refused
         replies = cluster.ask_many(second, [[INCREMENT, A, 1] for _ in range(10)])
-        assert [reply[2] - start for reply in replies] == list(range(1, 11))
+        assert [reply.value - start for reply in replies] == list(range(1, 11))
     cluster.nodes[first].cluster.state.is_drained = False
     ((_, forward),) = from_many(cluster, second, [[INCREMENT, A, number] for number in range(20)]).shared
     assert [message[3] for message in forward[4]] == list(range(20))
@@ -206,8 +206,8 @@ def test_an_unconfirmed_change_is_uncertain_for_every_write_and_not_repeated():
     cluster.ask(first, [INCREMENT, A, 1])
     cluster.paused |= set(others)
     replies = cluster.ask_many(first, [[INCREMENT, A, 1] for _ in range(3)], 3.0)
-    assert [(reply[0], error_from_code(reply[2], "").definite) for reply in replies] == [(ERROR, False)] * 3
-    assert cluster.ask(first, [GET, A, Level.ONE], 3.0)[3] == b"\x04"
+    assert [(reply[0], error_from_code(reply.code, "").definite) for reply in replies] == [(ERROR, False)] * 3
+    assert cluster.ask(first, [GET, A, Level.ONE], 3.0).payload == b"\x04"
 
 
 def test_a_transaction_can_sort_the_many_members_that_it_has_written():
@@ -215,17 +215,17 @@ def test_a_transaction_can_sort_the_many_members_that_it_has_written():
     add = call(A, "sorted_set.add", [part for number in range(5_000) for part in (number, b"%d" % number)])
     for added in (5_000, 0):
         replies = cluster.ask_many("n1", [list(add), call(A, "sorted_set.pop_min", 0), call(A, "sorted_set.size")])
-        assert [reply[2] for reply in replies] == [added, [], 5_000]
-    assert cluster.ask("n1", [BATCH, [add, call(A, "sorted_set.range", 0, 1)]])[3][1] == [RESULT, [b"0", 0.0]]
+        assert [reply.result for reply in replies] == [added, [], 5_000]
+    assert cluster.ask("n1", [BATCH, [add, call(A, "sorted_set.range", 0, 1)]]).answers[1] == [RESULT, [b"0", 0.0]]
 
 
 def test_a_batch_reads_its_own_writes():
     cluster = FakeCluster()
     requests = [[GET, A], put(A, b"1"), [INCREMENT, A, 2], [TOUCH, A, 500], [DELETE, B], [GET, A]]
-    replies = cluster.ask("n2", [BATCH, requests])[3]
+    replies = cluster.ask("n2", [BATCH, requests]).answers
     assert [reply[0] for reply in replies] == [MISS, DONE, NUMBER, DONE, DONE, VALUE]
     assert replies[-1][2] == b"\x03" == value(cluster, A)
-    assert cluster.ask("n2", [BATCH, [put(B, b"1"), put(B, b"2", condition=WriteCondition.IF_ABSENT)]])[2] == [1]
+    assert cluster.ask("n2", [BATCH, [put(B, b"1"), put(B, b"2", condition=WriteCondition.IF_ABSENT)]]).refused == [1]
     cluster.run(0.5)
     assert value(cluster, A) is value(cluster, B) is None
 
@@ -237,8 +237,8 @@ def test_new_transactions_wait_for_the_upgrade(message):
     cluster = teach(FakeCluster(1, copies=1))
     cluster.nodes["n1"].cluster.version = 2
     reply = cluster.ask("n1", message, 0.0)
-    assert reply[2] == InvalidRequest.code
-    assert "upgraded" in reply[3]
+    assert reply.code == InvalidRequest.code
+    assert "upgraded" in reply.text
 
 
 def transfer(scope, _):
@@ -256,7 +256,7 @@ def test_programs_through_all_nodes_are_isolated():
         for name in cluster.nodes:
             cluster.ask(name, [TRANSACT, [A, B], "test"], 0.0003)
     cluster.run(0.3)
-    assert sorted(reply[2] for (reply,) in cluster.replies.values()) == list(range(20))
+    assert sorted(reply.result for (reply,) in cluster.replies.values()) == list(range(20))
     assert (value(cluster, A), value(cluster, B)) == (b"-20", b"20")
 
 
@@ -275,7 +275,7 @@ def test_undeclared_keys_are_read_in_one_round_and_a_program_cannot_catch_the_re
     cluster.ask("n1", put(qualify("", b"{t}7"), b"x"))
     first = cluster.owners(A)[0]
     cluster.nodes[first].engine.store.remove(cluster.partition(A), qualify("", b"{t}7"))
-    assert transact(cluster, [C])[2] == [MISS] * 7 + [VALUE] + [MISS] * 32
+    assert transact(cluster, [C]).result == [MISS] * 7 + [VALUE] + [MISS] * 32
     assert (len(attempts), value(cluster, C)) == (3, b"\x01")
 
 
@@ -284,7 +284,7 @@ def test_a_program_that_only_writes_reads_nothing_and_sends_one_message():
     cluster.seen.clear()
     transact(cluster, [A, B], [put(A, b"1"), put(B, b"2", 900), [TOUCH, B, 5_000], put(A, b"3"), [GET, A]])
     assert not sent(cluster, READ)
-    assert [message[6][::2] for message in sent(cluster, WRITE)] == [[A, B]] * 2
+    assert [message.payload[::2] for message in sent(cluster, WRITE)] == [[A, B]] * 2
 
 
 @pytest.mark.parametrize(
@@ -315,14 +315,14 @@ def test_a_program_that_is_abandoned_has_no_effect(ending, error):
     "fields", [[], [[], "test"], [[7], "test"], [[b""], "test"], [[A], "other"], [[A], "test", [], "", 9], [[A], []]]
 )
 def test_malformed_programs_are_refused(fields):
-    assert teach(FakeCluster(1, copies=1)).ask("n1", [TRANSACT, *fields])[2] == InvalidRequest.code
+    assert teach(FakeCluster(1, copies=1)).ask("n1", [TRANSACT, *fields]).code == InvalidRequest.code
 
 
 def test_a_program_needs_a_quorum_to_read():
     cluster = teach(FakeCluster())
     first, *others = cluster.owners(A)
     cluster.paused |= set(others)
-    assert cluster.ask(first, [TRANSACT, [A], "test", [put(B, b"x"), [GET, A]]], 3.0)[2] == NotEnoughReplicas.code
+    assert cluster.ask(first, [TRANSACT, [A], "test", [put(B, b"x"), [GET, A]]], 3.0).code == NotEnoughReplicas.code
     assert cluster.record(first, B) is None
 
 
@@ -333,8 +333,8 @@ def test_a_message_is_published_once_the_writes_have_reached_their_level():
     cluster.ask(first, [TRANSACT, [A], "test", [put(A, b"x"), [PUBLISH, b"news", RAW, b"hello"]]], 0.0)
     assert not cluster.nodes[first].push.channels.published
     cluster.run(0.1)
-    assert cluster.replies[cluster.next_rid - 1][0][2] == [[DONE, True], [NUMBER, 1]]
-    assert b"hello" in cluster.ask(first, [EVENTS, 5, 0, 0])[4]
+    assert cluster.replies[cluster.next_rid - 1][0].result == [[DONE, True], [NUMBER, 1]]
+    assert b"hello" in cluster.ask(first, [EVENTS, 5, 0, 0]).events
 
 
 def test_a_program_has_the_rights_of_its_senders_token():
@@ -342,9 +342,11 @@ def test_a_program_has_the_rights_of_its_senders_token():
     cluster = teach(FakeCluster())
     for node in cluster.nodes.values():
         node.programs.tokens.set_file([grant])
-    replies = transact(cluster, [A], [[GET, A], [GET, B], put(A, b"x"), [PUBLISH, b"c", RAW, b""]], token=grant.id)[2]
+    replies = transact(
+        cluster, [A], [[GET, A], [GET, B], put(A, b"x"), [PUBLISH, b"c", RAW, b""]], token=grant.id
+    ).result
     assert list(map(essence, replies)) == [[MISS], *[[ERROR, PermissionDenied.code]] * 3]
-    assert transact(cluster, [A], [], token="unknown")[2] == PermissionDenied.code
+    assert transact(cluster, [A], [], token="unknown").code == PermissionDenied.code
     authorize(grant, [TRANSACT, 1, [A], "test", [], grant.id], None)
     for forged in ([[A], "test", []], [[A], "test", [], "another"], [[B], "test", [], grant.id]):
         with pytest.raises(PermissionDenied):
@@ -370,9 +372,9 @@ def test_a_version_changes_only_with_the_content(before, write, changes):
     cluster = teach(FakeCluster(), lambda scope, _: scope.version(A))
     first = cluster.owners(A)[0]
     cluster.ask(first, list(before), 0.02)
-    version = transact(cluster, [A])[2]
+    version = transact(cluster, [A]).result
     assert ERROR not in [reply[0] for reply in cluster.ask_many(first, [list(write), list(write)])]
-    assert (transact(cluster, [A])[2] != version) == changes
+    assert (transact(cluster, [A]).result != version) == changes
 
 
 def test_a_program_on_one_key_of_a_strong_namespace():
@@ -393,9 +395,9 @@ def test_a_program_on_one_key_of_a_strong_namespace():
     for name in list(cluster.nodes) * 3:
         cluster.ask(name, [TRANSACT, [key], "test"], 0.0004)
     cluster.run(1.0)
-    assert sorted(cluster.replies[rid][0][2] for rid in rids) == [2**power for power in range(9)]
-    assert transact(cluster, [key, qualify("s", b"other")])[2] == CrossPartition.code
-    assert transact(teach(cluster), [key], [put(key, b"lost"), [GET, A]])[2] == CrossPartition.code
+    assert sorted(cluster.replies[rid][0].result for rid in rids) == [2**power for power in range(9)]
+    assert transact(cluster, [key, qualify("s", b"other")]).code == CrossPartition.code
+    assert transact(teach(cluster), [key], [put(key, b"lost"), [GET, A]]).code == CrossPartition.code
     assert value(cluster, key) == b"256"
 
 
@@ -415,4 +417,4 @@ def test_a_write_that_has_no_hop_left_waits_for_a_forwarded_one(write, total):
     ]
     cluster.perform(second, node.handle(cluster.instant(second), [(cluster.inbound(second, third), frames)]))
     cluster.run(0.2)
-    assert cluster.ask(second, [INCREMENT, A, 1])[2] == total
+    assert cluster.ask(second, [INCREMENT, A, 1]).value == total

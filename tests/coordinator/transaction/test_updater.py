@@ -48,11 +48,11 @@ def _set(key: bytes, value: bytes, *, condition: int = 0, context: bytes | None 
 
 def _read(cluster: FakeCluster, name: str, key: bytes) -> object:
     reply = cluster.ask(name, [GET, key, Level.QUORUM])
-    return reply[3] if reply[0] == VALUE else None
+    return reply.payload if reply[0] == VALUE else None
 
 
 def _context(cluster: FakeCluster, name: str, key: bytes) -> bytes:
-    return bytes(cluster.ask(name, [GET, key, Level.QUORUM, 0, FLAG_METADATA])[4][META_CONTEXT])
+    return bytes(cluster.ask(name, [GET, key, Level.QUORUM, 0, FLAG_METADATA]).metadata[META_CONTEXT])
 
 
 def test_only_if_absent_applies_once_even_between_nodes() -> None:
@@ -60,16 +60,16 @@ def test_only_if_absent_applies_once_even_between_nodes() -> None:
     replies = [
         cluster.ask(name, _set(b"key", name.encode(), condition=WriteCondition.IF_ABSENT)) for name in cluster.nodes
     ]
-    assert [reply[2] for reply in replies] == [True, False, False]
+    assert [reply.applied for reply in replies] == [True, False, False]
     assert _read(cluster, "n3", b"key") == b"n1"
 
 
 def test_only_if_present_needs_a_value() -> None:
     cluster = FakeCluster(3)
-    assert cluster.ask("n1", _set(b"key", b"1", condition=WriteCondition.IF_PRESENT))[2] is False
+    assert cluster.ask("n1", _set(b"key", b"1", condition=WriteCondition.IF_PRESENT)).applied is False
     assert _read(cluster, "n1", b"key") is None
     cluster.ask("n1", _set(b"key", b"1"))
-    assert cluster.ask("n2", _set(b"key", b"2", condition=WriteCondition.IF_PRESENT))[2] is True
+    assert cluster.ask("n2", _set(b"key", b"2", condition=WriteCondition.IF_PRESENT)).applied is True
     assert _read(cluster, "n3", b"key") == b"2"
 
 
@@ -77,8 +77,8 @@ def test_an_expected_version_is_met_once() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", _set(b"key", b"1"))
     context = _context(cluster, "n2", b"key")
-    assert cluster.ask("n2", _set(b"key", b"2", condition=WriteCondition.IF_VERSION, context=context))[2] is True
-    assert cluster.ask("n3", _set(b"key", b"3", condition=WriteCondition.IF_VERSION, context=context))[2] is False
+    assert cluster.ask("n2", _set(b"key", b"2", condition=WriteCondition.IF_VERSION, context=context)).applied is True
+    assert cluster.ask("n3", _set(b"key", b"3", condition=WriteCondition.IF_VERSION, context=context)).applied is False
     assert _read(cluster, "n1", b"key") == b"2"
 
 
@@ -87,7 +87,7 @@ def test_a_version_of_another_key_is_refused() -> None:
     cluster.ask("n1", _set(b"key", b"1"))
     context = _context(cluster, "n1", b"key")
     reply = cluster.ask("n1", _set(b"other", b"2", condition=WriteCondition.IF_VERSION, context=context))
-    assert (reply[0], reply[2]) == (ERROR, InvalidContext.code)
+    assert (reply[0], reply.code) == (ERROR, InvalidContext.code)
     assert _read(cluster, "n1", b"other") is None
 
 
@@ -95,17 +95,17 @@ def test_get_and_set_returns_what_it_replaced() -> None:
     cluster = FakeCluster(3, pinned=True)
     first = cluster.ask("n1", _set(b"key", b"1", flags=FLAG_PREVIOUS))
     second = cluster.ask("n2", _set(b"key", b"2", flags=FLAG_PREVIOUS | FLAG_RECEIPT | FLAG_METADATA))
-    assert first[3][META_PREVIOUS] is None
-    assert second[3][META_PREVIOUS] == [RAW, b"1"]
-    assert second[3][META_RECEIPT]["coordinator"] == "n2"
-    assert second[3][META_CONTEXT] == _context(cluster, "n3", b"key")
+    assert first.metadata[META_PREVIOUS] is None
+    assert second.metadata[META_PREVIOUS] == [RAW, b"1"]
+    assert second.metadata[META_RECEIPT]["coordinator"] == "n2"
+    assert second.metadata[META_CONTEXT] == _context(cluster, "n3", b"key")
 
 
 def test_get_and_delete_returns_what_it_removed() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", _set(b"key", b"1"))
     reply = cluster.ask("n2", [DELETE, b"key", Level.QUORUM, 500, FLAG_PREVIOUS])
-    assert (reply[2], reply[3][META_PREVIOUS]) == (True, [RAW, b"1"])
+    assert (reply.applied, reply.metadata[META_PREVIOUS]) == (True, [RAW, b"1"])
     assert _read(cluster, "n3", b"key") is None
 
 
@@ -114,8 +114,8 @@ def test_a_condition_that_cannot_be_read_is_refused_and_changes_nothing() -> Non
     cluster.ask("n1", _set(b"key", b"1"))
     cluster.paused = {"n2", "n3"}
     reply = cluster.ask("n1", _set(b"key", b"2", condition=WriteCondition.IF_PRESENT), 0.8)
-    assert (reply[0], reply[2]) == (ERROR, NotEnoughReplicas.code)
-    assert cluster.ask("n1", [GET, b"key", Level.ONE])[3] == b"1"
+    assert (reply[0], reply.code) == (ERROR, NotEnoughReplicas.code)
+    assert cluster.ask("n1", [GET, b"key", Level.ONE]).payload == b"1"
 
 
 def test_a_blind_delete_at_a_coordinator_that_does_not_hold_the_key_deletes() -> None:
@@ -132,7 +132,7 @@ def test_a_blind_delete_at_a_coordinator_that_does_not_hold_the_key_deletes() ->
     cluster.run(10)
     for name in cluster.nodes:
         reply = cluster.ask(name, [GET, b"key", Level.ALL])
-        assert (reply[0], reply[2]) == (MISS, MissReason.DELETED)
+        assert (reply[0], reply.reason) == (MISS, MissReason.DELETED)
 
 
 def test_a_delete_at_a_coordinator_that_does_not_hold_the_key_reads_first() -> None:
@@ -141,7 +141,7 @@ def test_a_delete_at_a_coordinator_that_does_not_hold_the_key_reads_first() -> N
     cluster.kill("n3")
     cluster.restart("n3")
     cluster.run(0.1)
-    assert cluster.ask("n3", [DELETE, b"key", Level.QUORUM])[2] is True
+    assert cluster.ask("n3", [DELETE, b"key", Level.QUORUM]).applied is True
     assert all(_read(cluster, name, b"key") is None for name in cluster.nodes)
 
 
@@ -151,14 +151,16 @@ def test_a_touch_never_undoes_a_concurrent_set() -> None:
     cluster.ask("n1", set_message(b"key", b"old", level=Level.ALL, ttl_ms=60_000))
     for other in ("n2", "n3"):
         cluster.cut_link("n1", other)
-    assert cluster.ask("n1", set_message(b"key", b"new", level=Level.ONE, timeout_ms=100, ttl_ms=30_000))[2] is True
-    assert cluster.ask("n2", [TOUCH, b"key", 600_000, Level.QUORUM])[2] is True
+    assert (
+        cluster.ask("n1", set_message(b"key", b"new", level=Level.ONE, timeout_ms=100, ttl_ms=30_000)).applied is True
+    )
+    assert cluster.ask("n2", [TOUCH, b"key", 600_000, Level.QUORUM]).applied is True
     cluster.heal()
     cluster.run(10)
     for name in cluster.nodes:
         reply = cluster.ask(name, [GET, b"key", Level.ALL, 0, FLAG_METADATA])
-        assert reply[3] == b"new"
-        assert reply[4][META_EXPIRE_MS] - reply[4][META_UPDATED_MS] == 30_000, (
+        assert reply.payload == b"new"
+        assert reply.metadata[META_EXPIRE_MS] - reply.metadata[META_UPDATED_MS] == 30_000, (
             "the touch raised the old version's expiry, not the new one's"
         )
 
@@ -169,29 +171,31 @@ def test_no_touch_ever_wins_over_a_value_set_meanwhile(ttl_ms: int) -> None:
     cluster.ask("n1", set_message(b"key", b"old", level=Level.ALL, ttl_ms=60_000))
     for other in ("n2", "n3"):
         cluster.cut_link("n1", other)
-    assert cluster.ask("n1", set_message(b"key", b"new", level=Level.ONE, timeout_ms=100, ttl_ms=600_000))[2] is True
-    assert cluster.ask("n2", [TOUCH, b"key", ttl_ms, Level.QUORUM])[2] is True
+    assert (
+        cluster.ask("n1", set_message(b"key", b"new", level=Level.ONE, timeout_ms=100, ttl_ms=600_000)).applied is True
+    )
+    assert cluster.ask("n2", [TOUCH, b"key", ttl_ms, Level.QUORUM]).applied is True
     cluster.heal()
     cluster.run(10)
-    assert [cluster.ask(name, [GET, b"key", Level.ALL])[3] for name in cluster.nodes] == [b"new"] * 3
+    assert [cluster.ask(name, [GET, b"key", Level.ALL]).payload for name in cluster.nodes] == [b"new"] * 3
 
 
 def test_a_touch_extends_shortens_and_removes_an_expiry() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", set_message(b"key", b"value", level=Level.ALL, ttl_ms=60_000))
-    before = cluster.ask("n1", [GET, b"key", Level.ALL, 0, FLAG_METADATA])[4]
+    before = cluster.ask("n1", [GET, b"key", Level.ALL, 0, FLAG_METADATA]).metadata
     for ttl_ms in (90_000, 30_000, 0):
-        assert cluster.ask("n2", [TOUCH, b"key", ttl_ms, Level.QUORUM])[2] is True
+        assert cluster.ask("n2", [TOUCH, b"key", ttl_ms, Level.QUORUM]).applied is True
         reply = cluster.ask("n3", [GET, b"key", Level.ALL, 0, FLAG_METADATA])
-        left_ms = reply[4][META_EXPIRE_MS] - before["t"]
-        assert reply[3] == b"value"
-        assert (reply[4][META_EXPIRE_MS] == 0) if ttl_ms == 0 else abs(left_ms - ttl_ms) < 5_000
-        assert reply[4][META_CREATED_MS] == before["b"]
+        left_ms = reply.metadata[META_EXPIRE_MS] - before["t"]
+        assert reply.payload == b"value"
+        assert (reply.metadata[META_EXPIRE_MS] == 0) if ttl_ms == 0 else abs(left_ms - ttl_ms) < 5_000
+        assert reply.metadata[META_CREATED_MS] == before["b"]
 
 
 def test_a_touch_of_a_missing_key_is_not_applied() -> None:
     cluster = FakeCluster(3)
-    assert cluster.ask("n1", [TOUCH, b"key", 1_000, Level.QUORUM])[2] is False
+    assert cluster.ask("n1", [TOUCH, b"key", 1_000, Level.QUORUM]).applied is False
     assert cluster.holders(b"key") == []
 
 
@@ -206,14 +210,14 @@ def test_increments_on_both_sides_of_a_network_partition_are_counted() -> None:
     cluster.heal()
     cluster.run(10)
     reply = cluster.ask("n3", [GET, b"key", Level.ALL])
-    assert msgpack.unpackb(reply[3]) == 515
+    assert msgpack.unpackb(reply.payload) == 515
 
 
 def test_an_increment_of_text_is_refused_and_changes_nothing() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", _set(b"key", b"text"))
     reply = cluster.ask("n1", [INCREMENT, b"key", 1, Level.QUORUM])
-    assert (reply[0], reply[2]) == (ERROR, WrongType.code)
+    assert (reply[0], reply.code) == (ERROR, WrongType.code)
     assert _read(cluster, "n2", b"key") == b"text"
 
 
@@ -265,7 +269,7 @@ def test_a_touch_to_the_current_ttl_keeps_the_version() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", _set(b"key", b"value"))
     before = cluster.record("n2", b"key")
-    assert cluster.ask("n2", [TOUCH, b"key", 0, Level.QUORUM])[2] is True
+    assert cluster.ask("n2", [TOUCH, b"key", 0, Level.QUORUM]).applied is True
     assert make_context(cluster.record("n2", b"key"), 0) == make_context(before, 0)
 
 
@@ -305,7 +309,7 @@ def test_a_fallback_whose_owner_returned_during_its_read_writes_nothing() -> Non
     cluster.paused = set()
     cluster.run(2.0)
     (reply,) = cluster.replies[rid]
-    assert (reply[0], reply[2]) == (ERROR, NotReady.code)
+    assert (reply[0], reply.code) == (ERROR, NotReady.code)
     assert all("" not in node.hints.targets() for node in cluster.nodes.values())
 
 
@@ -326,8 +330,8 @@ def test_a_fallback_that_read_a_value_elsewhere_deletes_that_value() -> None:
     cluster.run(0.1)
     assert cluster.nodes[first].hints.of_key(b"key") == []
     for name in (second, third):
-        assert cluster.ask(name, [GET, b"key", Level.ONE])[3] == b"value"
-    receipt = cluster.ask(first, [GET, b"key", Level.QUORUM, 0, FLAG_RECEIPT])[4][META_RECEIPT]
+        assert cluster.ask(name, [GET, b"key", Level.ONE]).payload == b"value"
+    receipt = cluster.ask(first, [GET, b"key", Level.QUORUM, 0, FLAG_RECEIPT]).metadata[META_RECEIPT]
     assert sorted(receipt["answered"]) == [second, third], "the hint that was minted over is an answer too"
     assert cluster.ask(first, [DELETE, b"key", Level.QUORUM])[:3:2] == [DONE, True]
     assert _read(cluster, second, b"key") is None
@@ -343,7 +347,7 @@ def test_a_strict_delete_at_a_replica_that_is_behind_deletes_what_a_quorum_holds
     assert cluster.ask("n1", set_message(b"key", b"new", level=Level.STRICT_QUORUM))[0] == DONE
     assert cluster.ask("n3", [DELETE, b"key", Level.STRICT_QUORUM])[0] == DONE
     reply = cluster.ask("n2", [GET, b"key", Level.STRICT_QUORUM])
-    assert (reply[0], reply[2]) == (MISS, MissReason.DELETED)
+    assert (reply[0], reply.reason) == (MISS, MissReason.DELETED)
 
 
 def test_a_delete_that_finds_the_key_evicted_wins_over_the_value_that_another_owner_still_holds() -> None:
@@ -374,7 +378,7 @@ def test_a_value_that_a_quorum_had_evicted_before_it_was_set_again_does_not_surv
     assert cluster.ask("n1", [DELETE, b"key", level])[0] == DONE
     assert [cluster.ask(name, [GET, b"key", level])[0] for name in cluster.nodes] == [MISS] * 3
     assert cluster.ask("n2", set_message(b"key", b"newest", level=level))[0] == DONE
-    assert [cluster.ask(name, [GET, b"key", level])[3] for name in cluster.nodes] == [b"newest"] * 3
+    assert [cluster.ask(name, [GET, b"key", level]).payload for name in cluster.nodes] == [b"newest"] * 3
 
 
 @pytest.mark.parametrize(

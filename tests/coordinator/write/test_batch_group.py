@@ -38,8 +38,8 @@ def test_a_batch_restarts_as_a_whole_when_the_owners_change() -> None:
     cluster.set_state(other, MemberState.LEAVING, known_to=tuple(name for name in cluster.nodes if name != first))
     cluster.seen.clear()
     reply = cluster.ask(first, [*REQUEST], 2.0)
-    assert (reply[0], reply[2], len(reply[3])) == (BATCHED, None, 2)
-    writes = [message for _, _, _, message in cluster.seen if message[0] == WRITE and A in message[6]]
+    assert (reply[0], reply.refused, len(reply.answers)) == (BATCHED, None, 2)
+    writes = [message for _, _, _, message in cluster.seen if message[0] == WRITE and A in message.payload]
     assert len(writes) > 2
-    assert all(message[7] and B in message[6] for message in writes)
+    assert all(message.is_batch and B in message.payload for message in writes)
     assert all(cluster.record(owner, key) for owner in cluster.owners(A) for key in (A, B))

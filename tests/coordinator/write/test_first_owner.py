@@ -85,7 +85,7 @@ def test_a_write_wins_over_one_that_the_first_owner_made_without_seeing_it(write
     assert cluster.replies[cluster.next_rid - 2][0][0] == DONE
     for name in (first, second, third):
         reply = cluster.ask(name, [GET, b"key", Level.ONE])
-        assert reply[3] == b"plain" if write[0] == SET else reply[0] == MISS
+        assert reply.payload == b"plain" if write[0] == SET else reply[0] == MISS
 
 
 @pytest.mark.parametrize("options", [[], [900], [900, FLAG_METADATA, 0, None, b"id", [b"tag"]]])
@@ -99,7 +99,7 @@ def test_a_write_is_seen_although_the_first_owner_changes_the_key_faster_than_a_
         cluster.run(0.0005)
     cluster.run(0.2)
     ((reply,), others) = cluster.replies.pop(rid), cluster.replies.values()
-    assert (reply[0], len(reply) > 3 and reply[3][META_TAGS]) == (DONE, len(options) > 1 and [b"tag"])
+    assert (reply[0], len(reply) > 3 and reply.metadata[META_TAGS]) == (DONE, len(options) > 1 and [b"tag"])
     assert sum("plain" in repr(each) for each in others) == 1
 
 
@@ -110,7 +110,7 @@ def test_a_write_that_the_first_owner_repeats_does_not_undo_the_next_one_of_its_
         cluster.now_s += 0.001
         cluster.ask(first, _set(b"rival"), gap_s)
         cluster.ask(second, _set(b"later"))
-        assert cluster.ask(first, [GET, b"key", Level.ALL])[3] in (b"later", b"rival")
+        assert cluster.ask(first, [GET, b"key", Level.ALL]).payload in (b"later", b"rival")
 
 
 @pytest.mark.parametrize("write", [_set(b"plain"), [DELETE, b"key"]])
@@ -129,5 +129,5 @@ def test_the_next_request_of_a_connection_waits_for_a_write_that_the_first_owner
     cluster.run(0.2)
     assert ("plain" in repr(cluster.replies[rid])) == (write[0] == SET)
     assert "rival" not in repr(cluster.replies[rid])
-    assert cluster.ask(first, [GET, b"key", Level.ALL])[3] == b"next"
+    assert cluster.ask(first, [GET, b"key", Level.ALL]).payload == b"next"
     assert not cluster.nodes[second].key_order.sets

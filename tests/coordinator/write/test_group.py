@@ -152,8 +152,8 @@ def test_two_unreachable_owners_allow_a_sloppy_quorum_but_no_strict_one() -> Non
     assert cluster.ask(owners[0], _set(b"key", b"value", Level.QUORUM))[0] == DONE
     reply = cluster.ask(owners[0], _set(b"key", b"other", Level.STRICT_QUORUM))
     assert reply[0] == ERROR
-    assert reply[2] == NotEnoughReplicas.code
-    assert cluster.ask(owners[0], [GET, b"key", Level.ONE])[3] == b"value", "a definite refusal changes nothing"
+    assert reply.code == NotEnoughReplicas.code
+    assert cluster.ask(owners[0], [GET, b"key", Level.ONE]).payload == b"value", "a definite refusal changes nothing"
 
 
 def test_a_fallback_replaces_a_silent_owner_after_the_replica_timeout() -> None:
@@ -182,7 +182,7 @@ def test_a_write_that_misses_its_level_by_the_deadline_has_an_unknown_outcome() 
     cluster.paused = {"n2", "n3"}
     reply = cluster.ask("n1", _set(b"key", b"value", Level.QUORUM, 200), 0.3)
     assert reply[0] == ERROR
-    assert reply[2] == TimedOut.code
+    assert reply.code == TimedOut.code
     assert TimedOut.definite is False
     assert cluster.holders(b"key") == ["n1"], "it is not rolled back"
 
@@ -194,8 +194,8 @@ def test_full_replicas_report_neither_a_timeout_nor_a_definite_failure(count: in
         cluster.nodes[name].engine.store.set_limit(1)
     replies = cluster.ask_many("n1", [_set(b"key %d" % number, b"value") for number in range(count)])
     for reply in replies:
-        assert reply[2] == ReplicasFull.code
-        assert reply[3] == (
+        assert reply.code == ReplicasFull.code
+        assert reply.text == (
             "out of memory: 1 of 2 replicas stored the write, which is not rolled back;"
             " not counted: n2: OutOfMemory, n3: OutOfMemory"
         )
@@ -209,7 +209,7 @@ def test_full_replicas_take_deletes() -> None:
     assert cluster.ask("n1", _set(b"key", b"value", Level.ALL))[0] == DONE
     for node in cluster.nodes.values():
         node.engine.store.set_limit(1)
-    assert cluster.ask("n2", _set(b"other", b"value"))[2] == OutOfMemory.code
+    assert cluster.ask("n2", _set(b"other", b"value")).code == OutOfMemory.code
     assert cluster.ask("n2", [DELETE, b"key", Level.ALL])[0] == DONE
     assert cluster.ask("n3", [GET, b"key", Level.ONE])[0] == MISS
 
@@ -218,9 +218,9 @@ def test_one_full_replica_of_three_matters_only_if_the_level_needs_it() -> None:
     cluster = FakeCluster(3, Config(storage=StorageSettings(eviction="noeviction")))
     cluster.nodes["n3"].engine.store.set_limit(1)
     assert cluster.ask("n1", _set(b"key", b"value"))[0] == DONE
-    assert cluster.ask("n1", _set(b"key", b"value", Level.ALL))[2] == ReplicasFull.code
+    assert cluster.ask("n1", _set(b"key", b"value", Level.ALL)).code == ReplicasFull.code
     cluster.paused = {"n2"}
-    assert cluster.ask("n1", _set(b"key", b"value", timeout_ms=200), 0.3)[2] == TimedOut.code, "n2 may have taken it"
+    assert cluster.ask("n1", _set(b"key", b"value", timeout_ms=200), 0.3).code == TimedOut.code, "n2 may have taken it"
 
 
 def test_the_coordinator_keeps_hints_for_replicas_that_miss_the_deadline() -> None:
@@ -254,7 +254,7 @@ def test_only_the_full_replica_reports_an_error() -> None:
     big = _set(b"big", b"x" * 100_000, Level.ALL, 200)
     replies = cluster.ask_many("n1", [small, big], 0.3)
     assert replies[0][0] == DONE
-    assert (replies[1][0], replies[1][2]) == (ERROR, ReplicasFull.code)
+    assert (replies[1][0], replies[1].code) == (ERROR, ReplicasFull.code)
     assert cluster.nodes["n1"].hints.counts() == {"n3": 1}, "only the refused key is hinted"
     assert cluster.holders(b"small") == ["n1", "n2", "n3"]
 
@@ -275,8 +275,8 @@ def test_a_write_to_a_stale_replica_is_neither_counted_nor_hinted() -> None:
     assert cluster.holders(b"key") == ["n1", "n2", "n3"], "it is merged"
     cluster.nodes["n2"].engine.stale.update(range(1024))
     reply = cluster.ask("n1", _set(b"key", b"later", timeout_ms=200), 0.3)
-    assert (reply[0], reply[2]) == (ERROR, Unconfirmed.code)
-    assert reply[3].endswith("not counted: n2: its replica is stale, n3: its replica is stale")
+    assert (reply[0], reply.code) == (ERROR, Unconfirmed.code)
+    assert reply.text.endswith("not counted: n2: its replica is stale, n3: its replica is stale")
     assert cluster.nodes["n1"].hints.counts() == {}
     assert cluster.ask("n1", _set(b"key", b"one", Level.ONE))[0] == DONE
 
@@ -286,7 +286,7 @@ def test_a_batch_of_which_one_key_is_stale_elsewhere() -> None:
     for name in ("n2", "n3"):
         cluster.nodes[name].engine.stale.add(cluster.partition(b"stale"))
     replies = cluster.ask_many("n1", [_set(b"stale", b"v", timeout_ms=200), _set(b"whole", b"v", timeout_ms=200)], 0.3)
-    assert (replies[0][0], replies[0][2]) == (ERROR, Unconfirmed.code)
+    assert (replies[0][0], replies[0].code) == (ERROR, Unconfirmed.code)
     assert replies[1][0] == DONE
 
 
@@ -296,8 +296,8 @@ def test_a_stale_coordinator_does_not_count_itself() -> None:
     assert cluster.ask("n1", _set(b"key", b"value"))[0] == DONE, "n2 and n3 make the quorum"
     cluster.cut_link("n1", "n3")
     reply = cluster.ask("n1", _set(b"key", b"later"))
-    assert reply[2] == NotEnoughReplicas.code
-    assert cluster.ask("n2", [GET, b"key", Level.ONE])[3] == b"value", "nothing was changed"
+    assert reply.code == NotEnoughReplicas.code
+    assert cluster.ask("n2", [GET, b"key", Level.ONE]).payload == b"value", "nothing was changed"
 
 
 def test_a_warming_replica_counts() -> None:
@@ -350,7 +350,7 @@ def test_while_owners_change_every_set_needs_its_quorum() -> None:
     both = [name for name in read if name in new]
     cluster.paused = {both[1], "n5"}
     reply = cluster.ask(both[0], _set(key, b"value", Level.STRICT_QUORUM, 300), 0.4)
-    assert (reply[0], reply[2]) == (ERROR, TimedOut.code), "two of Read, but one of New"
+    assert (reply[0], reply.code) == (ERROR, TimedOut.code), "two of Read, but one of New"
     cluster.paused = {both[1]}
     cluster.run(2.0)
     assert cluster.ask(both[0], _set(key, b"other", Level.STRICT_QUORUM, 300), 0.4)[0] == DONE

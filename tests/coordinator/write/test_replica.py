@@ -183,7 +183,7 @@ def test_a_late_collection_delta_does_not_change_a_hint(late: int) -> None:
     cluster = FakeCluster(3, repair=False)
     for member in (b"a", b"b", b"c", b"d"):
         cluster.ask("n1", [CALL, b"key", SET_ADD, [[member]], Level.ALL])
-    changes = [message[6][1] for _, target, _, message in cluster.seen if message[0] == WRITE and target == "n2"]
+    changes = [message.payload[1] for _, target, _, message in cluster.seen if message[0] == WRITE and target == "n2"]
     assert [packed.is_partial(change) for change in changes] == [False, True, True, True]
     node = cluster.nodes["n2"]
     node.hints.add("n3", cluster.partition(b"key"), b"key", changes[3], 1, counted=True)
@@ -249,7 +249,7 @@ def test_what_was_deleted_and_reaped_does_not_come_back() -> None:
     assert node.counters.late_versions_discarded == 1
     cluster.nodes["n1"].engine.store.remove(partition, b"key")
     reply = cluster.ask("n2", [GET, b"key", Level.ALL])
-    assert (reply[0], reply[2]) == (MISS, MissReason.DELETED), "n3's old value is superseded by what n2 remembers"
+    assert (reply[0], reply.reason) == (MISS, MissReason.DELETED), "n3's old value is superseded by what n2 remembers"
 
 
 def test_siblings_that_a_merge_creates_are_counted_once() -> None:

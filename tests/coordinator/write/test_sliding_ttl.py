@@ -144,7 +144,7 @@ def test_values_without_a_ttl_or_with_a_fixed_one_are_not_renewed() -> None:
     settings_of_default(cluster, sliding=False)
     cluster.ask("n1", set_message(KEY, b"fixed", level=Level.ALL, ttl_ms=TTL_MS))
     cluster.run(6)
-    assert get(cluster)[3] == b"fixed"
+    assert get(cluster).payload == b"fixed"
     assert slid(cluster) == 0
 
 

@@ -33,7 +33,7 @@ def test_an_unreachable_level_writes_nothing() -> None:
         cluster.kill(name)
     for level in (Level.QUORUM, Level.STRICT_QUORUM, Level.ALL):
         reply = cluster.ask("n1", set_message(b"key", b"value", level=level))
-        assert (reply[0], reply[2]) == (ERROR, NotEnoughReplicas.code)
+        assert (reply[0], reply.code) == (ERROR, NotEnoughReplicas.code)
     assert cluster.holders(b"key") == []
 
 
@@ -43,8 +43,8 @@ def test_a_full_node_refuses_definitely_and_keeps_what_it_has() -> None:
     engine = cluster.nodes["n1"].engine
     engine.store.set_limit(engine.store.usage().total_bytes + 1_000)
     reply = cluster.ask("n1", set_message(b"key", b"x" * 500_000, level=Level.QUORUM))
-    assert (reply[0], reply[2]) == (ERROR, OutOfMemory.code)
-    assert cluster.ask("n2", [GET, b"key", Level.ALL])[3] == b"old"
+    assert (reply[0], reply.code) == (ERROR, OutOfMemory.code)
+    assert cluster.ask("n2", [GET, b"key", Level.ALL]).payload == b"old"
 
 
 def test_a_fallback_without_room_for_hints_refuses() -> None:
@@ -67,7 +67,7 @@ def test_the_receipt_of_a_fallback_names_the_owner_it_replaces() -> None:
     for owner in owners:
         cluster.kill(owner)
     reply = cluster.ask(min(cluster.nodes), set_message(b"key", b"value", level=Level.QUORUM, flags=FLAG_RECEIPT))
-    stood_in = reply[3][META_RECEIPT]["stood_in"]
+    stood_in = reply.metadata[META_RECEIPT]["stood_in"]
     assert len(set(stood_in) & set(owners)) == 2
 
 
@@ -99,7 +99,7 @@ def test_a_write_after_a_delete_wins() -> None:
     cluster.ask("n1", set_message(b"key", b"1", level=Level.ALL))
     cluster.ask("n2", [DELETE, b"key", Level.ALL])
     cluster.ask("n3", set_message(b"key", b"2", level=Level.ALL))
-    assert [cluster.ask(name, [GET, b"key", Level.ALL])[3] for name in cluster.nodes] == [b"2"] * 3
+    assert [cluster.ask(name, [GET, b"key", Level.ALL]).payload for name in cluster.nodes] == [b"2"] * 3
 
 
 def test_a_conditional_write_to_a_new_key_leaves_no_tombstone_on_expiry() -> None:
