@@ -22,7 +22,7 @@ from dynacache.observability.requests import RequestMeter
 from dynacache.redis.mapping import value_bytes
 from dynacache.redis.read_keys import ESCAPED
 from dynacache.versioning.marks import make_mark
-from dynacache.wire import codec, messages
+from dynacache.wire import codec, messages, positions
 from dynacache.wire.leases import CLAIM_IF_MISSING
 from dynacache.wire.requests import position
 
@@ -49,6 +49,11 @@ _PLAIN_GET = cython.declare(Py_ssize_t, position(_GET, "flags") + 1)
 _LOAD = cython.declare(Py_ssize_t, position(_GET, "lease") + 1)
 _PLAIN_HITS = cython.declare(Py_ssize_t, position(_GET_HITS, "tells_misses") + 1)
 _DESCRIBED_HITS = cython.declare(Py_ssize_t, position(_GET_HITS, "describes") + 1)
+
+# The lengths of the replies, without their optional last field.
+_VALUE_LENGTH = cython.declare(Py_ssize_t, positions.METADATA_AT[messages.VALUE])
+_MISS_LENGTH = cython.declare(Py_ssize_t, positions.METADATA_AT[messages.MISS])
+_HITS_LENGTH = cython.declare(Py_ssize_t, positions.HITS_DESCRIPTIONS_AT)
 
 _REPORT_KEYS = cython.declare(Py_ssize_t, 128)
 """A report is due after this many keys, so that the log stays in the CPU's cache."""
@@ -241,11 +246,11 @@ class Read:
         if not found or found.outcome == Outcome.ABSENT:
             return False
         if found.outcome != Outcome.HIT:
-            self._begin_reply(3, _MISS, rid)
+            self._begin_reply(_MISS_LENGTH, _MISS, rid)
             found.reason_at = reply.size
             reply.integer(0)
             return True
-        self._begin_reply(5 if flags else 4, _VALUE, rid)
+        self._begin_reply(_VALUE_LENGTH + 1 if flags else _VALUE_LENGTH, _VALUE, rid)
         reply.integer(found.flags & _PAYLOAD_FLAGS)
         reply.binary(found.value)
         return not flags or self._lookup.write_metadata(reply, found, is_load)
@@ -290,7 +295,7 @@ class Read:
     def _write_hits(self, rid: uint64_t, results: p_Found, count: Py_ssize_t, describes: bint) -> cython.int:
         reply: Output = self._output
         at: Py_ssize_t
-        self._begin_reply(5 if describes else 4, _HITS, rid)
+        self._begin_reply(_HITS_LENGTH + 1 if describes else _HITS_LENGTH, _HITS, rid)
         reply.array(count)
         for at in range(count):
             if results[at].outcome in (Outcome.MISSED, Outcome.DELETED):
