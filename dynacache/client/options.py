@@ -24,6 +24,8 @@ LEVEL_DEFAULT: Final = 0
 """On the wire: the namespace's own default level."""
 TIMEOUT_LIMIT_S: Final = 3600.0
 _TTL_LIMIT_S: Final = 2.0**30
+_LAG_LIMIT_S: Final = 300.0
+"""Half the default age at which nodes refuse a fill."""
 _BY_NAME: Final = {level.name.lower(): int(level) for level in Level} | {"eventual": LEVEL_DEFAULT}
 
 
@@ -98,6 +100,13 @@ def _check_staleness(max_staleness: object) -> None:
         raise InvalidRequest(f"max_staleness: got {max_staleness!r}, expected seconds, 0 or more, or None")
 
 
+def _checked_lag_s(given: object) -> float:
+    lag_s = seconds_of(given)
+    if isinstance(lag_s, bool) or not isinstance(lag_s, int | float) or not 0 <= lag_s <= _LAG_LIMIT_S:
+        raise InvalidRequest(f"max_database_lag: got {given!r:.80}, expected 0 to {_LAG_LIMIT_S:.0f} seconds")
+    return float(lag_s)
+
+
 @attrs.frozen
 class Options:
     """The defaults of one client."""
@@ -106,6 +115,7 @@ class Options:
     write_level: int = attrs.field(default=None, converter=level_of)
     timeout_s: float = attrs.field(default=5.0, converter=checked_timeout_s)
     max_staleness: float | None = attrs.field(default=None, converter=seconds_of)
+    database_lag_s: float = attrs.field(default=0.0, converter=_checked_lag_s)
 
     def __attrs_post_init__(self) -> None:
         """Check the staleness."""

@@ -10,6 +10,7 @@ from typing import Any, Final
 from dynacache.client.calls import Call
 from dynacache.client.compression import compress
 from dynacache.client.options import Duration, ttl_ms_of
+from dynacache.client.patterns.transactions.tracking import UNSETTLED
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
 from dynacache.client.tags import appendix
@@ -24,9 +25,12 @@ _STRONG: Final = int(Level.STRONG)
 
 
 def plain_set(requests: Requests, key: Key, value: Any, ttl: Duration | None, tags: Iterable[Key]) -> list[Any] | None:
-    """Return the message that `Requests.set` builds without further options, or None if the write is strong."""
+    """Return the message that `Requests.set` builds without further options.
+
+    Return None if the write is strong, or a database transaction may have to see it.
+    """
     level = requests.options.write_level
-    if level == _STRONG or requests.namespace in requests.strong:
+    if level == _STRONG or requests.namespace in requests.strong or UNSETTLED:
         return None
     encoded = encode_key(key, requests.head)
     payload_flags, payload = requests.codec.encode(value)

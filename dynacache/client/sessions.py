@@ -169,7 +169,7 @@ def parse_token(token: object) -> SessionMemory:
 
 def requests_of_session(requests: Requests) -> Requests:
     """Return a request builder without the client's default levels, staleness and near cache."""
-    options = Options(timeout_s=requests.options.timeout_s)
+    options = Options(timeout_s=requests.options.timeout_s, database_lag_s=requests.options.database_lag_s)
     return attrs.evolve(requests, options=options, near_store=None, is_of_session=True)
 
 

@@ -97,7 +97,9 @@ def parse_settings(addresses: object, connections: int, connections_limit: int, 
         addresses=target.addresses,
         secret=_token(arguments) or _secret(given["secret"]),
         namespace=check_name(given["namespace"]),
-        options=Options(*levels, given.get("timeout", _TIMEOUT_S), given.get("max_staleness")),
+        options=Options(
+            *levels, given.get("timeout", _TIMEOUT_S), given.get("max_staleness"), given.get("max_database_lag", 0)
+        ),
         policy=attrs.evolve(policy, fail_fast=checked_flag("fail_fast", given.get("fail_fast", policy.fail_fast))),
         connections_per_node=connections,
         lazy=checked_flag("lazy", given.get("lazy", False)),
@@ -173,6 +175,7 @@ def _level(text: str, *given: Any) -> Level | None:
 _URL_OPTIONS: Final[Mapping[str, Callable[..., Any]]] = {
     "timeout": parse_duration,
     "max_staleness": parse_duration,
+    "max_database_lag": parse_duration,
     "read_level": _level,
     "write_level": _level,
     "connections_per_node": _count,

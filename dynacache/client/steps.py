@@ -5,8 +5,9 @@ throws in any exception. There is one driver for threads, one for tasks and one 
 """
 
 from collections import OrderedDict
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Hashable, Sequence
 from contextlib import AbstractContextManager
+from contextvars import ContextVar
 from random import Random
 from typing import Any, Protocol, TypeVar
 
@@ -53,6 +54,7 @@ class Shielded:
 Step = Sequence[Call[Any]] | Sleep | Invoke | Shielded
 """Calls are run until each has a reply or an error."""
 Steps = Generator[Step, Any, T]
+Exceptions = tuple[type[Exception], ...]
 
 
 def perform(steps: Steps[T], take: Callable[[Step], Any]) -> T:
@@ -73,6 +75,18 @@ def perform(steps: Steps[T], take: Callable[[Step], Any]) -> T:
                 return error.value  # type: ignore[no-any-return]
             else:
                 raise
+
+
+def within(variable: ContextVar[tuple[Any, ...]], item: object, steps: Steps[T]) -> Steps[T]:
+    """Run steps with one more item in a context variable."""
+    outer = variable.get()
+    inner = (*outer, item)
+    variable.set(inner)
+    try:
+        return (yield from steps)
+    finally:
+        if variable.get() is inner:  # abandoned steps may be collected in any context
+            variable.set(outer)
 
 
 class Runtime:
@@ -100,6 +114,8 @@ class Runtime:
         """The running loads that callers share while the cache is unavailable."""
         self.logged_once: set[str] = set()
         """Warnings that are not repeated."""
+        self.discarding: dict[str, set[int]] = {}
+        """For each function, the database transactions that have discarded its results since one was stored."""
         self.queues: dict[Any, Any] = {}
         """The write-behind queues, by the backed cache that they belong to."""
 
@@ -136,8 +152,15 @@ class Runtime:
         """Return whether the caller is inside a loader of this key."""
         raise NotImplementedError
 
-    def protected(self, steps: Steps[T], loaders: Sequence[object], key: bytes) -> Steps[T]:
-        """Return the steps that run a loader, inside savepoints of the caller's database transactions."""
+    def caller(self) -> Hashable:
+        """Return what identifies the calling task or thread."""
+        return None
+
+    def protected(self, steps: Steps[T], loaders: Sequence[object], key: bytes, hidden: Exceptions = ()) -> Steps[T]:
+        """Return the steps that run a loader, inside savepoints of the caller's database transactions.
+
+        ``hidden`` are the exceptions that an old result will hide.
+        """
         return steps
 
     def group(self, keys: list[bytes]) -> list[list[bytes]]:
@@ -147,6 +170,9 @@ class Runtime:
     def add_queue(self, owner: object, queue: Any) -> Any:
         """Register a write-behind queue unless its owner has one, and return the one in use."""
         return self.queues.setdefault(owner, queue)
+
+    def warn_once(self, text: str, advice: str) -> None:
+        """Report a problem of the application, unless that has been done before."""
 
     def warn(self, text: str, error: BaseException, key: object = None) -> None:
         """Report an error that no caller sees. ``text`` is a constant, and ``key`` that of a row that is lost."""

@@ -1,98 +1,101 @@
-"""What the integrations with Django and SQLAlchemy share: which statements write, and what follows a commit."""
+"""What the integrations with Django and SQLAlchemy share: whether a commit is certain, and what follows it."""
 
 import logging
-import re
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
 
-from dynacache.client.calls import Call, call_of
+import attrs
+
+from dynacache.client.calls import Call
 from dynacache.client.io.blocking.session import BlockingSession
-from dynacache.client.patterns.loading.transactions import Invalidation
+from dynacache.client.io.savepoints.for_psycopg import IN_TRANSACTION
+from dynacache.client.patterns.transactions import repeats
+from dynacache.client.patterns.transactions.tracking import Outcome, Transaction
+from dynacache.client.patterns.transactions.writes import unreported
 from dynacache.client.steps import Steps
 from dynacache.errors import DynacacheError
 
 _LOG: Final = logging.getLogger("dynacache")
-_FIRST_WORD: Final = re.compile(r"(?:[\s(]|--[^\n]*+|/\*.*?\*/)*+(\w+)", re.DOTALL)
-_READS: Final = frozenset(
-    {"BEGIN", "CLOSE", "DECLARE", "FETCH", "LOCK", "PRAGMA", "RELEASE", "ROLLBACK", "SAVEPOINT", "SELECT", "SET"}
-    | {"SHOW", "TABLE", "VALUES"}
-)
-_MAY_CONTAIN_WRITES: Final = frozenset({"EXPLAIN", "WITH"})
-_WRITE: Final = re.compile(r"\b(?:INSERT|UPDATE|DELETE|MERGE)\b", re.IGNORECASE)
 
 
-def may_write(statement: object) -> bool:
-    """Return whether a statement may change data. An unknown one may. A function that a SELECT calls is not seen."""
-    if not isinstance(statement, str) or (match := _FIRST_WORD.match(statement)) is None:
-        return True
-    word = match[1].upper()
-    if word in _MAY_CONTAIN_WRITES:
-        return _WRITE.search(statement) is not None
-    if word not in _READS:
-        return True
-    _, separator, later_statements = statement.partition(";")
-    return bool(separator) and _WRITE.search(later_statements) is not None
+def can_commit(driver: Any) -> bool | None:
+    """Return whether a driver's connection has a healthy transaction, or None if it does not say. Sends nothing."""
+    try:
+        status = getattr(getattr(driver, "info", None), "transaction_status", None)  # psycopg
+        if status is not None:
+            return bool(status == IN_TRANSACTION)
+        return True if getattr(driver, "in_transaction", None) is True else None  # SQLite
+    except Exception:  # it has been closed
+        return False
 
 
-def repeat(invalidations: Sequence[Invalidation]) -> None:
-    """Send invalidations again, from this thread. Failures are logged, because the commit has already happened."""
-    for client, calls in _by_client(invalidations).items():
-        try:
-            if isinstance(client, BlockingSession):
-                client.run(calls)
-            else:
-                client.blocking.run(calls)
-                client.shortcuts.wrote(calls)
-        except DynacacheError as error:
-            _log(len(calls), error)
-        else:
-            _log_failed(calls)
+@attrs.define(eq=False, slots=False, kw_only=True)
+class DriverTransaction(Transaction):
+    """The transaction of one connection."""
+
+    @property
+    def driver(self) -> Any:
+        """The driver's connection, or None if there is none. This never connects."""
+        raise NotImplementedError
+
+    @property
+    def is_aborted(self) -> bool:
+        """The driver also knows of the failures on its own cursors, and of those that the database survives."""
+        if not (self.has_failed or self.has_sent_write):
+            return False
+        driver = self.driver
+        is_healthy = False if driver is None else can_commit(driver)
+        return self.has_failed if is_healthy is None else not is_healthy
 
 
-async def repeat_in_task(invalidations: Sequence[Invalidation]) -> None:
-    """Like `repeat`, without blocking the event loop. A cancellation waits for it."""
+def settle(outcome: Outcome | None) -> None:
+    """Send what follows a transaction, from this thread. Failures are logged, because it has already ended."""
+    if outcome is None or outcome.is_empty:
+        return
+    with unreported():
+        for client, calls in repeats.settle(outcome, _log):
+            try:
+                if isinstance(client, BlockingSession):
+                    client.run(calls)
+                else:
+                    client.blocking.run(calls)
+                    client.shortcuts.wrote(calls)
+            except DynacacheError as error:
+                _fail(calls, error)
+
+
+async def settle_in_task(outcomes: Sequence[Outcome]) -> None:
+    """Like `settle`, without blocking the event loop. A cancellation waits for it."""
     # Only a program with tasks pays for Trio and AnyIO.
     from dynacache.client.io.asynchronous.cancellation import uninterrupted
 
-    await uninterrupted(partial(_repeat_in_task, invalidations))
+    await uninterrupted(partial(_settle_in_task, outcomes))
 
 
-async def _repeat_in_task(invalidations: Sequence[Invalidation]) -> None:
+async def _settle_in_task(outcomes: Sequence[Outcome]) -> None:
     from dynacache.client.io.patterns.tasks import LoopRuntime
 
-    for client, calls in _by_client(invalidations).items():
-        try:
-            if isinstance(client, BlockingSession):
-                await LoopRuntime.of(client).perform(client.run, _sending(calls))
-            else:
-                await client.run(calls)
-        except DynacacheError as error:
-            _log(len(calls), error)
-        else:
-            _log_failed(calls)
+    with unreported():
+        for client, calls in (each for outcome in outcomes for each in repeats.settle(outcome, _log)):
+            try:
+                if isinstance(client, BlockingSession):
+                    await LoopRuntime.of(client).perform(client.run, _sending(calls))
+                else:
+                    await client.run(calls)
+            except DynacacheError as error:
+                _fail(calls, error)
 
 
-def _sending(calls: list[Call[Any]]) -> Steps[None]:
+def _sending(calls: Sequence[Call[Any]]) -> Steps[None]:
     yield calls
 
 
-def _by_client(invalidations: Sequence[Invalidation]) -> dict[Any, list[Call[Any]]]:
-    calls: dict[Any, list[Call[Any]]] = {}
-    for each in invalidations:
-        first = each.call
-        call = call_of(list(each.message), first.key, first.decode, first.timeout_s)
-        call.may_lower_level = first.may_lower_level
-        if first.key is not None:  # with the first one's id, the node would take it for a retry
-            call.put("operation_id", each.client.requests.next_id())
-        calls.setdefault(each.client, []).append(call)
-    return calls
+def _fail(calls: Sequence[Call[Any]], error: DynacacheError) -> None:
+    for call in calls:
+        call.error = error
 
 
-def _log_failed(calls: Sequence[Call[Any]]) -> None:
-    if errors := [call.error for call in calls if call.error is not None]:
-        _log(len(errors), errors[0])
-
-
-def _log(count: int, error: Exception) -> None:
-    _LOG.error("%d invalidations failed after a commit, so old results may stay until they expire: %r", count, error)
+def _log(errors: Sequence[DynacacheError]) -> None:
+    text = "%d invalidations failed after a commit or rollback, so old results may stay until they expire: %r"
+    _LOG.error(text, len(errors), errors[0])

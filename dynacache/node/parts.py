@@ -494,6 +494,7 @@ class NodeParts:
             tokens=self.token_admin,
             operations=self.operations,
             backups=backups,
+            invalidations=self.invalidator.log,
             sources=[source.statistics for source in (*sources, self.strong, self.push)],
             loop_statistics=self.environment.statistics,
             server_topics=self.environment.report_topics,

@@ -91,6 +91,12 @@ def _reported_namespace(grant: Grant, message: Message) -> bool:
     return not grant.namespaces or (type(name) is str and name.encode() in grant.namespaces)
 
 
+def _invalidated_namespaces(grant: Grant, message: Message) -> bool:
+    """Tags and patterns can name any key of their namespace."""
+    namespaces, _ = field_of(message, "argument")
+    return all(grant.allows(name, b"") for name in namespaces)
+
+
 def _changed_namespace(grant: Grant, message: Message) -> bool:
     return grant.allows(message[3]["name"].encode(), b"")
 
@@ -123,6 +129,7 @@ REPORTS: Final[dict[str, Rule]] = {
     **dict.fromkeys(("backup", "statistics", "status", "strong", "table"), _ANY_TOKEN),
     **dict.fromkeys(("explain", "owners"), Rule(READ, key_at(3))),
     **dict.fromkeys(("history", "hot", "misses", "summary"), Rule(READ, EVERYTHING)),
+    "invalidations": Rule(READ, _invalidated_namespaces),
     "namespaces": Rule(READ, _reported_namespace),
     "tokens": _OPERATOR,
 }

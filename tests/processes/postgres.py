@@ -15,7 +15,7 @@ from tests.processes.nodes import HOST, free_ports, until
 
 
 class Postgres:
-    def __init__(self, programs, folder):
+    def __init__(self, programs, folder, primary=None):
         self.programs, self.folder = programs, folder
         (self.port,) = free_ports(1)
         self.url = f"postgresql://test@{HOST}:{self.port}/postgres"
@@ -25,11 +25,13 @@ class Postgres:
             os.chown(folder, nobody.pw_uid, nobody.pw_gid)
             self.options |= {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
         command = [programs / "initdb", "-D", "data", "-U", "test", "-A", "trust", "-E", "UTF8", "--locale=C", "-N"]
+        if primary is not None:  # this one is its standby
+            command = [programs / "pg_basebackup", "-D", "data", "-d", primary.url, "-R", "-c", "fast", "-N"]
         subprocess.run(command, check=True, **self.options)
 
     def start(self):
         command = [self.programs / "postgres", "-D", "data", "-h", HOST, "-p", str(self.port), "-k", "", "-F"]
-        self.process = subprocess.Popen(command, **self.options)
+        self.process = subprocess.Popen([*command, "-c", "max_prepared_transactions=2"], **self.options)
         until(self._answers, 60, "PostgreSQL accepts connections")
 
     def stop(self):
@@ -49,10 +51,10 @@ class Postgres:
 
 
 @contextlib.contextmanager
-def running_postgres(programs):
+def running_postgres(programs, primary=None):
     folder = Path(tempfile.mkdtemp(prefix="dynacache-postgres-"))  # pytest's folders are closed to other users
     try:
-        server = Postgres(programs, folder)
+        server = Postgres(programs, folder, primary)
         try:
             server.start()
             yield server

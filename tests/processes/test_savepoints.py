@@ -1,6 +1,8 @@
-"""With no set-up, an old result hides a loader's error only if the caller can still commit all that it has done."""
+"""An old result hides a loader's error only if the caller can still commit all that it has done."""
 
 import asyncio
+import contextlib
+import contextvars
 import itertools
 import subprocess
 import sys
@@ -11,12 +13,14 @@ import psycopg
 import pytest
 import sqlalchemy
 from sqlalchemy import exc, text
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import dynacache
 from dynacache import testing
 from dynacache.client.io.savepoints import protection
 from dynacache.contrib.savepoints import savepoint_hook
+from tests.client.patterns.transactions.application import elsewhere, tracked
 from tests.processes.postgres import running_postgres
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow, pytest.mark.xdist_group("patterns")]
@@ -25,6 +29,7 @@ OPTIONS = {"ttl": 600, "stale_while_revalidate": "1d", "timeout": 60}
 FAILS = "SELECT 1 / 0"
 DISCONNECTS = "SELECT pg_terminate_backend(pg_backend_pid())"
 KEYS = itertools.count()
+when_tracked = pytest.mark.parametrize("engine", ["tracked"], indirect=True)
 
 
 class Base(DeclarativeBase):
@@ -49,10 +54,11 @@ def saved(server):
     return lambda: [number for (number,) in server.execute("SELECT id FROM orders ORDER BY id")]
 
 
-@pytest.fixture
-def engine(server):
+@pytest.fixture(params=["untracked", "tracked"])
+def engine(request, server):
     made = sqlalchemy.create_engine(server.url.replace("postgresql", "postgresql+psycopg"))
-    yield made
+    with tracked() if request.param == "tracked" else contextlib.nullcontext():
+        yield made
     made.dispose()
 
 
@@ -76,7 +82,7 @@ def cache():
 
 def stale_key(cache):
     key = f"key:{next(KEYS)}"
-    cache.get_or_load(key, lambda: "old", **OPTIONS)
+    elsewhere(lambda: cache.get_or_load(key, lambda: "old", **OPTIONS))
     testing.advance(700, URL)
     return key
 
@@ -187,6 +193,7 @@ def test_autocommit_needs_no_savepoint(engine, refresh):
         assert [refresh(db, fail), refresh(db, lambda db: db.get(Order, 1))] == ["old", "new"]
 
 
+@pytest.mark.usefixtures("engine")
 def test_a_savepoint_does_not_commit_on_sqlite(refresh):
     engine = sqlalchemy.create_engine("sqlite://")
     Base.metadata.create_all(engine)
@@ -244,6 +251,61 @@ def test_a_method_protects_its_session_but_leaves_a_connection_alone(cache, db, 
     db.commit()
     connection.commit()
     assert saved() == [1, 2]
+
+
+@when_tracked
+@pytest.mark.parametrize("in_worker", [False, True])
+def test_a_session_is_protected_however_the_loader_finds_it(db, saved, refresh, in_worker):
+    def work(_):
+        asyncio.run(asyncio.to_thread(query_and_fail, db)) if in_worker else query_and_fail(db)
+
+    elsewhere(db.add, Order(id=1))
+    assert refresh(None, work) == "old"
+    db.commit()
+    assert saved() == [1]
+
+
+@when_tracked
+def test_a_loader_may_set_the_isolation_level_of_its_own_transaction(engine, refresh):
+    def work(_):
+        with Session(engine) as own:
+            own.execute(text("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"))
+            own.get(Order, 1)
+
+    assert refresh(None, work) == "new"
+
+
+@when_tracked
+@pytest.mark.parametrize("is_child", [False, True])
+@pytest.mark.parametrize("query_fails", [False, True])
+def test_the_statement_of_another_task_is_never_rolled_back(engine, saved, cache, is_child, query_fails):
+    @cache.cached(key=stale_key(cache), **OPTIONS)
+    async def function(db):
+        await db.execute(text("SELECT 1"))
+        context = contextvars.copy_context() if is_child else contextvars.Context()
+        await asyncio.create_task(db.execute(text("INSERT INTO orders VALUES (1)")), context=context)
+        await db.execute(text(FAILS if query_fails else "SELECT 1"))
+        raise KeyError
+
+    async def request():
+        made = create_async_engine(engine.url.set(drivername="postgresql+asyncpg"), poolclass=sqlalchemy.NullPool)
+        async with AsyncSession(made) as db, db.begin():
+            return await function(db)
+
+    if query_fails and not is_child:
+        with pytest.raises(exc.DBAPIError, match="division by zero"):
+            asyncio.run(request())
+    else:
+        assert [asyncio.run(request()), saved()] == ["old", [1]]
+
+
+@pytest.mark.parametrize("engine", ["untracked"], indirect=True)
+def test_a_database_error_that_is_hidden_without_a_savepoint_warns_once(db, caplog):
+    repository = {"db": db}
+    with dynacache.Client(URL) as cache:
+        for loader, warnings in [(lambda: fail(db), 0), (lambda: 1 / 0, 0), *[(lambda: fail(repository["db"]), 1)] * 2]:
+            assert cache.get_or_load(stale_key(cache), loader, **OPTIONS) == "old"
+            assert caplog.text.count("track_transactions()") == warnings
 
 
 def test_psycopg(connection, saved, refresh):

@@ -48,6 +48,7 @@ class Remote:
 def postgres(postgres_programs):
     with running_postgres(postgres_programs) as server:
         server.execute("CREATE TABLE accounts (id int PRIMARY KEY, balance int); CREATE TABLE orders (id int)")
+        server.execute("CREATE TABLE visits (id int)")
         server.execute("INSERT INTO accounts SELECT generate_series(1, 5000), 0")
         yield server
 
@@ -119,13 +120,50 @@ def refill_from_an_earlier_read(postgres, writer, reader, isolation, number, how
     return cached_balance(writer, number) == 1
 
 
+def write_first(postgres, writer, reader, isolation, number):
+    fill(reader, next(NUMBERS), isolation)  # no recent invalidation is in the way
+    with writer.transaction(isolation):
+        writer.deposit(number, 1)
+        assert [writer.cached(number), reader.stored(number)] == [1, -1]
+    return reader.stored(number) == 1
+
+
+def read_in_a_savepoint(postgres, writer, reader, isolation, number):
+    with writer.transaction(isolation):
+        writer.preview(number)
+    return cached_balance(reader, number) == 0
+
+
+def read_between_writes(postgres, writer, reader, isolation, number):
+    with writer.transaction(isolation):
+        writer.deposit(number, 1)
+        writer.cached(number)
+        writer.deposit(number, 1)
+    return cached_balance(reader, number) == 2
+
+
+def hold_an_earlier_read(postgres, writer, reader, isolation, number, how):
+    with reader.transaction(isolation):
+        reader.visit()
+        reader.read(number)
+        with writer.transaction(isolation):
+            writer.deposit(number, 1)
+            writer.invalidate(number, how)
+        assert reader.cached(number) == 0
+    return cached_balance(writer, number) == 1
+
+
 WAYS = ["key", "tag", "all"]
 RACES = {
     "savepoint": [order_with_a_slow_query],
     "repeat": [partial(refill_before_the_commit, how=how) for how in WAYS],
     "bypass": [partial(refill_before_the_commit, how=how) for how in WAYS],
     "withhold": [read_and_roll_back],
-    "backdate": [partial(refill_from_an_earlier_read, how=how) for how in WAYS],
+    "hold": [write_first],
+    "drop": [read_in_a_savepoint, read_between_writes],
+    "backdate": [
+        partial(race, how=how) for race in (refill_from_an_earlier_read, hold_an_earlier_read) for how in WAYS
+    ],
 }
 
 
@@ -158,6 +196,28 @@ def test_every_confirmed_row_is_saved_and_every_result_equals_its_row(postgres, 
     assert sorted(postgres.execute("SELECT id FROM orders WHERE id >= %s", seeds[0])) == sorted(zip(confirmed))
     assert balances == {number: deposits[number] for number in numbers}
     assert balances == {number: cached_balance(apps[0], number) for number in numbers}
+
+
+def test_a_commit_that_postgresql_turns_into_a_rollback_stores_nothing(apps):
+    writer, reader, _ = apps
+    number = next(NUMBERS)
+    with writer.transaction():
+        writer.deposit(number, 1)
+        writer.read(number)
+        writer.fail_unnoticed()
+        assert writer.cached(number) == 1
+    assert cached_balance(reader, number) == 0
+
+
+@pytest.mark.parametrize("how", WAYS)
+def test_a_later_set_outlives_the_repeat(apps, how):
+    writer, reader, _ = apps
+    number = next(NUMBERS)
+    with writer.transaction():
+        writer.deposit(number, 1)
+        writer.invalidate(number, how)
+        writer.store(number, 1)
+    assert reader.stored(number) == 1
 
 
 @on_django

@@ -16,15 +16,18 @@ import pytest
 
 import dynacache
 from dynacache.client.io.patterns.runtime import RealRuntime
-from dynacache.client.patterns.loading import load, transactions
+from dynacache.client.patterns.loading import load
+from dynacache.client.patterns.transactions import enclosing, held, repeats
 
 PATIENT = {"timeout": 60, "lease": 60}
 TIME_OUT = ["SELECT set_config('statement_timeout', '20', true)", "SELECT pg_sleep(60)"]
 RULES = {
     "savepoint": (RealRuntime, "protected", lambda self, steps, *_: steps),
-    "repeat": (transactions.Transaction, "end", lambda self, **_: setattr(self, "has_ended", True) or []),
+    "repeat": (repeats, "settle", lambda *_: ()),
     "bypass": (load.Load, "is_bypassed", False),
-    "withhold": (transactions.Enclosing, "has_written", property(lambda self: False, lambda self, value: None)),
+    "withhold": (enclosing.Enclosing, "has_written", property(lambda self: False, lambda self, value: None)),
+    "hold": (enclosing.Enclosing, "hold", lambda *_: None),
+    "drop": (held.HeldResults, "drop_all", lambda *_: None),
     "backdate": (load.Load, "_backdate", lambda self: True),
 }
 
@@ -75,17 +78,24 @@ class Application:
         """Run random transactions, and return the orders that were confirmed, as [id, account]."""
         chance = random.Random(seed)
         confirmed = []
-        for order in range(seed, seed + 24):
+        for order in range(seed, seed + 36):
             number = chance.choice(numbers)
-            kind = chance.choice(["commit", "time out", "roll back", "read"])
+            kind = chance.choice(["commit", "time out", "roll back", "read", "write first", "savepoint"])
             if kind == "time out":
                 self.begin(isolation)
                 self.times_out(order, False)
                 self.commit()
             self.begin(isolation)
             self.read(number)
+            assert self.stored(number) < 1000, "a balance that was rolled back is cached"
             if kind == "read":
                 self.cached(number)
+                self.commit()
+            elif kind in ("write first", "savepoint"):
+                self.visit()
+                if kind == "savepoint":
+                    self.preview(number)
+                self.cached(chance.choice(numbers))
                 self.commit()
             elif not self.try_deposit(number, 1000 if kind == "roll back" else 1) or kind == "roll back":
                 self.rollback()
@@ -98,6 +108,19 @@ class Application:
                 self.commit()
                 confirmed.append([order, number])
         return confirmed
+
+    def stored(self, number):
+        return self.wait(self.cache.get(self.balance.key(number), -1))
+
+    def store(self, number, balance):
+        self.wait(self.cache.set(self.balance.key(number), balance, tags=[f"account:{number}"]))
+
+    def visit(self):
+        self.send("INSERT INTO visits DEFAULT VALUES")
+
+    def fail_unnoticed(self):
+        with pytest.raises(Exception, match="division by zero"):
+            self.send("SELECT 1 / 0")
 
     def try_deposit(self, number, amount):
         try:
@@ -172,6 +195,14 @@ class Django(Application):
     def rollback(self):
         self.transaction.set_rollback(True)
         self.block.__exit__(None, None, None)
+
+    send = execute
+
+    def preview(self, number):
+        with self.transaction.atomic():
+            self.try_deposit(number, 1000)
+            self.transaction.set_rollback(True)
+        self.rows = {}
 
     def get_or_set(self, number):
         return self.backend.get_or_set(f"balance:{number}", lambda: self.read(number))
@@ -291,6 +322,17 @@ class SqlAlchemy(Application):
     def order(self, number):
         self.db.add(self.Order(id=number))
 
+    def send(self, statement):
+        self.wait(self.db.execute(self.text(statement)))
+
+    def preview(self, number):
+        nested = self.begin_nested()
+        self.try_deposit(number, 1000)
+        self.wait(nested.rollback())
+
+    def begin_nested(self):
+        return self.db.begin_nested()
+
     def commit(self):
         self.wait(self.db.commit())
         self.wait(self.db.close())
@@ -316,6 +358,9 @@ class AsyncSqlAlchemy(SqlAlchemy):
             return "offer"
 
         self.define(dynacache.connect(url, lazy=True), balance, offer)
+
+    def begin_nested(self):
+        return self.wait(self.db.begin_nested().start())
 
     def deposit_in_child_task(self, number):
         statement = self.text(f"UPDATE accounts SET balance = 1 WHERE id = {number}")

@@ -15,7 +15,7 @@ from dynacache.client.io.host import Host, host_of
 from dynacache.client.io.pool import Pool
 from dynacache.client.near import NearStore
 from dynacache.client.patterns.keys.name_collisions import Functions
-from dynacache.client.patterns.loading.transactions import listener_of
+from dynacache.client.patterns.transactions.writes import listener_of
 from dynacache.client.requests import CLIENT_ID_BYTES, Requests
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
@@ -58,6 +58,7 @@ class Session:
             router.strong,
             near_store=self.shortcuts.near,
             on_invalidation=listener_of(self),
+            client=weakref.ref(self),
             functions=Functions(frozenset(settings.addresses)),
         )
 
@@ -65,6 +66,11 @@ class Session:
     def pool(self) -> Pool:
         """The connections."""
         raise NotImplementedError
+
+    @property
+    def router(self) -> Router:
+        """The client's view of the cluster."""
+        return self.pool.router
 
     @property
     def callers_pool(self) -> Pool:

@@ -28,6 +28,7 @@ from dynacache.node.admin.namespaces import NamespaceAdmin
 from dynacache.node.admin.neighbors import Neighbors
 from dynacache.node.admin.release import RELEASE
 from dynacache.node.admin.tokens import TokenAdmin
+from dynacache.node.catalogue.invalidation_log import InvalidationLog
 from dynacache.node.health.quarantine import Quarantine
 from dynacache.node.health.shutdown import Shutdown
 from dynacache.node.peers.members import Members
@@ -81,6 +82,7 @@ class Reports:
     tokens: TokenAdmin
     operations: OperationIds
     backups: Backups
+    invalidations: InvalidationLog
     sources: Sequence[Callable[[], Mapping[str, object]]]
     """The ``statistics`` methods of the other parts."""
     disk_statistics: Callable[[], Mapping[str, float]] = dict
@@ -112,6 +114,7 @@ class Reports:
             "handoff": self.handoff,
             "hints": self.hints,
             "hot": self.sampling.hot,
+            "invalidations": lambda: {"node": self.cluster.node_id, **self.invalidations.report(argument)},
             "misses": self.sampling.misses,
             "namespaces": lambda: self.namespaces.report(argument),
             "node": self.own_state,

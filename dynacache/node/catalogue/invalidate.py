@@ -28,6 +28,7 @@ from dynacache.errors import DynacacheError, InvalidRequest, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import check_name
 from dynacache.node.catalogue.acknowledgements import Finished
+from dynacache.node.catalogue.invalidation_log import InvalidationLog
 from dynacache.runtime.in_flight import InFlight, Pending
 from dynacache.runtime.turn import Turn
 from dynacache.types import Level, NodeId
@@ -107,7 +108,7 @@ class Invalidator:
     peers: PeersPort
     markers: MarkersPort
     clock_offset_ms: Callable[[NodeId], tuple[float, float]]
-    invalidations: int = 0
+    log: InvalidationLog = attrs.field(factory=InvalidationLog)
     _next_start_s: float = 0.0
 
     def serve(self, connection: ConnectionId, message: Message, hops: int = 0) -> None:
@@ -121,12 +122,17 @@ class Invalidator:
         self._require_room(request)
         self.in_flight.require_room()
         delay_ms = self._pace_ms(request)
-        self.invalidations += 1
-        self._after(delay_ms, partial(self._poll_clocks, request, finished))
+        position = self.log.begin(request.kind, request.namespace, request.argument)
+
+        def finish(error: DynacacheError | None) -> None:
+            self.log.finish(position)
+            finished(error)
+
+        self._after(delay_ms, partial(self._poll_clocks, request, finish))
 
     def statistics(self) -> dict[str, int]:
         """Return counters."""
-        return {"invalidations": self.invalidations}
+        return {"invalidations": self.log.count}
 
     def _poll_clocks(self, request: Invalidation, finished: Finished) -> None:
         """Step 1: advance this node's clock past the time that every member's clock shows now."""

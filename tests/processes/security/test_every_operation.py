@@ -73,7 +73,8 @@ def operations(admin):
         if kind not in (m.REPORT, m.COMMAND):
             found[row.name.upper()] = [kind, 1, *FIELDS.get(row.name.upper(), [KEY.encode()])], KINDS.get(kind)
     for topic in admin.ask(m.REPORT, 1, "?")[3].partition("one of ")[2].split(", "):
-        found[f"report {topic}"] = [m.REPORT, 1, topic, KEY.encode()], REPORTS.get(topic)
+        argument = [[b""], None] if topic == "invalidations" else KEY.encode()
+        found[f"report {topic}"] = [m.REPORT, 1, topic, argument], REPORTS.get(topic)
     for name in admin.ask(m.COMMAND, 1, "?")[3].partition("one of ")[2].split(", "):
         # The unknown argument keeps an allowed command from running.
         found[f"command {name}"] = [m.COMMAND, 1, name, {"name": "", "?": 0}], COMMANDS.get(name)

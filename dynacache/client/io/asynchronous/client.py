@@ -417,6 +417,7 @@ def connect(
     cluster_id: str | None = None,
     serializer: Serializer | Literal["json", "pickle"] | None = None,
     near_cache: NearCache | None = None,
+    max_database_lag: Duration | None = None,
 ) -> AsyncClient:
     """Return a client for asyncio or Trio. Open it with ``async with`` or `AsyncClient.open`.
 
@@ -444,6 +445,8 @@ def connect(
     :param serializer: How to store other types: ``"json"``, ``"pickle"`` or a `Serializer`. Loading a pickle runs
         code, so use it only if everyone who can write to the cache is trusted.
     :param near_cache: A `NearCache`, to answer repeated reads in this process.
+    :param max_database_lag: The most seconds by which a database replica that loaders read can be behind. A result is
+        not stored for that long after its invalidation. The default is 0.
 
     Raises InvalidRequest for a bad argument. Opening raises UnavailableError if no address can be reached, and
     AuthenticationFailed for a wrong secret, token or certificate.
@@ -452,6 +455,6 @@ def connect(
         addresses, _CONNECTIONS, _CONNECTIONS_LIMIT, secret=secret, token=token, tls=tls, read_level=read_level,
         write_level=write_level, timeout=timeout, max_staleness=max_staleness,
         connections_per_node=connections_per_node, retries=retries, namespace=namespace, lazy=lazy, fail_fast=fail_fast,
-        cluster_id=cluster_id, serializer=serializer, near_cache=near_cache,
+        cluster_id=cluster_id, serializer=serializer, near_cache=near_cache, max_database_lag=max_database_lag,
     )  # fmt: skip
     return AsyncClient(settings)

@@ -22,6 +22,8 @@ from dynacache.client.io.blocking.pool import BlockingPool
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.monitor import Monitor
 from dynacache.client.io.session import Session
+from dynacache.client.patterns.transactions.tracking import UNSETTLED
+from dynacache.client.patterns.transactions.writes import note_writes
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
 from dynacache.client.shortcuts import Shortcuts
@@ -171,6 +173,8 @@ class AsyncSession(Session):
         else:
             with observer(calls):
                 await self._run_unobserved(calls)
+        if UNSETTLED:
+            note_writes(self, calls)
 
     async def _run_unobserved(self, calls: Sequence[Call[Any]]) -> None:
         pool = self._pool_here() or _InThreads(self.blocking.pool)

@@ -12,6 +12,8 @@ from dynacache.client.io.blocking.link import poll
 from dynacache.client.io.blocking.pool import BlockingPool, Lease
 from dynacache.client.io.monitor import Monitor
 from dynacache.client.io.session import Session
+from dynacache.client.patterns.transactions.tracking import UNSETTLED
+from dynacache.client.patterns.transactions.writes import note_writes
 from dynacache.client.settings import Settings
 
 
@@ -67,6 +69,8 @@ class BlockingSession(Session):
         else:
             with observer(calls):
                 self._run_unobserved(calls)
+        if UNSETTLED:
+            note_writes(self, calls)
 
     def _run_unobserved(self, calls: Sequence[Call[Any]]) -> None:
         pool, shortcuts = self.pool, self.shortcuts

@@ -14,7 +14,7 @@ from dynacache.client.patterns.loading.exchanges import admit_waiting
 from dynacache.client.patterns.loading.load import abandon_read
 from dynacache.client.patterns.loading.lookups import MISSING, fresh_result, read_of
 from dynacache.client.patterns.loading.policy import Policy
-from dynacache.client.patterns.loading.transactions import INVALIDATING
+from dynacache.client.patterns.transactions.tracking import UNSETTLED
 from dynacache.client.requests import Requests
 from dynacache.client.retries import first_timeout_ms
 from dynacache.client.values import Key, encode_key
@@ -56,7 +56,7 @@ class _PlainLoads:
         requests = self._requests
         pool = client.pool
         runtime = pool.runtime
-        if runtime is None or INVALIDATING or pool.closed or not fast_paths.enabled:
+        if runtime is None or UNSETTLED or pool.closed or not fast_paths.enabled:
             return _NOT_READ
         if hooks.observer or getattr(client.run, "__func__", None) is not ORIGINAL_RUN:
             return _NOT_READ

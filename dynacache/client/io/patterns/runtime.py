@@ -3,14 +3,18 @@
 import logging
 import math
 import threading
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
+from functools import partial
 from typing import Final, TypeVar
 
+from dynacache.client.io.patterns.callers import current_caller
 from dynacache.client.io.pool import Pool
 from dynacache.client.io.savepoints.protection import protected
 from dynacache.client.patterns.backing.stores import RowRefused
 from dynacache.client.patterns.loading.invocations import objects_of
-from dynacache.client.steps import Runtime, Steps
+from dynacache.client.patterns.loading.lifecycle import is_database_error
+from dynacache.client.patterns.transactions.tracking import INTEGRATIONS
+from dynacache.client.steps import Exceptions, Runtime, Steps
 from dynacache.errors import DynacacheError
 
 T = TypeVar("T")
@@ -18,6 +22,11 @@ T = TypeVar("T")
 LOG: Final = logging.getLogger("dynacache")
 
 _QUIET_S: Final = 10.0
+_SET_UP: Final = (
+    "if the query ran in a transaction, its commit may now save nothing. With SQLAlchemy, call"
+    " dynacache.contrib.sqlalchemy.track_transactions(). With Django, add dynacache.contrib.django.Transactions to"
+    " INSTALLED_APPS. With another library, register a dynacache.contrib.savepoints.savepoint_hook"
+)
 
 
 class RealRuntime(Runtime):
@@ -47,9 +56,18 @@ class RealRuntime(Runtime):
         """Return whether the caller is inside a loader of this key."""
         return key in self.host.loading.get()
 
-    def protected(self, steps: Steps[T], loaders: Sequence[object], key: bytes) -> Steps[T]:
+    def caller(self) -> Hashable:
+        """Return what identifies the calling task or thread."""
+        return current_caller()
+
+    def protected(self, steps: Steps[T], loaders: Sequence[object], key: bytes, hidden: Exceptions = ()) -> Steps[T]:
         """Return the steps that run a loader, inside savepoints of the caller's database transactions."""
-        return protected(steps, objects_of(loaders), (*self.host.loading.get(), key), in_task=self.in_task)
+        path = (*self.host.loading.get(), key)
+        return protected(steps, objects_of(loaders), path, partial(self._warn_if_hidden, hidden), in_task=self.in_task)
+
+    def _warn_if_hidden(self, hidden: Exceptions, error: BaseException) -> None:
+        if not INTEGRATIONS and isinstance(error, hidden) and is_database_error(error):
+            self.warn_once("an old result hides a database error, and no savepoint was set", _SET_UP)
 
     def group(self, keys: list[bytes]) -> list[list[bytes]]:
         """Return the keys for which each node is the first to ask. It may leave keys out."""
@@ -62,6 +80,12 @@ class RealRuntime(Runtime):
         elif self.now_s() - self._warned_s.get(text, -math.inf) >= _QUIET_S:
             self._warned_s[text] = self.now_s()
             LOG.warning("%s: %r", text, error, exc_info=None if isinstance(error, DynacacheError) else error)
+
+    def warn_once(self, text: str, advice: str) -> None:
+        """Log a problem of the application, unless this client has done so before."""
+        if text not in self.logged_once:
+            self.logged_once.add(text)
+            LOG.warning("%s: %s", text, advice)
 
     def finish_queues(self) -> Steps[None]:
         """Flush every write-behind queue, because the client is closing. Raises the first error."""

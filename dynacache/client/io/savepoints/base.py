@@ -2,19 +2,23 @@
 
 import itertools
 from functools import partial
-from typing import Any
+from typing import Any, Final, TypeVar
 
 import attrs
 
 from dynacache.client.patterns.loading.lifecycle import is_database_error
 from dynacache.client.steps import Invoke, Steps
 
+T = TypeVar("T")
+
+NAME_PREFIX: Final = "dynacache_"
+
 _numbers = itertools.count(1)
 
 
 def new_name() -> str:
     """Return a name that no other savepoint of this process has."""
-    return f"dynacache_{next(_numbers)}"
+    return f"{NAME_PREFIX}{next(_numbers)}"
 
 
 @attrs.define(eq=False)
@@ -27,6 +31,10 @@ class Savepoint:
     def begin(self) -> Steps[None]:
         """Set the savepoint."""
         yield from ()
+
+    def around(self, loader: Steps[T]) -> Steps[T]:
+        """Return the steps that run the loader."""
+        return loader
 
     def release(self) -> Steps[None]:
         """Keep what the loader has done."""

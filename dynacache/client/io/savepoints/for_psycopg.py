@@ -11,7 +11,7 @@ from dynacache.client.io.savepoints.base import InUse, PlainSavepoint, Savepoint
 from dynacache.client.steps import Invoke, Steps
 
 _IDLE: Final = 0
-_IN_TRANSACTION: Final = 2
+IN_TRANSACTION: Final = 2
 _ABORTED: Final = 3
 """The transaction states of libpq."""
 
@@ -27,7 +27,7 @@ def find(objects: Sequence[Any], *, in_task: bool) -> Iterator[Savepoint]:
         if not issubclass(type(each), tuple(kinds)) or each.closed:
             continue
         status = each.info.transaction_status
-        if status in (_IN_TRANSACTION, _ABORTED):
+        if status in (IN_TRANSACTION, _ABORTED):
             yield _InTransaction(each)
         elif not each.autocommit:
             yield _BeforeTransaction(each) if status == _IDLE else InUse(each)
@@ -48,7 +48,7 @@ class _InTransaction(PlainSavepoint):
         return self.resource.cursor().execute(statement)
 
     def release(self) -> Steps[None]:
-        if self.resource.info.transaction_status == _IN_TRANSACTION:
+        if self.resource.info.transaction_status == IN_TRANSACTION:
             yield from super().release()
 
     def restore(self, error: BaseException) -> Steps[bool]:

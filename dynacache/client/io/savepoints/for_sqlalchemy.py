@@ -15,11 +15,16 @@ import attrs
 from dynacache.client.io.savepoints.base import Savepoint, new_name
 from dynacache.client.steps import Invoke, Steps
 
-_WITH_SAVEPOINTS: Final = {"cockroachdb", "mariadb", "mssql", "mysql", "oracle", "postgresql", "sqlite"}
+WITH_SAVEPOINTS: Final = {"cockroachdb", "mariadb", "mssql", "mysql", "oracle", "postgresql", "sqlite"}
+TRACKERS: Final[list[Callable[[bool], Savepoint]]] = []
+"""With ``track_transactions``: what protects every session that a loader uses, given whether it runs in a task."""
 
 
 def find(objects: Sequence[Any], *, in_task: bool) -> Iterator[Savepoint]:
     """Yield a savepoint for each session and connection among some objects, and for Flask-SQLAlchemy's session."""
+    if TRACKERS:
+        yield from (protect(in_task) for protect in TRACKERS)
+        return
     for resource, async_form in resources_in([*objects, *_flask_sessions()]):
         if async_form is None or in_task:
             kind = _OfConnection if hasattr(resource, "dialect") else _OfSession
@@ -42,9 +47,18 @@ def resources_in(objects: Sequence[Any]) -> Iterator[tuple[Any, Any]]:
             yield each.sync_connection, each
 
 
+def is_connected(connection: Any) -> bool:
+    """Return whether a connection has a driver's connection. Asking for a missing one would open it."""
+    return not (connection.closed or connection.invalidated)
+
+
 def is_autocommit(connection: Any) -> bool:
-    """Return whether the database commits each statement of a connection at once."""
+    """Return whether the database commits each statement of a connection at once; False if that is unknown."""
+    if not is_connected(connection):
+        return False
     driver = connection.connection.dbapi_connection
+    if connection.dialect.name == "sqlite" and getattr(driver, "isolation_level", "") is None:
+        return not connection.connection.driver_connection.in_transaction
     is_on = getattr(driver, "get_autocommit", None)  # the MySQL drivers
     return is_on() is True if is_on else getattr(driver, "autocommit", False) is True
 
@@ -63,7 +77,7 @@ def _flask_sessions() -> list[Any]:
 
 
 def _takes_savepoints(connection: Any) -> bool:
-    if connection.dialect.name not in _WITH_SAVEPOINTS or is_autocommit(connection):
+    if connection.dialect.name not in WITH_SAVEPOINTS or is_autocommit(connection):
         return False
     # SQLite's driver begins a transaction at the first write. Before that, the release of a savepoint would commit.
     return getattr(connection.connection.driver_connection, "in_transaction", True) is not False

@@ -12,6 +12,8 @@ from typing import Any, Final, TypeVar
 from dynacache.client.io.savepoints import for_django, for_psycopg, for_sqlalchemy
 from dynacache.client.io.savepoints.base import InUse, ManagedSavepoint, Savepoint
 from dynacache.client.patterns.loading.lifecycle import TransactionLost, is_cancellation
+from dynacache.client.patterns.transactions.changes import tick
+from dynacache.client.patterns.transactions.tracking import current
 from dynacache.client.steps import Steps
 
 T = TypeVar("T")
@@ -23,12 +25,21 @@ _innermost: Final[dict[int, tuple[bytes, ...]]] = {}
 """For each resource that has a savepoint, by its id: the keys of the load that set it and of the loads around that."""
 
 
-def protected(steps: Steps[T], objects: Sequence[Any], path: tuple[bytes, ...], *, in_task: bool) -> Steps[T]:
+def protected(
+    steps: Steps[T],
+    objects: Sequence[Any],
+    path: tuple[bytes, ...],
+    on_unprotected: Callable[[BaseException], None],
+    *,
+    in_task: bool,
+) -> Steps[T]:
     """Run the steps of a loader that uses some ``objects``. ``path`` has its key, after those of the loads around it.
 
-    If they fail and a transaction is not restored, their error is raised inside a `TransactionLost`.
+    If they fail and a transaction is not restored, their error is raised inside a `TransactionLost`. If they fail
+    without any savepoint, ``on_unprotected`` gets the error first.
     """
     begun: list[Savepoint] = []
+    began_at = tick()
     with contextlib.ExitStack() as claims:
         try:
             for savepoint in _savepoints(objects, in_task):
@@ -36,6 +47,7 @@ def protected(steps: Steps[T], objects: Sequence[Any], path: tuple[bytes, ...], 
                 usable = savepoint if is_free else InUse(savepoint.resource)
                 yield from _must_succeed(usable.begin())
                 begun.append(usable)
+                steps = usable.around(steps)
             result = yield from steps
             while begun:
                 yield from _must_succeed(begun.pop().release())
@@ -43,6 +55,9 @@ def protected(steps: Steps[T], objects: Sequence[Any], path: tuple[bytes, ...], 
             raise
         except BaseException as error:
             is_restored = yield from _restore(begun, error)
+            is_restored &= not any(each.disturbed_at > began_at and each.is_aborted for each in current())
+            if not begun and not isinstance(error, TransactionLost):
+                on_unprotected(error)
             if is_restored or is_cancellation(error) or isinstance(error, TransactionLost):
                 raise
             raise TransactionLost(error) from None

@@ -18,7 +18,8 @@ from dynacache.client.patterns.loading.lifecycle import is_cancellation, raise_c
 from dynacache.client.patterns.loading.load import Load, timed
 from dynacache.client.patterns.loading.lookups import IN_BATCH, MISSING, max_wait_s, poll_pause_s
 from dynacache.client.patterns.loading.policy import Policy
-from dynacache.client.patterns.loading.transactions import Enclosing
+from dynacache.client.patterns.transactions.enclosing import Enclosing
+from dynacache.client.patterns.transactions.tracking import UNSETTLED
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Runtime, Sleep, Steps
 from dynacache.client.values import Key, listed
@@ -110,6 +111,12 @@ class BatchLoad:
             tagged = [load for load, is_tagged in zip(loads, has_tags, strict=True) if is_tagged]
             waiting = {load: loads[load] for load in tagged if not load.is_bypassed}
             self._uncached += [item for load, item in loads.items() if load not in waiting]
+            self.policy.counters.discarded += len(tagged) - len(waiting)
+            if UNSETTLED:
+                held = yield from together(runtime, [load.reuse() for load in waiting])
+                for load, value in zip(list(waiting), held, strict=True):
+                    if value is not MISSING:
+                        self._results[waiting.pop(load)] = value
             began_s = runtime.now_s()
             until_s = began_s + max_wait_s(runtime, self.policy, self._enclosing)
             while waiting := (yield from self._round(runtime, waiting, may_wait=runtime.now_s() < until_s)):
@@ -152,9 +159,9 @@ class BatchLoad:
         for load in loads:
             fits_its_key(load.loader.function)
             load.begin()
-        steps = self._call_loader(items)
+        steps = self._enclosing.following(self._call_loader(items))
         if not uncached and all(load.may_hide_error for load in loads):
-            steps = runtime.protected(steps, (self.loader, self.single(items[0])), IN_BATCH)
+            steps = runtime.protected(steps, (self.loader, self.single(items[0])), IN_BATCH, self.policy.stale_on)
         try:
             loaded = yield from timed(runtime, self.policy, steps)
         except Exception as error:

@@ -4,8 +4,8 @@ A caller returns a value that it read from the cache (`lookups`), or the result 
 did. So a caller that arrives after an invalidation cannot get a value loaded before it.
 
 `lifecycle` says what follows if the loader gives no result. A call does not fail because the cache is unavailable
-(`local_loads`) or, unless it is strict, because its result cannot be stored. `transactions` has the rules for a call
-inside a database transaction.
+(`local_loads`) or, unless it is strict, because its result cannot be stored. `transactions.tracking` has the rules
+for a call inside a database transaction.
 """
 
 import contextlib
@@ -37,15 +37,17 @@ from dynacache.client.patterns.loading.local_loads import LocalLoad
 from dynacache.client.patterns.loading.lookups import MISSING as MISSING
 from dynacache.client.patterns.loading.lookups import Found, Lookup, fresh_result, max_wait_s, read_of
 from dynacache.client.patterns.loading.policy import Policy, warn_of_options
-from dynacache.client.patterns.loading.transactions import INVALIDATING, Enclosing, leave_all
 from dynacache.client.patterns.results.codec import (
     Encoded,
     decode_result,
     encode_result,
-    function_of,
+    name_of,
     shape_tag,
 )
 from dynacache.client.patterns.results.entries import VARIANT_LIFETIME_S, freshness_tag
+from dynacache.client.patterns.transactions.enclosing import Enclosing, PlainValue
+from dynacache.client.patterns.transactions.held import HeldResult, Reason, Tally
+from dynacache.client.patterns.transactions.tracking import UNSETTLED, leave_all
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Runtime, Steps
 from dynacache.client.tags import tags_field
@@ -88,9 +90,7 @@ def report_unstorable(runtime: Runtime, policy: Policy, loader: object, value: o
     policy.counters.uncacheable += 1
     if policy.strict:
         raise error
-    function = function_of(loader)
-    name = f"{getattr(function, '__module__', '')}.{getattr(function, '__qualname__', type(function).__name__)}"
-    text = f"a result of {name}, of type {type(value).__name__}, is not cached"
+    text = f"a result of {name_of(loader)}, of type {type(value).__name__}, is not cached"
     if text not in runtime.logged_once:
         runtime.logged_once.add(text)
         runtime.warn(text, error)
@@ -137,7 +137,7 @@ def load_steps(
     holder = requests.next_id()
     may_miss = not is_of_store
     read = None
-    if fast_paths.enabled and not INVALIDATING and not runtime.is_loading(name):
+    if fast_paths.enabled and not UNSETTLED and not runtime.is_loading(name):
         read = read_of(requests, policy, name, holder, CLAIM_IF_MISSING, may_miss)
         try:
             yield from exchange(runtime, (read,))
@@ -188,12 +188,12 @@ def refresh_steps(requests: Requests, call: Invocation, policy: Policy, runtime:
     for _ in range(2):
         load = Load(runtime, requests, call.key, Invoke(call), policy, is_forced=True)
         value = yield from load.run()
-        if load.enclosing.has_written:  # the result cannot be stored, so the old one must go
-            removal = policy.invalidation(requests.invalidate(call.key))
-            yield from exchange(runtime, (removal,))
-            removal.result(0)
         if load.enclosing.has_written or not load.is_overtaken:
             break
+    if load.enclosing.has_written or load.is_outdated:  # the result cannot be stored, so the old one must go
+        removal = policy.invalidation(requests.invalidate(call.key))
+        yield from exchange(runtime, (removal,))
+        removal.result(0)
     return value
 
 
@@ -224,6 +224,8 @@ class Load:
     is_hit: bool = attrs.field(default=False, init=False)
     is_overtaken: bool = attrs.field(default=False, init=False)
     """The fill was refused."""
+    is_outdated: bool = attrs.field(default=False, init=False)
+    """The loader's data may be older than the key's last change."""
     _began_s: float | None = attrs.field(default=None, init=False)
     """When the loader began; None unless it is running."""
     _lead_s: float = attrs.field(default=0.0, init=False)
@@ -253,11 +255,15 @@ class Load:
             self.enclosing.observe(runtime.now_s)
             if self.is_bypassed:
                 yield from self.give_up(RELEASE)
-                return (yield from timed(runtime, self.policy, invoked(self.loader)))
+                value = yield from timed(runtime, self.policy, invoked(self.loader))
+                self.policy.counters.discarded += 1
+                return value
+            if UNSETTLED and first_read is None and (value := (yield from self.reuse())) is not MISSING:
+                return value
             would_wait_for_itself = first_read is None and runtime.is_loading(self.lease.key)
             patience_s = max_wait_s(runtime, self.policy, self.enclosing)
             self.found = found = Found() if would_wait_for_itself else (yield from lookup.run(patience_s))
-            if self.enclosing.has_written:
+            if self.enclosing.has_written and not self._is_plain:
                 yield from self.step_aside()
             if found.is_unavailable:
                 return (yield from self._load_locally())
@@ -296,11 +302,34 @@ class Load:
         is_waiting = not (self.is_forced or self.is_refreshing)
         return is_waiting and self.found.result is not MISSING and AFTER[self.found.state, Ending.FAILED].returns_old
 
+    @property
+    def _is_plain(self) -> bool:
+        return isinstance(self.loader.function, PlainValue)
+
     def step_aside(self) -> Steps[None]:
-        """Leave the lease to a caller that can store its result."""
-        yield from self.give_up(RELEASE)
-        self.found.is_holder = False
-        self.found.token = None
+        """Give up a lease that others would wait for, because this caller's result is not for them yet."""
+        if self.found.state not in SERVED:
+            yield from self.give_up(RELEASE)
+            self.found.is_holder = False
+
+    def reuse(self) -> Steps[Any]:
+        """Return the result that the caller's transaction holds, unless the key has changed since. Else `MISSING`."""
+        function = self.loader.function
+        held = self.enclosing.held(self.runtime, self.requests.client(), self.loader.key)
+        if held is None or self.is_forced or held.shape != shape_tag(function):
+            return MISSING
+        found = yield from self.lookup.read_again(self.key)
+        if found.written_ms > held.written_ms or not found.is_due:
+            held.drop(Reason.CHANGED)
+        if held.is_gone:
+            return MISSING
+        try:
+            value = decode_result(self.requests.codec, function, *held.encoded)
+        except ProtocolError:  # the earlier call had another serializer
+            return MISSING
+        self.is_hit = True
+        self.policy.counters.hits += 1
+        return value
 
     def serve(self) -> Any:
         """Count and return the result that was found. A fresh one that the caller had to wait for is a miss."""
@@ -361,9 +390,9 @@ class Load:
     def _load(self) -> Steps[Any]:
         """Run the loader, and return its result or the old one."""
         self.begin()
-        steps = invoked(self.loader)
+        steps = self.enclosing.following(invoked(self.loader))
         if self.may_hide_error and not (self.loader.blocks and self.runtime.in_task):  # else it runs in another thread
-            steps = self.runtime.protected(steps, (self.loader.function,), self.loader.key)
+            steps = self.runtime.protected(steps, (self.loader.function,), self.loader.key, self.policy.stale_on)
         try:
             value = yield from timed(self.runtime, self.policy, steps)
         except Exception as error:
@@ -388,7 +417,10 @@ class Load:
     def succeed(self, value: Any) -> Steps[None]:
         """Store the loader's result, or else remove the old one. It is `MISSING` if a batch loader left it out."""
         found = self.found
-        if self.enclosing.has_written or not self._backdate():
+        self.is_outdated = not self._backdate()
+        if self.is_outdated or (self.enclosing.has_written and not self._is_plain):
+            if value is not MISSING:
+                self._withhold(value)
             self._end()
             self.is_overtaken = True
             yield from self.give_up(SHARE if self.lookup.has_waited else RELEASE)
@@ -411,13 +443,53 @@ class Load:
             yield from self.give_up(SHARE)
         self.lookup.may_hold_lease = False
 
+    def _withhold(self, value: Any) -> None:
+        """Hold a result until its transaction commits, or discard it."""
+        if reason := Reason.CHANGED if self.is_outdated else self.enclosing.obstacle():
+            self._discard(value, reason)
+            return
+        self.found.is_holder = False  # the lease ends now, and not with the fill
+        if (fill := self._fill(value)) is not None:
+            assert self._encoded is not None
+            self._hold(self._encoded, fill)
+        self._encoded = None  # no other caller may share it
+
+    def _discard(self, value: Any, reason: Reason) -> None:
+        """Count a result that is not stored. The caller's own transaction can still increment a plain value."""
+        self._tally().discarded(reason)
+        if self._is_plain and self._encoded is None:
+            self._fill(value)
+        if self._is_plain and self._encoded is not None:
+            self._hold(self._encoded, None)
+
+    def _hold(self, encoded: Encoded, fill: Call[Any] | None) -> None:
+        result = HeldResult(
+            client=self.requests.client(),
+            key=self.loader.key,
+            tags=self.tags,
+            shape=shape_tag(self.loader.function),
+            encoded=encoded,
+            written_ms=self.found.written_ms,
+            fill=fill,
+            tally=self._tally(),
+            clock=self.runtime.now_s,
+            grace_s=self.policy.grace_s,
+        )
+        self.enclosing.hold(self.runtime, result)
+
+    def _tally(self) -> Tally:
+        return Tally(self.runtime, self.policy.counters, name_of(self.loader.function), self.enclosing.identity)
+
     def _backdate(self) -> bool:
-        """Date the fill at the start of the caller's transaction. Return False if the key has changed since then."""
+        """Date the fill as early as the loader's data may be. Return False if the key has changed since then."""
         found = self.found
         assert self._began_s is not None
-        if self.enclosing.began_s is None or self.enclosing.began_s >= self._began_s or found.token is None:
+        age_s = self.requests.options.database_lag_s
+        if self.enclosing.began_s is not None:
+            age_s += max(self._began_s - self.enclosing.began_s, 0)
+        if not age_s or found.token is None:
             return True
-        self._lead_s = self._began_s - self.enclosing.began_s + found.clock_lead_ms / 1000
+        self._lead_s = age_s + found.clock_lead_ms / 1000
         found.token, began_ms = backdated(found.token, math.ceil(1000 * self._lead_s))
         return found.written_ms < began_ms
 
@@ -488,9 +560,17 @@ class Load:
 
     def _store(self, value: Any, fill: Call[Any]) -> Steps[bool]:
         """Send a fill. Return False if the waiting callers should now all load at once."""
-        yield from self._send(fill)
+        try:
+            yield from self._send(fill)
+        finally:
+            if self.enclosing.has_written and (fill.failed or fill.result(0)):  # a plain value, which may be stored
+                self.enclosing.note_provisional(self.requests.client(), self.lease.key)
         if fill.error is None:
             self.is_overtaken = not fill.result(0)
+            if self.is_overtaken and self._lead_s:
+                self._discard(value, Reason.CHANGED)
+            elif self.runtime.discarding and not self.is_overtaken:
+                self._tally().stored()
             # After one overtaken load the next caller takes over. After two, waiting is unlikely to pay.
             return not (self.lookup.has_waited and self.is_overtaken)
         if isinstance(fill.error, InvalidRequest):  # too large for this node

@@ -14,9 +14,9 @@ from dynacache.client.patterns.loading.exchanges import Exchange
 from dynacache.client.patterns.loading.leases import Lease
 from dynacache.client.patterns.loading.lifecycle import SERVED, State
 from dynacache.client.patterns.loading.policy import Policy
-from dynacache.client.patterns.loading.transactions import Enclosing
 from dynacache.client.patterns.results.codec import OtherShape, decode_result, has_other_shape, shape_tag
 from dynacache.client.patterns.results.entries import PENDING, VARIANT_LIFETIME_S, recorded_freshness, variant_key
+from dynacache.client.patterns.transactions.enclosing import Enclosing
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
 from dynacache.client.serializers import Codec
@@ -114,7 +114,7 @@ def max_wait_s(runtime: Runtime, policy: Policy, enclosing: Enclosing) -> float:
 
     That loader may itself be waiting for a key of this batch, or for a row that this transaction has locked.
     """
-    return 0 if runtime.is_loading(IN_BATCH) or enclosing.has_written else policy.max_wait_s
+    return 0 if runtime.is_loading(IN_BATCH) or enclosing.has_locked else policy.max_wait_s
 
 
 def poll_pause_s(waited_s: float) -> float:

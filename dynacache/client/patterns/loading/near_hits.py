@@ -7,12 +7,12 @@ from dynacache.client.near import UNDECODED
 from dynacache.client.patterns.loading.invocations import Invocation
 from dynacache.client.patterns.loading.lookups import MISSING
 from dynacache.client.patterns.loading.policy import Policy
-from dynacache.client.patterns.loading.transactions import INVALIDATING, is_awaiting_commit
 from dynacache.client.patterns.results.codec import (
     decode_result,
     has_other_shape,
 )
 from dynacache.client.patterns.results.entries import recorded_freshness
+from dynacache.client.patterns.transactions.tracking import UNSETTLED, is_awaiting_commit
 from dynacache.client.requests import Requests
 from dynacache.client.values import Key, encode_key
 from dynacache.errors import ProtocolError
@@ -26,7 +26,7 @@ def peek(requests: Requests, key: Key, policy: Policy, loader: object) -> Any:
     entry = near.store.find(encode_key(key, near.head), policy.refresh_s)
     if entry is None:
         return MISSING
-    if INVALIDATING and is_awaiting_commit(encode_key(key, near.head), entry.tags):
+    if UNSETTLED and is_awaiting_commit(encode_key(key, near.head), entry.tags):
         return MISSING
     if entry.tags:
         _, grace_s = recorded_freshness(entry.tags) or (0, 0)

@@ -15,6 +15,7 @@ class LoadStatistics:
     :ivar load_errors: Runs that raised an exception.
     :ivar cache_errors: Reads and writes of the cache that failed, and stored values that could not be decoded.
     :ivar uncacheable: Calls whose arguments gave no key, or whose result could not be stored.
+    :ivar discarded: Results that were not stored because of a database transaction or ``max_database_lag``.
     """
 
     hits: int = 0
@@ -25,6 +26,7 @@ class LoadStatistics:
     load_errors: int = 0
     cache_errors: int = 0
     uncacheable: int = 0
+    discarded: int = 0
 
     @property
     def errors(self) -> int:

@@ -54,6 +54,12 @@ def function_of(loader: Any) -> Any:
     return getattr(loader, "__func__", loader)
 
 
+def name_of(loader: object) -> str:
+    """Return the full name of the application's function behind a loader."""
+    function = function_of(loader)
+    return f"{getattr(function, '__module__', '')}.{getattr(function, '__qualname__', type(function).__name__)}"
+
+
 def shape_tag(loader: object) -> bytes:
     """Return the tag of a loader's results, which may be empty."""
     if not isinstance(loader, Invocation):

@@ -1,89 +1,28 @@
 """The rules for loads inside transactions, with SQLAlchemy on SQLite. `tests/processes` races them on PostgreSQL."""
 
+import asyncio
 import contextvars
 import gc
 import sqlite3
 import uuid
 
 import pytest
-from sqlalchemy import create_engine, event, text
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+from sqlalchemy.orm import Session
 
 import dynacache
 from dynacache import testing
-from dynacache.client.patterns.loading import transactions
-from dynacache.contrib import sqlalchemy as integration
-from dynacache.contrib.commits import may_write
+from dynacache.client.patterns.transactions import tracking
 from tests.client.patterns.loading.outage import LOADS, WAITS, Outage, advance
+from tests.client.patterns.transactions.application import (
+    OPTIONS,
+    URL,
+    User,
+    demote,
+    elsewhere,
+    load_role,
+    touch,
+)
 from tests.processes.nodes import until
-
-URL = "memory://transactions"
-OPTIONS = {"ttl": 3600, "timeout": 60}
-
-
-class Base(DeclarativeBase):
-    pass
-
-
-class User(Base):
-    __tablename__ = "users"
-    id: Mapped[int] = mapped_column(primary_key=True)
-    role: Mapped[str]
-
-
-def load_role(number, db):
-    if isinstance(db, Session):
-        return db.get(User, number).role
-    return db.scalar(text("SELECT role FROM users WHERE id = :id"), {"id": number})
-
-
-def elsewhere(function, *arguments):
-    """Call a function as another request would."""
-    return contextvars.Context().run(function, *arguments)
-
-
-@pytest.fixture
-def engine(tmp_path):
-    made = create_engine(f"sqlite:///{tmp_path}/users.db")
-    Base.metadata.create_all(made)
-    with Session(made) as db:
-        db.add_all(User(id=number, role="admin") for number in range(10))
-        db.commit()
-    integration.track_transactions()
-    yield made
-    for listener in integration._listeners():
-        event.remove(*listener)
-    transactions.FINDERS.clear()
-    transactions.ADOPTERS.clear()
-    transactions.leave_all()
-    made.dispose()
-    assert not transactions.INVALIDATING
-
-
-@pytest.fixture
-def cache():
-    with dynacache.Client(f"{URL}/{uuid.uuid4().hex}?timeout=60s") as client:
-        client.ping()
-        testing.advance(600, URL)  # no transaction began before the node did
-        yield client
-
-
-@pytest.fixture
-def role(cache):
-    return cache.cached(ignore="db", tags=["user:{number}"], **OPTIONS)(load_role)
-
-
-@pytest.fixture
-def read(engine, role):
-    def in_new_session(number=1):
-        with Session(engine) as db:
-            return role(number, db)
-
-    return lambda *number: elsewhere(in_new_session, *number)
-
-
-def demote(db):
-    db.execute(text("UPDATE users SET role = 'guest' WHERE id = 1"))
 
 
 @pytest.mark.parametrize("kind", ["session", "connection"])
@@ -138,7 +77,7 @@ def test_an_invalidation_after_a_commit_is_not_given_to_other_writers(engine, ro
     with Session(engine) as other, Session(engine) as own:
         demote(other)
         elsewhere(request, own)
-        assert not transactions.INVALIDATING
+        assert not tracking.UNSETTLED
 
 
 def test_a_detached_object_is_not_stored(engine, role, read):
@@ -160,7 +99,7 @@ def test_the_near_cache_is_bypassed_too(engine):
         role = cache.cached(ignore="db", **OPTIONS)(load_role)
         demote(db)
         role.invalidate(1)
-        cache.set(role.key(1), "admin")
+        elsewhere(cache.set, role.key(1), "admin")
         until(lambda: cache.get(role.key(1)) and cache.near_cache_statistics().hits, 60, "the near cache has it")
         assert role(1, db) == "guest"
 
@@ -195,7 +134,7 @@ def test_a_batch_bypasses_only_what_was_invalidated_and_stores_nothing(engine, c
     with Session(engine) as db:
         demote(db)
         role.invalidate(1)
-        cache.set_many({role.key(number): "cached" for number in range(9)})
+        elsewhere(cache.set_many, {role.key(number): "cached" for number in range(9)})
         roles = role.many(range(10), load_roles, db=db)
         assert [sorted(loaded), roles[0], roles[1], cache.exists(role.key(9))] == [[1, 9], "cached", "guest", False]
 
@@ -224,13 +163,13 @@ def test_a_refresh_after_a_write_invalidates(engine, role, read):
     assert read() == "guest"
 
 
-def test_a_transaction_that_has_written_leaves_a_refresh_to_others(engine, cache):
+def test_a_transaction_that_has_written_keeps_its_refresh_from_others(engine, cache):
     options = OPTIONS | {"stale_while_revalidate": "1d"}
     cache.get_or_load("key", lambda: "old", **options)
     testing.advance(4000, URL)
     with Session(engine) as db:
         demote(db)
-        assert cache.get_or_load("key", lambda: "uncommitted", **options) == "old"
+        assert cache.get_or_load("key", lambda: "uncommitted", **options) == "uncommitted"
         assert elsewhere(lambda: cache.get_or_load("key", lambda: "new", **options)) == "new"
 
 
@@ -264,8 +203,8 @@ def test_an_undisturbed_transaction_stores_a_result_that_is_fresh_for_its_whole_
     testing.advance(3600, URL)
     with Session(engine) as db:
         db.get(User, 1)
-        [transaction] = transactions.current()
-        transaction.began_s -= 300
+        for transaction in tracking.current():
+            transaction.began_s -= 300
         cache.get_or_load("key", lambda: "first", **options)
     assert cache.get_or_load("key", lambda: "second", **options) == "first"
 
@@ -274,10 +213,10 @@ def test_an_abandoned_session_does_not_slow_hits_down(engine, role):
     db = Session(engine)
     db.add(User(id=10, role="guest"))
     role.invalidate(10)
-    assert transactions.INVALIDATING
+    assert tracking.UNSETTLED
     del db
     gc.collect()
-    assert not transactions.INVALIDATING
+    assert not tracking.UNSETTLED
 
 
 @pytest.mark.parametrize("has_statement", [False, True])
@@ -302,9 +241,64 @@ def test_a_query_that_fails_in_the_serializer_is_not_hidden(cache):
         cache.get_or_load("key", Lazy, serializer="pickle", **OPTIONS)
 
 
-def test_which_statements_write():
-    reads = ["SELECT 'update'", " (select 1) union (select 2);", "/* a */ -- b\nWITH a AS (SELECT 1) TABLE a"]
-    reads += ['SAVEPOINT "s"', "SET LOCAL statement_timeout = 1", "SELECT 1 FOR UPDATE"]
-    writes = ["/* SELECT */ UPDATE a SET b = 1", "WITH a AS (DELETE FROM b) SELECT 1", "SELECT 1; DELETE FROM a"]
-    writes += ["CALL anything()", "", object()]
-    assert [each for each in reads + writes if may_write(each)] == writes
+@pytest.mark.parametrize("inherited", ["closed connection", "open connection", "closed session", "own commit"])
+def test_what_a_request_knows_besides_its_session_does_not_stop_its_repeat(engine, role, read, inherited):
+    def start_up():
+        with Session(engine) if "session" in inherited else engine.connect() as first:
+            touch(first)
+            first.commit()
+            if inherited == "open connection":
+                load_role(1, first)
+            else:
+                first.close()
+            asyncio.run(request())
+
+    async def request():
+        if inherited == "own commit":
+            with engine.begin() as audit:
+                touch(audit)
+        with await asyncio.to_thread(Session, engine) as db:  # as a dependency of FastAPI does
+            await asyncio.to_thread(demote, db)
+            role.invalidate(1)
+            testing.advance(600, URL)
+            assert [read(), read(), role.statistics().hits] == ["admin", "admin", 1]
+            await asyncio.to_thread(db.commit)
+
+    elsewhere(start_up)
+    assert read() == "guest"
+
+
+def test_an_error_of_ours_does_not_reach_sqlalchemy(engine, read, monkeypatch, caplog):
+    with monkeypatch.context() as patch:
+        for name in ("enter", "note_statement", "end"):
+            patch.setattr(tracking.Transaction, name, lambda *_, **__: 1 / 0)
+        with Session(engine) as db:
+            demote(db)
+            db.commit()
+    assert "could not follow" in caplog.text
+    caplog.clear()
+    assert read() == "guest"
+
+
+@pytest.mark.parametrize("how", ["key", "tag"])
+def test_the_database_lag_adds_to_the_age_of_a_transaction(engine, cache, how):
+    def is_stored(client):
+        client.get_or_load("key", lambda: "row", tags=["tag"], **OPTIONS)
+        return cache.exists("key")
+
+    cache.invalidate("key") if how == "key" else cache.invalidate_tag("tag")
+    with dynacache.Client(f"{URL}/{cache.requests.namespace}?max_database_lag=200s") as lagging:
+        assert [is_stored(lagging), is_stored(lagging.session())] == [False, False]
+        testing.advance(250, URL)
+        with engine.connect() as db:
+            load_role(1, db)
+            [transaction] = tracking.current()
+            transaction.began_s -= 200
+            assert not is_stored(lagging)
+        assert is_stored(lagging)
+
+
+@pytest.mark.parametrize("lag", [-1, "soon", True, 301, float("nan")])
+def test_a_bad_database_lag_is_refused(lag):
+    with pytest.raises(dynacache.InvalidRequest, match=r"max_database_lag: got .* expected 0 to 300 seconds"):
+        dynacache.connect(URL, max_database_lag=lag)

@@ -1,0 +1,1 @@
+"""What loads, invalidations and sets do inside the application's database transactions."""

@@ -1,0 +1,133 @@
+"""The transactions around one load, and what they allow it to do with its result."""
+
+import weakref
+from collections.abc import Callable, Hashable, Sequence
+from typing import Any, TypeVar
+
+import attrs
+
+from dynacache.client.patterns.loading.invocations import objects_of
+from dynacache.client.patterns.transactions.changes import tick
+from dynacache.client.patterns.transactions.held import HeldResult, Reason
+from dynacache.client.patterns.transactions.tracking import (
+    ENTERED,
+    FINDERS,
+    USED_BY_LOADERS,
+    Transaction,
+    current,
+    in_effect,
+)
+from dynacache.client.steps import Runtime, Steps, within
+
+T = TypeVar("T")
+
+
+@attrs.frozen
+class PlainValue:
+    """The loader of a value that its caller already has, and may go on to change in the cache.
+
+    It is stored at once even after a write, and a rollback deletes it.
+    """
+
+    _load: Callable[[], Any]
+
+    def __call__(self) -> Any:
+        """Return the value."""
+        return self._load()
+
+
+@attrs.define(eq=False)
+class Enclosing:
+    """The transactions around one call. `observe` them before its loader runs, and again after that."""
+
+    _loaders: Sequence[object]
+    has_written: bool = False
+    has_locked: bool = False
+    began_s: float | None = None
+    """When the oldest ran its first statement, by the caller's clock."""
+    _transactions: list[Transaction] = attrs.field(factory=list)
+    _given: Sequence[Transaction] = ()
+    """Those of the call's arguments."""
+    _used: "weakref.WeakSet[Transaction] | None" = None
+    _called_at: int = attrs.field(factory=tick)
+
+    def observe(self, now_s: Callable[[], float]) -> None:
+        """Look for transactions. One that the loader has ended still counts, because the loader may have read in it."""
+        if not FINDERS and not ENTERED.get():
+            return
+        objects = objects_of(self._loaders)
+        self._given = [each for find in FINDERS for each in find(objects)]
+        found = [*self._transactions, *current(), *in_effect([*self._given, *(self._used or ())])]
+        self._transactions = found = list(dict.fromkeys(found))
+        self.has_written = any(each.has_uncommitted_writes or each.has_pending_changes for each in found)
+        self.has_locked = self.has_written or any(each.has_locked and each.is_open for each in found)
+        observed_s = now_s()
+        ages_s = [each.clock() - each.began_s for each in found if each.began_s is not None]
+        self.began_s = observed_s - max(ages_s) if ages_s else None
+
+    def following(self, loader: Steps[T]) -> Steps[T]:
+        """Return the steps of a loader, so that the sessions which it uses in other threads and tasks are found too."""
+        if not FINDERS:
+            return loader
+        self._used = weakref.WeakSet()
+        return within(USED_BY_LOADERS, self._used, loader)
+
+    @property
+    def identity(self) -> int:
+        """What identifies the newest transaction; 0 if there is none."""
+        return max((each.created_at for each in self._transactions), default=0)
+
+    @property
+    def has_invalidated(self) -> bool:
+        """Whether the call may have to bypass the cache."""
+        return any(each.changes.invalidations for each in self._transactions)
+
+    def bypasses(self, key: bytes, tags: Sequence[Any]) -> bool:
+        """Return whether one of the transactions has invalidated a result."""
+        return any(each.changes.covers(key, tags) for each in self._transactions)
+
+    def obstacle(self) -> Reason | None:
+        """Return why the loader's result may differ from what the transactions will commit, if it may."""
+        for each in self._transactions:
+            if each.disturbed_at > self._called_at or (each.has_ended and each.has_uncommitted_writes):
+                return Reason.UNDONE
+            if each.has_pending_changes:
+                return Reason.UNFLUSHED
+        return None
+
+    def hold(self, runtime: Runtime, result: HeldResult) -> None:
+        """Keep a result until all the transactions that have written commit."""
+        holders = [each for each in self._transactions if each.is_open]
+        if not all(each.held.has_room_for(result) for each in holders):
+            result.drop(Reason.FULL)
+            return
+        result.user = self._user(runtime)
+        result.awaited = {each.created_at for each in holders if each.has_uncommitted_writes}
+        for each in holders:
+            each.mark_unsettled()
+            each.held.add(result)
+
+    def held(self, runtime: Runtime, client: object, key: bytes) -> HeldResult | None:
+        """Return the held result that this call may reuse."""
+        for each in self._transactions:
+            result = each.held.by_key.get((client, key))
+            if result is not None and self._may_reuse(runtime, result):
+                for used in USED_BY_LOADERS.get():
+                    used.update(self._transactions)
+                return result
+        return None
+
+    def _may_reuse(self, runtime: Runtime, result: HeldResult) -> bool:
+        if not result.is_reusable or self.bypasses(result.key, result.tags) or self.obstacle():
+            return False
+        return result.user == self._user(runtime) and result.awaited <= {each.created_at for each in self._transactions}
+
+    def _user(self, runtime: Runtime) -> Hashable:
+        """A task inherits the transactions of its starter, but its loader may well open a session of its own."""
+        return frozenset(each.created_at for each in self._given) or runtime.caller()
+
+    def note_provisional(self, client: object, key: bytes) -> None:
+        """Have a value deleted if what has been written is rolled back."""
+        for each in self._transactions:
+            if each.has_uncommitted_writes or each.has_pending_changes:
+                each.changes.provisional[client, key] = tick()

@@ -1,0 +1,1 @@
+"""How `dynacache.contrib.sqlalchemy` follows sessions and connections. None of this is public."""

@@ -1,0 +1,57 @@
+"""The latest invalidations that this node has coordinated.
+
+A marker hides every earlier one of its name. A client that repeats its own invalidation, and then stores a value again,
+learns here whether another caller has invalidated that value too (``client.patterns.transactions.later_sets``).
+"""
+
+from collections import deque
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+import attrs
+
+from dynacache.errors import InvalidRequest
+
+LIMIT_ENTRIES: Final = 2_048
+
+
+class _Entry(NamedTuple):
+    kind: int
+    namespace: bytes
+    argument: bytes
+
+
+@attrs.define(eq=False)
+class InvalidationLog:
+    """Each invalidation has a position, from 0 in the order in which they began."""
+
+    count: int = 0
+    _entries: deque[_Entry] = attrs.field(factory=lambda: deque(maxlen=LIMIT_ENTRIES))
+    _running: set[int] = attrs.field(factory=set)
+
+    def begin(self, kind: int, namespace: bytes, argument: bytes) -> int:
+        """Add an invalidation, and return its position for `finish`."""
+        position = self.count
+        self.count += 1
+        self._entries.append(_Entry(kind, namespace, argument))
+        self._running.add(position)
+        return position
+
+    def finish(self, position: int) -> None:
+        """Note that an invalidation has been answered."""
+        self._running.discard(position)
+
+    def report(self, argument: object) -> dict[str, Any]:
+        """Return the position before which all have finished, and those of some namespaces since an earlier one."""
+        match argument:
+            case [[*namespaces], int() | None as since] if all(type(each) is bytes for each in namespaces):
+                position = min(self._running, default=self.count)
+                return {"position": position, "invalidations": self._since(since, set(namespaces))}
+        raise InvalidRequest(f"invalidations: got {argument!r:.80}, expected [[namespace, ...], a position or nil]")
+
+    def _since(self, position: int | None, namespaces: set[object]) -> list[list[Any]] | None:
+        """Return None unless all of them are still known."""
+        if position is None or not 0 <= self.count - position <= len(self._entries):
+            return None
+        newest = islice(reversed(self._entries), self.count - position)
+        return [list(each) for each in newest if each.namespace in namespaces]
