@@ -56,6 +56,8 @@ def test_every_way_to_begin_is_followed(server, cache, way, commits):
         ender = db.connection() if way == "connection of a session" else db
         if way == "SQL":
             db.execution_options(isolation_level="AUTOCOMMIT").execute(text("BEGIN"))
+        elif way == "session in two phases":
+            db.begin()
         elif "session" not in way:
             db.begin_nested() if way == "nested" else db.begin_twophase()
         cache.invalidate("refilled")

@@ -300,6 +300,7 @@ class SqlAlchemy(Application):
             return db.get(self.Account, number).balance
 
         def offer(number, db):
+            db.get(self.Order, 0)  # flushes, which plain SQL does not before SQLAlchemy 2.1
             for statement in TIME_OUT if self.is_slow else ():
                 db.execute(self.text(statement))
             return "offer"
@@ -353,6 +354,7 @@ class AsyncSqlAlchemy(SqlAlchemy):
             return (await db.get(self.Account, number)).balance
 
         async def offer(number, db):
+            await db.get(self.Order, 0)
             for statement in TIME_OUT if self.is_slow else ():
                 await db.execute(self.text(statement))
             return "offer"

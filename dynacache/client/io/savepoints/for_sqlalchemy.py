@@ -73,7 +73,8 @@ def _flask_sessions() -> list[Any]:
     if "flask_sqlalchemy" not in sys.modules or flask is None or not flask.has_app_context():
         return []
     extension = flask.current_app.extensions.get("sqlalchemy")
-    return [getattr(getattr(extension, "db", extension), "session", None)]
+    holder = extension if hasattr(extension, "session") else getattr(extension, "db", None)  # before release 3
+    return [getattr(holder, "session", None)]
 
 
 def _takes_savepoints(connection: Any) -> bool:

@@ -93,10 +93,15 @@ def _classify(given: str) -> Statement:
         ends_a_block = last_statement == "END" and control is not Control.BEGIN  # as in a trigger
         if last in (Control.COMMIT, Control.ROLLBACK) and not ends_a_block:
             control = last
-    return Statement(writes, writes or _LOCK.search(text) is not None, control, savepoint)
+    return Statement(writes, writes or _locks(text), control, savepoint)
 
 
 _remembered: Final = functools.lru_cache(maxsize=512)(_classify)
+
+
+def _locks(text: str) -> bool:
+    may_lock = any(word in text for word in ("UPDATE", "SHARE", "LOCK", "BEGIN"))  # far cheaper than the search
+    return may_lock and _LOCK.search(text) is not None
 
 
 def _control_of(text: str) -> tuple[Control | None, str]:
