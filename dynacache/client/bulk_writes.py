@@ -102,22 +102,34 @@ class BulkWriter:
                 return
         yield from self._write(requests, list(chunks(delete_calls(requests, keys, level, timeout))), timeout)
 
+    def write_each(self, requests: Requests, calls: Sequence[Call[object]]) -> Steps[None]:
+        """Run ordinary writes in rounds, and leave the outcome of each in its call."""
+        yield from self._write_rounds(requests, list(chunks(calls)), timeout=None)
+
     def _may_send(self, requests: Requests, count: int) -> bool:
         is_plain = not requests.is_of_session and requests.namespace not in requests.strong
         return count >= LEAST_KEYS and is_plain and self.clock() >= self.paused_until_s
 
     def _write(self, requests: Requests, rounds: list[_Round], timeout: Duration | None) -> Steps[None]:
-        """Run the rounds one after another. A round that fails does not stop the others, while there is time."""
+        failures = yield from self._write_rounds(requests, rounds, timeout)
+        if failures:
+            raise_first(failures, sum(map(_key_count, chain(*rounds))))
+
+    def _write_rounds(
+        self, requests: Requests, rounds: list[_Round], timeout: Duration | None
+    ) -> Steps[list[DynacacheError]]:
+        """Return the error of each key that has failed. A failed round does not stop the others while there is time."""
         timeout_s = optional_timeout_s(timeout) or requests.options.timeout_s
         is_load = timeout is None and len(rounds) > 1
         left_s = timeout_s
         failures: list[DynacacheError] = []
-        total = 0
         for calls in rounds:
             count = sum(map(_key_count, calls))
-            total += count
             if left_s <= 0:
-                failures += [UnavailableError("the timeout passed before all keys were sent")] * count
+                error = UnavailableError("the timeout passed before all keys were sent")
+                for call in calls:
+                    call.error = error
+                failures += [error] * count
                 continue
             for call in calls:
                 call.timeout_s = left_s
@@ -127,7 +139,7 @@ class BulkWriter:
             failures += failed
             has_progress = is_load and len(failed) < count
             left_s = timeout_s if has_progress else left_s - (self.clock() - began_s)
-        raise_first(failures, total)
+        return failures
 
     def _write_round(self, calls: _Round) -> Steps[list[DynacacheError]]:
         """Run one round, and return the error of each key that has failed."""

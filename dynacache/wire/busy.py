@@ -13,7 +13,7 @@ _GET_LEVEL_AT: Final = LEVEL_AT[GET]
 _ABOVE_ONE: Final = tuple(int(level) for level in Level if level > Level.ONE)
 
 
-def busy_refusal(rid: int) -> Sequence[Any]:
+def busy_refusal(rid: int) -> tuple[Any, ...]:
     """Return the reply that refuses a request. Clients before 0.7.0 ignore its flag, and see a plain `Overloaded`."""
     return ERROR, rid, Overloaded.code, _TEXT, True
 

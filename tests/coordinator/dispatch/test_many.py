@@ -11,9 +11,10 @@ from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.results import error_of
 from dynacache.client.steps import perform
-from dynacache.errors import ConnectionLost, InvalidRequest, UnavailableError, UncertainError
+from dynacache.errors import ConnectionLost, InvalidRequest, Overloaded, UnavailableError, UncertainError
 from dynacache.namespaces.names import qualify
 from dynacache.types import Level
+from dynacache.wire.busy import busy_refusal
 from dynacache.wire.messages import (
     COMMAND,
     DELETE,
@@ -187,3 +188,30 @@ def test_the_loop_over_alike_sets_answers_and_stores_as_single_sets_do():
     short = history()
     with patch.object(fast_paths, "enabled", False):
         assert history() == short
+
+
+def load_with_busy_rounds(failing, seconds_each):
+    """Load four rounds into one node, of which some end busy. Return the sizes of the rounds, and the error."""
+    rig, sizes = Rig(1), []
+    rig.bulk.clock = lambda: seconds_each * len(sizes)
+
+    def run(calls):
+        if len(sizes) in failing:
+            calls[0].reply = busy_refusal(0)
+            calls[0].error = error_of(calls[0].reply)
+        else:
+            rig.run(calls)
+        sizes.append(len(calls))
+
+    values = {f"key:{number}": 1 for number in range(1_024)}
+    with pytest.raises(Overloaded) as raised:
+        perform(rig.bulk.set_many(rig.requests, rig.group, values, None, (), None, None), run)
+    return sizes, raised.value.__notes__
+
+
+def test_a_busy_round_is_not_split_and_the_later_rounds_still_run():
+    assert load_with_busy_rounds({1}, 3) == ([1, 1, 1, 1], ["256 of 1024 keys failed; the others succeeded"])
+
+
+def test_a_load_ends_when_it_has_written_nothing_for_a_whole_timeout():
+    assert load_with_busy_rounds({1, 2}, 3) == ([1, 1, 1], ["768 of 1024 keys failed; the others succeeded"])
