@@ -9,7 +9,7 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.io.blocking.session import BlockingSession
-from dynacache.client.io.savepoints.for_psycopg import IN_TRANSACTION
+from dynacache.client.io.savepoints.for_psycopg import ABORTED, IN_TRANSACTION
 from dynacache.client.patterns.transactions import repeats
 from dynacache.client.patterns.transactions.tracking import Outcome, Transaction
 from dynacache.client.patterns.transactions.writes import unreported
@@ -19,10 +19,19 @@ from dynacache.errors import DynacacheError
 _LOG: Final = logging.getLogger("dynacache")
 
 
+def _psycopg_status(driver: Any) -> int | None:
+    return getattr(getattr(driver, "info", None), "transaction_status", None)
+
+
+def has_aborted(driver: Any) -> bool:
+    """Return whether a driver's connection says that a failure has aborted its transaction."""
+    return _psycopg_status(driver) == ABORTED
+
+
 def can_commit(driver: Any) -> bool | None:
     """Return whether a driver's connection has a healthy transaction, or None if it does not say. Sends nothing."""
     try:
-        status = getattr(getattr(driver, "info", None), "transaction_status", None)  # psycopg
+        status = _psycopg_status(driver)
         if status is not None:
             return bool(status == IN_TRANSACTION)
         return True if getattr(driver, "in_transaction", None) is True else None  # SQLite

@@ -129,6 +129,20 @@ def test_a_session_keeps_its_changes(db, saved, refresh, autoflush, before, work
     assert saved() == ([2] if before == "nothing" else [1, 2])
 
 
+def test_a_query_on_the_drivers_cursor_is_undone(db, saved, refresh):
+    db.execute(text("INSERT INTO orders VALUES (1)"))
+    assert refresh(db, lambda db: db.connection().connection.cursor().execute(FAILS)) == "old"
+    db.commit()
+    assert saved() == [1]
+
+
+@when_tracked
+def test_a_query_on_the_drivers_cursor_is_not_hidden_without_a_savepoint(db, refresh):
+    db.execute(text("INSERT INTO orders VALUES (1)"))
+    with pytest.raises(psycopg.errors.DivisionByZero):
+        refresh(None, lambda _: db.connection().connection.cursor().execute(FAILS))
+
+
 def test_an_unfinished_object_is_not_flushed(db, saved, refresh):
     db.add(order := Order())
     assert refresh(db, lambda db: 1 / 0) == "old"

@@ -1,5 +1,6 @@
 """The set-up line follows every kind of PostgreSQL transaction, and changes nothing while the database is down."""
 
+import asyncio
 import contextlib
 import subprocess
 import sys
@@ -8,6 +9,7 @@ import uuid
 import pytest
 import sqlalchemy
 from sqlalchemy import event, exc, text
+from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.orm import Session
 
 import dynacache
@@ -68,6 +70,23 @@ def test_every_way_to_begin_is_followed(server, cache, way, commits):
         verb = "commit" if commits else "rollback"
         db.execute(text(verb)) if way == "SQL" else getattr(ender, verb)()
         assert cache.get_many(["held", "refilled"]) == ({"held": "new"} if commits else {"refilled": "old"})
+
+
+def test_a_copy_through_the_driver_is_a_write(server, cache):
+    async def with_asyncpg():
+        url = server.url.replace("postgresql", "postgresql+asyncpg")
+        async with create_async_engine(url, poolclass=sqlalchemy.NullPool).connect() as db:
+            await db.execute(text("SELECT 1"))
+            await (await db.get_raw_connection()).driver_connection.copy_records_to_table("jobs", records=[(1,)])
+            cache.get_or_load("asyncpg", lambda: "undone", **OPTIONS)
+
+    with tracked():
+        asyncio.run(with_asyncpg())
+        with Session(engine_of(server)) as db:
+            with db.connection().connection.cursor().copy("COPY jobs FROM STDIN") as copy:
+                copy.write_row([1])
+            cache.get_or_load("psycopg", lambda: "undone", **OPTIONS)
+    assert not cache.get_many(["asyncpg", "psycopg"])
 
 
 def test_a_failure_on_the_drivers_own_cursor_makes_the_commit_uncertain(server, cache):

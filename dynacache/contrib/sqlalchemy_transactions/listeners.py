@@ -20,7 +20,7 @@ from dynacache.client.patterns.transactions.held import Reason
 from dynacache.client.patterns.transactions.statements import READ, Control, Statement, classify
 from dynacache.contrib.commits import can_commit
 from dynacache.contrib.hooks import guarded, wrap
-from dynacache.contrib.sqlalchemy_transactions import ownership, savepoints
+from dynacache.contrib.sqlalchemy_transactions import copies, ownership, savepoints
 from dynacache.contrib.sqlalchemy_transactions.registry import (
     OF_CONNECTIONS,
     OF_SESSIONS,
@@ -109,6 +109,7 @@ def _begin(connection: Connection) -> OfConnection:
     transaction.enter()
     if (user := user_of(connection)) is not None:
         user.join(transaction)
+    copies.follow(transaction, connection.dialect.driver)
     return transaction
 
 
@@ -162,6 +163,8 @@ def _transaction_for(connection: Connection, statement: Statement) -> OfConnecti
     if transaction is not None and transaction.began_s is not None:
         return transaction
     if statement.control is Control.BEGIN or not is_autocommit(connection):
+        if transaction is not None:  # it may have connected only since it began
+            copies.follow(transaction, connection.dialect.driver)
         return transaction or _begin(connection)
     _end(connection)  # it began without a connection, so its mode was not known
     return None

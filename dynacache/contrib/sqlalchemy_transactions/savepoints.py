@@ -4,7 +4,7 @@ A rollback to one must undo only the loader's own statements. So it is set again
 caller's changes, and given up once another thread or task has run a statement. The error is then not hidden.
 """
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -18,8 +18,10 @@ from dynacache.client.io.savepoints.base import NAME_PREFIX, Savepoint, new_name
 from dynacache.client.io.savepoints.for_sqlalchemy import WITH_SAVEPOINTS, is_connected
 from dynacache.client.patterns.transactions.changes import tick
 from dynacache.client.patterns.transactions.statements import Control, Statement
-from dynacache.client.patterns.transactions.tracking import Transaction
+from dynacache.client.patterns.transactions.tracking import Transaction, current, in_effect
 from dynacache.client.steps import Invoke, Steps, within
+from dynacache.contrib.commits import has_aborted
+from dynacache.contrib.sqlalchemy_transactions.ownership import among
 from dynacache.contrib.sqlalchemy_transactions.registry import OfConnection, OfSession, user_of
 
 T = TypeVar("T")
@@ -97,6 +99,7 @@ class _Use:
 class LoaderSavepoints(Savepoint):
     """Protects every transaction of SQLAlchemy that one loader uses."""
 
+    _objects: Sequence[Any]
     _in_task: bool
     began_at: int = attrs.field(factory=tick)
     caller: Hashable = attrs.field(factory=current_caller)
@@ -104,9 +107,27 @@ class LoaderSavepoints(Savepoint):
     has_lost_work: bool = False
     """The loader has rolled back what its caller had done."""
 
+    def begin(self) -> Steps[None]:
+        """Do not wait for a statement in the transactions of the call's arguments: it may be on the driver's cursor."""
+        _running.add(self)
+        try:
+            for each in in_effect(among(self._objects)):
+                if isinstance(each, OfConnection) and (connection := each.connection()) is not None:
+                    yield from self._set_early(_Use(each, connection, user_of(connection)))
+        except BaseException:
+            self._end()
+            raise
+
+    def _set_early(self, use: _Use) -> Steps[None]:
+        transaction = use.transaction
+        is_taken = any(transaction in other.uses for other in _running.difference(_own()))
+        may_send = (self._in_task or not transaction.is_async) and is_connected(use.connection) and not is_taken
+        if may_send and transaction.began_s is not None and use.needs_savepoint:
+            self.uses[transaction] = use
+            yield self._step(use, use.set)
+
     def around(self, loader: Steps[T]) -> Steps[T]:
         """Run a loader, so that its statements are known as its own."""
-        _running.add(self)
         try:
             return (yield from within(_enclosing, self, loader))
         except GeneratorExit:
@@ -129,7 +150,9 @@ class LoaderSavepoints(Savepoint):
                 is_restored &= yield self._step(use, partial(use.restore, self.began_at))
         finally:
             self._end()
-        return is_restored
+        # A statement on the driver's own cursor is not reported, so it may have failed without a savepoint.
+        known = in_effect([*current(), *among(self._objects)])
+        return is_restored and not any(isinstance(each, OfConnection) and has_aborted(each.driver) for each in known)
 
     def _end(self) -> None:
         _running.discard(self)
@@ -139,9 +162,9 @@ class LoaderSavepoints(Savepoint):
         return Invoke(partial(greenlet_spawn, method) if use.transaction.is_async and self._in_task else method)
 
 
-def of_loader(in_task: bool) -> Savepoint:
+def of_loader(objects: Sequence[Any], in_task: bool) -> Savepoint:
     """Return the savepoints of a loader that is about to run."""
-    return LoaderSavepoints(object(), in_task)
+    return LoaderSavepoints(object(), objects, in_task)
 
 
 def _own() -> list[LoaderSavepoints]:

@@ -12,7 +12,7 @@ from dynacache.client.steps import Invoke, Steps
 
 _IDLE: Final = 0
 IN_TRANSACTION: Final = 2
-_ABORTED: Final = 3
+ABORTED: Final = 3
 """The transaction states of libpq."""
 
 
@@ -27,7 +27,7 @@ def find(objects: Sequence[Any], *, in_task: bool) -> Iterator[Savepoint]:
         if not issubclass(type(each), tuple(kinds)) or each.closed:
             continue
         status = each.info.transaction_status
-        if status in (IN_TRANSACTION, _ABORTED):
+        if status in (IN_TRANSACTION, ABORTED):
             yield _InTransaction(each)
         elif not each.autocommit:
             yield _BeforeTransaction(each) if status == _IDLE else InUse(each)
@@ -37,7 +37,7 @@ class _BeforeTransaction(Savepoint):
     """The loader's first query begins a transaction, in which the caller would go on."""
 
     def restore(self, error: BaseException) -> Steps[bool]:
-        if self.resource.info.transaction_status == _ABORTED:
+        if self.resource.info.transaction_status == ABORTED:
             yield Invoke(self.resource.rollback)
         return True
 
@@ -55,7 +55,7 @@ class _InTransaction(PlainSavepoint):
         status = self.resource.info.transaction_status
         if status == _IDLE:  # the loader may have rolled back
             return False
-        is_aborted = status == _ABORTED
+        is_aborted = status == ABORTED
         if inspect.iscoroutinefunction(self.resource.commit) and not is_aborted:
             return (yield from self.attempt("RELEASE"))  # other tasks may have written on this connection meanwhile
         return (yield from self.roll_back(is_aborted=is_aborted))

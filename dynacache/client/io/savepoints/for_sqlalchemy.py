@@ -16,14 +16,14 @@ from dynacache.client.io.savepoints.base import Savepoint, new_name
 from dynacache.client.steps import Invoke, Steps
 
 WITH_SAVEPOINTS: Final = {"cockroachdb", "mariadb", "mssql", "mysql", "oracle", "postgresql", "sqlite"}
-TRACKERS: Final[list[Callable[[bool], Savepoint]]] = []
-"""With ``track_transactions``: what protects every session that a loader uses, given whether it runs in a task."""
+TRACKERS: Final[list[Callable[[Sequence[Any], bool], Savepoint]]] = []
+"""With ``track_transactions``: what protects a loader's sessions, given its objects and whether it is in a task."""
 
 
 def find(objects: Sequence[Any], *, in_task: bool) -> Iterator[Savepoint]:
     """Yield a savepoint for each session and connection among some objects, and for Flask-SQLAlchemy's session."""
     if TRACKERS:
-        yield from (protect(in_task) for protect in TRACKERS)
+        yield from (protect([*objects, *_flask_sessions()], in_task) for protect in TRACKERS)
         return
     for resource, async_form in resources_in([*objects, *_flask_sessions()]):
         if async_form is None or in_task:

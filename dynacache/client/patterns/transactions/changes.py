@@ -137,7 +137,7 @@ class Changes:
 
     def undo_since(self, at: int) -> list[tuple[Any, bytes]]:
         """Follow a rollback, and return the values to delete. Invalidations stay: one too many costs only a miss."""
-        self.later_sets = {key: later for key, later in self.later_sets.items() if later.at < at}
+        self.later_sets = {key: later for key, later in self.later_sets.copy().items() if later.at < at}
         undone = [each for each, stored_at in self.provisional.items() if stored_at > at]
         for each in undone:
             del self.provisional[each]

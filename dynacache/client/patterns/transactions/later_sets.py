@@ -54,7 +54,8 @@ class Keeper:
     @classmethod
     def of(cls, client: object, due: Iterable[Target], changes: Changes) -> "Keeper":
         """Return the keeper of the values that repeating some invalidations would erase."""
-        valid = {key: later for key, later in changes.later_sets.items() if not changes.covers(key, later.tags)}
+        sets = changes.later_sets.copy()  # another thread may still be adding one
+        valid = {key: later for key, later in sets.items() if not changes.covers(key, later.tags)}
         repeated = Targets.of(due if valid else ())
         return cls(client, {key: later for key, later in valid.items() if repeated.invalidated_at(key, later.tags)})
 
