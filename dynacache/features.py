@@ -8,7 +8,7 @@ from typing import Final
 
 Feature = frozenset[int]
 
-NEWEST_VERSION: Final = 6
+NEWEST_VERSION: Final = 7
 
 
 def _since(version: int) -> Feature:
@@ -107,3 +107,6 @@ SLOTS: Final = _since(6)
 """Namespaces that are partitioned by Redis Cluster hash slot."""
 CLUSTER_PORTS: Final = _since(6)
 """Nodes announce the address at which they serve Redis Cluster clients."""
+
+CHECKED_TTLS: Final = _since(7)
+"""Replicas check an addition's TTL change in place of a quorum read, and an addition can have ``then_touch``."""

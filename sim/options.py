@@ -168,6 +168,8 @@ class Options:
     """Whether a network partition outlasts TTLs that clients go on changing (``renewed_ttls``)."""
     ttls_in_faults: bool = False
     """Whether the TTLs of counters and collections change as faults begin and end (``ttls_in_faults``)."""
+    carried_ttls: bool = attrs.field(default=False, kw_only=True)
+    """Whether increments carry TTLs, also just after their first owner has missed an overwrite (``carried_ttls``)."""
     fsync: str = ""
     """The policy of the nodes' data directories; empty for a run without disks."""
     compact_above_bytes: int = 16 * 1024

@@ -137,6 +137,18 @@ class NodeHost:
         node = self._find_node()
         return node is not None and node.cluster.version in features.REDIS_FLAGS
 
+    def joins_touches(self, namespace: str) -> bool:
+        """Return whether an addition with ``then_touch`` can stand for an addition and a touch in a namespace.
+
+        An addition would make the TTL slide, and a touch does not. At level ``one`` only the touch needs a quorum.
+        """
+        node = self._find_node()
+        if node is None or node.cluster.version not in features.CHECKED_TTLS:
+            return False
+        settings = node.namespaces.named(namespace)
+        level = settings.write_level or node.config.coordination.default_write_level
+        return level == Level.QUORUM and not (settings.sliding or settings.is_strong)
+
     def workspace(self) -> Workspace:
         """Return what makes room for the node's working memory."""
         return self.node.workspace

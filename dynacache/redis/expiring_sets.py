@@ -21,6 +21,11 @@ def value_and_ttl_ms(words: Sequence[bytes]) -> tuple[bytes, int] | None:
         unit_ms = _COMMAND_UNITS_MS.get(name)
     else:
         return None
-    if unit_ms and amount.isdigit() and len(amount) <= _DIGITS_LIMIT and not amount.startswith(b"0"):
-        return value, int(amount) * unit_ms
-    return None
+    ttl_ms = unit_ms and plain_ttl_ms(amount, unit_ms)
+    return (value, ttl_ms) if ttl_ms else None
+
+
+def plain_ttl_ms(amount: bytes, unit_ms: int) -> int:
+    """Parse a TTL, or return 0 for one that its command's handler must check."""
+    is_plain = amount.isdigit() and len(amount) <= _DIGITS_LIMIT and not amount.startswith(b"0")
+    return int(amount) * unit_ms if is_plain else 0

@@ -1,9 +1,11 @@
 """Translates a plain ``GET``, ``SET`` or addition to a counter or collection into one request, without a round.
 
-The request's id is the command's slot, so `Session.answer` can encode its reply at once.
+The request's id is the command's slot, so `Session.answer` can encode its reply at once. An addition shares its slot
+with the commands that it carries (`expiring_additions`).
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 import attrs
@@ -11,21 +13,34 @@ import attrs
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.redis.client import Client
+from dynacache.redis.expiring_additions import (
+    EXPIRE_UNITS_MS,
+    MULTI_NAMES,
+    TRANSACTION_COUNT,
+    is_whole_transaction,
+    joined_errors,
+    joined_replies,
+    ttl_ms_behind,
+    with_touch,
+)
 from dynacache.redis.expiring_sets import EXPIRING_SETS, value_and_ttl_ms
 from dynacache.redis.fast_path import SHORT_FORMS
 from dynacache.redis.pins import LARGE_BYTES, Pins
 from dynacache.redis.plans import Ask, Plan, Request
 from dynacache.redis.read_keys import ESCAPED, GET_NAMES
-from dynacache.redis.replies import CommandError
+from dynacache.redis.replies import CommandError, encode
 from dynacache.redis.slots import Slots
 from dynacache.redis.table import lookup
 from dynacache.wire.messages import (
+    ERROR,
     GET,
     PAYLOAD_RAW,
     SET,
     USER_KEY_LIMIT_BYTES,
 )
+from dynacache.wire.requests import RESULT_AT
 
+_EXACT: Final = 1 << 63
 _SET: Final = frozenset((b"SET", b"set"))
 _ADDITIONS: Final = {
     spelling: SHORT_FORMS.get(name, (0, None))
@@ -52,8 +67,10 @@ class InlineCommands:
     """The keys of the gets in flight, by slot."""
     additions: dict[int, tuple[bytes, Sequence[bytes]]] = attrs.field(factory=dict, init=False)
     """The keys and words of the additions in flight, by slot."""
+    _joined: dict[int, bool] = attrs.field(factory=dict, init=False)
+    """The slots of those that carry an ``EXPIRE``, and whether the two are a transaction."""
 
-    def start(self, commands: Iterable[Sequence[bytes]], requests: list[Message]) -> int:
+    def start(self, commands: Sequence[Sequence[bytes]], requests: list[Message]) -> int:
         """Append the requests of the leading commands that can run inline, and return how many there were."""
         slots = self._slots
         head = self.client.head
@@ -61,9 +78,18 @@ class InlineCommands:
         has_pins = pins.last_until_s > pins.now_s
         pinned = b""
         first = slot = slots.next
-        for words in commands:
+        carried = 0  # commands without a slot of their own
+        is_transaction = False
+        remaining = iter(commands)
+        for words in remaining:
             count = len(words)
-            if count < 2 or not (key := words[1]) or len(key) > USER_KEY_LIMIT_BYTES:
+            if count < 2:
+                at = slot - first + carried
+                is_transaction = words[0] in MULTI_NAMES and self._may_join(commands[at : at + TRANSACTION_COUNT])
+                if not is_transaction:
+                    break
+                words = next(remaining)
+            if not (key := words[1]) or len(key) > USER_KEY_LIMIT_BYTES:
                 break
             if head:
                 key = head + key
@@ -86,6 +112,19 @@ class InlineCommands:
                 requests.append((SET, slot, key, PAYLOAD_RAW, value, 0, 0, ttl_ms, 0, 0, None, self._identity % slot))
                 slots.last_write = slot
             elif words[0] in _ADDITIONS and (request := self._addition(slot, key, words)) is not None:
+                at = slot - first + carried + is_transaction + 1
+                has_expire = at < len(commands) and commands[at][0] in EXPIRE_UNITS_MS
+                if has_expire and (ttl_ms := self._ttl_ms_to_carry(words, commands[at])):
+                    request = with_touch(request, ttl_ms)
+                    self._joined[slot] = is_transaction
+                    next(remaining)
+                    carried += 1
+                    if is_transaction:
+                        next(remaining)
+                        carried += 2
+                        is_transaction = False
+                elif is_transaction:
+                    break
                 requests.append(request)
                 self.additions[slot] = (key, words)
                 slots.last_write = slot
@@ -97,7 +136,42 @@ class InlineCommands:
                 break
             slot += 1
         slots.next = slot
-        return slot - first
+        return slot - first + carried
+
+    def finish_addition(self, slot: int, reply: Message) -> bytes:
+        """Return the encoded reply to an addition, with those to the commands that it has carried."""
+        words = self._take_addition(slot)
+        if slot in self._joined:
+            return joined_replies(reply, partial(self._encode, words), is_transaction=self._joined.pop(slot))
+        return self._encode(words, reply)
+
+    def fail_addition(self, slot: int, error: Message) -> None:
+        """Answer an addition, and the commands that it has carried, with an error."""
+        expand = partial(joined_errors, is_transaction=self._joined.pop(slot)) if slot in self._joined else None
+        self._slots.write(slot, self._encode(self._take_addition(slot), error), expand)
+
+    def _take_addition(self, slot: int) -> Sequence[bytes]:
+        key, words = self.additions.pop(slot)
+        if self.client.shared.blocked:
+            self.client.shared.wake(key)
+        return words
+
+    def _encode(self, words: Sequence[bytes], reply: Message) -> bytes:
+        result = reply[RESULT_AT]
+        if type(result) is int and reply[0] != ERROR and -_EXACT <= result <= _EXACT:
+            return b":%d\r\n" % result
+        return encode(plan_of(self.client, words).outcome((reply,)), self.client.protocol)
+
+    def _may_join(self, commands: Sequence[Sequence[bytes]]) -> bool:
+        """Return whether commands are a whole transaction of an addition and one other command, without ``WATCH``."""
+        if self.client.watched or not is_whole_transaction(commands):
+            return False
+        _, addition, _, _ = commands
+        return len(addition) > 1 and addition[0] in _ADDITIONS
+
+    def _ttl_ms_to_carry(self, addition: Sequence[bytes], following: Sequence[bytes]) -> int:
+        client = self.client
+        return ttl_ms_behind(addition, following) if client.shared.host.joins_touches(client.namespace) else 0
 
     def _addition(self, slot: int, key: bytes, words: Sequence[bytes]) -> Request | None:
         """Return the request of a write that is one request and has a short reply, or None for any other."""

@@ -69,7 +69,6 @@ _RUNS_LIMIT_BYTES: Final = 24 * 1024
 """After direct reads of this much, the output must be taken before more commands start."""
 _ID: Final = itemgetter(1)
 _OK: Final = b"+OK\r\n"
-_EXACT: Final = 1 << 63
 _MEMBER_BYTES: Final = 12
 _RETRY_LIMIT: Final = 3
 _NEXT_TURN_S: Final = 1e-6
@@ -284,19 +283,13 @@ class Session:
             elif kind == MISS and slot in read_keys:
                 del read_keys[slot]
                 text = ENCODED_NULL[self.client.protocol]
-            elif slot in self._inline.additions:
-                key, words = self._inline.additions.pop(slot)
-                if type(reply[RESULT_AT]) is int and kind != ERROR and -_EXACT <= reply[RESULT_AT] <= _EXACT:
-                    text = b":%d\r\n" % reply[RESULT_AT]
-                else:
-                    text = encode(plan_of(self.client, words).outcome((reply,)), self.client.protocol)
-                if self.client.shared.blocked:
-                    self.client.shared.wake(key)
+            elif slot in self._inline.additions and kind != ERROR:
+                text = self._inline.finish_addition(slot, reply)
             else:
                 self.is_plain = False
                 self._answer_other(reply)
                 continue
-            if slot == slots.due and not early and kind != ERROR:
+            if slot == slots.due and not early:
                 output.append(text)
                 slots.due = slot + 1
             else:
@@ -433,7 +426,7 @@ class Session:
         is_full = slots.early_bytes >= EARLY_LIMIT_BYTES
         room = 0 if is_full else max(slots.due + self._window() - slots.next, 0)
         room = min(room, HITS_LIMIT_KEYS)
-        started = self._inline.start(islice(queue, room), self.requests) if self._may_start_plain() else 0
+        started = self._inline.start(list(islice(queue, room)), self.requests) if self._may_start_plain() else 0
         for _ in range(started):
             queue.popleft()
         if not queue or started == room:
@@ -523,6 +516,8 @@ class Session:
             if self.client.tracking:
                 self.client.tracking.replied(reply)
             self._answer_round(*self._rounds.pop(number), reply)
+        elif number in self._inline.additions:
+            self._inline.fail_addition(number, reply)
         elif number in self._inline.read_keys:
             ask = with_fallback(self.client, strings.read(self.client, self._inline.read_keys.pop(number)))
             self._answer_round(_Round(number, ask, [None], 1), 0, reply)

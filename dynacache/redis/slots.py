@@ -41,8 +41,11 @@ class Slots:
         client = self.client
         return bool(client.head) and client.shared.host.may_be_colocated(client.namespace)
 
-    def write(self, slot: int, text: bytes) -> None:
-        """Take the encoded reply of a slot. A node that is not ready says LOADING, for which clients wait."""
+    def write(self, slot: int, text: bytes, expand: Callable[[bytes], bytes] | None = None) -> None:
+        """Take the encoded reply of a slot. A node that is not ready says LOADING, for which clients wait.
+
+        If the slot has several commands, ``expand`` makes all their replies from the one error.
+        """
         client = self.client
         early = self.early
         if text.startswith(_OUTAGES):
@@ -54,6 +57,8 @@ class Slots:
                 text = b"-LOADING " + text.partition(b" ")[2]
             elif not text.startswith(_UNCERTAIN) and not self.may_repeat(slot):
                 text = b"-ERR not applied: " + text.partition(b" ")[2]
+        if expand is not None:
+            text = expand(text)
         if slot != self.due:
             early[slot] = text
             self.early_bytes += len(text)

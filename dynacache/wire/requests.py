@@ -108,18 +108,20 @@ _ROWS: Final = (
         dict(key=..., ttl_ms=0, level=0, timeout_ms=0, seen=None, operation_id=None, flags=0),
         _WRITE, writes=True, metric="touch", keyed=True, in_batch=True, in_strong=True,
     ),
-    # Answered by NUMBER.
+    # Answered by NUMBER. With ``then_touch`` (version 7), a lone INCREMENT or CALL sets its TTL even if it fails on
+    # what the key holds. It is then answered by BATCHED, with its ERROR and the DONE of that touch.
     RequestType(
         kinds.INCREMENT, "increment",
         dict(key=..., delta=..., level=0, timeout_ms=0, ttl_ms=0, operation_id=None, seen=None, ttl_on_create=False,
-             flags=0),
+             flags=0, then_touch=False),
         _WRITE, Retry.NEVER, writes=True, metric="increment",
         keyed=True, in_batch=True, in_strong=True, accumulates=True,
     ),
     # A collection operation, answered by RESULT. ``call`` is its number in ``datatypes.operations``.
     RequestType(
         kinds.CALL, "call",
-        dict(key=..., call=..., arguments=..., level=0, timeout_ms=0, ttl_ms=0, tags=None, seen=None, flags=0),
+        dict(key=..., call=..., arguments=..., level=0, timeout_ms=0, ttl_ms=0, tags=None, seen=None, flags=0,
+             then_touch=False),
         _WRITE, Retry.NEVER, writes=True, metric="collection_write", reply=ReplySize.MEMBERS, carries_data=True,
         keyed=True, in_batch=True, accumulates=True,
     ),

@@ -4,7 +4,8 @@ A write without a TTL gets the namespace's default, and every TTL is capped at i
 sliding value may extend one. The settings are those that the coordinator held while the request ran.
 
 A key is gone when the TTL of its last change has run out, even if an interrupted change gave it a longer one before.
-Under one fault, that holds for every acknowledged touch of any type of key, whatever its coordinator had missed.
+Under one fault, that holds for every acknowledged touch of any type of key, and for every increment that names a
+TTL, whatever its coordinator had missed.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -27,7 +28,7 @@ from .exemptions import Exemption, exempt
 from .held_settings import Span, held_between, settings_of
 from .invalidations import namespace_of
 from .ordering import is_earlier, may_be_late, named
-from .ttl_changes import TtlChanges, reached_a_majority
+from .ttl_changes import TtlChanges, changes_ttl, reached_a_majority
 from .type_models import shown
 
 _SLACK_MS = 2
@@ -76,12 +77,12 @@ def _last_of_a_value(case: Case, read: OperationRecord) -> OperationRecord | Non
 
 
 def _last_under_one_fault(case: Case, key: bytes) -> OperationRecord | None:
-    """Return the acknowledged touch that ends a key's writes, if they ran one by one and met one fault at most."""
+    """Return the acknowledged TTL change that ends a key's writes, if they ran one by one and met one fault at most."""
     writes = [each for each in case.operations.get(key, ()) if each.writes]
     if not writes or any(may_be_late(each) or each.arguments.get("sliding") for each in writes):
         return None
     *earlier, touch = writes
-    if touch.kind is not OperationKind.TOUCH or touch.result is not True or touch.level < Level.QUORUM:
+    if not changes_ttl(touch) or touch.level < Level.QUORUM:
         return None
     end_s = (touch.return_s or 0.0) + (touch.arguments.get("ttl_s") or 0.0)
     if len(case.conditions.active(writes[0].call_s, end_s)) > 1:

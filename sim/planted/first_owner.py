@@ -5,10 +5,12 @@ from typing import Any
 
 import attrs
 
+from dynacache import features
 from dynacache.coordinator.dispatch import many
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.request.parse import Request
-from dynacache.coordinator.transaction import mutations, transaction
+from dynacache.coordinator.transaction import mutations, read_policy, transaction
+from dynacache.coordinator.write import replica
 from dynacache.coordinator.write.group import WriteGroup
 from dynacache.coordinator.write.quorum import Quorum
 from dynacache.runtime.cluster_view import ClusterView
@@ -17,6 +19,8 @@ from dynacache.wire.messages import DONE, TOUCH, WRITE_ACK
 
 from ..recording.history import OperationKind
 from ..runner.run import Scenario
+from ..scenario.draws import Draws
+from ..workload import carried_ttls
 from .bug import Bug, Patch, Script
 
 
@@ -120,6 +124,13 @@ def _touched_after_a_missed_set() -> Scenario:
     return script.scenario(8.0)
 
 
+def _incremented_after_a_missed_set(first_version: int = 0) -> Scenario:
+    script = Script.of(carried_ttls=True, first_version=first_version)
+    script.cut(3.0, 6.0, ["n2"], ["n1"])
+    script.operations += carried_ttls.draw(script.options, Draws(1), script.faults)
+    return script.scenario(8.0)
+
+
 def _keep_the_expiry(original: Callable[..., Any]) -> Callable[..., Any]:
     def perform(self: mutations.Mutations, update: Any, *given: Any, **named: Any) -> Any:
         if update.request.operation == TOUCH:
@@ -138,6 +149,19 @@ def _touched_after_an_addition() -> Scenario:
 
 
 BUGS = (
+    Bug(
+        "replicas do not check a TTL change", "I3",
+        "an increment's TTL is acknowledged by a replica whose newer value it does not cover",
+        (Patch(replica, "find_ttl_conflict", lambda original: lambda *_: None),), _incremented_after_a_missed_set,
+        lambda scenario: scenario.options.carried_ttls,
+    ),
+    Bug(
+        "an increment sets a TTL without a read", "I3",
+        "before replicas can check it, a first owner sets an increment's TTL on its own record alone",
+        (Patch(read_policy, "carries_ttl", lambda original: lambda _: False),),
+        lambda: _incremented_after_a_missed_set(min(features.CHECKED_TTLS) - 1),
+        lambda scenario: scenario.options.carried_ttls,
+    ),
     Bug(
         "a first owner touches without a read", "I3",
         "a first owner changes the TTL of a version that a missed write has replaced",

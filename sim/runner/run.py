@@ -27,6 +27,7 @@ from ..recording.history import OperationKind, OperationRecord
 from ..scenario.drawn_options import draw as draw_options
 from ..scenario.draws import Draws
 from ..workload import (
+    carried_ttls,
     churn,
     collection_calls,
     consensus,
@@ -152,6 +153,7 @@ def scenario_of(options: Options) -> Scenario:
     faults.sort(key=lambda each: each.at_s)
     schedule = renewed_ttls.with_partition(options, draws, faults)
     operations += ttls_in_faults.draw(options, draws, schedule)
+    operations += carried_ttls.draw(options, draws, schedule)
     operations.sort(key=lambda each: each.at_s)
     return Scenario(options, tuple(operations), schedule)
 

@@ -197,6 +197,7 @@ def _single_faults(draws: Draws, kinds: tuple[str, ...] | None) -> dict[str, Any
     policies = ["everysec"] if "slow_disk" in kinds else ["", "everysec"]
     return {
         "single_faults": kinds,
+        "carried_ttls": True,
         "nodes": nodes,
         "workers": workers,
         "partition_count": 64,

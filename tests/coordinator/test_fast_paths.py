@@ -204,8 +204,8 @@ def history_of_faults(seed):
         cluster.run(2.0)
         level, refusing = random.choice([1, 2, 2, 3]), random.sample(others, random.randrange(3))
 
-        def refuse_some(self, payload, rivals=None, refusing=refusing):
-            merge(self, payload, rivals)
+        def refuse_some(self, payload, *given, refusing=refusing):
+            merge(self, payload, *given)
             is_refusing = self.cluster.node_id in refusing
             return [[at, OutOfMemory.code] for at, key in enumerate(payload[::2]) if is_refusing and key in keys[::3]]
 

@@ -171,10 +171,10 @@ def test_a_slow_replicas_refusal_is_final_and_its_other_writes_count_after_the_s
     first, second, *_ = [key for key in KEYS if first_owner(cluster, key) == "n2"]
     merge = Replica._merge
 
-    def refuse_first(replica, payload, conflicts=None):
+    def refuse_first(replica, payload, *given):
         if replica.local is not local or len(payload) != 4:
-            return merge(replica, payload, conflicts)
-        merge(replica, payload[2:], conflicts)
+            return merge(replica, payload, *given)
+        merge(replica, payload[2:], *given)
         return [[0, OutOfMemory.code]]
 
     monkeypatch.setattr(Replica, "_merge", refuse_first)

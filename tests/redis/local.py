@@ -131,6 +131,9 @@ class Local:
     def has_request_flags(self):
         return self.is_upgraded
 
+    def joins_touches(self, namespace):
+        return self.is_upgraded and not self.is_strong(namespace)
+
     def workspace(self):
         return self.node.workspace
 

@@ -106,6 +106,8 @@ class Request:
     """An increment sets the TTL only if it creates the key."""
     names_ttl: bool = False
     """The client gave the TTL. Otherwise ``ttl_ms`` comes from the namespace."""
+    then_touch: bool = False
+    """The TTL is set even if the addition fails because of what the key holds."""
     entry: bytes = b""
     since: int | None = None
     """A restore yields to everything after this hybrid time."""
@@ -167,6 +169,8 @@ def parse(
     request = Request(operation, rid, key, level, timeout_ms, names_ttl=bool(fields.get("ttl_ms")), **fields)
     if request.condition == WriteCondition.IF_VERSION and request.context is None:
         raise InvalidRequest("context: got nothing, expected a version for this conditional write")
+    if request.then_touch and (request.ttl_on_create or not request.names_ttl):
+        raise InvalidRequest("then_touch: it needs a ttl_ms, and cannot be combined with ttl_on_create")
     if level == Level.STRONG and operation != GET and not is_strong:
         _check_strong_write(request)
     return request
@@ -297,6 +301,7 @@ _CHECKS: dict[str, _Check] = {
     "part": _part,
     "lease": _lease,
     "ttl_on_create": _boolean,
+    "then_touch": _boolean,
     "entry": _bytes(ENTRY_LIMIT_BYTES),
     "since": _whole(0, 2**63),
 }

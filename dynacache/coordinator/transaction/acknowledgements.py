@@ -39,3 +39,5 @@ class Acknowledgements:
                 is_done = kind == ERROR
             if not is_done:
                 self.awaited[rid] = callback
+        if ITSELF in self.turn.effects.sends:  # a callback has answered another
+            self.turn.at_end(self.end_turn)

@@ -345,7 +345,7 @@ class _Coalesced(Combining):
             for index, (connection, rid) in enumerate(run.senders):
                 try:
                     update = self.load(run.request_at(index) if index else run.request)
-                    change = self.apply(update)
+                    change = self.apply_with_touch(update) if run.request.then_touch else self.apply(update)
                 except DynacacheError as error:
                     failures.append((connection, rid, error.with_traceback(None)))  # or the record stays in a cycle
                 else:

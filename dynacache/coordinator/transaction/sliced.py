@@ -86,6 +86,7 @@ class Sliced(Interpreted):
 
     slices_limit = 1 << 30
     packs_listings = False
+    may_skip_ttl_reads = False
 
     def run(self, just_read: bytes = b"") -> None:
         """Start the job."""

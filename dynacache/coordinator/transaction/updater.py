@@ -17,6 +17,7 @@ from dynacache.coordinator.transaction.programs import Programs
 from dynacache.coordinator.transaction.read_policy import may_be_blind, overwrites
 from dynacache.coordinator.transaction.sliced_calls import SlicedCall
 from dynacache.coordinator.transaction.transaction import Read, Transaction, TransactionContext
+from dynacache.coordinator.transaction.ttl_repeats import repeat_ttl_change
 from dynacache.coordinator.transaction.update import OperationResult, Update
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId
@@ -34,6 +35,7 @@ class Updater:
 
     def __attrs_post_init__(self) -> None:
         self.leases = Leases(self.context.turn, self.context.local)
+        self.context.writer.outbox.repeat_ttl_change = partial(repeat_ttl_change, self.context)
 
     def start(self, connection: ConnectionId, request: Request, sliced: SlicedCall | None = None) -> None:
         """Run a single write, or the next slice of one."""
@@ -76,7 +78,7 @@ class Single(Transaction):
         update = self.load(request)
         if sliced is not None:
             update.rest = sliced.rest
-        change = self.apply(update)
+        change = self.apply_with_touch(update) if request.then_touch else self.apply(update)
         payload = self.store()
         if request.lease is not None:
             self.updater.leases.release(request.key, request.lease)

@@ -197,3 +197,32 @@ def test_clients_route_commands_as_they_do_with_redis(link, redis_port):
         assert ours == theirs
         for query, one, other in zip(queries, link.pipeline(queries), redis.pipeline(queries), strict=True):
             assert one == other, query
+
+
+_ADDITIONS = (
+    *("INCR {}", "INCRBY {} 200", "decr {}", "INCRBY {} 9223372036854775807", "INCRBY {} x", "SADD {} a"),
+    *("HSET {} f text", "HSET {} f 1 g 2", "HMSET {} f 1", "HINCRBY {} f 3", "LPUSH {} a", "RPUSH {} a b"),
+    *("ZADD {} 1 a", "ZADD {} 2 a 3 b", "ZADD {} XX 1 c", "ZINCRBY {} 0.5 a"),
+)
+_EXPIRES = ("EXPIRE {} 1000", "expire {} 2000", "PEXPIRE {} 3000000", "EXPIRE {} 0", "EXPIRE {} 4000 NX")
+_BETWEEN = ("DEL {}", "DEL {}", "SET {} 5", "SET {} text", "PERSIST {}")
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_additions_with_expire_equal_those_of_redis(connect, redis_port, seed):
+    """Two keys take every type, so that many additions fail and leave their ``EXPIRE`` to run alone."""
+    random = Random(seed)
+    protocol = 2 + seed % 2
+    link = connect(seed % 3, protocol)
+    with Link(redis_port, protocol) as redis:
+        redis("FLUSHDB")
+        for _ in range(150):
+            batch = []
+            for key in random.choices("ab", k=random.randint(1, 4)):
+                pair = [random.choice(_ADDITIONS), random.choice(_EXPIRES)]
+                texts = random.choice([pair, pair * 2, ["MULTI", *pair, "EXEC"], [random.choice(_BETWEEN)]])
+                batch += [Drawn(words_of(text.format(key))) for text in texts]
+            batch += [Drawn(words_of(f"{name} {key}")) for key in "ab" for name in ("TTL", "TYPE")]
+            words = [command.words for command in batch]
+            found = list(_differences(batch, link.pipeline(words), redis.pipeline(words)))
+            assert not found, f"(command, ours, Redis's): {found[0]}, in {words}"

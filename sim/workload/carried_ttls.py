@@ -1,0 +1,72 @@
+"""Increments that carry a TTL, at a first owner that has just missed an overwrite behind a broken link.
+
+That node is unaware of the overwrite only for a second or two, so these keys are chosen for each ``cut``. Redis clients
+also send ``INCR`` with ``PEXPIRE`` throughout, as rate limiters do.
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import count, islice
+from typing import Any
+
+from dynacache.types import Level
+
+from ..faults.draw import node_names
+from ..faults.schedule import Fault
+from ..options import Options
+from ..recording.history import OperationKind
+from ..scenario.draws import Draws, Stream
+from ..scenario.placement import owners_of
+from . import redis
+from .operations import Operation, value_of
+
+_FIRST_NUMBER = 380_000
+_FIRST_REDIS_NUMBER = 300_000
+_KEYS_A_CUT = 3
+_LEAD_S = 0.6
+_LENGTH_S = 1.0
+
+
+def draw(options: Options, draws: Draws, faults: Sequence[Fault]) -> tuple[Operation, ...]:
+    """Return the operations on these keys."""
+    if not options.carried_ttls:
+        return ()
+    operations: list[Operation] = []
+    numbers = count(_FIRST_NUMBER)
+    cuts = [each for each in faults if each.kind == "cut" and _LEAD_S < each.at_s < options.duration_s - _LENGTH_S]
+    for index, cut in enumerate(cuts):
+        stream = draws.stream("carried ttl", index)
+        for key in islice(_keys_across(options, cut, index), _KEYS_A_CUT):
+            operations += _history(options, stream, key, cut.at_s, numbers)
+    for second in range(int(options.duration_s) if options.redis_per_s else 0):
+        operations.append(_rate_limit(draws.stream("rate limit", second), second))
+    return tuple(operations)
+
+
+def _keys_across(options: Options, cut: Fault, index: int) -> Iterator[bytes]:
+    """Yield keys whose second owner cannot reach the first."""
+    for number in range(100):
+        key = b"carried%d:%d" % (index, number)
+        first, *others = owners_of(options, node_names(options), key)
+        if others and others[0] in cut.arguments["sources"] and first in cut.arguments["targets"]:
+            yield key
+
+
+def _history(options: Options, stream: Stream, key: bytes, cut_s: float, numbers: Iterator[int]) -> Iterator[Operation]:
+    steps: list[tuple[float, OperationKind, dict[str, Any]]] = [
+        (-_LEAD_S, OperationKind.INCREMENT, {"delta": 1}),
+        (0.02, OperationKind.SET, {"owner": 1}),
+        (stream.uniform(0.6, _LENGTH_S), OperationKind.INCREMENT, {"delta": 2, "ttl_s": 1.0}),
+    ]
+    for (offset_s, kind, arguments), number in zip(steps, numbers, strict=False):
+        arguments["level"] = Level.QUORUM.value
+        if kind is OperationKind.SET:
+            arguments["value"] = value_of(number, 20)
+        yield Operation(number, round(cut_s + offset_s, 5), options.clients - 1, kind, key, arguments)
+
+
+def _rate_limit(stream: Stream, second: int) -> Operation:
+    key = f"limit{stream.integer(0, 1)}:n"
+    commands = [["INCR", key], ["PEXPIRE", key, stream.choice(["1500", "600000"])]]
+    rounds = [[stream.choice(["", "multi"]), commands], ["", [["GET", key]]]]
+    number = _FIRST_REDIS_NUMBER + redis.NUMBERS_EACH * second
+    return redis.operation(number, second + stream.uniform(), stream.integer(0, redis.CLIENTS - 1), 1, rounds)

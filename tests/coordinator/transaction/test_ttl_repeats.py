@@ -1,0 +1,250 @@
+"""A write that carries a TTL keeps it, although its coordinator has missed an overwrite."""
+
+import itertools
+
+import pytest
+
+from dynacache import features
+from dynacache.cluster.placement.partitions import key_hash
+from dynacache.datatypes.reading import read
+from dynacache.errors import WrongType, error_from_code
+from dynacache.events import Disconnected
+from dynacache.node.peers import cluster_version
+from dynacache.node.redis_host import NodeHost
+from dynacache.redis.programs import LANGUAGE
+from dynacache.types import Level
+from dynacache.versioning.kernel import SLIDING
+from dynacache.wire.messages import (
+    BATCH,
+    BATCHED,
+    DELETE,
+    DONE,
+    ERROR,
+    FLAG_METADATA,
+    GET,
+    MISS,
+    PAYLOAD_RAW,
+    SET,
+    TRANSACT,
+    WRITE,
+    WRITE_MANY,
+)
+from dynacache.wire.metadata import META_EXPIRE_MS
+from dynacache.wire.peers import CHECK_TTL, Write
+from tests.coordinator.ttl_requests import KEY, add, increment, touch
+from tests.fake_cluster import FakeCluster
+from tests.messages import set_message
+from tests.node.layouts import configure
+
+SOON_S = 0.02
+_SHIFT = FakeCluster(1).nodes["n1"].cluster.partition_shift
+OLD_VERSION = min(features.CHECKED_TTLS) - 1
+NEIGHBOR = next(key for n in itertools.count() if key_hash(key := b"n%d" % n) >> _SHIFT == key_hash(KEY) >> _SHIFT)
+"""Another key of the same partition."""
+both_kinds = pytest.mark.parametrize("write", [increment, add])
+
+
+def overwrite(ttl_ms=0, **fields):
+    return set_message(KEY, b"5", level=Level.QUORUM, ttl_ms=ttl_ms, **fields)
+
+
+def joined(ttl_ms):
+    return [*increment(ttl_ms), None, None, False, 0, True]
+
+
+def program(*commands):
+    return [TRANSACT, [KEY], LANGUAGE, ["", 2, [each.split() for each in commands], []]]
+
+
+def holding(*requests, size=3):
+    cluster = FakeCluster(size)
+    cluster.run(0.1)
+    owners = cluster.owners(KEY)
+    for request in requests:
+        cluster.ask(owners[0], request, SOON_S)
+    return cluster, owners
+
+
+def after_a_missed(missed, *earlier, size=3, skew_ms=0):
+    """Return a cluster whose first owner takes itself for healthy, and lacks a write of the second."""
+    cluster, (first, second, third) = holding(*earlier, size=size)
+    cluster.cut.add(frozenset((first, second)))
+    cluster.wall_offset_ms[second] = skew_ms
+    cluster.tell(second, Disconnected(cluster.nodes[second].cluster.links.by_node[first].connection))
+    assert cluster.ask(second, missed, SOON_S)[0] == DONE
+    assert cluster.record(first, KEY) != cluster.record(third, KEY)
+    return cluster, first, third
+
+
+def fetch(cluster, node):
+    return cluster.ask(node, [GET, KEY, Level.QUORUM, 0, FLAG_METADATA])
+
+
+def ttl_s(cluster, node):
+    """Return the TTL to the nearest 100 s, or None without one."""
+    reply = fetch(cluster, node)
+    assert reply[0] != MISS
+    expire_ms = reply[-1].get(META_EXPIRE_MS)
+    return round((expire_ms - cluster.nodes[node].turn.now_ms) / 1000, -2) if expire_ms else None
+
+
+def reads(cluster):
+    return sum(node.counters.replica_reads for node in cluster.nodes.values())
+
+
+CARRIERS = {
+    "increment": (increment, lambda: [increment(900)]),
+    "increments": (increment, lambda: [increment(900), increment(900), increment()]),
+    "increment, touch": (increment, lambda: [increment(), touch(900)]),
+    "add": (add, lambda: [add(900, b"\x01b")]),
+    "add, touch": (add, lambda: [add(member=b"\x01b"), touch(900)]),
+    "then_touch": (increment, lambda: [joined(900)]),
+    "set": (overwrite, lambda: [overwrite(900)]),
+    "set_many": (overwrite, lambda: [[WRITE_MANY, [KEY], [PAYLOAD_RAW, b"6"], 0, 0, 900, b"id"]]),
+    "batched increment": (increment, lambda: [[BATCH, [increment(900), [SET, NEIGHBOR, PAYLOAD_RAW, b"6"]]]]),
+    "batched set": (overwrite, lambda: [[BATCH, [overwrite(900), [SET, NEIGHBOR, PAYLOAD_RAW, b"6"]]]]),
+    "program": (increment, lambda: [program(b"INCR key", b"PEXPIRE key 900")]),
+    "program with a set": (overwrite, lambda: [program(b"SET key 6 PX 900")]),
+    "program with another key": (increment, lambda: [program(b"INCR key", b"PEXPIRE key 900", b"SET %b 6" % NEIGHBOR)]),
+}
+
+
+@pytest.mark.parametrize("version", [OLD_VERSION, features.NEWEST_VERSION])
+@pytest.mark.parametrize("name", CARRIERS)
+def test_an_acknowledged_ttl_ends_the_key(name, version, monkeypatch):
+    monkeypatch.setattr(cluster_version, "PROTOCOL_VERSION_MAX", version)
+    create, requests = CARRIERS[name]
+    cluster, first, third = after_a_missed(overwrite(), create())
+    reply = cluster.ask_many(first, requests(), 0.6)[-1]
+    if (name, version) == ("add", OLD_VERSION):  # its read has found the value
+        assert reply[:3:2] == [ERROR, WrongType.code]
+        return
+    assert reply[0] != ERROR
+    cluster.run(1)
+    assert fetch(cluster, third)[0] == MISS
+
+
+@both_kinds
+@pytest.mark.parametrize("version", [OLD_VERSION, features.NEWEST_VERSION])
+def test_a_healthy_cluster_reads_only_until_every_member_can_check(write, version, monkeypatch):
+    monkeypatch.setattr(cluster_version, "PROTOCOL_VERSION_MAX", version)
+    cluster, (first, _, third) = holding(write(100_000), touch(200_000))
+    for requests in ([write(300_000)], [write(400_000), write(400_000)], [write(), touch(500_000)]):
+        before = reads(cluster)
+        cluster.ask_many(first, requests, SOON_S)
+        assert reads(cluster) - before == (version == OLD_VERSION)
+    assert ttl_s(cluster, third) == 500
+    checks = [Write(*message[1:]).must_win == CHECK_TTL for *_, message in cluster.seen if message[0] == WRITE]
+    assert any(checks) == (version != OLD_VERSION)
+
+
+LATER = {
+    "nothing": (lambda write: [], 100),
+    "an addition": (lambda write: [write()], 100),
+    "another TTL": (lambda write: [write(500_000)], 500),
+    "a touch": (lambda write: [touch(500_000)], 500),
+    "persist": (lambda write: [touch(-1)], None),
+    "a set": (lambda write: [overwrite()], None),
+}
+
+
+@both_kinds
+@pytest.mark.parametrize("name", LATER)
+@pytest.mark.parametrize(("gap_s", "skew_ms"), [(0.0005, 0), (0.0005, 200), (0.0025, 200)])
+def test_a_repeat_does_not_override_a_later_change(write, name, gap_s, skew_ms):
+    """The later requests arrive before the report, or during the repeat's read."""
+    later, expected_s = LATER[name]
+    cluster, first, third = after_a_missed(overwrite(), write(), skew_ms=skew_ms)
+    assert cluster.ask(first, write(100_000), gap_s) is None
+    replies = cluster.ask_many(first, later(write), 0.6)
+    is_refused = any(reply[:3:2] == [ERROR, WrongType.code] for reply in replies)
+    assert ttl_s(cluster, third) == (100 if is_refused else expected_s)
+
+
+@both_kinds
+@pytest.mark.parametrize("gap_s", [0.0005, 0.0025])
+def test_a_repeat_spares_a_key_that_was_created_again(write, gap_s):
+    cluster, first, third = after_a_missed(overwrite(), write())
+    assert cluster.ask(first, write(100_000), gap_s) is None
+    cluster.ask_many(first, [[DELETE, KEY], write()], 0.6)
+    assert ttl_s(cluster, third) is None
+
+
+def test_a_failed_repeat_is_uncertain():
+    cluster, first, third = after_a_missed(overwrite(), increment())
+    rid = cluster.next_rid
+    cluster.ask(first, increment(100_000), 0.0025)
+    cluster.kill(third)
+    cluster.run(3)
+    ((kind, _, code, text),) = cluster.replies[rid]
+    assert kind == ERROR
+    assert "its TTL may not" in text
+    assert not error_from_code(code, text).definite
+
+
+def test_fallback_nodes_cannot_confirm_a_ttl_change():
+    cluster, first, third = after_a_missed(overwrite(), increment(), size=5)
+    cluster.cut.add(frozenset((first, third)))
+    kind, _, code, text = cluster.ask(first, increment(100_000), 3)
+    assert kind == ERROR
+    assert not error_from_code(code, text).definite
+
+
+def test_a_ttl_for_new_keys_leaves_a_missed_value_alone():
+    cluster, first, third = after_a_missed(overwrite(), increment(100_000))
+    assert cluster.ask(first, [*increment(100_000), None, None, True], 0.6)[0] != ERROR
+    assert ttl_s(cluster, third) is None
+
+
+@pytest.mark.parametrize("level", [Level.ONE, Level.STRICT_QUORUM, Level.ALL])
+def test_a_carried_touch_keeps_its_read_at_other_levels(level):
+    cluster, (first, *_) = holding(increment())
+    request = joined(100_000)
+    request[3] = level
+    before = reads(cluster)
+    assert cluster.ask(first, request)[2] == 2
+    assert reads(cluster) > before
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_failed_addition_still_sets_the_ttl(count):
+    cluster, (_, second, third) = holding(add())
+    for kind, _, _, (failure, touched) in cluster.ask_many(second, [joined(100_000) for _ in range(count)]):
+        assert (kind, failure[:2], touched) == (BATCHED, [ERROR, WrongType.code], [DONE, True])
+    assert ttl_s(cluster, third) == 100
+
+
+def test_a_touch_needs_no_read_behind_a_trim_that_changed_nothing():
+    commands = (b"LPUSH key a", b"LTRIM key 0 9", b"EXPIRE key 100")
+    cluster, (first, *_) = holding(program(*commands))
+    before = reads(cluster)
+    assert cluster.ask(first, program(*commands))[0] != ERROR
+    assert reads(cluster) == before
+
+
+def test_a_repeat_keeps_a_ttl_sliding():
+    cluster, (first, second, third) = holding()
+    configure(cluster, "", sliding=True, default_ttl_ms=900_000)
+    cluster.ask(first, add())
+    cluster.cut.add(frozenset((first, second)))
+    cluster.ask(second, overwrite(), 0.6)
+    before = reads(cluster)
+    assert cluster.ask(first, add(100_000, b"\x01b"), 0.6)[0] != ERROR
+    assert reads(cluster) > before
+    assert read(cluster.record(third, KEY), 0).flags & SLIDING
+    assert ttl_s(cluster, third) == 100
+
+
+@pytest.mark.parametrize("settings", [{"sliding": True, "default_ttl_ms": 9_000}, {"default_write_level": "one"}])
+def test_redis_commands_stay_apart_where_joining_would_change_them(settings):
+    cluster, _ = holding()
+    host = NodeHost(lambda: cluster.nodes["n1"], lambda: 0)
+    assert host.joins_touches("1")
+    configure(cluster, **settings)
+    assert not host.joins_touches("1")
+
+
+def test_redis_commands_stay_apart_until_every_member_is_upgraded(monkeypatch):
+    monkeypatch.setattr(cluster_version, "PROTOCOL_VERSION_MAX", OLD_VERSION)
+    cluster, _ = holding()
+    assert not NodeHost(lambda: cluster.nodes["n1"], lambda: 0).joins_touches("")
