@@ -103,8 +103,10 @@ class BulkWriter:
         yield from self._write(requests, list(chunks(delete_calls(requests, keys, level, timeout))), timeout)
 
     def write_each(self, requests: Requests, calls: Sequence[Call[object]]) -> Steps[None]:
-        """Run ordinary writes in rounds, and leave the outcome of each in its call."""
+        """Run ordinary writes with the default timeout in rounds, and leave the outcome of each in its call."""
         yield from self._write_rounds(requests, list(chunks(calls)), timeout=None)
+        for call in calls:
+            call.timeout_s = None  # a database transaction may repeat it, and needs the whole timeout
 
     def _may_send(self, requests: Requests, count: int) -> bool:
         is_plain = not requests.is_of_session and requests.namespace not in requests.strong
