@@ -100,9 +100,8 @@ class Error(NamedTuple):
     """The error code."""
     text: str
     """The cause, in words."""
-    is_busy: bool = False
-    """The request was not run because it had queued for too long at a saturated node. Send it to the same node again.
-    Nodes before 0.7.0 omit this."""
+    is_busy: Annotated[bool, Since(7)] = False
+    """The request was not run, because it queued for too long at a saturated node. Send it to the same node again."""
 
 
 @REPLIES.row(kinds.REPORTED)
