@@ -109,11 +109,6 @@ async def spike(write):
                 await trio.sleep_until(zero_s + due_s)
             calls.start_soon(call, next(numbers), due_s)
             due_s += 1 / (CAPACITY * (3 if due_s < SPIKE_S else 0.5))
-    print(
-        kept_share(outcomes),
-        max(e.began_s for e in outcomes if e.error or e.ended_s - e.began_s > 0.1),
-        Counter(type(e.error) for e in outcomes),
-    )
     return outcomes
 
 
