@@ -10,6 +10,7 @@ from typing import Any, Self
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.io.forks import register_at_fork
 from dynacache.client.io.host import Host, host_of
 from dynacache.client.io.pool import Pool
@@ -67,10 +68,9 @@ class Session:
         """The connections."""
         raise NotImplementedError
 
-    @property
-    def router(self) -> Router:
-        """The client's view of the cluster."""
-        return self.pool.router
+    def _known_nodes(self) -> Sequence[Endpoint]:
+        """Return the cluster's members, from any thread or task."""
+        return self.pool.router.nodes
 
     @property
     def callers_pool(self) -> Pool:

@@ -12,6 +12,7 @@ from typing import Any, Final, Self
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.io import hooks
 from dynacache.client.io.asynchronous.background import OTHER_LOOP, current_loop
 from dynacache.client.io.asynchronous.cancellation import uninterrupted
@@ -71,6 +72,9 @@ class AsyncSession(Session):
     def router(self) -> Router:
         """The client's view of the cluster."""
         return self.monitor.router
+
+    def _known_nodes(self) -> Sequence[Endpoint]:
+        return self.router.nodes
 
     @property
     def home(self) -> AsyncPool | None:

@@ -96,7 +96,7 @@ class Keeper:
         return bool(found.value) and digest_of(*found.value) == later.digest and set(found.tags) == set(later.tags)
 
     def _live_nodes(self) -> list[Endpoint]:
-        return [each for each in self._client.router.nodes if each.alive]
+        return [each for each in self._client._known_nodes() if each.alive]
 
     def _namespaces(self) -> set[bytes]:
         return {namespace.encode() for namespace, _ in map(split, self.sets)}
