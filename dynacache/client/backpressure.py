@@ -4,7 +4,8 @@ A saturated node refuses requests as busy, and they are retried. While many are,
 Those that have begun thus go first, and no backlog builds up that would outlast the overload.
 
 Writes and costly reads then fail at once. Deletes wait instead, and only for other deletes, because giving one up
-would leave stale data. Invalidations, locks and the rounds of a bulk load, which paces itself, are always sent.
+would leave stale data. Writes of many keys wait too, because they are probably part of a bulk load. Invalidations,
+locks and a bulk call of several rounds, which paces itself, are always sent.
 """
 
 import enum
@@ -20,6 +21,7 @@ from dynacache.wire.messages import BATCH, CALL, DELETE, GET_HITS, INCREMENT, SE
 from dynacache.wire.requests import field_of
 
 RETRYING_LIMIT: Final = 32
+BULK_KEYS: Final = 100
 NOT_SENT: Final = "the cluster is busy with this client's earlier requests, so this one was not sent"
 
 _WRITES: Final = frozenset({SET, TOUCH, INCREMENT, CALL, WRITE_MANY, BATCH})
@@ -30,8 +32,14 @@ class Urgency(enum.IntEnum):
 
     READ = enum.auto()
     WRITE = enum.auto()
+    BULK_WRITE = enum.auto()
     DELETE = enum.auto()
     ALWAYS_SENT = enum.auto()
+
+    @property
+    def waits(self) -> bool:
+        """Whether such calls wait for room instead of failing at once."""
+        return self in (Urgency.BULK_WRITE, Urgency.DELETE)
 
 
 @attrs.define(eq=False)
@@ -63,7 +71,14 @@ class Backpressure:
 def urgency_of(calls: Sequence[Call[object]]) -> Urgency:
     """Return the kind of a batch. Plain gets are always sent, unless they share it with other calls."""
     queueing = [call for call in calls if _may_queue(call)]
-    return max(map(_urgency, queueing), default=Urgency.ALWAYS_SENT)
+    urgency = max(map(_urgency, queueing), default=Urgency.ALWAYS_SENT)
+    is_bulk = urgency is Urgency.WRITE and sum(map(key_count, queueing)) >= BULK_KEYS
+    return Urgency.BULK_WRITE if is_bulk else urgency
+
+
+def key_count(call: Call[object]) -> int:
+    """Return how many single calls a call stands for."""
+    return len(field_of(call.message, "keys")) if call.message[0] == WRITE_MANY else 1
 
 
 def ended_busy(call: Call[object]) -> bool:

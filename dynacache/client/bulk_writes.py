@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.client.backpressure import ended_busy
+from dynacache.client.backpressure import ended_busy, key_count
 from dynacache.client.calls import Call, call_of, chunks
 from dynacache.client.compression import compress
 from dynacache.client.multi_key import LEAST_KEYS, LEAST_TIMEOUT_S, Grouping, delete_calls, raise_first, set_calls
@@ -115,7 +115,7 @@ class BulkWriter:
     def _write(self, requests: Requests, rounds: list[_Round], timeout: Duration | None) -> Steps[None]:
         failures = yield from self._write_rounds(requests, rounds, timeout)
         if failures:
-            raise_first(failures, sum(map(_key_count, chain(*rounds))))
+            raise_first(failures, sum(map(key_count, chain(*rounds))))
 
     def _write_rounds(
         self, requests: Requests, rounds: list[_Round], timeout: Duration | None
@@ -126,7 +126,7 @@ class BulkWriter:
         left_s = timeout_s
         failures: list[DynacacheError] = []
         for calls in rounds:
-            count = sum(map(_key_count, calls))
+            count = sum(map(key_count, calls))
             if left_s <= 0:
                 error = UnavailableError("the timeout passed before all keys were sent")
                 for call in calls:
@@ -152,7 +152,7 @@ class BulkWriter:
             if call.message[0] == WRITE_MANY and not ended_busy(call):  # single writes would add to the load
                 again += _unsettled(call)
             elif call.error is not None:
-                failures += [call.error] * _key_count(call)
+                failures += [call.error] * key_count(call)
         if again:
             if any(map(_is_unsupported, calls)):
                 self.paused_until_s = self.clock() + PAUSE_S
@@ -182,10 +182,6 @@ def _rounds(requests: Requests, group: Grouping, model: Call[object], payloads: 
             singles += _singles(pack(model, part, payloads, requests.next_id()))
         queues.append(chunks(singles))
     return [list(chain(*heads)) for heads in zip_longest(*queues, fillvalue=())]
-
-
-def _key_count(call: Call[object]) -> int:
-    return len(call.message[KEY_AT]) if call.message[0] == WRITE_MANY else 1
 
 
 def pack(

@@ -278,7 +278,9 @@ class Transport:
             except BlockingIOError:
                 sent = 0
             except OSError:
-                self.lose(connection)
+                has_waiting_commands = connection.dialect is not None and connection.paused
+                if not has_waiting_commands:  # otherwise the poller reports the failure, and `hang_up` decides
+                    self.lose(connection)
                 return
             connection.traffic.sent_bytes += sent
             if sent == size:

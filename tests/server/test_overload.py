@@ -178,3 +178,23 @@ async def test_bulk_loads_outlast_the_default_timeout_but_not_their_own(autojump
             await cache.delete_many(keys, timeout=1)
         await cache.delete_many(keys)
         assert await cache.get_many(keys) == {}
+
+
+async def test_many_tasks_that_load_in_batches_only_wait(autojump_clock, address):
+    async def load(task):
+        for batch in range(3):
+            await cache.set_many({f"{task}:{batch}:{number}": 1 for number in range(100)}, timeout=60)
+
+    async with dynacache.connect(address) as cache:
+        async with trio.open_nursery() as nursery:
+            for task in range(50):
+                nursery.start_soon(load, task)
+        assert len(await cache.get_many([f"{task}:2:0" for task in range(50)])) == 50
+
+
+async def test_cancelled_retries_hold_no_write_back(autojump_clock, address):
+    async with dynacache.connect(address) as cache:
+        with trio.move_on_after(2):
+            await spike(lambda keys: cache.set_many(dict.fromkeys(keys, 1)))
+        await cache.set("after", 1)
+        assert await cache.get("after") == 1

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.client.backpressure import NOT_SENT, Backpressure, Urgency, urgency_of
+from dynacache.client.backpressure import NOT_SENT, Backpressure, urgency_of
 from dynacache.client.bulk_writes import BulkWriter
 from dynacache.client.calls import PAYLOAD_AT, Call, chunks
 from dynacache.client.health.breaker import Breaker, Outage, is_unanswered
@@ -94,11 +94,11 @@ class Pool:
         return self._attempts(calls)
 
     def _hold_back(self, calls: Sequence[Call[object]]) -> Rounds:
-        """Fail calls that would add to an overload. Deletes first wait for room, while there is time for an attempt."""
+        """Fail calls that would add to an overload. Some first wait for room, while there is time for an attempt."""
         backpressure = self.backpressure
         urgency = urgency_of(calls)
         now_s = self.host.monotonic()
-        until_s = now_s + _HOLD_SHARE * (calls[0].deadline_s - now_s) if urgency is Urgency.DELETE else now_s
+        until_s = now_s + _HOLD_SHARE * (calls[0].deadline_s - now_s) if urgency.waits else now_s
         while backpressure.is_full(urgency) and not self.closed:
             left_s = until_s - self.host.monotonic()
             if left_s <= 0:

@@ -24,7 +24,7 @@ from dynacache.server.listener import Listener
 _UNREAD_LIMIT_BYTES: Final = 256 * 1024
 """Input that a connection may hold while earlier commands run."""
 _FINISH_S: Final = 2.0
-"""How long a command may go on after its connection has failed."""
+"""How long running commands, and those that wait for their turn, may go on after their connection has failed."""
 
 _Connect = Callable[[Connection, Client], "RespConnection"]
 
@@ -196,7 +196,8 @@ class RespConnection:
         self._has_hung_up = True
         self._is_settled = False
         connection.plain_session = None
-        may_finish = self._finish_by_s == math.inf or (self.session.is_running and monotonic_now() < self._finish_by_s)
+        has_work = self.session.is_running or connection.paused
+        may_finish = self._finish_by_s == math.inf or (has_work and monotonic_now() < self._finish_by_s)
         if connection.open and may_finish:
             self._flush()
         else:

@@ -113,6 +113,14 @@ def test_commands_are_finished_after_the_client_stops_sending(link):
     assert link.lines.read() == b":2\r\n$1\r\n1\r\n*1\r\n$1\r\n1\r\n"
 
 
+def test_writes_that_wait_for_their_turn_run_after_the_client_has_closed(link):
+    keys = [f"gone:{number}" for number in range(500)]
+    link.pipeline([f"SET {key} 1" for key in keys])
+    with socket.create_connection(link.socket.getpeername()) as hasty:
+        hasty.sendall("".join(f"DEL {key}\r\n" for key in keys).encode())
+    until(lambda: link(f"EXISTS {' '.join(keys)}") == 0, 20, "the deletes")
+
+
 def test_an_oversized_length_is_refused_after_the_earlier_replies(link):
     link.socket.sendall(b"SET a 1\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$4000000000\r\n")
     assert link.lines.read().startswith(b"+OK\r\n-ERR Protocol error: invalid bulk length: a command can have at most")
