@@ -26,6 +26,7 @@ from ..recording.states import decode
 from .case import SETTERS, Case
 from .exemptions import Exemption, exempt
 from .held_settings import Span, held_between, settings_of
+from .incidents import LINK
 from .invalidations import namespace_of
 from .ordering import is_earlier, may_be_late, named
 from .ttl_changes import TtlChanges, changes_ttl, reached_a_majority
@@ -85,7 +86,9 @@ def _last_under_one_fault(case: Case, key: bytes) -> OperationRecord | None:
     if not changes_ttl(touch) or touch.level < Level.QUORUM:
         return None
     end_s = (touch.return_s or 0.0) + (touch.arguments.get("ttl_s") or 0.0)
-    if len(case.conditions.active(writes[0].call_s, end_s)) > 1:
+    incident = case.order.single_faults.only_incident(writes[0].call_s, end_s, key)
+    is_one_link = incident is not None and incident.kind == LINK  # a schedule lists each direction
+    if len(case.conditions.active(writes[0].call_s, end_s)) > 1 and not is_one_link:
         return None
     is_sequential = all(is_earlier(first, second) for first, second in pairwise(writes))
     return touch if is_sequential and all(reached_a_majority(case, each) for each in earlier) else None

@@ -126,7 +126,7 @@ def _touched_after_a_missed_set() -> Scenario:
 
 def _incremented_after_a_missed_set(first_version: int = 0) -> Scenario:
     script = Script.of(carried_ttls=True, first_version=first_version)
-    script.cut(3.0, 6.0, ["n2"], ["n1"])
+    script.between(3.0, 6.0, ["n2"], ["n1"])
     script.operations += carried_ttls.draw(script.options, Draws(1), script.faults)
     return script.scenario(8.0)
 
