@@ -53,8 +53,6 @@ class Single(Transaction):
     """When the caller may retry it. Set when it starts a read."""
     is_forwarded: bool
     """Likewise."""
-    failed_read: ReadOperation
-    """Set when too few replicas have answered."""
 
     def __init__(self, updater: Updater, connection: ConnectionId, request: Request, partition: int) -> None:
         Transaction.__init__(
@@ -62,6 +60,8 @@ class Single(Transaction):
         )
         self.updater = updater
         self.request = request
+        self.failed_read: ReadOperation | None = None
+        """A read that too few replicas have answered. It refers back to this write, so it is dropped at the end."""
         self.has_passed = False
         """It is on its way to the replicas, and later requests on its key may start."""
         self.sliced: SlicedCall | None = None
@@ -80,6 +80,8 @@ class Single(Transaction):
             update.rest = sliced.rest
         change = self.apply_with_touch(update) if request.then_touch else self.apply(update)
         payload = self.store()
+        failed_read = self.failed_read
+        self.failed_read = None
         if request.lease is not None:
             self.updater.leases.release(request.key, request.lease)
         if self.then is not None:
@@ -92,9 +94,9 @@ class Single(Transaction):
         if sliced is None and change.rest is not None:
             self._continue_in_slices(payload, change)
             return
-        if update.blind and request.operation == DELETE:
+        if failed_read is not None and update.blind and request.operation == DELETE:
             change.reply = reply = list(change.reply)
-            self.failed_read.on_late_record = partial(_correct_result, context, update, reply)
+            failed_read.on_late_record = partial(_correct_result, context, update, reply)
         must_win = is_overwrite and request.context is None
         may_go_on = self.replicate(payload, (self.connection, change.reply), must_win)
         if sliced is not None:
@@ -135,6 +137,7 @@ class Single(Transaction):
             read.is_late = is_abandoned or self.context.turn.now_s >= self.due_s
 
     def fail(self, error: DynacacheError) -> None:
+        self.failed_read = None
         Transaction.fail(self, error)
         if self.then is not None:
             self.context.turn.at_end(self.then)
