@@ -11,6 +11,7 @@ from dynacache.client.calls import Call
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.savepoints.for_psycopg import ABORTED, IN_TRANSACTION
 from dynacache.client.patterns.transactions import repeats
+from dynacache.client.patterns.transactions.statements import Statement
 from dynacache.client.patterns.transactions.tracking import Outcome, Transaction
 from dynacache.client.patterns.transactions.writes import unreported
 from dynacache.client.steps import Steps
@@ -47,6 +48,10 @@ class DriverTransaction(Transaction):
     def driver(self) -> Any:
         """The driver's connection, or None if there is none. This never connects."""
         raise NotImplementedError
+
+    def note_driver_statement(self, statement: Statement) -> None:
+        """Note a statement that may have bypassed the library."""
+        self.note_statement(statement)
 
     @property
     def is_aborted(self) -> bool:

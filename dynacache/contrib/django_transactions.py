@@ -17,12 +17,13 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
 
 from dynacache.client.io.memory.clock import real_s
-from dynacache.client.patterns.transactions.statements import WRITE, Control, Statement, classify
+from dynacache.client.patterns.transactions.statements import WRITE, Control, Statement
 from dynacache.client.patterns.transactions.tracking import ADOPTERS, INTEGRATIONS, Transaction
+from dynacache.contrib import driver_statements
 from dynacache.contrib.commits import DriverTransaction, can_commit, settle
 from dynacache.contrib.hooks import guarded, wrap
 
-_DIRECT_WRITES: Final = frozenset({"callproc", "copy", "copy_expert", "copy_from"})
+_DIRECT_WRITES: Final = frozenset({"callproc", "copy_expert", "copy_from"})
 """The methods of a cursor that may write without passing the execute wrappers."""
 
 
@@ -64,16 +65,6 @@ def _before_connecting() -> Iterable[Transaction]:
     """Without ``AUTOCOMMIT``, a transaction begins before its connection. Other aliases may never be used at all."""
     connection = connections[DEFAULT_DB_ALIAS]
     return [_Tracker.of(connection).begin()] if connection.connection is None else []
-
-
-def _text_of(statement: Any, driver: Any) -> object:
-    """Return the text of a statement, which psycopg may have composed."""
-    if isinstance(statement, str | bytes):
-        return statement
-    try:
-        return statement.as_string(driver)
-    except Exception:  # the driver reports what is wrong with it
-        return None
 
 
 @attrs.define(eq=False, slots=False, kw_only=True)
@@ -167,6 +158,7 @@ class _Tracker:
         if self._transaction is None:
             self._transaction = _Transaction(real_s, connection=weakref.ref(self._connection))
             self._transaction.enter()
+        driver_statements.follow(self._transaction)
         return self._transaction
 
     @guarded
@@ -191,7 +183,7 @@ class _Tracker:
 
     @guarded
     def _classify(self, text: object) -> Statement:
-        return classify(_text_of(text, self._connection.connection))
+        return driver_statements.statement_of(text, self._connection.connection)
 
     @guarded
     def _is_healthy(self) -> bool:

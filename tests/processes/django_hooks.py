@@ -101,13 +101,17 @@ def test_every_way_to_begin_is_followed_as_a_first_use(way, commits):
 
 
 @pytest.mark.parametrize("is_debugging", [False, True])
-@pytest.mark.parametrize("how", ["copy", "callproc", "composed write", "composed read"])
+@pytest.mark.parametrize("how", ["copy", "callproc", "stream", "chained", "composed write", "composed read"])
 def test_which_methods_of_a_cursor_write(how, is_debugging):
     connection.force_debug_cursor = is_debugging
     with rolled_back(), connection.cursor() as cursor:
         if how == "copy":
             with cursor.copy("COPY visits FROM STDIN") as copy:
                 copy.write_row([1])
+        elif how == "stream":
+            list(cursor.stream(f"{INSERT} RETURNING id"))
+        elif how == "chained":
+            cursor.execute("SELECT 1").execute(INSERT)
         elif how == "callproc":
             cursor.callproc("now")
         else:
@@ -137,6 +141,25 @@ def test_a_plain_value_loses_to_a_delete_since_the_first_statement():
         contextvars.Context().run(cache.delete, "count")
         assert [cache.get_or_set("count", 5), cache.incr("count"), cache.incr("count")] == [5, 6, 7]
     assert not stored("count")
+
+
+@pytest.mark.parametrize("by_increment", [False, True])
+def test_a_counter_that_was_reset_keeps_the_increments_of_others(by_increment):
+    with transaction.atomic():
+        execute()
+        cache.delete("count")
+        cache.incr("count", ignore_key_check=True) if by_increment else cache.set("count", 1)
+        contextvars.Context().run(cache.incr, "count")
+    assert stored("count") == {"count": 2}
+
+
+def test_the_backend_sees_what_is_held():
+    with transaction.atomic():
+        execute()
+        cache.get_or_set("key", lambda: "held", 600)
+        assert [cache.has_key("key"), cache.get_many(["key"]), cache.add("key", 1)] == [True, {"key": "held"}, False]
+        assert [cache.touch("key", None), cache.ttl("key"), stored("key")] == [True, None, {}]
+    assert [cache.get("key"), cache.ttl("key")] == ["held", None]
 
 
 def test_a_plain_value_is_no_claim():

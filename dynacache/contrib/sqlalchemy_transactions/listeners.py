@@ -18,9 +18,10 @@ from dynacache.client.io.savepoints.for_sqlalchemy import is_autocommit
 from dynacache.client.patterns.transactions.changes import tick
 from dynacache.client.patterns.transactions.held import Reason
 from dynacache.client.patterns.transactions.statements import READ, Control, Statement, classify
+from dynacache.contrib import driver_statements
 from dynacache.contrib.commits import can_commit
 from dynacache.contrib.hooks import guarded, wrap
-from dynacache.contrib.sqlalchemy_transactions import copies, ownership, savepoints
+from dynacache.contrib.sqlalchemy_transactions import ownership, savepoints
 from dynacache.contrib.sqlalchemy_transactions.registry import (
     OF_CONNECTIONS,
     OF_SESSIONS,
@@ -103,13 +104,20 @@ def _on_session_end(session: Session, ended: SessionTransaction) -> None:
 # Connections.
 
 
+class _OfConnection(OfConnection):
+    def note_driver_statement(self, statement: Statement) -> None:
+        if not self.is_committing and (connection := self.connection()) is not None:
+            savepoints.before_statement(self, connection, statement)  # none can be set from inside the driver
+            self.note_statement(statement)
+
+
 def _begin(connection: Connection) -> OfConnection:
-    transaction = OfConnection(real_s, connection=weakref.ref(connection), is_async=connection.dialect.is_async)
+    transaction = _OfConnection(real_s, connection=weakref.ref(connection), is_async=connection.dialect.is_async)
     OF_CONNECTIONS[connection] = transaction
     transaction.enter()
     if (user := user_of(connection)) is not None:
         user.join(transaction)
-    copies.follow(transaction, connection.dialect.driver)
+    driver_statements.follow(transaction)
     return transaction
 
 
@@ -164,7 +172,7 @@ def _transaction_for(connection: Connection, statement: Statement) -> OfConnecti
         return transaction
     if statement.control is Control.BEGIN or not is_autocommit(connection):
         if transaction is not None:  # it may have connected only since it began
-            copies.follow(transaction, connection.dialect.driver)
+            driver_statements.follow(transaction)
         return transaction or _begin(connection)
     _end(connection)  # it began without a connection, so its mode was not known
     return None

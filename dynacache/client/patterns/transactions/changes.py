@@ -130,10 +130,13 @@ class Changes:
             sliding_ms = field_of(message, "ttl_ms") if flags & PAYLOAD_SLIDING else 0
             self.later_sets[key] = LaterSet(tick(), digest, tags, field_of(message, "level"), sliding_ms)
 
-    def note_sum(self, key: bytes, total: float) -> None:
-        """Note the result of an increment."""
+    def note_sum(self, key: bytes, message: list[Any], total: float) -> None:
+        """Note the result of an increment. One that creates its counter is like a set."""
+        digest = digest_of(*encode_value(total))
         if (later := self.later_sets.get(key)) is not None:
-            self.later_sets[key] = attrs.evolve(later, digest=digest_of(*encode_value(total)))
+            self.later_sets[key] = attrs.evolve(later, digest=digest)
+        elif total == field_of(message, "delta") and self.targets.invalidated_at(key, ()):
+            self.later_sets[key] = LaterSet(tick(), digest, (), field_of(message, "level"), 0)
 
     def undo_since(self, at: int) -> list[tuple[Any, bytes]]:
         """Follow a rollback, and return the values to delete. Invalidations stay: one too many costs only a miss."""

@@ -91,7 +91,7 @@ class HeldResult:
     @property
     def is_reusable(self) -> bool:
         """Whether it is still held, and fresh."""
-        left_ms = self._left_ms()
+        left_ms = self.left_ms()
         return not self.is_gone and (left_ms is None or left_ms > 1000 * self.grace_s)
 
     def drop(self, reason: Reason) -> None:
@@ -102,7 +102,7 @@ class HeldResult:
 
     def take_fill(self) -> Call[Any] | None:
         """Stop holding it, and return its fill with the rest of its TTL. `note_outcome` must follow that."""
-        left_ms = self._left_ms()
+        left_ms = self.left_ms()
         if left_ms is not None and left_ms <= 0:
             self.drop(Reason.EXPIRED)
         fill = None if self.is_gone else self.fill
@@ -125,7 +125,14 @@ class HeldResult:
         self.tally.stored()
         return True
 
-    def _left_ms(self) -> int | None:
+    def touch(self, ttl_ms: int) -> None:
+        """Give it a new TTL, counted from now."""
+        self.loaded_s = self.clock()
+        if self.fill is not None:
+            self.fill.put("ttl_ms", ttl_ms)
+
+    def left_ms(self) -> int | None:
+        """Return the rest of its TTL, or None if it has no explicit one."""
         ttl_ms: int = 0 if self.fill is None else field_of(self.fill.message, "ttl_ms")
         return None if ttl_ms in (0, NEVER_MS) else ttl_ms - int(1000 * (self.clock() - self.loaded_s))
 

@@ -25,6 +25,8 @@ from dynacache.client.patterns.transactions.rounds import Rounds, in_rounds
 from dynacache.client.requests import Requests
 from dynacache.client.results import Fetched, read_applied, read_fetched
 from dynacache.client.strong import exactly_once
+from dynacache.client.values import decode_value
+from dynacache.errors import ProtocolError
 from dynacache.namespaces.names import split
 from dynacache.namespaces.settings import NEVER_MS
 from dynacache.types import Level, WriteCondition
@@ -38,12 +40,21 @@ def _undecoded(reply: Any, default: object, wall_ms: int) -> Fetched:
     return read_fetched(reply, default, wall_ms, lambda flags, payload: (flags, payload))
 
 
+def _is_integer(found: Fetched) -> bool:
+    try:
+        return bool(found.value) and type(decode_value(*found.value)) is int
+    except ProtocolError:
+        return False
+
+
 @attrs.define(eq=False)
 class Keeper:
     """Keeps the later sets of one client. Call `replace`, repeat the invalidations, and call `restore`."""
 
     _client: Any
     sets: dict[bytes, LaterSet]
+    _may_count: set[bytes]
+    """The keys that Django's backend has set. Another integer there may come from other callers' ``incr``."""
     _positions: dict[Endpoint, int | None] = attrs.field(factory=dict)
     """Where each node's log of invalidations stood before the values were read; None if it did not say."""
     _values: dict[bytes, Fetched] = attrs.field(factory=dict)
@@ -57,10 +68,11 @@ class Keeper:
         sets = changes.later_sets.copy()  # another thread may still be adding one
         valid = {key: later for key, later in sets.items() if not changes.covers(key, later.tags)}
         repeated = Targets.of(due if valid else ())
-        return cls(client, {key: later for key, later in valid.items() if repeated.invalidated_at(key, later.tags)})
+        kept = {key: later for key, later in valid.items() if repeated.invalidated_at(key, later.tags)}
+        return cls(client, kept, {key for _, key in changes.provisional})
 
     def replace(self, markers: Sequence[Marker]) -> Rounds[set[bytes]]:
-        """Give each value that is still there a new version. Return their keys, which need no further delete."""
+        """Give each value that is still there a new version. Return the keys that need no further delete."""
         reports = yield from self._ask(dict.fromkeys(self._live_nodes()))
         self._positions = {node: report.get("position") for node, report in reports.items()}
         found = yield from self._run({key: self._read(key) for key in self.sets})
@@ -71,7 +83,7 @@ class Keeper:
         written = {key: each for key, each in (yield from self._run(calls)).items() if each}
         self._rewritten = [key for key in written if key not in covered]
         self._tombstones = {key: each.version for key, each in written.items() if key in covered}
-        return set(written)
+        return {*written, *(key for key in self._may_count & found.keys() if _is_integer(found[key]))}
 
     def restore(self, markers: Sequence[Marker]) -> Rounds[list[bytes]]:
         """Store the deleted values again. Return the rewritten keys that another caller has invalidated meanwhile."""

@@ -69,7 +69,7 @@ def _note_write(transaction: Transaction, client: object, call: Call[Any]) -> No
         if kind == SET and not call.failed:
             changes.note_set(key, message)
         elif kind == INCREMENT and isinstance(result, int | float):
-            changes.note_sum(key, result)
+            changes.note_sum(key, message, result)
         else:
             changes.later_sets.pop(key, None)
 

@@ -12,6 +12,7 @@ PACKAGE = Path(dynacache.__file__).parent
 SOURCES = [
     "contrib/django_transactions.py",
     "contrib/commits.py",
+    "contrib/driver_statements.py",
     "contrib/sqlalchemy_transactions/*.py",
     "client/io/savepoints/*.py",
 ]

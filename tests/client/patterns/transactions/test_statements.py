@@ -10,6 +10,7 @@ def test_which_statements_write():
     reads += ['SAVEPOINT "s"', "SET LOCAL statement_timeout = 1", "SELECT 1 FOR UPDATE", b"SELECT 1"]
     reads += ["WITH a AS (SELECT 1 FOR NO KEY UPDATE) TABLE a"]
     writes = ["/* SELECT */ UPDATE a SET b = 1", "WITH a AS (DELETE FROM b) SELECT 1", "SELECT 1; DELETE FROM a"]
+    writes += ["/* a /* b */ SELECT */ DELETE FROM a"]
     writes += ["CALL anything()", "", object(), "BEGIN anything(); END;", "BEGIN; DELETE FROM a"]
     assert [each for each in reads + writes if classify(each).writes] == writes
 
