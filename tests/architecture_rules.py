@@ -83,6 +83,7 @@ SIMULATOR_WORLDLY = (
     "sim.fixture",
     "sim.runner.many",
     "sim.planted.command",
+    "sim.planted.pure",
     "sim.ring.command",
     "sim.studies.large_cluster",
     "sim.studies.speed",

@@ -12,6 +12,7 @@ from typing import Any
 import attrs
 
 from dynacache.cluster.placement.partitions import key_hash
+from dynacache.extensions.loading import is_compiled
 
 from ..faults.draw import node_names
 from ..faults.schedule import Fault
@@ -29,6 +30,11 @@ class Patch:
     owner: Any
     name: str
     wrap: Callable[[Any], Any]
+
+    @property
+    def needs_pure_build(self) -> bool:
+        """Whether the owner is a compiled class, whose methods cannot be replaced."""
+        return isinstance(self.owner, type) and is_compiled(self.owner.__module__)
 
 
 @attrs.frozen

@@ -43,6 +43,7 @@ from . import (
 )
 from .bug import Bug, active
 from .hunting import Caught, Chunk, Hunts, Searched, catches, search
+from .pure import call_in_pure_build
 
 BUGS: Final[Mapping[str, Bug]] = {
     bug.name: bug
@@ -90,8 +91,10 @@ def directed(bug: Bug, *, planted: bool = True) -> Result:
 
 
 def searched(chunk: Chunk) -> Searched:
-    """Run one chunk of seeds, or the directed scenario if the chunk has none."""
+    """Run one chunk of seeds, or the directed scenario if the chunk has none, in a build that accepts the bug."""
     bug = BUGS[chunk.name]
+    if any(patch.needs_pure_build for patch in bug.patches):
+        return call_in_pure_build(searched, chunk)
     if not chunk.count:
         return Searched(chunk, catches(bug, directed(bug)), 0)
     return search(bug, chunk.first, chunk.count)

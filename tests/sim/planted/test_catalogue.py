@@ -2,7 +2,7 @@ import pytest
 
 from sim.planted.bug import Bug
 from sim.planted.catalogue import BUGS, directed, hunt, searched
-from sim.planted.hunting import Chunk, catches, search
+from sim.planted.hunting import Chunk, search
 
 pytestmark = pytest.mark.slow
 
@@ -13,7 +13,7 @@ EVERY = [pytest.param(bug, id=name) for name, bug in BUGS.items()]
 def test_each_bug_is_caught_by_its_invariant_and_its_scenario_holds_without_it(bug: Bug) -> None:
     clean = directed(bug, planted=False)
     assert (clean.verdict, clean.violations) == ("held", ())
-    assert catches(bug, directed(bug))
+    assert searched(Chunk(bug.name, 0, 0)).caught
 
 
 def test_there_are_enough_of_them_for_every_family() -> None:
@@ -33,4 +33,4 @@ def test_a_hunt_reports_the_seeds_it_took() -> None:
 
 def test_a_chunk_is_searched_or_the_scenario_run() -> None:
     assert searched(Chunk("growth is not accounted", 0, 0)).caught
-    assert searched(Chunk("growth is not accounted", 1, 5)) == search(BUGS["growth is not accounted"], 1, 5)
+    assert searched(Chunk("merge resolves", 1, 1)) == search(BUGS["merge resolves"], 1, 1)

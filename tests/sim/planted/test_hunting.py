@@ -8,7 +8,7 @@ import attrs
 import pytest
 
 from sim.planted import hunting
-from sim.planted.catalogue import BUGS, directed
+from sim.planted.catalogue import BUGS, directed, searched
 from sim.planted.hunting import CHUNK_SEEDS, Caught, Chunk, Hunts, Searched, catches, search
 from sim.recording.evidence import Violation
 from sim.runner.run import Result, Scenario, draw_scenario
@@ -69,10 +69,11 @@ def test_an_interrupted_hunt_reports_only_certain_results() -> None:
 
 
 def test_a_search_stops_at_the_first_seed_that_shows_the_bug() -> None:
-    found = search(EASY, 1, 5)
+    found = searched(Chunk(EASY.name, 1, 5))
     assert found.caught
     assert found.tried < 5
-    assert search(EASY, 1, found.tried - 1).caught is False
+    assert searched(Chunk(EASY.name, found.tried, 1)).caught
+    assert not any(searched(Chunk(EASY.name, seed, 1)).caught for seed in range(1, found.tried))
 
 
 def test_a_seed_in_which_the_simulator_breaks_shows_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -80,7 +81,7 @@ def test_a_seed_in_which_the_simulator_breaks_shows_nothing(monkeypatch: pytest.
         raise RuntimeError(f"seed {seed}")
 
     monkeypatch.setattr(hunting, "draw_scenario", broken)
-    assert search(EASY, 1, 3) == Searched(Chunk(EASY.name, 1, 3), False, 3, 3)
+    assert search(OTHER, 1, 3) == Searched(Chunk(OTHER.name, 1, 3), False, 3, 3)
     assert Caught("a", "I1", True, 7, None, 2).found == "rare: none in 7 (2 broken)"
 
 
@@ -103,9 +104,9 @@ def test_a_seed_that_lacks_what_a_bug_needs_is_counted_and_not_run(monkeypatch: 
         raise AssertionError("this seed was to be left out")
 
     monkeypatch.setattr(hunting, "run_scenario", runs)
-    needy = attrs.evolve(EASY, needs=lambda scenario: False)
-    assert search(needy, 1, 3) == Searched(Chunk(EASY.name, 1, 3), False, 3)
-    assert search(EASY, 1, 3).broken == 3
+    needy = attrs.evolve(OTHER, needs=lambda scenario: False)
+    assert search(needy, 1, 3) == Searched(Chunk(OTHER.name, 1, 3), False, 3)
+    assert search(OTHER, 1, 3).broken == 3
 
 
 @pytest.mark.parametrize("name", [name for name, bug in BUGS.items() if bug.needs is not None])
