@@ -26,7 +26,7 @@ def interpreted(*names: str) -> list[ModuleType]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("dynacache.extensions.loading._binaries", dict)
         for name in names:
-            spec = importlib.util.spec_from_file_location(name, source_path(name))
+            spec = importlib.util.spec_from_file_location(name, source_path(name).with_suffix(".py"))
             module = importlib.util.module_from_spec(spec)
             package, _, attribute = name.rpartition(".")
             patch.setitem(sys.modules, name, module)
@@ -34,3 +34,13 @@ def interpreted(*names: str) -> list[ModuleType]:
             spec.loader.exec_module(module)
             modules.append(module)
     return modules
+
+
+def in_pure_build(test):
+    """Decorate a test that replaces or counts calls inside the store, which the compiled build makes in C.
+
+    That build does not collect it. `test_pure_build.py` selects it by keyword, and runs it in another process.
+    """
+    test.in_pure_build = True
+    test.__test__ = not is_compiled()
+    return test

@@ -1,6 +1,7 @@
 """The optional build, on a copy of its code with one small module."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -9,7 +10,7 @@ import zipfile
 import pytest
 
 from dynacache.extensions.compiler import NoCompiler, check_compiler
-from dynacache.extensions.modules import ROOT
+from dynacache.extensions.modules import ROOT, module_names, source_path
 
 pytestmark = pytest.mark.slow
 
@@ -17,6 +18,7 @@ BUILD = ("-m", "dynacache.extensions")
 WHEEL = ("-c", "from hatchling.build import build_wheel; build_wheel('dist')")
 IMPORT = ("-c", "from dynacache.compiled import small; print(small.__file__.rpartition('.')[2], end='')")
 SOURCE = "dynacache/compiled/small.py"
+OWN, DIRECT, INDIRECT, OTHER = (f"dynacache/compiled/{name}.pxd" for name in ("small", "direct", "indirect", "other"))
 
 
 def run(folder, arguments, mode="", **variables):
@@ -39,6 +41,9 @@ def built(tmp_path_factory):
     with (folder / "dynacache/extensions/modules.py").open("a") as registry:
         registry.write('MODULES = ("dynacache.compiled.small",)\nLINUX_MODULES = ()\n')
     (folder / SOURCE).write_text("ANSWER = 1\n")
+    (folder / OWN).write_text("from dynacache.compiled.direct cimport ONE\n")
+    (folder / DIRECT).write_text("from dynacache.compiled cimport indirect\ncdef enum:\n    ONE = 1\n")
+    (folder / INDIRECT).write_text("ctypedef int number\n")
     assert run(folder, BUILD).stderr == "compiled dynacache.compiled.small\n"
     return folder
 
@@ -60,16 +65,33 @@ def test_a_node_reports_a_wrong_value_in_one_line():
 
 def test_an_unchanged_source_is_not_compiled_again(checkout):
     (checkout / SOURCE).touch()
+    (checkout / OTHER).write_text("# not cimported\n")
     assert run(checkout, BUILD, "1", CC="/nonexistent").returncode == 0
 
 
-@pytest.mark.parametrize("name", [SOURCE, "dynacache/compiled/other.pxd", "dynacache/extensions/compiler.py"])
+@pytest.mark.parametrize("name", [SOURCE, OWN, DIRECT, INDIRECT, "dynacache/extensions/compiler.py"])
 def test_an_outdated_binary_never_runs(checkout, name):
     with (checkout / name).open("a") as source:
         source.write("# changed\n")
     os.utime(checkout / name, (0, 0))
     assert run(checkout, IMPORT).stdout == "py"
     assert "older than their source" in run(checkout, IMPORT, "1").stderr
+
+
+def test_every_cimport_has_a_form_that_the_build_follows():
+    files = [*map(source_path, module_names()), *ROOT.glob("dynacache/**/*.pxd")]
+    lines = [line for path in files for line in path.read_text().splitlines() if re.search(r"cimport|^include ", line)]
+    followed = r"cimport cython$|from (cython\.cimports\.\S+ import|\w\S* cimport) "
+    assert [line for line in lines if not re.match(followed, line)] == []
+
+
+def test_a_binary_depends_on_the_cimports_of_its_python_source(checkout):
+    (checkout / OWN).unlink()
+    (checkout / SOURCE).write_text("from cython.cimports.dynacache.compiled.direct import ONE\n")
+    paths = ("-c", "from dynacache.extensions.modules import binary_paths; print(binary_paths())")
+    before = run(checkout, paths).stdout
+    (checkout / INDIRECT).write_text("ctypedef long number\n")
+    assert "" != run(checkout, paths).stdout != before
 
 
 def test_a_compile_error_fails_unless_the_install_may_fall_back(checkout):

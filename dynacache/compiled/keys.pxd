@@ -2,6 +2,7 @@ cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from dynacache.compiled.buffers cimport Output, Span
+from dynacache.storage.primitives cimport digest_bytes, hash_bytes
 
 cdef enum Outcome:
     HIT
@@ -20,8 +21,12 @@ cdef struct Found:
 
 ctypedef Found* p_Found
 
-cdef uint32_t hash_of(Span key) noexcept
-cdef uint64_t fingerprint_of(Span text) noexcept
+cdef inline uint32_t hash_of(Span key) noexcept:
+    return hash_bytes(key.data, key.size)
+
+cdef inline uint64_t fingerprint_of(Span text) noexcept:
+    return digest_bytes(text.data, text.size, 0)
+
 cdef uint32_t partition_of(Span key, Py_ssize_t start, uint32_t hashed, int shift) noexcept
 
 @cython.final

@@ -4,10 +4,10 @@
 from binascii import crc_hqx
 
 import cython
-from cython import Py_ssize_t, bint
-from cython.cimports.dynacache.compiled.buffers import Output, Span, bytes_of, little_endian_at, part_of
-from cython.cimports.dynacache.compiled.keys import Found, Outcome, p_Found
-from cython.cimports.libc.stdint import uint8_t, uint32_t, uint64_t
+from cython import Py_ssize_t
+from cython.cimports.dynacache.compiled.buffers import Output, Span, bytes_of, part_of
+from cython.cimports.dynacache.compiled.keys import Found, Outcome, hash_of, p_Found
+from cython.cimports.libc.stdint import uint8_t, uint32_t
 from cython.cimports.libc.stdlib import free, malloc
 
 from dynacache.cluster.placement import partitions
@@ -19,93 +19,10 @@ _COLOCATED = cython.declare(uint8_t, names.COLOCATED)
 _SLOTTED = cython.declare(uint8_t, names.SLOTTED)
 _MAX_LAYOUT = cython.declare(uint8_t, names.MAX_LAYOUT)
 _CRC_OF_BYTE = cython.declare(cython.ushort[256], [crc_hqx(bytes([byte]), 0) for byte in range(256)])
-_WIDE_FACTOR_1 = cython.declare(uint64_t, 0x87C37B91114253D5)
-_WIDE_FACTOR_2 = cython.declare(uint64_t, 0x4CF5AD432745937F)
 
 _LOG_LIMIT_KEYS = cython.declare(Py_ssize_t, 4096)
 _LOG_LIMIT_BYTES = cython.declare(Py_ssize_t, 384 * 1024)
 """Python reads the rest of a longer pipeline."""
-
-
-@cython.cfunc
-@cython.exceptval(check=False)
-def _rotated(number: uint32_t, bits: cython.int) -> uint32_t:
-    return number << bits | number >> 32 - bits
-
-
-@cython.cfunc
-@cython.exceptval(check=False)
-def _scrambled(block: uint32_t) -> uint32_t:
-    return _rotated(block * cython.cast(uint32_t, 0xCC9E2D51), 15) * 0x1B873593
-
-
-@cython.cfunc
-@cython.exceptval(check=False)
-def _folded(number: uint32_t, bits: cython.int) -> uint32_t:
-    return number ^ number >> bits
-
-
-def hash_of(key: Span) -> uint32_t:
-    """As ``key_hash``, which is the 32-bit MurmurHash3 with seed 0."""
-    hashed: uint32_t = 0
-    at: Py_ssize_t = 0
-    while at + 4 <= key.size:
-        hashed = _rotated(hashed ^ _scrambled(little_endian_at(key, at)), 13) * 5 + cython.cast(uint32_t, 0xE6546B64)
-        at += 4
-    tail: uint32_t = 0
-    end: Py_ssize_t = key.size
-    while end > at:
-        end -= 1
-        tail = tail << 8 | key.data[end]
-    hashed ^= _scrambled(tail) ^ key.size
-    hashed = _folded(hashed, 16) * cython.cast(uint32_t, 0x85EBCA6B)
-    hashed = _folded(hashed, 13) * cython.cast(uint32_t, 0xC2B2AE35)
-    return _folded(hashed, 16)
-
-
-@cython.cfunc
-@cython.exceptval(check=False)
-def _wide_rotated(number: uint64_t, bits: cython.int) -> uint64_t:
-    return number << bits | number >> 64 - bits
-
-
-@cython.cfunc
-@cython.exceptval(check=False)
-def _wide_block(text: Span, start: Py_ssize_t) -> uint64_t:
-    """Return a little-endian integer of eight bytes, or of as many as are left."""
-    block: uint64_t = 0
-    end: Py_ssize_t = min(start + 8, text.size)
-    while end > start:
-        end -= 1
-        block = block << 8 | text.data[end]
-    return block
-
-
-@cython.cfunc
-@cython.exceptval(check=False)
-def _wide_mixed(number: uint64_t) -> uint64_t:
-    number = (number ^ number >> 33) * cython.cast(uint64_t, 0xFF51AFD7ED558CCD)
-    number = (number ^ number >> 33) * cython.cast(uint64_t, 0xC4CEB9FE1A85EC53)
-    return number ^ number >> 33
-
-
-def fingerprint_of(text: Span) -> uint64_t:
-    """As ``fingerprint``, which is the first half of the 128-bit MurmurHash3 for x64 with seed 0."""
-    first: uint64_t = 0
-    second: uint64_t = 0
-    at: Py_ssize_t = 0
-    while at < text.size:
-        is_whole: bint = at + 16 <= text.size
-        first ^= _wide_rotated(_wide_block(text, at) * _WIDE_FACTOR_1, 31) * _WIDE_FACTOR_2
-        if is_whole:
-            first = (_wide_rotated(first, 27) + second) * 5 + 0x52DCE729
-        second ^= _wide_rotated(_wide_block(text, at + 8) * _WIDE_FACTOR_2, 33) * _WIDE_FACTOR_1
-        if is_whole:
-            second = (_wide_rotated(second, 31) + first) * 5 + 0x38495AB5
-        at += 16
-    second ^= text.size
-    first = (first ^ text.size) + second
-    return _wide_mixed(first) + _wide_mixed(second + first)
 
 
 @cython.cfunc

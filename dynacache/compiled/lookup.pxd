@@ -3,6 +3,7 @@ from libc.stdint cimport uint32_t, uint64_t
 
 from dynacache.compiled.buffers cimport Output, Span
 from dynacache.compiled.keys cimport Found, KeyLog
+from dynacache.storage.tables cimport Table
 
 cdef class Permit:
     cdef object number, covers, session, routing
@@ -17,7 +18,8 @@ cdef class Permit:
 @cython.final
 cdef class Lookup:
     cdef KeyLog log
-    cdef object _direct, _local, _turn, _engine, _live, _tombstones, _node_id, _policy
+    cdef object _direct, _local, _turn, _engine, _node_id, _policy
+    cdef Table _live, _tombstones
     cdef list _routes, _segments
     cdef tuple _stored_heads
     cdef bytes _head, _stored_head, _steps, _news
@@ -25,7 +27,7 @@ cdef class Lookup:
     cdef double _now_s, _until_s
     cdef long long _wall_ms, _hits, _next_sample
     cdef uint64_t now_ms
-    cdef uint32_t _cell_mask, _span
+    cdef uint32_t _cell_mask
     cdef int _shift, _head_level, _pending_misses
     cdef bint _is_unswept, _has_groups
 
@@ -36,7 +38,7 @@ cdef class Lookup:
     cdef bint _place(self, Permit permit, Found* found, int level) except -1
     cdef bint _enter_namespace(self, Permit permit, Span sent, Py_ssize_t start, int level) except -1
     cdef bint _is_local(self, Permit permit, Found* found) except -1
-    cdef bint _search(self, object table, Found* found) except -1
+    cdef bint _search(self, Table table, Found* found) except -1
     cdef bint _classify(self, Found* found) except -1
     cdef bint _misses_alone(self, Found* found) except -1
     cdef bint write_metadata(self, Output reply, Found* found, bint is_load) except -1

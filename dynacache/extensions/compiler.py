@@ -10,11 +10,20 @@ from pathlib import Path
 from typing import Final
 
 from dynacache.extensions.loading import VARIABLE, BuildError, Mode
-from dynacache.extensions.modules import ROOT, source_path
+from dynacache.extensions.modules import ROOT, TYPED_MODULES, source_path
 
 _COMMON_FLAGS: Final = ("-shared", "-fPIC", "-fwrapv", "-fno-strict-aliasing", "-Werror=implicit-function-declaration")
 _RELEASE_FLAGS: Final = ("-O2", "-DNDEBUG")
+_TYPED_FLAGS: Final = ("-O1", "-DNDEBUG")  # These modules mostly call Python's API, and -O2 compiles far longer.
 _SANITIZER_FLAGS: Final = ("-O0", "-g1", "-fsanitize=address")
+_TYPED_DIRECTIVES: Final = (
+    "-Xannotation_typing=False",  # the annotations are for mypy
+    "-Xinfer_types=True",
+    "-Xoverflowcheck=True",  # arithmetic raises OverflowError where C would wrap around
+    "-Xnonecheck=True",
+    "-Xbinding=False",
+    "-Xauto_pickle=False",
+)
 
 
 class NoCompiler(BuildError):
@@ -39,12 +48,15 @@ def check_compiler() -> None:
 def compile_module(name: str, binary: Path, *, sanitized: bool) -> None:
     """Compile one module. The binary appears whole or not at all."""
     source = source_path(name).relative_to(ROOT)
-    flags = _SANITIZER_FLAGS if sanitized else _RELEASE_FLAGS
+    is_typed = name in TYPED_MODULES
+    release_flags = _TYPED_FLAGS if is_typed else _RELEASE_FLAGS
+    flags = _SANITIZER_FLAGS if sanitized else release_flags
+    directives = _TYPED_DIRECTIVES if is_typed else ()
     binary.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=binary.parent) as folder:
         generated = Path(folder, f"{source.stem}.c")
         linked = Path(folder, binary.name)
-        _run(sys.executable, "-m", "cython", "-3", "-I", ".", "--module-name", name, "-o", generated, source)
+        _run(sys.executable, "-m", "cython", "-3", "-I.", *directives, "--module-name", name, "-o", generated, source)
         _compile_c(generated, linked, (*flags, f"-I{source.parent}"))
         linked.replace(binary)
 

@@ -23,8 +23,9 @@ from dynacache.storage.absence import Absence
 from dynacache.storage.changes import Cause
 from dynacache.storage.markers import PAGES_COUNT, Markers
 from dynacache.storage.merkle.contributions import CONTRIBUTION_MASK, PLAIN_HEADS
+from dynacache.storage.primitives import read_times
 from dynacache.storage.purges import Purge, Purges
-from dynacache.storage.records import due_of, is_tombstone, read_times
+from dynacache.storage.records import due_of, is_tombstone
 from dynacache.storage.segments import WORK_BYTES_LOG, Entry
 from dynacache.storage.store import Store
 from dynacache.storage.sweep_filter import SweepFilter

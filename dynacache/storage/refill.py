@@ -13,7 +13,7 @@ from dynacache.errors import OutOfMemory
 from dynacache.storage.changes import Cause
 from dynacache.storage.engine import TAKEN, Engine
 from dynacache.storage.memory.accounting import ENTRY_BYTES
-from dynacache.storage.records import read_expiry
+from dynacache.storage.primitives import read_expiry
 from dynacache.storage.snapshot import fingerprints_of
 from dynacache.storage.uses import restore_uses, restoring, uses_of
 from dynacache.versioning.layout import KIND_AT, VALUE

@@ -20,8 +20,9 @@ from dynacache.storage.memory.admission import Admission
 from dynacache.storage.merkle.contributions import DELETED, PREFIX_BITS, REST_BITS
 from dynacache.storage.merkle.index import SETTLED_PER_SLICE
 from dynacache.storage.merkle.listing import Listed, ListedGhost, Listing
+from dynacache.storage.primitives import read_times
 from dynacache.storage.purges import Purge, Purges
-from dynacache.storage.records import is_tombstone, read_times
+from dynacache.storage.records import is_tombstone
 from dynacache.storage.snapshot import Snapshot, unpack_ghosts
 from dynacache.storage.store import Store
 from dynacache.versioning.hybrid_clock import timestamp_at

@@ -14,7 +14,8 @@ from typing import Any, Final
 import attrs
 
 from dynacache.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT, Ghost
-from dynacache.storage.merkle.contributions import PREFIX_MASK, REST_BITS, REST_MASK, digest, key_hash
+from dynacache.storage.merkle.contributions import PREFIX_MASK, REST_BITS, REST_MASK
+from dynacache.storage.primitives import digest, key_hash
 from dynacache.storage.store import Store
 from dynacache.storage.tables import PREFIX_END, Table
 from dynacache.versioning.collections.record import unpacked_bytes

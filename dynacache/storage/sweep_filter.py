@@ -13,7 +13,8 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.storage.segments import HEADER_BYTES, WORK_BYTES_LOG, Entry
+from dynacache.storage.formats import HEADER_BYTES
+from dynacache.storage.segments import WORK_BYTES_LOG, Entry
 from dynacache.storage.tables import Table
 from dynacache.versioning import layout
 from dynacache.versioning.attachments import ANY_TAG, SLIDING_BYTES

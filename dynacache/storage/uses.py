@@ -13,7 +13,7 @@ import attrs
 
 from dynacache.namespaces.names import namespace_prefix
 from dynacache.storage.eviction.groups import Groups
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.primitives import key_hash
 
 USES_LIMIT: Final = 3
 

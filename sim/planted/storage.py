@@ -8,6 +8,7 @@ from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.evictor import Evictor
 from dynacache.storage.expiry.reaper import Reaper
 from dynacache.storage.memory.admission import Admission
+from dynacache.storage.overwrites import Overwrites
 from dynacache.storage.store import Store
 from dynacache.storage.tables import Table
 from dynacache.versioning.layout import KIND_AT
@@ -45,12 +46,11 @@ def _deleted_meanwhile() -> Scenario:
 
 
 def _restart_expiry(original: Callable[..., Any]) -> Callable[..., Any]:
-    def merge(self: Engine, partition: int, key: bytes, incoming: bytes, now_ms: int) -> bytes | None:
+    def merge(self: Engine | Overwrites, partition: int, key: bytes, incoming: bytes, now_ms: int) -> Any:
         expire_ms = packed.HEADER.unpack_from(incoming)[6]
         if expire_ms > now_ms and incoming[KIND_AT] == packed.VALUE:
             incoming = packed.touch(incoming, expire_ms + _LATER_MS)
-        result: bytes | None = original(self, partition, key, incoming, now_ms)
-        return result
+        return original(self, partition, key, incoming, now_ms)
 
     return merge
 
@@ -117,7 +117,7 @@ BUGS = (
     Bug(
         "expiry restarted on arrival", "I3",
         "a replica counts a value's TTL from when it received it",
-        (Patch(Engine, "merge", _restart_expiry),), _short_lives,
+        (Patch(Engine, "merge", _restart_expiry), Patch(Overwrites, "_insert_first", _restart_expiry)), _short_lives,
     ),
     Bug(
         "hint budget ignored", "I10",

@@ -16,7 +16,7 @@ from dynacache.namespaces.names import qualify
 from dynacache.node.services.direct_reads import ROOM_BYTES
 from dynacache.observability.requests import RequestMeter
 from dynacache.redis.pins import PIN_S, Pins
-from dynacache.storage import tables
+from dynacache.storage import buckets
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.messages import (
@@ -212,7 +212,7 @@ def test_only_a_first_owner_that_has_not_evicted_the_key_misses_alone(rig):
 
 
 def test_a_key_that_has_spilled_from_its_bucket_is_no_miss(rig):
-    with patch.object(tables, "FULL_BYTES", 0):
+    with patch.object(buckets, "FULL_BYTES", 0):
         rig.cluster.ask("n1", [SET, rig.led_absent, 1, b"value"])
     assert rig.ask([GET, rig.led_absent]) is None
 

@@ -19,7 +19,6 @@ from dynacache.errors import OutOfMemory
 from dynacache.events import RoutingPolicy
 from dynacache.namespaces.names import qualify
 from dynacache.storage import engine
-from dynacache.storage.overwrites import Overwrites
 from dynacache.versioning.layout import decode
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import (
@@ -37,6 +36,7 @@ from dynacache.wire.messages import (
 )
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
+from tests.storage.builders import NoOverwrites
 
 NUMBERS = {each.name: number for number, each in OPERATIONS.items()}
 KEYS = [b"count", b"fields", b"value"]
@@ -77,10 +77,6 @@ def history(seed):
     return seen
 
 
-def disable_fast_paths(self, payload, *_):
-    return [(index, None) for index in range(0, len(payload), 2)]
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_fast_paths_change_no_reply_and_no_record(seed) -> None:
@@ -88,8 +84,8 @@ def test_fast_paths_change_no_reply_and_no_record(seed) -> None:
         short = history(seed)
     assert used.call_count > 30
     with ExitStack() as stack:
-        stack.enter_context(patch.object(engine.Engine, "merge_successor", return_value=False))
-        stack.enter_context(patch.object(Overwrites, "merge", disable_fast_paths))
+        stack.enter_context(patch.object(engine, "successor", return_value=None))
+        stack.enter_context(patch.object(engine, "Overwrites", NoOverwrites))
         stack.enter_context(patch.object(counter, "_count_on", return_value=None))
         stack.enter_context(patch.object(reading, "plain_counter", return_value=None))
         assert history(seed) == short

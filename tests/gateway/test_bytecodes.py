@@ -15,10 +15,10 @@ from dynacache.server.server import serve
 from tests.gateway.exchanges import request
 from tests.gateway.services import serve_all_protocols, serve_with_redis
 from tests.server import lockstep
-from tests.server.bytecodes import SLACK, count_bytecodes
+from tests.server.bytecodes import SLACK, by_build, count_bytecodes
 
 REQUESTS = {  # the bytecodes of all three nodes together, on Python 3.11
-    "set": (8_669, request("POST /api/v1/cache", {"key": "key", "value": "v" * 512, "ttl": 900})),
+    "set": (by_build(8_120, 9_852), request("POST /api/v1/cache", {"key": "key", "value": "v" * 512, "ttl": 900})),
     "get": (2_013, request("GET /api/v1/cache/key")),
 }
 
@@ -91,12 +91,12 @@ def test_forwarded_reads_stay_within_their_budgets():
 
 PIPELINE_KEYS = 48
 PIPELINES = {  # the bytecodes of all three nodes for each command
-    "SET value:{} text": 1_696,
-    "SET expiring:{} text EX 600": 1_797,
-    "GET expiring:{}": 301,
-    "INCR count:{}": 5_880,
-    "HSET hash:{} field text": 10_276,
-    "GET value:{}": 301,  # while the keys above are pinned
+    "SET value:{} text": by_build(984, 2_619),
+    "SET expiring:{} text EX 600": by_build(1_070, 2_721),
+    "GET expiring:{}": by_build(111, 407),
+    "INCR count:{}": by_build(4_855, 6_525),
+    "HSET hash:{} field text": by_build(5_286, 12_368),
+    "GET value:{}": by_build(111, 407),  # while the keys above are pinned
 }
 
 

@@ -6,9 +6,10 @@ The gain is the CPU time of all nodes without the path over their time with it: 
 import socket
 import statistics
 import time
-from contextlib import ExitStack
 from functools import partial
 from unittest.mock import patch
+
+import pytest
 
 from dynacache import fast_paths
 from dynacache.bench.load.resp import encode_command
@@ -20,12 +21,12 @@ from dynacache.gateway.http.shortcuts import Shortcuts
 from dynacache.node.services.direct_reads import DirectReads
 from dynacache.redis.inline import InlineCommands
 from dynacache.server.reply_sizes import ReplySizes
-from dynacache.storage.engine import Engine
-from dynacache.storage.overwrites import Overwrites
+from dynacache.storage import engine
 from dynacache.versioning.records import packed
 from tests.gateway.exchanges import request
 from tests.gateway.services import serve_all_protocols
 from tests.server import lockstep
+from tests.storage.builders import NoOverwrites
 
 ROUNDS = 41
 CALLS = 20
@@ -56,17 +57,13 @@ def exchange(cluster, connection, data, reply_start, count):
 
 def node_seconds(cluster, load, patches):
     cluster.on_nodes = used = NodeTime()
-    with ExitStack() as stack:
+    with pytest.MonkeyPatch.context() as patcher:
         for each in patches:
-            stack.enter_context(patch.object(*each))
+            patcher.setattr(*each)
         for _ in range(CALLS):
             load()
             cluster.settle()
     return used.seconds
-
-
-def leave_all(self, payload, *_):
-    return [(index, None) for index in range(0, len(payload), 2)]
 
 
 def load_value():
@@ -105,9 +102,9 @@ def cases(cluster, cache, http, redis):
         "plain set": (set_many, [(FastPath, "set", lambda *_: 0)]),
         "runs of sets": (set_many, [(FastPath, "_add_alike", lambda *_: None)]),
         "shared tally": (set_many, no_leaders),
-        "overwrites": (set_many, [(Overwrites, "merge", leave_all)]),
+        "overwrites": (set_many, [(server.node.engine, "overwrites", NoOverwrites()) for server in cluster.servers]),
         "dominance": (through_two_nodes, [(packed, "dominating", lambda *_: None)]),
-        "successors": (partial(cache.increment, "count"), [(Engine, "merge_successor", lambda *_: False)]),
+        "successors": (partial(cache.increment, "count"), [(engine, "successor", lambda *_: None)]),
         "shared routes": (redis_increments, [(Coalescer, "_follow_route", lambda *_: False)]),
         "inside functions": (partial(cache.hash("hash").set, "field", VALUE), [(fast_paths, "enabled", False)]),
         "inline Redis commands": (redis_sets, [(InlineCommands, "start", lambda *_: 0)]),

@@ -4,11 +4,13 @@ import pytest
 
 from dynacache.storage.tables import Table
 from dynacache.wire.messages import COMMAND, REPORTED
+from tests.builds import in_pure_build
 from tests.fake_cluster import FakeCluster
 from tests.node.services.factors import written
 
 
 @pytest.mark.parametrize("settings", [{"replication_factor": 2}, {"eviction": "lru"}, {"memory_share": 0.1}])
+@in_pure_build
 def test_creating_an_empty_namespace_walks_no_values(settings, monkeypatch):
     cluster = FakeCluster(3)
     cluster.run(3.0)

@@ -63,15 +63,24 @@ def described(lone):
 @pytest.mark.parametrize(("limit_bytes", "evicts"), [(50_000_000, False), (500_000, True)])
 def test_the_bulk_loader_gives_the_same_store_as_the_general_path(monkeypatch, limit_bytes, evicts):
     files = mixed_log(limited(limit_bytes))
-    runs = []
-    insert_run = BulkLoader._insert_run
-    monkeypatch.setattr(
-        BulkLoader, "_insert_run", lambda self, run, ends: runs.append(len(run)) or insert_run(self, run, ends)
-    )
+    singly = []
+
+    def counting_loader(*arguments):
+        *others, general = arguments
+
+        def load_singly(partition, key, record):
+            singly.append(record is not None)
+            general(partition, key, record)
+
+        return BulkLoader(*others, load_singly)
+
+    monkeypatch.setattr("dynacache.persistence.records.BulkLoader", counting_loader)
     bulk = Lone(disk_of(files), now_s=1_000, config=limited(50_000_000))
+    left_by_bulk = sum(singly)
+    singly.clear()
     monkeypatch.setattr(fast_paths, "enabled", False)
     general = Lone(disk_of(files), now_s=1_000, config=limited(50_000_000))
-    assert sum(runs) > 300
+    assert sum(singly) - left_by_bulk > 300
     assert bool(bulk.node.engine.store.ghosts.count) == evicts
     assert described(bulk) == described(general)
     for _ in range(4):

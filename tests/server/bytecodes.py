@@ -2,7 +2,14 @@
 
 import sys
 
+from dynacache.extensions.loading import is_compiled
+
 SLACK = 1.15
+
+
+def by_build(compiled, pure):
+    """Return this build's budget for an operation that runs much compiled code."""
+    return compiled if is_compiled() else pure
 
 
 def count_bytecodes(cluster, operation):

@@ -4,6 +4,7 @@ The first test raises an exception on entering a function that a request calls, 
 `DYNACACHE_TEST_SEEDS=100` tries that many calls of each request.
 """
 
+import dis
 import inspect
 import os
 import sys
@@ -19,6 +20,8 @@ from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.read.operation import ReadOperation
 from dynacache.coordinator.transaction.operations import Operations
 from dynacache.coordinator.write.group import WriteGroup
+from dynacache.coordinator.write.replica import Replica
+from dynacache.extensions.modules import TYPED_MODULES
 from dynacache.node.health.orphans import Orphans
 from dynacache.redis.session import Session
 from dynacache.server.admission import Admission
@@ -44,7 +47,7 @@ FOR_CLIENTS = {
 NOT_FOR_ONE = {
     "DataLoop._send_own", "DataLoop._send_shared", "Turn.run_endings", "Timeline.due", "Admission._has_turn",
     "prepare_stream", "Turn.attempt", "Transport.attempt", "Transport.welcome", "Interpreter._host",
-    "Interpreter._tick", "Task.resume", "Node._wrap_forward_replies",
+    "Interpreter._tick", "Task.resume", "Node._wrap_forward_replies", "DataLoop._send_frame",
 }  # fmt: skip
 """The loops over all connections, and the guards themselves. What they call is included."""
 BACKGROUND = {
@@ -70,6 +73,19 @@ class Tracer:
     def __init__(self, spared, target=None):
         self.spared, self.target = spared, target
         self.counts, self.calls, self.has_raised = Counter(), [], False
+        self.store_callers = set()
+
+    def follow_c_calls(self, frame, event, function):
+        """Keep the frames that are inside a method of the compiled store, which has no frames of its own."""
+        if event == "c_call" and type(getattr(function, "__self__", None)).__module__ in TYPED_MODULES:
+            self.store_callers.add(frame)
+        elif event in ("c_return", "c_exception"):
+            self.store_callers.discard(frame)
+
+    def _is_in_store(self, frame):
+        code = frame.f_code
+        resumes_overwrites = code is Replica._merge.__code__ and dis.opname[code.co_code[frame.f_lasti]] == "FOR_ITER"
+        return code.co_filename.startswith(STORAGE) or frame in self.store_callers or resumes_overwrites
 
     def __call__(self, frame, *_):
         code = frame.f_code
@@ -90,7 +106,7 @@ class Tracer:
     def _is_for_a_client(self, frame):
         names = BACKGROUND & {frame.f_code.co_qualname}
         while (frame := frame.f_back) is not None and not names & FOR_CLIENTS:
-            if frame.f_code.co_filename.startswith(STORAGE):  # it may refuse a call, but cannot undo half of one
+            if self._is_in_store(frame):  # it may refuse a call, but cannot undo half of one
                 return False
             names.add(name := frame.f_code.co_qualname)
             if name in ("DataLoop._receive_all", "DataLoop._send_own", "Node._serve_client"):
@@ -125,6 +141,7 @@ class Rig:
             wire = greeted or stack.enter_context(connect(cluster, case.protocol))
             wire.send(sent)
             self.bystander.send([[PING, 0]])
+            sys.setprofile(tracer.follow_c_calls)
             sys.settrace(tracer)
             return wire
 
@@ -136,6 +153,7 @@ class Rig:
                 outcome = self.outcome(wire, case, tracer)
             finally:
                 cluster.call(sys.settrace, None)
+                cluster.call(sys.setprofile, None)
             assert self.bystander.outcome(30) == DONE
             if wire.is_over:
                 wire.socket.close()

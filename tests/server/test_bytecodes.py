@@ -8,7 +8,7 @@ import itertools
 
 import pytest
 
-from tests.server.bytecodes import SLACK, count_bytecodes
+from tests.server.bytecodes import SLACK, by_build, count_bytecodes
 from tests.server.lockstep import lockstep, prepare
 
 VALUE = b"v" * 512
@@ -17,17 +17,17 @@ NUMBERS = itertools.count()
 OPERATIONS = {  # the bytecodes of the client and all three nodes together, on Python 3.11
     "get": (1_525, lambda cache: cache.get("key")),
     "get, miss": (1_764, lambda cache: cache.get("absent")),
-    "set": (8_197, lambda cache: cache.set("key", VALUE)),
+    "set": (by_build(7_854, 9_570), lambda cache: cache.set("key", VALUE)),
     "load, hit": (2_770, lambda cache: cache.get_or_load("key", bytes)),
-    "load, miss": (15_890, lambda cache: cache.get_or_load(f"loaded:{next(NUMBERS)}", bytes)),
+    "load, miss": (by_build(13_119, 15_890), lambda cache: cache.get_or_load(f"loaded:{next(NUMBERS)}", bytes)),
     "cached function, hit": (2_480, lambda cache: cached_page(cache)("home")),
-    "get_many of 100": (28_455, lambda cache: cache.get_many(KEYS)),
-    "set_many of 100": (162_953, lambda cache: cache.set_many(dict.fromkeys(KEYS, VALUE))),
-    "delete": (13_052, lambda cache: cache.delete("deleted")),
+    "get_many of 100": (by_build(9_969, 39_325), lambda cache: cache.get_many(KEYS)),
+    "set_many of 100": (by_build(94_721, 258_319), lambda cache: cache.set_many(dict.fromkeys(KEYS, VALUE))),
+    "delete": (by_build(11_861, 15_028), lambda cache: cache.delete("deleted")),
     "increment": (11_349, lambda cache: cache.increment("count")),
-    "hash set": (16_446, lambda cache: cache.hash("hash").set("field0", VALUE)),
+    "hash set": (by_build(11_170, 17_924), lambda cache: cache.hash("hash").set("field0", VALUE)),
     "hash get_all": (3_804, lambda cache: cache.hash("hash").get_all()),
-    "sorted set increment": (16_618, lambda cache: cache.sorted_set("scores").increment("member")),
+    "sorted set increment": (by_build(11_590, 19_109), lambda cache: cache.sorted_set("scores").increment("member")),
 }
 
 

@@ -1,12 +1,14 @@
 """Records and engines for the tests of storage, made by the real versioning functions."""
 
 import random
+import struct
 from typing import Any
 
 from dynacache.config.storage import StorageSettings
 from dynacache.storage.changes import Cause
 from dynacache.storage.engine import Engine
 from dynacache.storage.expiry.wheel import ExpiryWheel
+from dynacache.storage.primitives import key_hash
 from dynacache.storage.segments import OFFSET_BITS, Log, Queue
 from dynacache.storage.tables import Table
 from dynacache.versioning.actors import ActorIssuer
@@ -19,6 +21,25 @@ _DEFAULT_ISSUER = ActorIssuer(1)
 def key_of(number: int) -> bytes:
     """Return a new ``bytes`` object each time, as a decoder does."""
     return b"key:%d" % number
+
+
+def key_with_hash(number: int, hashed: int) -> bytes:
+    """Return the key of eight bytes that begins with a number and has a given hash, by running Murmur3 backwards."""
+    mask, first, second, addend = 2**32 - 1, 0xCC9E2D51, 0x1B873593, 0xE6546B64
+
+    def rotated(word, bits):
+        return (word << bits | (word & mask) >> 32 - bits) & mask
+
+    def divided(word, factor):
+        return word * pow(factor, -1, 2**32) & mask
+
+    state = divided(hashed ^ hashed >> 16, 0xC2B2AE35)
+    state = divided(state ^ state >> 13 ^ state >> 26, 0x85EBCA6B)
+    after_second = rotated(divided((state ^ state >> 16 ^ 8) - addend, 5), 19)
+    after_first = rotated(rotated(number * first, 15) * second, 13) * 5 + addend
+    key = struct.pack("<II", number, divided(rotated(divided(after_first ^ after_second, second), 17), first))
+    assert key_hash(key) == hashed
+    return key
 
 
 def value(
@@ -63,6 +84,16 @@ def timers_of(table):
     ]
     assert len(found) == len(dict(found)) == table.wheel.count
     return dict(found)
+
+
+class NoOverwrites:
+    """Stands in for ``Overwrites``, and leaves every record to the general merge."""
+
+    def __init__(self, *parts):
+        pass
+
+    def merge(self, payload, *_):
+        return [(index, None) for index in range(0, len(payload), 2)]
 
 
 class Mirror:

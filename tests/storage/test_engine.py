@@ -7,7 +7,7 @@ from dynacache.cluster.placement.table import FACTORS_PARTITION_LIMIT
 from dynacache.namespaces.names import prefix, qualify, with_factor
 from dynacache.storage.engine import TAKEN, WITNESSED
 from dynacache.storage.eviction.groups import GroupSettings
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.primitives import key_hash
 from dynacache.storage.records import is_tombstone
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed

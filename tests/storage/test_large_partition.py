@@ -1,7 +1,6 @@
 """No step takes work in proportion to one partition, or to keys with equal hashes. Work is counted in calls."""
 
 import cProfile
-import struct
 from itertools import pairwise
 from unittest.mock import patch
 
@@ -9,17 +8,22 @@ import pytest
 from pyroaring import BitMap
 
 from dynacache.storage.buckets import FULL_BYTES
-from dynacache.storage.merkle.contributions import REST_BITS, key_hash
+from dynacache.storage.merkle.contributions import REST_BITS
 from dynacache.storage.merkle.index import SETTLED_PER_SLICE
+from dynacache.storage.primitives import key_hash
 from dynacache.storage.segments import Segment
 from dynacache.storage.snapshot import pack_ghosts
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.wire.marker_names import FLUSH, marker_name
-from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
+from tests.builds import in_pure_build
+from tests.storage.builders import START_MS, engine_of, key_of, key_with_hash, tombstone, value
 
 COUNT = 8_000
 CALLS_LIMIT = 2 * COUNT
 """Merely listing the partition takes more."""
+
+REAP_CALLS_LIMIT = 3 * COUNT
+"""A step reaps several hundred tombstones."""
 
 LATER_MS = START_MS + 5_000
 LATER = LATER_MS << 16
@@ -66,11 +70,13 @@ def finish(engine):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", REMOVALS)
+@in_pure_build
 def test_a_removal_takes_bounded_steps_and_is_visible_at_once(name):
     engine = filled(tombstone() if name == "reap" else None)
     replica, level = engine.replica, engine.trees.level(0)
+    limit = REAP_CALLS_LIMIT if name == "reap" else CALLS_LIMIT
     assert calls(REMOVALS[name], engine) < CALLS_LIMIT
-    assert calls(replica.root, 0) < CALLS_LIMIT
+    assert calls(replica.root, 0) < limit
     assert calls(replica.snapshot(0).page, 0, 1 << 20, lambda _: True) < 2 * CALLS_LIMIT
     assert engine.store.live.count + engine.store.tombstones.count > COUNT // 2
     last = BitMap([(1 << level) - 1])
@@ -116,6 +122,7 @@ def haunted(ttl_ms=0):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["clear", "discard_older", "evict_unlisted", "expiry"])
+@in_pure_build
 def test_ghosts_are_removed_in_bounded_steps_and_hidden_at_once(name):
     engine = haunted(1_000 if name == "expiry" else 0)
     replica, level = engine.replica, engine.trees.level(0)
@@ -149,6 +156,7 @@ def test_a_purge_spares_the_ghosts_of_what_arrives_later(name):
 
 
 @pytest.mark.parametrize("confirmed", [True, False])
+@in_pure_build
 def test_scattered_ghosts_are_taken_in_bounded_steps(confirmed):
     engine = filled()
     numbers = sorted(engine.store.fingerprint(key_of(number)) for number in range(COUNT - 1_024, COUNT + 1_024))
@@ -240,6 +248,7 @@ def test_a_sweep_finishes_although_writes_outpace_it():
 
 
 @pytest.mark.slow
+@in_pure_build
 def test_a_walk_takes_less_than_a_tree_position_at_a_time():
     """With one entry per step, five keys at each position are as dense as 5,000,000 are for the usual batch."""
     live = filled(keys=map(key_of, range(10 * COUNT))).store.live
@@ -250,23 +259,9 @@ def test_a_walk_takes_less_than_a_tree_position_at_a_time():
     assert sorted(live.walk(0)) == sorted(live.keys(0))
 
 
-def colliding_keys(count):
-    """Return keys with one Murmur3 hash. The second block of each cancels the state that the first leaves."""
-    mask, first, second = 2**32 - 1, 0xCC9E2D51, 0x1B873593
-
-    def rotated(number, bits):
-        return (number << bits | (number & mask) >> 32 - bits) & mask
-
-    def key(number):
-        state = rotated(rotated(number * first, 15) * second, 13) * 5 + 0xE6546B64
-        block = rotated(state * pow(second, -1, 2**32), 17) * pow(first, -1, 2**32) & mask
-        return struct.pack("<II", number, block)
-
-    return [key(number << 8 | 1) for number in range(count)]
-
-
+@in_pure_build
 def test_keys_with_equal_hashes_cost_a_bounded_amount_each():
-    keys = colliding_keys(2_000)
+    keys = [key_with_hash(number << 8 | 1, 0x5EED_5EED) for number in range(2_000)]
     assert len(set(map(key_hash, keys))) == 1
     engine = filled(keys=keys)
     assert max(map(len, engine.store.live.shards[0].slots)) <= FULL_BYTES

@@ -3,7 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.records import deleted_ms, due_of, is_tombstone, read_times, value_bytes
+from dynacache.storage.primitives import read_times
+from dynacache.storage.records import deleted_ms, due_of, is_tombstone, value_bytes
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed
 from tests.storage.builders import START_MS, tombstone, value

@@ -4,7 +4,8 @@ from random import Random
 
 import pytest
 
-from dynacache.storage.segments import HEADER_BYTES, Log, Queue
+from dynacache.storage.formats import HEADER_BYTES
+from dynacache.storage.segments import Log, Queue
 from dynacache.storage.tables import Table
 
 

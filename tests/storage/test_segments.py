@@ -3,6 +3,7 @@
 import mmap
 import random
 import sys
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import settings
@@ -149,11 +150,9 @@ def test_a_read_that_the_heap_refuses_leaves_the_store_consistent():
     for _ in range(2):
         with pytest.raises(MemoryError):
             engine.peek(0, large)
-    engine.groups.default.victim = lambda spared: (
-        engine.store.live.find(0, small) or segment.first()  # the small one first
-    )
+    policy = Mock(victim=lambda spared: engine.store.live.find(0, small) or segment.first())  # the small one first
     with pytest.raises(MemoryError):
-        engine.evictor.evict(None, 0)
+        engine.evictor.evict(None, 0, within=policy)
     segment.data = data
     assert engine.evicted == 1
     assert engine.peek(0, large) == record

@@ -23,7 +23,7 @@ def many():
     table, queue = table_of(1)
     for key in MANY:
         table.insert(0, key, RECORD, queue)
-    table.shards *= 5 * ORDERS_LIMIT_COUNT
+    table.shards[:] *= 5 * ORDERS_LIMIT_COUNT
     return table
 
 

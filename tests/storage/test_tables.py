@@ -6,6 +6,7 @@ import pytest
 from hypothesis import settings
 
 from dynacache.storage import buckets
+from dynacache.storage.formats import SLOT_BYTES
 from tests.storage.builders import engine_of, key_of, table_of, value
 from tests.storage.table_model import Tables
 
@@ -17,7 +18,7 @@ def test_buckets_stay_short_and_are_freed_with_their_entries():
     table, queue = table_of(1)
     for number in range(5_000):
         table.insert(0, key_of(number), value(1), queue)
-    assert max(map(len, table.shards[0].slots)) < 4 * buckets.SPLIT_COUNT * buckets.SLOT_BYTES
+    assert max(map(len, table.shards[0].slots)) < 4 * buckets.SPLIT_COUNT * SLOT_BYTES
     for number in range(5_000):
         table.remove(0, key_of(number))
     assert table.shards[0].slots == [b"", b""]

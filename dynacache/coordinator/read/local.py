@@ -33,7 +33,8 @@ from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.routes import Route
 from dynacache.runtime.turn import Turn
 from dynacache.storage.engine import Engine
-from dynacache.storage.records import leaves_nothing, read_expiry
+from dynacache.storage.primitives import read_expiry
+from dynacache.storage.records import leaves_nothing
 from dynacache.storage.tables import Values
 from dynacache.types import Level
 from dynacache.versioning.attachments import ATTACHED, tags_of, value_start

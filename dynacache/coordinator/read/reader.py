@@ -30,7 +30,8 @@ from dynacache.runtime.in_flight import InFlight
 from dynacache.runtime.routes import Route, Target
 from dynacache.runtime.tally import required_answers
 from dynacache.runtime.turn import Turn
-from dynacache.storage.records import leaves_nothing, read_expiry
+from dynacache.storage.primitives import read_expiry
+from dynacache.storage.records import leaves_nothing
 from dynacache.types import Level, MissReason
 from dynacache.versioning.attachments import ATTACHED, value_start
 from dynacache.versioning.layout import ENTRY_BYTES, ENTRY_COUNT_AT, KIND_AT, RECORD_FLAGS_AT

@@ -45,7 +45,7 @@ from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.jobs import Event, Job, Jobs, Pause
 from dynacache.runtime.turn import Turn
 from dynacache.storage.engine import Engine
-from dynacache.storage.records import read_expiry
+from dynacache.storage.primitives import read_expiry
 from dynacache.versioning.layout import KIND_AT
 from dynacache.versioning.records.packed import VALUE, wire, without_stamp
 from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor

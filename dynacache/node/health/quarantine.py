@@ -29,7 +29,8 @@ from dynacache.runtime.links import Link
 from dynacache.runtime.machines import MachineId
 from dynacache.runtime.turn import Turn
 from dynacache.storage.engine import Engine
-from dynacache.storage.records import deleted_ms, is_tombstone, read_times
+from dynacache.storage.primitives import read_times
+from dynacache.storage.records import deleted_ms, is_tombstone
 from dynacache.storage.walks import advance
 from dynacache.types import Instant, NodeId
 from dynacache.versioning.actors import ActorIssuer

@@ -23,7 +23,7 @@ from dynacache.repair.transfer.messages import Outcome, Part
 from dynacache.repair.transfer.source import PartialTransfer
 from dynacache.storage.engine import REFUSED, TAKEN, Engine
 from dynacache.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT
-from dynacache.storage.records import read_times
+from dynacache.storage.primitives import read_times
 from dynacache.storage.refill import Refill
 from dynacache.storage.snapshot import unpack_ghosts
 from dynacache.versioning.hybrid_clock import timestamp_at

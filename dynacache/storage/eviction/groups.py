@@ -22,7 +22,7 @@ from dynacache.storage.eviction.policy import READS_LIMIT, EvictionPolicy
 from dynacache.storage.eviction.s3fifo import LFU, S3FIFO, S3Fifo
 from dynacache.storage.eviction.sampling import Drawn, LeastRecentlyUsed, SoonestExpiry
 from dynacache.storage.memory.accounting import ENTRY_BYTES
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.primitives import key_hash
 from dynacache.storage.segments import WORK_BYTES_LOG, Entry
 from dynacache.storage.tables import Table
 from dynacache.storage.walks import advance

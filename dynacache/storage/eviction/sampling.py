@@ -16,8 +16,7 @@ from random import Random
 from typing import Final
 
 from dynacache.storage.eviction.policy import EvictionPolicy
-from dynacache.storage.merkle.contributions import key_hash
-from dynacache.storage.records import read_expiry
+from dynacache.storage.primitives import key_hash, read_expiry
 from dynacache.storage.segments import Entry, Queue, Segment
 from dynacache.storage.tables import Table
 

@@ -11,16 +11,10 @@ from typing import Any, Final
 import attrs
 
 from dynacache.storage.eviction.ghost_shard import Ghost
-from dynacache.storage.merkle.contributions import (
-    DELETED,
-    LEAVES_TOMBSTONE,
-    PREFIX_BITS,
-    contribution,
-    fingerprint,
-    key_hash,
-)
+from dynacache.storage.merkle.contributions import DELETED, LEAVES_TOMBSTONE, PREFIX_BITS, contribution, fingerprint
 from dynacache.storage.merkle.trees import Trees
-from dynacache.storage.records import deleted_s, due_of, is_tombstone, read_times
+from dynacache.storage.primitives import key_hash, read_times
+from dynacache.storage.records import deleted_s, due_of, is_tombstone
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.versioning.layout import KIND_AT, MANY
 

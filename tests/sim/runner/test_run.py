@@ -8,6 +8,7 @@ from typing import Any
 import attrs
 import pytest
 
+from dynacache.extensions.loading import is_compiled
 from dynacache.node import Node
 from dynacache.types import Level
 from sim import checkers
@@ -36,7 +37,7 @@ Calls are counted because time depends on the machine's load. ``python -m sim sp
 @pytest.mark.timeout(4800)
 @pytest.mark.slow
 @pytest.mark.virtual_time
-def test_five_whole_seeds_have_the_same_traces_in_other_processes_in_another_order() -> None:
+def test_five_whole_seeds_have_the_same_traces_in_another_process_order_and_build() -> None:
     code = (
         "import sys\n"
         "from sim.runner.run import run\n"
@@ -48,10 +49,10 @@ def test_five_whole_seeds_have_the_same_traces_in_other_processes_in_another_ord
     running = [
         subprocess.Popen(
             [sys.executable, "-c", code, *order],
-            env={"PYTHONHASHSEED": hash_seed, "PYTHONPATH": path},
+            env={"PYTHONHASHSEED": hash_seed, "PYTHONPATH": path, "DYNACACHE_COMPILED": build},
             stdout=subprocess.PIPE,
         )
-        for hash_seed, order in (("1", seeds), ("77", seeds[::-1]))
+        for hash_seed, order, build in (("1", seeds, str(int(is_compiled()))), ("77", seeds[::-1], "0"))
     ]
     first, second = (process.communicate()[0].decode().splitlines() for process in running)
     assert first[0] != second[0], "the processes differ in what they hash text to"

@@ -16,7 +16,7 @@ from dynacache.node.health.clock_watch import ClockWatch
 from dynacache.repair.hints.store import HintStore
 from dynacache.runtime.turn import Turn
 from dynacache.storage.engine import REFUSED, Engine
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.primitives import key_hash
 from dynacache.types import Instant
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock

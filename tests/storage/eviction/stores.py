@@ -4,7 +4,7 @@ import random
 
 from dynacache.storage.eviction.groups import make_policy
 from dynacache.storage.memory.accounting import stored_bytes
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.primitives import key_hash
 from tests.storage.builders import table_of
 
 POLICIES = ("s3fifo", "lru", "lfu", "ttl", "random")

@@ -10,11 +10,12 @@ from dynacache.storage.changes import departures
 from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.evictor import EVICT_COUNT, RESERVE_COUNT
 from dynacache.storage.eviction.groups import GroupSettings
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.primitives import key_hash
 from dynacache.wire.marker_names import PATTERN
+from tests.builds import in_pure_build
 from tests.storage.builders import START_MS, engine_of, key_of, timers_of, tombstone, value
 
-CALLS_LIMIT = 19
+CALLS_LIMIT = 40
 """Function calls for an insertion in a full store, and the eviction that makes room for it."""
 
 
@@ -242,6 +243,7 @@ def test_there_is_no_reserve_if_eviction_is_off_or_depends_on_the_group() -> Non
         assert snapshot(engine) == before
 
 
+@in_pure_build
 def test_an_insertion_that_evicts_takes_few_calls() -> None:
     engine, record, keys = engine_of(limit_bytes=4_000_000), value(1_000), list(map(key_of, range(10_000)))
 

@@ -12,7 +12,7 @@ from dynacache.storage.eviction.groups import Group, Groups, GroupSettings, make
 from dynacache.storage.eviction.policy import EvictionPolicy
 from dynacache.storage.eviction.s3fifo import S3Fifo
 from dynacache.storage.eviction.sampling import LeastRecentlyUsed
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.primitives import key_hash
 from tests.storage.builders import table_of
 
 RECORD = bytes(100)

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.storage.eviction.policy import LEAST_CELLS, EvictionPolicy
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.primitives import key_hash
 from tests.storage.builders import key_of, table_of
 from tests.storage.eviction.stores import POLICIES, Store
 

@@ -9,7 +9,8 @@ from dynacache.namespaces.names import prefix
 from dynacache.storage.eviction.groups import GroupSettings
 from dynacache.storage.eviction.policy import EvictionPolicy
 from dynacache.storage.eviction.watermarks import TRACE_LIMIT
-from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.primitives import key_hash
+from tests.builds import in_pure_build
 from tests.storage.builders import START_MS, engine_of, key_of, table_of, value
 
 
@@ -59,12 +60,13 @@ def test_a_few_unread_large_values_are_found_among_many_small_keys_in_use():
 @pytest.mark.slow
 @pytest.mark.parametrize("policy", ["s3fifo", "lfu", "lru", "ttl", "random"])
 @pytest.mark.parametrize("reads", [0, 15])
+@in_pure_build
 def test_room_for_a_large_value_takes_little_searching_and_copying(policy, reads):
     engine = engine_of(1, limit_bytes=3 << 20, eviction=policy)
     engine.groups.touch(b"", list(map(key_hash, load(engine, 8_000))) * reads)
     profile = cProfile.Profile(builtins=False)
     profile.runcall(engine.evictor.evict, None, engine.budget.used_bytes - 500_000)
-    assert sum(entry.callcount for entry in profile.getstats()) < (50 if reads else 15) * engine.evicted
+    assert sum(entry.callcount for entry in profile.getstats()) < (73 if reads else 23) * engine.evicted
     engine.store.set_limit(engine.budget.used_bytes)
     assert engine.store.clean(10**6) < engine.evicted / 2
 

@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 from dynacache.storage.changes import departures
 from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.groups import GroupSettings
-from dynacache.storage.store import Store
 from dynacache.types import KeyChange, MissReason
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed
@@ -25,15 +24,16 @@ def one_by_one(**settings: Any) -> Engine:
     """Return an engine that expires plain values singly instead of in batches."""
     engine = engine_of(SHARDS, **settings)
 
-    class Single(Store):
-        __slots__ = ()
+    class Single:
+        def __getattr__(self, name):
+            return getattr(engine.store, name)
 
         def remove_plain(self, entries, records, cause, why):
             for entry in entries:
                 self.gone_keys.add(entry[3], why)
                 self.reduce(entry[2], entry[3], None, cause, marked=False)
 
-    engine.store.__class__ = Single
+    engine.expirer._store = Single()
     return engine
 
 

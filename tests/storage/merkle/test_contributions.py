@@ -12,10 +12,9 @@ from dynacache.storage.merkle.contributions import (
     PLAIN_HEADS,
     PREFIX_BITS,
     contribution,
-    digest,
     fingerprint,
-    key_hash,
 )
+from dynacache.storage.primitives import digest, key_hash
 from dynacache.storage.records import is_tombstone
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed

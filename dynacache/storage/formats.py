@@ -1,0 +1,14 @@
+"""The binary formats of an entry's header and of its slot in the index. ``primitives`` reads and writes them."""
+
+import struct
+from typing import Final
+
+HEADER: Final = struct.Struct(">BHHI")
+"""Whether the entry is live, its shard, and the lengths of its key and record."""
+
+HEADER_BYTES: Final = HEADER.size
+
+SLOT: Final = struct.Struct("<III")
+"""A key's hash, and the segment number and offset of its entry."""
+
+SLOT_BYTES: Final = SLOT.size
