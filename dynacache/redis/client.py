@@ -146,6 +146,8 @@ class Shared:
     """The native cursors of recent scans that stopped within a partition, by namespace and Redis cursor."""
     scanned_partitions: dict[int, Sequence[int]] = attrs.field(factory=dict, init=False)
     """The partitions with which recent scans on the cluster port began, by the id in their cursors."""
+    is_crowded: Callable[[], bool] = attrs.field(default=lambda: False, init=False)
+    """Returns whether the requests of several connections wait for their turn."""
 
     def __attrs_post_init__(self) -> None:
         self.pins.layout_of = lambda key: self.host.layout(namespace_of(key))

@@ -52,8 +52,8 @@ from dynacache.wire.requests import KEY_AT, OPERATION_ID_AT, RESULT_AT, RID_AT, 
 
 WINDOW: Final = 1_024
 """Commands started and not yet answered, and requests in flight."""
-STRONG_WINDOW: Final = 128
-"""The same in a strong namespace. Its requests cost more, and a request's timeout runs from when it starts."""
+SMALL_WINDOW: Final = 128
+"""The same at a crowded node, and in a strong namespace, where requests cost more and could otherwise time out."""
 EARLY_LIMIT_BYTES: Final = 256 * 1024
 """No command starts while this much of replies waits for an earlier one."""
 OUTPUT_LIMIT_BYTES: Final = 256 * 1024
@@ -246,7 +246,7 @@ class Session:
                     taken = self.direct.read_collections(commands)
             if not taken:
                 wanted = slots.next + count - slots.due
-                if wanted <= STRONG_WINDOW or (count <= HITS_LIMIT_KEYS and wanted <= self._window()):
+                if wanted <= SMALL_WINDOW or (count <= HITS_LIMIT_KEYS and wanted <= self._window()):
                     taken = self._inline.start(commands, self.requests)
             if taken == count and self.is_plain and not parser.pending_bytes and parser.error is None:
                 return count > 0 and slots.due == slots.next
@@ -366,7 +366,9 @@ class Session:
 
     def _window(self) -> int:
         client = self.client
-        return STRONG_WINDOW if client.head and client.shared.host.is_strong(client.namespace) else WINDOW
+        if client.shared.is_crowded():  # translating more would only make this turn longer
+            return SMALL_WINDOW
+        return SMALL_WINDOW if client.head and client.shared.host.is_strong(client.namespace) else WINDOW
 
     def _may_start_plain(self) -> bool:
         client = self.client

@@ -163,10 +163,6 @@ class Links:
             link.health.answered()
         link.latency_ms += (elapsed_ms - link.latency_ms) / _LATENCY_WINDOW
 
-    def has_stalled_peer(self) -> bool:
-        """Return whether requests may be waiting for a peer that has stopped answering."""
-        return any(link.health.is_stalled for link in self.by_node.values())
-
     def timed_out(self, link: Link) -> None:
         """Note a timeout, and have the peer pinged."""
         self.suspect(link)

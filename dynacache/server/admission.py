@@ -408,7 +408,7 @@ class Admission:
         """Shed the writes of connections that get no turn, and release the credit of writes that are stuck."""
         if not self.pacing.waiting:
             return
-        self.pacing.release_stuck(now_s)
+        self.pacing.adjust_credit(now_s)
         for number in list(self.pacing.waiting):
             flow = self.flows[number]
             if flow.connection.dialect is not None and now_s - flow.queued_s < UNDATED_PATIENCE_MS / 1000:

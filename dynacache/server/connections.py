@@ -185,6 +185,10 @@ class Connection:
         self.tls.put_back(bytes(unread))
         return b"", len(unread)
 
+    def has_waiting_input(self) -> bool:
+        """Return whether something has been read from it that has not started yet."""
+        return self.paused or self.reader.pending_bytes > 0
+
     def has_ended(self) -> bool:
         """Return whether the other side has closed the connection, and all its input has been read."""
         try:

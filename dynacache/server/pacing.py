@@ -1,8 +1,11 @@
 """Paces clients' writes, so that too many of them make a node slower and do not bring it down.
 
-A turn starts only `TURN_COST` of writes (``request_costs``), which keeps reads, pings and peers prompt. It starts none
-while `CREDIT_COST` of them are unanswered, which keeps the queues at other nodes short. The other writes stay in their
-connections' backlogs, and those connections take turns. ``shedding`` refuses the writes that wait for too long.
+A turn starts only `TURN_COST` of writes (``request_costs``), which keeps reads, pings and peers prompt. The other
+writes stay in their connections' backlogs, and those connections take turns. ``shedding`` refuses the writes that wait
+for too long.
+
+The unanswered writes are limited too, by a *credit*: about what the cluster has lately answered in `QUEUE_S`. The
+queues at other nodes therefore take about that long, however costly the writes are and however many nodes forward them.
 
 Costly reads are paced in the same way. Each kind of traffic has a *lane* of its own, with those limits. So reads never
 queue behind writes, and a single write never queues behind bulk loads. Native requests, which cannot wait for long,
@@ -28,7 +31,9 @@ from dynacache.wire.messages import GET_HITS
 from dynacache.wire.requests import RID_AT, only_reads
 
 TURN_COST: Final = 128
-CREDIT_COST: Final = 512
+LEAST_CREDIT: Final = 32
+CREDIT_LIMIT: Final = 512
+QUEUE_S: Final = 0.12
 INTERACTIVE_MESSAGES: Final = 5
 """Four writes and their ``STAMP``."""
 INTERACTIVE_COST: Final = 16
@@ -68,6 +73,11 @@ class _Lane:
     turn_cost: int = 0
     """What that turn has started."""
     unanswered_cost: int = 0
+    answered_cost: int = 0
+    """What has been answered since ``measured_s``."""
+    measured_s: float = -math.inf
+    earlier_cost: int = TURN_COST
+    """What was answered in `QUEUE_S` before that."""
     waiting: dict[ConnectionId, None] = attrs.field(factory=dict)
 
     def room(self, turn: int) -> int:
@@ -75,7 +85,16 @@ class _Lane:
         if turn != self.turn:
             self.turn = turn
             self.turn_cost = 0
-        return TURN_COST - self.turn_cost if self.unanswered_cost < CREDIT_COST else 0
+        credit = min(LEAST_CREDIT + max(self.earlier_cost, self.answered_cost), CREDIT_LIMIT)
+        return min(TURN_COST - self.turn_cost, credit - self.unanswered_cost)
+
+    def measure(self, now_s: float) -> None:
+        """Start a new period. Without any answer, a stalled peer is likelier than a slow one, so the credit stays."""
+        elapsed_s = now_s - self.measured_s
+        if elapsed_s >= QUEUE_S and self.answered_cost:
+            self.earlier_cost = int(self.answered_cost * QUEUE_S / elapsed_s)
+            self.answered_cost = 0
+            self.measured_s = now_s
 
 
 def _new_lanes() -> dict[tuple[bool, bool, bool], _Lane]:
@@ -164,6 +183,10 @@ class Pacing:
                 self.leave_queue(connection)
                 yield connection
 
+    def is_crowded(self) -> bool:
+        """Return whether several connections wait."""
+        return len(self.waiting) > 1
+
     def has_turns(self) -> bool:
         """Return whether a waiting connection could start writes now."""
         return any(lane.waiting and lane.room(self.turn) > 0 for lane in self._lanes.values())
@@ -174,7 +197,8 @@ class Pacing:
             rids = set(map(_RID, replies))
         except TypeError:  # the error for a malformed request repeats its id
             rids = {rid for rid in map(_RID, replies) if type(rid) is int}
-        self._release(connection, rids)
+        lane = self.unanswered[connection].lane
+        lane.answered_cost += self._release(connection, rids)
 
     def leave_queue(self, connection: ConnectionId) -> None:
         """Stop a connection's wait."""
@@ -187,8 +211,11 @@ class Pacing:
         if unanswered := self.unanswered.pop(connection, None):
             unanswered.lane.unanswered_cost -= sum(unanswered.costs.values())
 
-    def release_stuck(self, now_s: float) -> None:
-        """Stop counting the writes that have been unanswered for a whole period. Call it while connections wait."""
+    def adjust_credit(self, now_s: float) -> None:
+        """Follow the rate of answers, and stop counting the writes that are stuck. Call it while connections wait."""
+        for lane in self._lanes.values():
+            if lane.waiting:
+                lane.measure(now_s)
         if now_s < self._period_began_s + STUCK_S and not self.has_stalled_peer():
             return
         for connection, rids in self._old_rids.items():
@@ -232,8 +259,10 @@ class Pacing:
         lane.unanswered_cost += total
         self.unanswered[connection] = _Unanswered(lane, costs)
 
-    def _release(self, connection: ConnectionId, rids: Iterable[int]) -> None:
+    def _release(self, connection: ConnectionId, rids: Iterable[int]) -> int:
         unanswered = self.unanswered[connection]
-        unanswered.lane.unanswered_cost -= sum(map(unanswered.costs.pop, rids, repeat(0)))
+        cost = sum(map(unanswered.costs.pop, rids, repeat(0)))
+        unanswered.lane.unanswered_cost -= cost
         if not unanswered.costs:
             del self.unanswered[connection]
+        return cost

@@ -55,7 +55,7 @@ COSTS: Final[dict[int, Callable[[Message], int]]] = {
     SET: lambda message: 1 + len(message[_PAYLOAD_AT]) // _UNIT_BYTES,
     DELETE: lambda _: _UPDATE_COST,
     TOUCH: lambda _: _UPDATE_COST,
-    INCREMENT: lambda _: 1,
+    INCREMENT: lambda _: _UPDATE_COST,
     CALL: _call_cost,
     BATCH: lambda message: _UPDATE_COST * len(message[KEY_AT]),
     WRITE_MANY: lambda message: len(message[KEY_AT]) * (_UPDATE_COST if is_removal(message) else 1),

@@ -351,7 +351,7 @@ class Server:
         )
         admission = self.loop.admission
         admission.attach(sizes, node.workspace)
-        admission.pacing.has_stalled_peer = node.links.has_stalled_peer
+        admission.pacing.has_stalled_peer = node.forwarder.has_stalled_peer
         node.peer_messages.pacer = PeerReads(
             node.turn, node.dispatcher, node.workspace, sizes, admission.budget_bytes, admission.unsent_bytes
         )

@@ -278,7 +278,7 @@ class Transport:
             except BlockingIOError:
                 sent = 0
             except OSError:
-                has_waiting_commands = connection.dialect is not None and connection.paused
+                has_waiting_commands = connection.dialect is not None and connection.has_waiting_input()
                 if not has_waiting_commands:  # otherwise the poller reports the failure, and `hang_up` decides
                     self.lose(connection)
                 return

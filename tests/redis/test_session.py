@@ -13,7 +13,7 @@ from dynacache.namespaces.names import COLOCATED, namespace_of, qualify
 from dynacache.redis import native
 from dynacache.redis.fast_path import SHORT_FORMS
 from dynacache.redis.pins import PIN_S, Pins
-from dynacache.redis.session import OUTPUT_LIMIT_BYTES, STRONG_WINDOW, WINDOW
+from dynacache.redis.session import OUTPUT_LIMIT_BYTES, SMALL_WINDOW, WINDOW
 from dynacache.redis.table import lookup
 from dynacache.wire.messages import (
     CALL,
@@ -252,7 +252,7 @@ def test_a_long_pipeline_in_a_strong_namespace_starts_a_little_at_a_time(command
     session = local.open()
     local.ask(session, "SELECT ledger")
     local.send(session, *commands)
-    assert len(session.requests) == STRONG_WINDOW
+    assert len(session.requests) == SMALL_WINDOW
     assert b"\n-" not in local.settle(session, 1_000)
     assert session.is_idle
 

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynacache.server.pacing import CHECK_INTERVAL_S, CREDIT_COST, STUCK_S, TURN_COST, Pacing
+from dynacache.server.pacing import CHECK_INTERVAL_S, CREDIT_LIMIT, LEAST_CREDIT, QUEUE_S, STUCK_S, TURN_COST, Pacing
 from dynacache.server.request_costs import COSTS, cost_of
 from dynacache.server.shedding import Waited, shed
 from dynacache.types import Level
@@ -24,8 +24,8 @@ def sets(count, timeout_ms=1_000):
 
 def without_credit():
     pacing = Pacing()
-    for number in range(CREDIT_COST // TURN_COST):
-        assert pacing.start_all(client(number), sets(TURN_COST))
+    for number, count in enumerate((TURN_COST, LEAST_CREDIT)):
+        assert pacing.start_all(client(number), sets(count))
         pacing.turn += 1
     assert pacing.start_some(client(99), sets(50), has_turn=False) == 0
     assert not pacing.has_turns()
@@ -77,11 +77,30 @@ def test_credit_returns_with_an_answer_or_a_closed_connection(release):
 def test_writes_that_wait_for_a_stalled_peer_or_for_long_stop_counting(is_stalled):
     pacing = without_credit()
     pacing.has_stalled_peer = lambda: is_stalled
-    pacing.release_stuck(0)
-    pacing.release_stuck(CHECK_INTERVAL_S)
+    pacing.adjust_credit(0)
+    pacing.adjust_credit(CHECK_INTERVAL_S)
     assert pacing.has_turns() == is_stalled
-    pacing.release_stuck(STUCK_S)
+    pacing.adjust_credit(STUCK_S)
     assert not pacing.unanswered
+
+
+@pytest.mark.parametrize("answers_per_s", [200, 2_000, 8_000])
+def test_the_credit_follows_the_rate_of_answers(answers_per_s):
+    pacing = Pacing()
+    backlog, started = sets(20_000), []
+    pacing.queue(client(1), backlog)
+    for step in range(200):
+        pacing.turn += 1
+        if started:
+            pacing.answered(1, started[: answers_per_s // 100])
+            del started[: answers_per_s // 100]
+        pacing.adjust_credit(step / 100)
+        for _ in pacing.turns():
+            count = pacing.start_some(client(1), backlog, has_turn=True)
+            started += backlog[:count]
+            del backlog[:count]
+            pacing.queue(client(1), backlog)
+    assert len(started) == pytest.approx(min(LEAST_CREDIT + QUEUE_S * answers_per_s, CREDIT_LIMIT), abs=60)
 
 
 def refused_ids(backlog, queued_ms=0, is_native=True):

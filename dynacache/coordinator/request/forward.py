@@ -268,6 +268,17 @@ class Forwarder:
                 running |= lanes
         return overtaken
 
+    def has_stalled_peer(self) -> bool:
+        """Return whether requests may be waiting for a peer that has stopped answering.
+
+        A coordinator that has forwarded requests to answer does not count. It may only be busy with those.
+        """
+        stalled = [link for link in self.cluster.links.by_node.values() if link.health.is_stalled]
+        if not stalled:
+            return False
+        asked = {each.connection for each in self._unanswered()}
+        return not any(link.connection in asked and link.health.rules.coordinates for link in stalled)
+
     def _unanswered(self) -> list[Forwarded]:
         return [each for each in self.in_flight.pending.values() if type(each) is Forwarded]
 

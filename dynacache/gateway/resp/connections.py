@@ -47,6 +47,7 @@ class RespListener:
 
     def __attrs_post_init__(self) -> None:
         self.loop.dialects.append(self)
+        self.shared.is_crowded = self.loop.admission.pacing.is_crowded
 
     def listen(self, listener: Listener, connect: _Connect | None = None) -> None:
         """Accept clients on a socket. Without ``connect``, they see a standalone server."""
@@ -196,7 +197,7 @@ class RespConnection:
         self._has_hung_up = True
         self._is_settled = False
         connection.plain_session = None
-        has_work = self.session.is_running or connection.paused
+        has_work = self.session.is_running or connection.has_waiting_input()
         may_finish = self._finish_by_s == math.inf or (has_work and monotonic_now() < self._finish_by_s)
         if connection.open and may_finish:
             self._flush()

@@ -129,3 +129,13 @@ def test_a_withheld_update_survives_the_loss_of_the_connection():
     cluster.kill(first)
     cluster.run(1)
     assert last_reply(cluster).value == 1
+
+
+@pytest.mark.parametrize("is_asked", [True, False])
+def test_a_quiet_coordinator_of_forwarded_requests_counts_as_stalled_only_once_it_is_silent(is_asked):
+    cluster, first, outsider = with_paused_coordinator()
+    forwarder = cluster.nodes[outsider].forwarder
+    cluster.ask(outsider, [INCREMENT, KEY, 1] if is_asked else [PING, [first]], 0.6)
+    assert forwarder.has_stalled_peer() != is_asked
+    cluster.run(0.7)
+    assert forwarder.has_stalled_peer()
