@@ -23,6 +23,7 @@ from dynacache.repair.anti_entropy.scheduler import Ask, Delay, MergeLarge, Step
 from dynacache.repair.anti_entropy.session import Session
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, pack_numbers, unpack_numbers
 from dynacache.storage.merkle.listing import RESIDENT, TOMBSTONE, Listed
+from dynacache.versioning.layout import KIND_AT, VALUE
 from dynacache.wire.messages import GROUP_LIMIT_KEYS
 from dynacache.wire.peers import WHOLE_GROUP, Differences, Entries, Records, RecordsAck, exceptions_of
 from dynacache.wire.rows import ABSENT, unpack
@@ -186,20 +187,29 @@ def _discard_old(session: Session, partition: int, mine: Side, theirs: Side) -> 
     Returns the fingerprints of the entries that lost only some versions.
     """
     ghosts = {number for number, (entry, key) in mine.items() if key is None and entry.time_ms >= session.keep_from_ms}
-    # Even an old tombstone is needed while the peer holds an older value.
     needed = {
         number
-        for number, (entry, _) in mine.items()
-        if entry.kind == TOMBSTONE
+        for number, (entry, key) in mine.items()
+        if key is not None
         and number in theirs
-        and theirs[number][0].kind == RESIDENT
-        and theirs[number][0].time_ms <= entry.time_ms
+        and _replaces(entry, session.context.engine.peek(partition, key), theirs[number][0])
     }
     keys = {number: key for number, (_, key) in mine.items() if number not in ghosts and number not in needed}
     kept, changed = session.context.discard(partition, keys, session.keep_from_ms)
     for number in keys.keys() - kept:
         del mine[number]
     return changed
+
+
+def _replaces(entry: Entry, record: bytes | None, theirs: Entry) -> bool:
+    """Return whether an entry is a set or delete that the peer has missed, so that it is needed however old it is.
+
+    A later delete would have removed the peer's older value too. That proves nothing about siblings, counters and
+    collections, which may have parts from before a delete that the peer has forgotten.
+    """
+    is_single_value = record is not None and record[KIND_AT] == VALUE
+    is_overwrite = is_single_value or entry.kind == TOMBSTONE
+    return is_overwrite and theirs.kind == RESIDENT and theirs.time_ms <= entry.time_ms
 
 
 def _side(packed_entries: object, keys: object) -> Side:

@@ -97,18 +97,20 @@ def test_a_replica_that_becomes_stale_during_its_session_sends_no_old_entry() ->
     assert [owner.held(b"old") for owner in world.owners.values()] == [None, None]
 
 
-def test_a_stale_replica_keeps_an_old_tombstone_for_a_value_that_its_peer_still_holds() -> None:
+@pytest.mark.parametrize("written", [None, b"newer"], ids=["delete", "set"])
+def test_a_stale_replica_keeps_an_old_write_over_a_value_that_its_peer_still_holds(written: bytes | None) -> None:
     world = World(("a", "b"), storage=SHORT)
     world.write(b"key", b"value", "a")
     world.cut.add(frozenset("ab"))
     world.run(1)
-    world.write(b"key", None, "b", reaches=())
+    world.write(b"key", written, "b", reaches=())
     world.run(180)
     world.owners["b"].engine.stale |= BitMap(range(16))
     world.owners["a"].engine.stale.clear()
     world.cut.clear()
     world.run(60)
-    assert [owner.held(b"key") for owner in world.owners.values()] == [None, None]
+    records = [owner.held(b"key") for owner in world.owners.values()]
+    assert [record and record[-len(b"newer") :] for record in records] == [written, written]
 
 
 def test_a_full_store_that_was_stale_keeps_what_the_others_hold_too() -> None:
