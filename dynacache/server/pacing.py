@@ -26,8 +26,8 @@ import attrs
 
 from dynacache.events import ConnectionId, Message
 from dynacache.server.connections import Connection
-from dynacache.server.request_costs import COSTS, cost_of, key_count
-from dynacache.wire.messages import GET_HITS
+from dynacache.server.request_costs import cost_of, key_count, leading_costs
+from dynacache.wire.messages import GET_HITS, STAMP
 from dynacache.wire.requests import RID_AT, only_reads
 
 TURN_COST: Final = 128
@@ -70,17 +70,17 @@ class _Traffic(NamedTuple):
 class _Lane:
     turn: int = 0
     """The latest turn that has used it."""
-    turn_cost: int = 0
+    turn_cost: float = 0
     """What that turn has started."""
-    unanswered_cost: int = 0
-    answered_cost: int = 0
+    unanswered_cost: float = 0
+    answered_cost: float = 0
     """What has been answered since ``measured_s``."""
     measured_s: float = -math.inf
-    earlier_cost: int = TURN_COST
+    earlier_cost: float = TURN_COST
     """What was answered in `QUEUE_S` before that."""
     waiting: dict[ConnectionId, None] = attrs.field(factory=dict)
 
-    def room(self, turn: int) -> int:
+    def room(self, turn: int) -> float:
         """Return the cost that may start now. It is negative after a large write."""
         if turn != self.turn:
             self.turn = turn
@@ -92,7 +92,7 @@ class _Lane:
         """Start a new period. Without any answer, a stalled peer is likelier than a slow one, so the credit stays."""
         elapsed_s = now_s - self.measured_s
         if elapsed_s >= QUEUE_S and self.answered_cost:
-            self.earlier_cost = int(self.answered_cost * QUEUE_S / elapsed_s)
+            self.earlier_cost = self.answered_cost * QUEUE_S / elapsed_s
             self.answered_cost = 0
             self.measured_s = now_s
 
@@ -101,12 +101,18 @@ def _new_lanes() -> dict[tuple[bool, bool, bool], _Lane]:
     return {_Traffic(*flags): _Lane() for flags in product((False, True), repeat=len(_Traffic._fields))}
 
 
+def _first_with_cost(messages: list[Message]) -> Message:
+    """Return it, given that there is one. Usually it is alone, or alone behind its ``STAMP``."""
+    is_alone = len(messages) == 1 + (messages[0][0] == STAMP)
+    return messages[-1] if is_alone else next(filter(cost_of, messages))
+
+
 @attrs.define(eq=False)
 class _Unanswered:
     """The started writes of one connection."""
 
     lane: _Lane
-    costs: dict[int, int]
+    costs: dict[int, float]
     """By request id."""
 
 
@@ -129,14 +135,10 @@ class Pacing:
 
     def start_all(self, connection: Connection, messages: list[Message]) -> bool:
         """Start the requests of a connection without a backlog, unless some must wait. Return whether they started."""
-        costs = {}
-        for message in messages:
-            if message[0] in COSTS and (cost := cost_of(message)):
-                costs[message[RID_AT]] = cost
-                last = message
+        _, costs = leading_costs(messages, math.inf)
         if costs:
             total = sum(costs.values())
-            lane = self._lane_for(connection, last, len(messages), total)
+            lane = self._lane_for(connection, _first_with_cost(messages), len(messages), total)
             if lane.waiting or total > lane.room(self.turn):
                 return False
             self._start(connection.number, lane, costs, total)
@@ -153,16 +155,7 @@ class Pacing:
         lane = self._lane_of_backlog(connection, backlog, first)
         room = lane.room(self.turn) if has_turn or not lane.waiting else 0
         share = max(_LEAST_SHARE, room // (len(lane.waiting) + 1)) if room > 0 else 0
-        costs = {}
-        count = 0
-        total = 0
-        for message in backlog:
-            if cost := cost_of(message):
-                if total >= share:
-                    break
-                costs[message[RID_AT]] = cost
-                total += cost
-            count += 1
+        count, costs = leading_costs(backlog, share)
         if costs:
             self._start(connection.number, lane, costs, sum(costs.values()))
         elif not count:
@@ -241,14 +234,14 @@ class Pacing:
         cost = sum(map(cost_of, backlog)) if count <= INTERACTIVE_MESSAGES else count
         return self._lane_for(connection, first, count, cost)
 
-    def _lane_for(self, connection: Connection, sample: Message, count: int, cost: int) -> _Lane:
+    def _lane_for(self, connection: Connection, sample: Message, count: int, cost: float) -> _Lane:
         if connection.number in self.unanswered:
             cost += len(self.unanswered[connection.number].costs)
         is_bulk = count > INTERACTIVE_MESSAGES or cost > INTERACTIVE_COST
         is_read = sample[0] == GET_HITS or only_reads(sample)
         return self._lanes[is_read, is_bulk, connection.dialect is None]
 
-    def _start(self, connection: ConnectionId, lane: _Lane, costs: dict[int, int], total: int) -> None:
+    def _start(self, connection: ConnectionId, lane: _Lane, costs: dict[int, float], total: float) -> None:
         """Count writes. All those of a connection count in its latest lane."""
         lane.turn_cost += total
         if connection in self.unanswered:
@@ -259,7 +252,7 @@ class Pacing:
         lane.unanswered_cost += total
         self.unanswered[connection] = _Unanswered(lane, costs)
 
-    def _release(self, connection: ConnectionId, rids: Iterable[int]) -> int:
+    def _release(self, connection: ConnectionId, rids: Iterable[int]) -> float:
         unanswered = self.unanswered[connection]
         cost = sum(map(unanswered.costs.pop, rids, repeat(0)))
         unanswered.lane.unanswered_cost -= cost

@@ -19,7 +19,7 @@ from dynacache.wire.messages import (
     TRANSACT,
     WRITE_MANY,
 )
-from dynacache.wire.requests import KEY_AT, RID_AT, only_reads, position
+from dynacache.wire.requests import ACCUMULATING, KEY_AT, RID_AT, only_reads, position
 
 COST_LIMIT: Final = 2 * MANY_LIMIT_KEYS
 """The most that one request counts. Anything larger runs in slices, or waits for memory."""
@@ -28,6 +28,8 @@ _UNIT_BYTES: Final = 16 * 1024
 _UNIT_HITS: Final = 16
 _UNIT_MEMBERS: Final = 4
 _UPDATE_COST: Final = 2
+_COMBINED_COST: Final = 1 / 8
+"""An update that joins the one before it on the same key. It is a power of two, so that sums are exact."""
 _PROGRAM_COST: Final = 8
 _GET_FLAGS_AT: Final = position(GET, "flags")
 _PAYLOAD_AT: Final = position(SET, "payload")
@@ -75,6 +77,26 @@ def cost_of(message: Message) -> int:
     except (LookupError, TypeError):
         return 0
     return cost if cost < COST_LIMIT else COST_LIMIT  # noqa: FURB136 - hot path
+
+
+def leading_costs(messages: list[Message], limit: float) -> tuple[int, dict[int, float]]:
+    """Return how many requests come before their total cost has reached a limit, and their costs by request id."""
+    costs: dict[int, float] = {}
+    updated_key = None
+    for count, message in enumerate(messages):
+        cost: float = message[0] in COSTS and cost_of(message)
+        if not cost:
+            continue
+        if limit <= 0:
+            return count, costs
+        if cost == _UPDATE_COST and message[0] in ACCUMULATING:
+            key = message[KEY_AT : KEY_AT + 1]
+            if key == updated_key:
+                cost = _COMBINED_COST
+            updated_key = key
+        costs[message[RID_AT]] = cost
+        limit -= cost
+    return len(messages), costs
 
 
 def key_count(message: Message) -> int:

@@ -42,6 +42,11 @@ def test_a_request_without_an_id_costs_nothing(kind):
     assert cost_of([kind]) == cost_of([kind, [], b"key"]) == 0
 
 
+def test_a_turn_takes_many_more_updates_if_they_can_be_combined():
+    assert Pacing().start_all(client(1), [[INCREMENT, rid, b"key", 1] for rid in range(800)])
+    assert not Pacing().start_all(client(1), [[INCREMENT, rid, b"%d" % rid, 1] for rid in range(80)])
+
+
 def test_waiting_connections_share_each_turn():
     pacing = Pacing()
     started = dict.fromkeys(range(8), 0)
