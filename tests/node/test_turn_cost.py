@@ -4,11 +4,13 @@ import sys
 
 from dynacache.node import Node
 from dynacache.wire.messages import DONE, SET, WRITE, WRITE_ACK
+from tests.builds import in_pure_build
 from tests.fake_cluster import FakeCluster
 
 NEEDED = {"__init__", "tick", "refresh", "serve", "fire_timers", "make_reserve"}
 
 
+@in_pure_build
 def test_a_replicas_write_and_its_acknowledgement_run_nothing_else():
     cluster = FakeCluster()
     cluster.run(3.01)

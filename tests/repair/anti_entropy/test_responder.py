@@ -10,6 +10,7 @@ from dynacache.repair.anti_entropy.tree_nodes import TOP, pack_numbers, unpack_n
 from dynacache.repair.replica_state import pack_partitions, pack_state
 from dynacache.storage.merkle.listing import GHOST
 from dynacache.wire.messages import COMPARE, COMPARED, DIFFERENCES, ENTRIES, RECORDS, WRITE_ACK
+from tests.builds import in_pure_build
 from tests.messages import named
 from tests.repair.anti_entropy.world import Owner, World, replace_method
 
@@ -65,6 +66,7 @@ def test_an_unequal_top_is_answered_with_the_dirty_leaves() -> None:
     assert view.dirty
 
 
+@in_pure_build
 def test_too_many_changes_are_not_listed() -> None:
     _, owner, replies = _world()
     replace_method(owner.engine.trees, "level", lambda partition: 8)

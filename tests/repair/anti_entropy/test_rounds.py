@@ -10,6 +10,7 @@ from dynacache.repair.anti_entropy.peer import PeerView
 from dynacache.repair.anti_entropy.rounds import HAND_OVER_LEAVES, hand_over_batch
 from dynacache.repair.anti_entropy.session import Session
 from dynacache.wire.messages import COMPARE, COMPARED
+from tests.builds import in_pure_build
 from tests.repair.anti_entropy.world import World, replace_method, table_of
 
 SHORT = StorageSettings(limit_bytes=4 << 20, gc_grace_min_ms=50_000, gc_grace_max_ms=200_000)
@@ -227,6 +228,7 @@ def test_a_removed_node_that_was_away_too_long_hands_over_only_what_is_young() -
     assert all(world.owners[name].held(mine[1]) for name in "abc")
 
 
+@in_pure_build
 def test_a_batch_to_hand_over_is_bounded_in_leaves() -> None:
     world = World()
     context = world.owners["a"].anti_entropy.context

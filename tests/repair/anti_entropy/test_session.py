@@ -12,6 +12,7 @@ from dynacache.repair.anti_entropy.tree_nodes import TOP, pack_numbers, unpack_n
 from dynacache.repair.replica_state import pack_partitions, pack_state
 from dynacache.wire.messages import COMPARED
 from dynacache.wire.peers import Compare
+from tests.builds import in_pure_build
 from tests.repair.anti_entropy.world import World, replace_method
 
 _NO_STATE = [b"", b""]
@@ -115,6 +116,7 @@ def test_few_known_changes_are_compared_directly() -> None:
 
 
 @pytest.mark.parametrize("why", ["many here", "many there", "asked for", "long ago", "unexplained"])
+@in_pure_build
 def test_many_changes_cause_a_walk(why: str) -> None:
     session = _session(100)
     view = session.view

@@ -4,7 +4,7 @@ Each value is read first, and is kept only if it is still the transaction's own.
 conditional write of the same value stands for the repeated delete: it defeats the same loads.
 
 A marker spares nothing, and what it removes leaves no trace. So a value under a marker is replaced by a conditional
-delete, whose tombstone outlives the marker. If the key still has that very tombstone afterwards, nobody has written it,
+delete, whose tombstone outlives the marker. If the key still has that tombstone afterwards, it has not been written,
 and the value is stored again as the fill of that miss. The fill loses to whatever follows.
 
 That leaves other callers' markers, which the repeat would hide. Every node reports those that it has coordinated
