@@ -40,6 +40,13 @@ def can_commit(driver: Any) -> bool | None:
         return False
 
 
+def _is_outside_transaction(driver: Any) -> bool:
+    try:
+        return getattr(driver, "in_transaction", None) is False
+    except Exception:  # it has been closed
+        return False
+
+
 @attrs.define(eq=False, slots=False, kw_only=True)
 class DriverTransaction(Transaction):
     """The transaction of one connection."""
@@ -59,6 +66,9 @@ class DriverTransaction(Transaction):
         if not (self.has_failed or self.has_sent_write):
             return False
         driver = self.driver
+        has_not_begun = not self.has_sent_write and _is_outside_transaction(driver)
+        if has_not_begun:  # SQLite's driver begins at the first write, so there is nothing to abort
+            return False
         is_healthy = False if driver is None else can_commit(driver)
         return self.has_failed if is_healthy is None else not is_healthy
 
