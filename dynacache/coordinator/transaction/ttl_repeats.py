@@ -24,7 +24,8 @@ def repeat_ttl_change(context: TransactionContext, write: Write, conflict: bytes
     """Put a repeat of its TTL change between a write's quorum and its answer, unless the key was deleted since."""
     assert write.answer is not None
     key, written = write.payload
-    expire_ms = intended_expiry_ms(written, context.local.store.peek(write.partition, key), conflict)
+    current = context.local.store.peek(write.partition, key)
+    expire_ms = intended_expiry_ms(written, current, conflict, context.local.issuer)
     if expire_ms is not None:
         repeat = _Repeat(context, key, write.partition, timeout_ms, expire_ms, write.answer)
         write.answer = ITSELF, (DONE, context.acknowledgements.expect(repeat.start), True)

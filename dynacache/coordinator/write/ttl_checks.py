@@ -8,6 +8,7 @@ later TTL change that the coordinator had not seen, and the change is then repea
 from typing import Final
 
 from dynacache.versioning import kernel
+from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.layout import decode
 from dynacache.versioning.records import packed
 
@@ -35,15 +36,21 @@ def find_ttl_conflict(held: bytes | None, written: bytes) -> bytes | None:
     return max(dates).to_bytes(_DATE_BYTES) if dates else None
 
 
-def intended_expiry_ms(written: bytes, current: bytes | None, conflict: bytes) -> int | None:
+def intended_expiry_ms(written: bytes, current: bytes | None, conflict: bytes, issuer: ActorIssuer) -> int | None:
     """Return the expiry of a change, or of a later one in its coordinator's ``current`` record. None after a delete.
 
-    That record may have received the missed write by now, which clock skew can make look like a later one.
+    That record may have received the missed write by now, which clock skew can make look like a later one. But what
+    a replica reports can also be a later change by this coordinator, whose message has overtaken that of the addition.
     """
     versions = list(decode(written).dots.values())
     if current is not None:
         missed_at = int.from_bytes(conflict)
-        versions += [each for each in decode(current).dots.values() if date_of_ttl(each) != missed_at]
+        held = decode(current).dots
+        own_writers = (issuer.writer, issuer.member_writer)
+        was_missed = any(
+            each.time == missed_at and writer not in own_writers for ((_, writer), _), each in held.items()
+        )
+        versions += [each for each in held.values() if not (was_missed and date_of_ttl(each) == missed_at)]
     latest = max(versions, key=date_of_ttl)
     is_deleted = latest.kind == kernel.TOMBSTONE and not latest.flags & kernel.EXPIRED
     return None if is_deleted else kernel.end_of(latest)

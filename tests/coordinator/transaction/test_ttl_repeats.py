@@ -248,3 +248,13 @@ def test_redis_commands_stay_apart_until_every_member_is_upgraded(monkeypatch):
     monkeypatch.setattr(cluster_version, "PROTOCOL_VERSION_MAX", OLD_VERSION)
     cluster, _ = holding()
     assert not NodeHost(lambda: cluster.nodes["n1"], lambda: 0).joins_touches("")
+
+
+@both_kinds
+@pytest.mark.parametrize(("ttl_ms", "expected_s"), [(0, None), (500_000, 500)])
+def test_a_later_set_that_reaches_the_replicas_first_keeps_its_ttl(write, ttl_ms, expected_s):
+    """The set joins the message of an earlier set, which is sent before that of the addition."""
+    cluster, (first, _, third) = holding(write())
+    earlier = set_message(NEIGHBOR, b"1", level=Level.QUORUM)
+    cluster.ask_many(first, [earlier, write(100_000), overwrite(ttl_ms)], 0.6)
+    assert ttl_s(cluster, third) == expected_s
