@@ -7,6 +7,7 @@ from dynacache.storage.tables cimport Table
 
 cdef class Permit:
     cdef object number, covers, session, routing
+    cdef object http  # the ``HttpConnection`` of an HTTP client, or None
     cdef bytes head, null
     cdef double diverts_until_s
     cdef bint is_cluster

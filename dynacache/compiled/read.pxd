@@ -2,6 +2,8 @@ cimport cython
 from libc.stdint cimport uint8_t, uint64_t
 
 from dynacache.compiled.buffers cimport Input, Output, Span
+from dynacache.compiled.http_request cimport HttpGet
+from dynacache.compiled.http_response cimport HttpHit
 from dynacache.compiled.keys cimport Found, KeyLog
 from dynacache.compiled.lookup cimport Lookup, Permit
 
@@ -13,6 +15,8 @@ cdef class Read:
     cdef Input _input
     cdef Output _output
     cdef Permit _permit
+    cdef HttpGet _http_get
+    cdef HttpHit _http_hit
     cdef uint64_t _longest_timeout_ms
     cdef Py_ssize_t _miss_count
     cdef double _now_s
@@ -27,6 +31,7 @@ cdef class Read:
     cdef int _meter(self, object meter, object clock) except -1
     cdef Found* _find(self, Span head, Span rest, uint64_t level, bint may_miss) except? NULL
     cdef int _count_pending(self) except -1
+    cdef bint _request(self) except -1
     cdef bint _frame(self) except -1
     cdef bint _get(self, Py_ssize_t field_count) except -1
     cdef bint _claims_only_if_missing(self) noexcept
@@ -35,3 +40,5 @@ cdef class Read:
     cdef void _begin_reply(self, Py_ssize_t field_count, uint8_t kind, uint64_t rid) noexcept
     cdef bint _command(self) except -1
     cdef bint _string(self) except -1
+    cdef bint _http(self) except -1
+    cdef list _reply_for(self, Found* found)

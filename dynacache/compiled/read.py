@@ -1,19 +1,22 @@
 # cython: binding=False, auto_pickle=False, cdivision=True
 """The compiled read: turns the leading reads of a client's input into their replies, without I/O.
 
-It answers a subset of what ``node.services.direct_reads`` does, with the same replies. A native frame or Redis command
-is answered whole or not at all. The first that is incomplete, malformed or unusual ends the read with nothing counted,
-so every error comes from Python.
+It answers a subset of what ``node.services.direct_reads`` does, with the same replies. A native frame, Redis command
+or HTTP request is answered whole or not at all. The first that is incomplete, malformed or unusual ends the read with
+nothing counted, so every error comes from Python.
 """
 
 import cython
 from cython import Py_ssize_t, bint, double, longlong
 from cython.cimports.dynacache.compiled.buffers import Input, Output, Span, bytes_of, constant, memory_of, span_of
 from cython.cimports.dynacache.compiled.fields import Field, field_of, read_field
+from cython.cimports.dynacache.compiled.http_request import HttpGet
+from cython.cimports.dynacache.compiled.http_response import HttpHit
 from cython.cimports.dynacache.compiled.keys import KeyLog, Outcome, p_Found
 from cython.cimports.dynacache.compiled.lookup import Lookup, Permit
 from cython.cimports.dynacache.compiled.metadata import description_of
 from cython.cimports.libc.stdint import uint8_t, uint64_t
+from msgpack import unpackb
 
 from dynacache.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES
 from dynacache.namespaces.names import DEFAULT, qualify
@@ -73,6 +76,13 @@ _ESCAPE = cython.declare(Span, constant(qualify(DEFAULT, b"{").removesuffix(b"{"
 _IS_ESCAPED = cython.declare(uint8_t[256], [byte in ESCAPED for byte in range(256)])
 
 
+@cython.cfunc
+@cython.exceptval(check=False)
+def _head_of(prefix: Span, name: Span) -> Span:
+    """Return what precedes a key in the namespace with this prefix."""
+    return _ESCAPE if not prefix.size and name.size and _IS_ESCAPED[name.data[0]] else prefix
+
+
 class Read:
     """The compiled read of one node. Call `take` and send its replies. Call `report` when due, and before a turn."""
 
@@ -82,6 +92,8 @@ class Read:
         self._log = self._lookup.log
         self._input = Input()
         self._output = Output(MANY_ROOM_BYTES)
+        self._http_get = HttpGet()
+        self._http_hit = HttpHit()
         self._longest_timeout_ms = direct.local.settings.longest_timeout_ms
 
     def forget(self) -> cython.int:
@@ -98,10 +110,12 @@ class Read:
         session: object,
         covers: object,
         room_bytes: Py_ssize_t,
+        http: object = None,
     ) -> tuple:
         """As `take`, for a caller in Python. Return the replies, and how many bytes their requests took."""
         permit: Permit = Permit()
         permit.issue(self._direct.local.router, number, session, covers)
+        permit.http = http
         taken_bytes: Py_ssize_t = self.take(permit, memory_of(data), now_s, wall_ms, room_bytes)
         permit.hand_back_commands()
         return bytes_of(self.replies()), taken_bytes
@@ -118,8 +132,7 @@ class Read:
         reply_bytes: Py_ssize_t = 0
         try:
             while taken_bytes < data.size:
-                is_answered: bint = self._frame() if permit.session is None else self._command()
-                if not is_answered or self._input.failed or self._output.failed:
+                if not self._request() or self._input.failed or self._output.failed:
                     break
                 self._count_pending()
                 taken_bytes = self._input.at
@@ -199,6 +212,11 @@ class Read:
                     self._output.fill_in(found.reason_at, reason, 1)
                 self._miss_count += found.outcome != Outcome.HIT
         self._lookup.end_request(True)
+
+    def _request(self) -> bint:
+        if self._permit.session is not None:
+            return self._command()
+        return self._frame() if self._permit.http is None else self._http()
 
     # The native protocol
 
@@ -338,10 +356,7 @@ class Read:
     def _string(self) -> bint:
         """Read a key, and write its value or a null."""
         name: Span = self._input.bulk()
-        head: Span = span_of(self._permit.head)
-        if not head.size and name.size and _IS_ESCAPED[name.data[0]]:
-            head = _ESCAPE
-        found: p_Found = self._find(head, name, 0, True)
+        found: p_Found = self._find(_head_of(span_of(self._permit.head), name), name, 0, True)
         if not found or found.outcome == Outcome.ABSENT:
             return False
         if found.outcome != Outcome.HIT:
@@ -354,3 +369,40 @@ class Read:
             value: bytes = value_bytes(found.flags & _PAYLOAD_FLAGS, bytes_of(found.value))
             self._output.bulk(span_of(value))
         return True
+
+    # HTTP
+
+    def _http(self) -> bint:
+        """Answer a hit, if ``gateway.http.shortcuts`` has learned the shape of its request."""
+        http = self._permit.http
+        shortcuts = http.shortcuts
+        get: HttpGet = self._http_get
+        if not get.parse(self._input, shortcuts.header_names):
+            return False
+        shortcut = shortcuts.by_shape.get((b"GET", get.query, get.fields, ""))
+        if shortcut is None or len(shortcut.message) != _PLAIN_GET:
+            return False
+        _, _, _, level, timeout_ms, flags = shortcut.message
+        if flags != _METADATA or timeout_ms > self._longest_timeout_ms:
+            return False
+        prefix: bytes = shortcut.requests.head
+        head: Span = _head_of(span_of(prefix), span_of(get.key))
+        if shortcut.token is not None and not shortcuts.allows(shortcut.token, (_GET, 0, bytes_of(head) + get.key)):
+            return False
+        found: p_Found = self._find(head, span_of(get.key), level, False)
+        if not found or found.outcome != Outcome.HIT:
+            return False
+        reply: list = self._reply_for(found)
+        date: bytes = http.date(self._now_s)
+        return reply is not None and self._http_hit.write(self._output, shortcut, get.key, reply, date)
+
+    def _reply_for(self, found: p_Found) -> list:
+        """Return the native reply to a hit, with its metadata, or None if the output is full."""
+        output: Output = self._output
+        start: Py_ssize_t = output.size
+        self._lookup.write_metadata(output, found, False)
+        if output.failed:
+            return None
+        metadata = unpackb(bytes_of(output.since(start)))
+        output.rewind(start)
+        return [_VALUE, 0, found.flags & _PAYLOAD_FLAGS, bytes_of(found.value), metadata]

@@ -89,6 +89,8 @@ class Connection:
     """The protocol of a client that does not speak the native one."""
     plain_session: "Session | None" = attrs.field(default=None, init=False)
     """The session of a Redis client, while the compiled loop may take its input."""
+    http: Dialect | None = attrs.field(default=None, init=False)
+    """The dialect of an HTTP client that has a slot. The compiled loop may take its input."""
     lacks_slot: bool = attrs.field(default=False, init=False)
     """A native client beyond the limit. Its requests must pass `feed`, which refuses all but reports."""
     unread: bytes | memoryview = attrs.field(default=b"", init=False)
@@ -172,7 +174,7 @@ class Connection:
 
     def detach(self) -> None:
         """Let go of whatever refers back to a closed connection, so that it is freed without the garbage collector."""
-        self.dialect = self.plain_session = self.error = None
+        self.dialect = self.plain_session = self.http = self.error = None
         self.admitted = self.ended = _ignore
         self.feed = self.reader.feed
 

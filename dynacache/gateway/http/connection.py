@@ -76,6 +76,8 @@ class HttpConnection:
 
     def __init__(self, owner: Owner, connection: Connection) -> None:
         self.connection = connection
+        self.shortcuts = owner.gateway.shortcuts
+        self.date = owner.date
         self._owner = owner
         self._gateway = owner.gateway
         self._server = server = owner.gateway.server
@@ -163,6 +165,8 @@ class HttpConnection:
                 self._step()
             elif self._state == _REPLIES:  # the others may be waiting for these reservations
                 self._release()
+            elif not replies:  # the compiled loop has left output
+                self._admission.sent(connection, [], 0)
         else:
             reply = replies[-1]
             if reply[1] != self._last_id:  # a topology
@@ -170,7 +174,7 @@ class HttpConnection:
                     self.reply(replies[:-1])
                 return
             self._started = None
-            if (data := usual_response(started, reply, self._owner.date(self._started_s))) is None:
+            if (data := usual_response(started, reply, self.date(self._started_s))) is None:
                 self._fall_back(started, reply)
             else:
                 self._transport.send(connection, data)
@@ -280,6 +284,20 @@ class HttpConnection:
         self._finish()
         self._unread.clear()
         self._parser.close()
+
+    # Called by the compiled loop
+
+    def is_plain(self) -> bool:
+        """Return whether the next input begins a request that may take a shortcut, and overtakes nothing."""
+        if self._state != _IDLE or not self._parser.is_between_requests or self._has_work():
+            return False
+        tls = self.connection.tls
+        return self._takes_shortcuts and (tls is None or not self._server.access.withdrawal(None, tls))
+
+    def count_hits(self, count: int) -> None:
+        """Count requests that the loop has answered."""
+        self._progress += count
+        self._gateway.responses[200] += count
 
     # Called by the listener
 
@@ -412,7 +430,7 @@ class HttpConnection:
         self._request = request
         self._progress += 1
         if request.is_complete and request.keeps_alive and self._takes_shortcuts:
-            started = self._gateway.shortcuts.start(request)
+            started = self.shortcuts.start(request)
             if started is not None and (self._has_slot or self._take_slot() is None):
                 message = started[2]
                 message[1] = self._last_id = self._last_id + 1
@@ -427,7 +445,9 @@ class HttpConnection:
 
     def _take_slot(self) -> Overloaded | None:
         refusal = None if self._has_slot else self._owner.take_slot(self)
-        self._has_slot = refusal is None
+        if refusal is None:
+            self._has_slot = True
+            self.connection.http = self
         return refusal
 
     def _fall_back(self, started: Started, reply: Message) -> None:
@@ -583,7 +603,7 @@ class HttpConnection:
         if response.stream is not None and request is not None and request.version == "1.1":
             response.headers["transfer-encoding"] = "chunked"
         self._gateway.responses[response.status] += 1
-        return b"%b%b\r\n" % (response.head(), self._owner.date(monotonic_now()))
+        return b"%b%b\r\n" % (response.head(), self.date(monotonic_now()))
 
     def _send_response(self) -> None:
         request = self._request

@@ -18,7 +18,7 @@ HEAD_LIMIT_BYTES: Final = 64 * 1024
 SLICE_BYTES: Final = 16 * 1024
 """The most to feed at once. llhttp cannot be stopped between requests, and limits are checked between feeds."""
 
-_KEPT: Final = frozenset(
+KEPT_HEADERS: Final = frozenset(
     b"accept authorization content-encoding content-range content-type expect host if-match if-none-match"
     b" if-unmodified-since origin sec-fetch-site transfer-encoding".split()
 )
@@ -33,6 +33,7 @@ class Parser:
         self.failure = 0
         """The status for input that is not HTTP. The requests before it are good."""
         self.has_bad_url = False
+        self.is_between_requests = False
         self._target = b""
         self._fields = b""
         self._length = -1
@@ -114,6 +115,10 @@ class Parser:
         framing = b"transfer-encoding: chunked" if is_chunked else b"content-length: %d" % max(request.length, 0)
         self._llhttp.feed_data(b"PUT / HTTP/1.1\r\n%b\r\n\r\n" % framing)
 
+    def on_message_begin(self) -> None:
+        """Take the first byte of a request."""
+        self.is_between_requests = False
+
     def on_url(self, part: bytes) -> None:
         """Take a part of the target."""
         self._target += part
@@ -121,7 +126,7 @@ class Parser:
     def on_header(self, name: bytes, value: bytes) -> None:
         """Take a header. A trailer comes here too, and is dropped at the end of its request."""
         name = name.lower()
-        if name in _KEPT:
+        if name in KEPT_HEADERS:
             self._fields += b"%b:%b\n" % (name, value)
         elif name == b"content-length":
             self._length = int(value)
@@ -147,6 +152,7 @@ class Parser:
     def on_message_complete(self) -> None:
         """End a request."""
         self._request.is_complete = True
+        self.is_between_requests = True
         self._target = self._fields = b""
         self._length = -1
         self._unproductive_bytes = 0

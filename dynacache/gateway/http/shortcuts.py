@@ -3,10 +3,13 @@
 Requests have the same *shape* if they differ only in key and value. The first of a shape takes the general path, which
 then teaches its native request to this table. Later ones copy that request, and usual replies are written from
 templates. Whatever is unusual goes back to the general path, so nothing here reports an error.
+
+The compiled read (``compiled.read``) looks up the shapes of gets in the same table.
 """
 
 import re
 import time
+from binascii import b2a_base64
 from collections.abc import Callable, Generator
 from functools import lru_cache
 from json.encoder import encode_basestring
@@ -17,15 +20,13 @@ from msgpack import unpackb
 
 from dynacache.client.requests import Requests
 from dynacache.client.values import encode_key
-from dynacache.entropy import wall_ms_now
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.gateway.http.api.values import CODEC, ENVELOPE_DEPTH, parse_json, value_of_body
 from dynacache.gateway.http.messages import BINARY, JSON, Request, Response, json_bytes
-from dynacache.gateway.http.parser import SLICE_BYTES
+from dynacache.gateway.http.parser import KEPT_HEADERS, SLICE_BYTES
 from dynacache.gateway.http.problems import MEDIA_TYPE, Problem
 from dynacache.security.grants import Grant
-from dynacache.security.rules import authorize
 from dynacache.server.server import Server
 from dynacache.types import MissReason
 from dynacache.wire.messages import DONE, MISS, PAYLOAD_MSGPACK, PAYLOAD_RAW, PAYLOAD_SLIDING, SET, VALUE
@@ -34,6 +35,7 @@ from dynacache.wire.metadata import (
     META_CONTEXT,
     META_CREATED_MS,
     META_EXPIRE_MS,
+    META_NODE_TIME_MS,
     META_TAGS,
     META_UPDATED_MS,
 )
@@ -61,6 +63,7 @@ _JSON: Final = _template(200, JSON, etag='"%b"')
 _BYTES: Final = _template(200, BINARY, etag='"%b"')
 _NOT_FOUND: Final = _template(404, MEDIA_TYPE)
 _ENTRY: Final = b'{"key": %b, "value": %b, "ttl": %b, "last_updated": %b, "created_at": %b, "version": "%b"%b}\n'
+_EXTENDED_BYTES: Final = b'{"$bytes": "%b"}, "encoding": "extended"'
 _MISS: Final = json_bytes(Problem(404, "KeyNotFound", "the key has no value").document)[:-1]
 
 
@@ -72,7 +75,7 @@ def _timestamp(seconds: int) -> bytes:
 class Shortcut:
     """How to serve one shape."""
 
-    __slots__ = ("content_type", "fall_back", "message", "requests", "settings", "token", "wants_bytes")
+    __slots__ = ("content_type", "fall_back", "head_parts", "message", "requests", "settings", "token", "wants_bytes")
 
     def __init__(
         self,
@@ -91,6 +94,8 @@ class Shortcut:
         self.content_type = content_type
         self.wants_bytes = wants_bytes
         self.fall_back = fall_back
+        self.head_parts = tuple(re.split(rb"%[db]", _BYTES if wants_bytes else _JSON)[:3])
+        """What precedes the length, the version and the date line in the response to a hit."""
 
 
 Started = tuple[Shortcut, bytes, list[Any]]
@@ -101,10 +106,12 @@ class Shortcuts:
     """The shapes that one node has seen."""
 
     def __init__(self, server: Server) -> None:
+        self.header_names = KEPT_HEADERS
+        self.allows = server.access.allows
         self._server = server
         self._body_limit_bytes = server.config.http.body_limit_bytes
-        self._by_shape: dict[object, Shortcut] = {}
-        server.access.changed.append(self._by_shape.clear)
+        self.by_shape: dict[object, Shortcut] = {}
+        server.access.changed.append(self.by_shape.clear)
 
     def learn(
         self,
@@ -117,13 +124,13 @@ class Shortcuts:
     ) -> None:
         """Remember how a request with a shape was served. Its credential must still be good."""
         if len(repr(request.shape)) <= _SHAPE_LIMIT_BYTES:
-            if len(self._by_shape) >= SHAPES_LIMIT:
-                self._by_shape.clear()
+            if len(self.by_shape) >= SHAPES_LIMIT:
+                self.by_shape.clear()
             if message[0] == SET:
                 message[3:5] = message[3] & PAYLOAD_SLIDING, b""
             settings = self._settings(requests)
             content_type = request.headers.get("content-type", "")
-            self._by_shape[request.shape] = Shortcut(
+            self.by_shape[request.shape] = Shortcut(
                 requests, settings, message, token, content_type, wants_bytes, fall_back
             )
 
@@ -146,7 +153,7 @@ class Shortcuts:
                     key = unquote_to_bytes(key)
             else:
                 return None
-            shortcut = self._by_shape.get(shape := (method, query, request.fields, options))
+            shortcut = self.by_shape.get(shape := (method, query, request.fields, options))
             if shortcut is None:
                 request.shape = shape
                 return None
@@ -159,10 +166,8 @@ class Shortcuts:
                 flags, message[4] = _ENCODE(value if options else value_of_body(body, shortcut.content_type))
                 message[3] |= flags
                 message[_OPERATION_ID] = shortcut.requests.next_id()
-            if shortcut.token is not None:
-                if not self._server.access.is_valid(shortcut.token):
-                    return None
-                authorize(shortcut.token, message, _uses_no_subscription)
+            if shortcut.token is not None and not self.allows(shortcut.token, message):
+                return None
         except (AttributeError, DynacacheError, LookupError, Problem, TypeError, ValueError):
             return None
         return shortcut, key, message
@@ -170,10 +175,6 @@ class Shortcuts:
     def _settings(self, requests: Requests) -> object:
         node = self._server.node
         return None if node is None else node.namespaces.by_name.get(requests.namespace)
-
-
-def _uses_no_subscription(grant: Grant, number: int) -> bool:
-    return False
 
 
 def _tags_field(tags: list[bytes]) -> bytes:
@@ -192,16 +193,18 @@ def usual_response(started: Started, reply: Message, date: bytes) -> bytes | Non
             version = metadata[META_CONTEXT].hex().encode()
             if started[0].wants_bytes:
                 return _BYTES % (len(payload), version, date, payload) if flags == PAYLOAD_RAW else None
-            if flags != PAYLOAD_MSGPACK:
+            if flags == PAYLOAD_MSGPACK:
+                value = unpackb(payload)  # this and json_bytes refuse what is not plain JSON
+                text = encode_basestring(value).encode() if type(value) is str else json_bytes(value)
+            elif flags == PAYLOAD_RAW:
+                text = _EXTENDED_BYTES % b2a_base64(payload, newline=False)
+            else:
                 return None
-            value, expiry_ms = (
-                unpackb(payload),
-                metadata[META_EXPIRE_MS],
-            )  # this and json_bytes refuse what is not plain JSON
+            expiry_ms = metadata[META_EXPIRE_MS]
             body = _ENTRY % (
                 encode_basestring(started[1].decode()).encode(),
-                encode_basestring(value).encode() if type(value) is str else json_bytes(value),
-                b"%d" % max(1, (expiry_ms - wall_ms_now() + 999) // 1000) if expiry_ms else b"null",
+                text,
+                b"%d" % max(1, (expiry_ms - metadata[META_NODE_TIME_MS] + 999) // 1000) if expiry_ms else b"null",
                 _timestamp(metadata[META_UPDATED_MS] // 1000),
                 _timestamp(metadata[META_CREATED_MS] // 1000),
                 version,

@@ -1,0 +1,158 @@
+"""HTTP gets in the compiled loop, compared with the shortcuts and the general path."""
+
+import socket
+from random import Random
+from unittest.mock import patch
+
+import pytest
+
+from dynacache.security.tls.identity import NodeTls
+from tests.compiled.gateways import Caller, gateways
+from tests.compiled.http_cases import CLIENTS, draw_get, write_all
+from tests.gateway.exchanges import BYTES
+from tests.processes.nodes import until
+
+pytestmark = pytest.mark.xdist_group("compiled http")
+
+
+@pytest.fixture(scope="module", params=["secure", "open"])
+def nodes(request, tmp_path_factory):
+    with gateways(3, tmp_path_factory.mktemp("tls") if request.param == "secure" else None) as nodes:
+        yield nodes
+
+
+@pytest.fixture
+def key(nodes):
+    """A key for which the first node answers."""
+    key = nodes.key_where(lambda route: route.leads)
+    nodes.set(key, "value")
+    return key
+
+
+def test_responses_are_those_of_the_general_path(nodes):
+    random, caller, answered = Random(1), Caller(nodes), 0
+    for _ in range(5):
+        write_all(random, nodes)
+        for _ in range(60):
+            sent = draw_get(random, caller.headers)
+            expected = caller.ask_general_path(sent)
+            assert expected.startswith(b"HTTP/1.1 ")
+            assert caller.ask_python(sent) == expected, sent
+            assert caller.ask(sent) == expected, sent
+            answered += not caller.needed_turn
+    assert answered > 15
+
+
+@pytest.mark.parametrize("value", ["é\n", b"\xff", 7, {"user": {"roles": ["a", None], "score": 0.5, "new": True}}])
+def test_the_hits_of_real_clients_need_no_turn(nodes, value):
+    caller = Caller(nodes)
+    key = nodes.key_where(lambda route: route.leads, "user:", "app")
+    nodes.set(key, value, "app", ttl=60, tags=["users"])
+    for headers in [*CLIENTS.values(), [BYTES] if type(value) is bytes else []]:
+        sent = caller.get(key.replace(":", "%3A") + "?namespace=app", *headers)
+        assert caller.ask_python(sent) == caller.ask(sent)
+        assert not caller.needed_turn, headers
+
+
+def test_a_hit_is_counted_as_python_counts_it(nodes, key):
+    caller = Caller(nodes)
+    assert nodes.counted(caller.ask_python, caller.get(key)) == nodes.counted(caller.ask, caller.get(key))
+
+
+def test_hits_keep_a_connection_from_idling(nodes, key):
+    caller = Caller(nodes)
+    for step in range(3):
+        caller.ask(caller.get(key))
+        caller.connection.dialect.overdue(nodes.cluster.now.monotonic_s + 1000 * step)
+    assert caller.connection.open
+
+
+def test_input_may_be_cut_anywhere_even_before_a_body_that_looks_like_a_get(nodes, key):
+    caller = Caller(nodes)
+    get = caller.get(key)
+    data = get + caller.set("k?ttl=bad", get) + get
+    expected = caller.ask_general_path(data)
+    assert expected.count(b"HTTP/1.1 ") == 3
+    for cut in range(1, len(data)):
+        assert caller.ask(data[:cut]) + caller.ask(data[cut:]) == expected
+
+
+def test_the_rest_of_a_head_is_not_taken_for_a_request(nodes, key):
+    caller = Caller(nodes)
+    caller.ask_python(caller.get(key) + b"GET /nowhere HTTP/1.1\r\nx-note: ")
+    assert b"UnknownRoute" in caller.ask(caller.get(key))
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "connection: close",
+        "connection: keep-alive, close",
+        "proxy-connection: close",
+        "content-length: 5",
+        "content-length: 0\r\ncontent-length: 0",
+        "content-length : 5",
+        "transfer-encoding: chunked",
+        "a: b\ncontent-length: 5",
+        "a: b\r\n folded",
+        "host: twice",
+    ],
+)
+def test_other_framing_is_left_to_python(nodes, key, lines):
+    caller = Caller(nodes)
+    sent = caller.get(key, lines)
+    assert Caller(nodes).ask_general_path(sent) == caller.ask(sent)
+    assert caller.needed_turn
+
+
+def test_a_get_does_not_overtake_a_set(nodes, key):
+    caller = Caller(nodes)
+    caller.send(caller.set(key, b"new"))
+    nodes.step(nodes.server)
+    caller.send(caller.get(key))
+    nodes.step(nodes.server)
+    output = caller.receive()
+    assert output.index(b'"success"') < output.index(b'"new"')
+
+
+def test_a_retiring_connection_announces_its_end(nodes, key):
+    caller = Caller(nodes)
+    caller.connection.dialect.retire()
+    assert b"connection: close" in caller.ask(caller.get(key))
+
+
+def test_output_that_the_socket_does_not_take_is_charged_and_sent_in_order(nodes, key):
+    caller = Caller(nodes)
+    nodes.set(key, "x" * 10_000)
+    hit = caller.ask(caller.get(key))
+    caller.connection.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 32 * 1024)
+    count = 0
+    while not caller.connection.output_bytes:
+        caller.send(caller.get(key))
+        nodes.settle()
+        count += 1
+    assert caller.connection.number in nodes.server.loop.admission.flows
+    output = bytearray(caller.ask(caller.get(key)))
+    until(lambda: output.extend(caller.receive()) or len(output) > len(hit) * count, 30, "all responses arrive")
+    assert output == hit * (count + 1)
+    assert caller.connection.number not in nodes.server.loop.admission.flows
+
+
+@pytest.mark.parametrize("nodes", ["secure"], indirect=True)
+def test_a_token_reads_only_what_it_covers_and_only_while_it_is_valid(nodes, key):
+    other = nodes.key_where(lambda route: route.leads, "other")
+    nodes.set(other, "value")
+    caller = Caller(nodes, credential=nodes.grant(b"k"))
+    assert caller.ask(caller.get(key)).startswith(b"HTTP/1.1 200")
+    assert not caller.needed_turn
+    assert caller.ask(caller.get(other)).startswith(b"HTTP/1.1 403")
+    assert caller.ask(caller.get(key).replace(b"authorization", b"x")).startswith(b"HTTP/1.1 401")
+    nodes.grant(b"other")
+    assert caller.ask(caller.get(key)).startswith(b"HTTP/1.1 401")
+
+
+@pytest.mark.parametrize("nodes", ["secure"], indirect=True)
+def test_a_certificate_that_is_no_longer_trusted_reads_nothing(nodes, key):
+    caller = Caller(nodes)
+    with patch.object(NodeTls, "still_trusts", lambda *_: False):
+        assert caller.ask(caller.get(key)).startswith(b"HTTP/1.1 401")
