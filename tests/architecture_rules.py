@@ -63,7 +63,7 @@ RANKS: dict[str, float] = {
 """A module has the rank of the longest prefix of its name."""
 FOLDERS = {
     "versioning": ("", "collections", "records"),
-    "coordinator": ("local", "request", "read", "push", "write", "transaction", "dispatch", ""),
+    "coordinator": ("local", "request", "read", "push", "write", "transaction", "dispatch", "direct", ""),
     "node": ("peers", "catalogue", "health", "services", "admin", ""),
 }
 """Within these packages a folder imports only those before it. The empty name is for the modules beside the folders."""

@@ -1,5 +1,5 @@
 # cython: binding=False, auto_pickle=False, cdivision=True
-"""Reads and writes the parts of msgpack and RESP that reads need.
+"""Reads and writes the parts of msgpack and RESP that the compiled loop needs.
 
 Bytes are passed as a ``Span``, which copies nothing. Every function that computes an address checks its bounds.
 Nothing raises for bad input or a full buffer. It sets ``failed`` and returns an empty result, so a caller checks once.
@@ -25,8 +25,8 @@ _UINT_8 = cython.declare(uint8_t, 0xCC)
 _UINT_64 = cython.declare(uint8_t, 0xCF)
 _ARRAY_16 = cython.declare(uint8_t, 0xDC)
 
-_DIGITS_LIMIT = cython.declare(cython.int, 4)
-"""Enough for the length of any key."""
+_DIGITS_LIMIT = cython.declare(cython.int, 5)
+"""Enough for the length of any key, and of any value that the direct write takes."""
 _LINE_END = cython.declare(uint64_t, int.from_bytes(b"\r\n"))
 _CONSTANTS = cython.declare(list, [])
 

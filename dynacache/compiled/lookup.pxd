@@ -45,5 +45,6 @@ cdef class Lookup:
     cdef bint write_metadata(self, Output reply, Found* found, bint is_load) except -1
     cdef int count(self, Permit permit, Found* found) except -1
     cdef int _count_use(self, Found* found) except -1
+    cdef int yield_to_writes(self) except -1
     cdef int hand_back_hits(self) except -1
     cdef void end_request(self, bint is_answered) noexcept

@@ -42,6 +42,7 @@ from dynacache.node.environment import Environment
 from dynacache.node.parts import NodeParts
 from dynacache.node.peer_messages import Peer
 from dynacache.node.services.direct_reads import DirectReads
+from dynacache.node.services.direct_writes import DirectWrites
 from dynacache.persistence.tables import DurableTables
 from dynacache.types import Instant, NodeId, Role
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
@@ -86,6 +87,9 @@ class Node(NodeParts):
             next_deadline=self.next_deadline,
             waits_for_disk=None,
         )
+        self.direct_writes = DirectWrites(
+            self.direct, self.dispatcher.fast_path, self.peer_messages.replica, self.peer_messages.record_filter
+        )
         self._peers: dict[ConnectionId, Peer] = {}
         self._sync_times = self.anti_entropy.context.sync
         self._started = False
@@ -110,7 +114,7 @@ class Node(NodeParts):
     def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
         """Take one turn's inputs and messages; return what to do. ``now`` never goes back on the monotonic clock."""
         turn = self.turn
-        turn.effects = effects = Effects()
+        turn.effects = effects = self.direct_writes.take_effects() if self.direct_writes.needs_turn else Effects()
         turn.reply_bytes = 0
         self.key_order.turn += 1
         turn.now_s = self.direct.until_s = now_s = now.monotonic_s

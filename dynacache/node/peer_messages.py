@@ -253,6 +253,7 @@ class PeerMessages:
         request = self.in_flight.pending.get(request_id)
         if request is None:
             return
+        request = request.promoted()
         was_resent = request.refused(connection)
         if was_resent:
             return

@@ -20,7 +20,6 @@ from typing import Final
 
 import attrs
 
-from dynacache.coordinator.write.group import WriteGroup
 from dynacache.events import Close, Effects, Input, Note, Received, TablesSynced
 from dynacache.node import Node
 from dynacache.persistence.layout import Kind
@@ -93,6 +92,9 @@ class PersistentNode:
         config = node.config
         self.node = node
         node.direct.waits_for_disk = self._holds_replies
+        node.direct_writes.log = self
+        self.wake_writer: Callable[[], None] = lambda: None
+        """Called when ``write_due_s`` may have moved between two turns."""
         self._settings = config.persistence
         self._is_always = config.persistence.fsync == "always"
         self._sync_after_s = _SYNC_AFTER_S[config.persistence.fsync]
@@ -225,6 +227,19 @@ class PersistentNode:
     def has_news(self) -> bool:
         """Whether a turn should follow the last batch: for a callback, or between the slices of a snapshot."""
         return bool(self._inputs or self._waiters) or self._slices is not None
+
+    def takes_writes_until_s(self, now_s: float) -> float:
+        """Return until when a write counts at once, and its messages need not wait."""
+        state = self.node.turn.state
+        if self._is_always or state.disk_failed or state.disk_is_slow or self._holds_replies(now_s):
+            return -inf
+        return min(now_s, self._oldest_unsynced_s()) + self._window_s
+
+    def note_writes(self, since_s: float) -> None:
+        """Schedule the changes that have been made without a turn."""
+        if self._records.position != self._seen:
+            self._changed(since_s)
+            self.wake_writer()
 
     def _changed(self, now_s: float) -> None:
         self._seen = position = self._records.position
@@ -471,10 +486,7 @@ class PersistentNode:
         node = self.node
         node.turn.effects = effects = Effects()
         if not node.turn.state.disk_failed:
-            for request_id, request in list(node.in_flight.pending.items()):
-                if isinstance(request, WriteGroup):  # it has counted this node's copy
-                    del node.in_flight.pending[request_id]
-                    request.overdue()
+            node.writer.fail_replications()  # they have counted this node's copy
         closed: set[int] = set()
         for _, _, held in self._held:
             closed.update(held.sends, *(connections for connections, _ in held.shared))

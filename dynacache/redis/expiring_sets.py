@@ -7,7 +7,7 @@ EXPIRING_SETS: Final = frozenset((b"SET", b"set", b"SETEX", b"setex", b"PSETEX",
 
 _OPTION_UNITS_MS: Final = {b"EX": 1000, b"ex": 1000, b"PX": 1, b"px": 1}
 _COMMAND_UNITS_MS: Final = {b"SETEX": 1000, b"setex": 1000, b"PSETEX": 1, b"psetex": 1}
-_DIGITS_LIMIT: Final = 9
+DIGITS_LIMIT: Final = 9
 """A longer number may exceed the longest TTL."""
 
 
@@ -27,5 +27,5 @@ def value_and_ttl_ms(words: Sequence[bytes]) -> tuple[bytes, int] | None:
 
 def plain_ttl_ms(amount: bytes, unit_ms: int) -> int:
     """Parse a TTL, or return 0 for one that its command's handler must check."""
-    is_plain = amount.isdigit() and len(amount) <= _DIGITS_LIMIT and not amount.startswith(b"0")
+    is_plain = amount.isdigit() and len(amount) <= DIGITS_LIMIT and not amount.startswith(b"0")
     return int(amount) * unit_ms if is_plain else 0

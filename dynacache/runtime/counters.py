@@ -61,6 +61,8 @@ class Counters:
     """Requests refused while this node distrusted its clock."""
     late_requests: int = 0
     """Requests that had timed out at the client before they were read."""
+    direct_sets: int = 0
+    """Sets that the direct write has served."""
     retried_operations: int = 0
     """Retried writes that were replicated again without creating a version."""
     scans: int = 0

@@ -37,6 +37,10 @@ class Pending:
     def overdue(self) -> None:
         """Finish, because the deadline has passed."""
 
+    def promoted(self) -> "Pending":
+        """Return the request that handles unusual events. One that began without a turn puts another in its place."""
+        return self
+
 
 @attrs.define(eq=False)
 class InFlight:
@@ -48,22 +52,26 @@ class InFlight:
     deadlines: Timeline = attrs.field(factory=Timeline)
     attention: Timeline = attrs.field(factory=Timeline)
     """When to call ``slow``."""
-    _last_id: int = 0
+    last_id: int = 0
 
     def add(self, request: Pending, timeout_ms: int, slow_ms: int | None = None) -> int:
         """Register a request and return its id. The timeout is rounded up to a timeout class."""
-        self._last_id = request_id = self._last_id + 1
+        self.last_id = request_id = self.last_id + 1
+        self.adopt(request_id, request, timeout_ms, slow_ms)
+        return request_id
+
+    def adopt(self, request_id: int, request: Pending, timeout_ms: int, slow_ms: int | None) -> None:
+        """As ``add``, for a request that has taken its id from ``last_id``."""
         self.pending[request_id] = request
         timeout_ms = timeout_class_ms(timeout_ms)
         self.deadlines.add(self.turn.now_s, timeout_ms, request_id)
         if slow_ms is not None and slow_ms < timeout_ms:
             self.attention.add(self.turn.now_s, slow_ms, request_id)
-        return request_id
 
     def add_many(self, request: Pending, count: int, timeout_ms: int) -> int:
         """As ``add``, and register the request under the next ``count`` ids too. Return the first of those."""
         first_id = self.add(request, timeout_ms) + 1
-        self._last_id += count
+        self.last_id += count
         self.pending.update(dict.fromkeys(range(first_id, first_id + count), request))
         return first_id
 
@@ -74,7 +82,7 @@ class InFlight:
 
     def watch(self, timer: Pending, slow_ms: int) -> int:
         """Register a timer without a deadline, whose owner removes it. ``slow_ms`` is a timeout class."""
-        self._last_id = request_id = self._last_id + 1
+        self.last_id = request_id = self.last_id + 1
         self.pending[request_id] = timer
         self.attention.add(self.turn.now_s, slow_ms, request_id)
         return request_id

@@ -1,4 +1,4 @@
-"""The interfaces through which the coordinator uses the hint store and the catalogue.
+"""The interfaces through which the coordinator uses the hint store, the catalogue and the log.
 
 The coordinator does not import those packages. ``node.parts`` passes the implementations in.
 """
@@ -20,6 +20,16 @@ class Completeness(Protocol):
 
     warming: BitMap
     stale: BitMap
+
+
+class WriteLog(Protocol):
+    """The data directory, as the direct write needs it."""
+
+    def takes_writes_until_s(self, now_s: float) -> float:
+        """Return until when a write counts at once, and its messages need not wait."""
+
+    def note_writes(self, since_s: float) -> None:
+        """Schedule the changes that have been made without a turn."""
 
 
 class HintPort(Protocol):

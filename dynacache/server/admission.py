@@ -27,11 +27,12 @@ from typing import Final
 
 import attrs
 
+from dynacache.coordinator.direct.runs import COST_UNIT_BYTES
 from dynacache.entropy import monotonic_now
 from dynacache.events import ConnectionId, Message, Note, Received
 from dynacache.runtime.costs import ARRIVING_REQUEST_COPIES, PEER_MESSAGE_COPIES
 from dynacache.server.connections import Connection
-from dynacache.server.pacing import CHECK_INTERVAL_S, Pacing
+from dynacache.server.pacing import CHECK_INTERVAL_S, DIRECT_CREDIT, Pacing
 from dynacache.server.reply_sizes import MESSAGE_BYTES, Estimate, ReplySizes
 from dynacache.server.request_costs import cost_of, key_count
 from dynacache.server.shedding import UNDATED_PATIENCE_MS, Waited, shed
@@ -154,6 +155,8 @@ class Admission:
     """The replies to the writes that were shed. The loop sends them, and clears this."""
     unreserved: dict[ConnectionId, int] = attrs.field(factory=dict, init=False)
     """The id of each connection's unanswered get that has passed on a small guess. Pass its replies to `learn`."""
+    direct_credit: int = attrs.field(init=False)
+    """The cost of the sets that the direct write may have unanswered. They take no more memory than a pool."""
     is_input_full: bool = attrs.field(default=False, init=False)
     disconnected: int = attrs.field(default=0, init=False)
     _sizes: ReplySizes | _NoSizes = attrs.field(factory=_NoSizes, init=False)
@@ -175,6 +178,7 @@ class Admission:
         self._window_bytes = max(
             SMALL_BYTES, min(self._pool_bytes // 2, self.transport.network.client_high_water_bytes)
         )
+        self.hold_all(False)
         self.transport.lost = self._lost
         self.transport.link_limit_bytes = float(self._pool_bytes)
 
@@ -186,6 +190,7 @@ class Admission:
     def hold_all(self, hold: bool) -> None:
         """Keep every request waiting, or stop doing so."""
         self._holds_all = hold
+        self.direct_credit = 0 if hold else min(DIRECT_CREDIT, self._pool_bytes // COST_UNIT_BYTES)
         for flow in list(self.flows.values()):
             self._update(flow)
 

@@ -95,6 +95,8 @@ class Connection:
     """A native client beyond the limit. Its requests must pass `feed`, which refuses all but reports."""
     unread: bytes | memoryview = attrs.field(default=b"", init=False)
     """Plaintext that the compiled loop has received and left for the next turn."""
+    unserved: list[Message] = attrs.field(factory=list, init=False)
+    """The same for a peer, whose messages that loop has decoded."""
     is_reading: bool = attrs.field(default=False, init=False)
     """Its latest input needed no turn, so the next probably will not either."""
     routing: RoutingPolicy = attrs.field(default=NATIVE_ROUTING, init=False)

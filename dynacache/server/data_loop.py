@@ -6,7 +6,7 @@ reported before its first message. There is no task, timer, closure or exception
 
 A read that the node can answer directly (``node.services.direct_reads``) gets its reply as soon as it is parsed. If
 nothing else has arrived and nothing is due, the core takes no turn. In the compiled build, ``compiled.loop`` answers
-most of them while it waits for the sockets.
+most of them while it waits for the sockets, and most plain sets too (``node.services.direct_writes``).
 
 All sockets are read into one buffer, because allocating one per read is slow in a heap fragmented by a full store. One
 cancel scope serves many turns and has a deadline only during sleep, since a scope per turn costs as much as several
@@ -143,6 +143,8 @@ class DataLoop:
     """None while messages from peers wait for the turn, so that no read overtakes a write that arrived before it."""
     due_s: float = attrs.field(factory=monotonic_now, init=False)
     """When the next turn is due even if nothing arrives."""
+    backlog_until_s: float = attrs.field(default=0.0, init=False)
+    """See `BACKLOG_S`."""
     pauses: PauseWatch = attrs.field(factory=PauseWatch, init=False)
 
     _answered: int = attrs.field(default=0, init=False)
@@ -161,7 +163,6 @@ class DataLoop:
     _shared_until_s: float = attrs.field(default=0.0, init=False)
     _turns: int = attrs.field(default=0, init=False)
     _lag_s_max: float = attrs.field(default=0.0, init=False)
-    _backlog_until_s: float = attrs.field(default=0.0, init=False)
 
     def __attrs_post_init__(self) -> None:
         """Register the listening and gossip sockets, and sweep at least twice within the shortest timeout."""
@@ -388,6 +389,9 @@ class DataLoop:
                     if mask == WRITABLE:
                         continue
                 if not mask:  # UNREAD
+                    if not connection.is_client:
+                        self._take_unserved(connection, received)
+                        continue
                     data, count = connection.take_unread()
                 elif budget_bytes <= 0:
                     continue
@@ -406,7 +410,7 @@ class DataLoop:
                         continue
                     data = buffer[:count]
                     connection.traffic.received_bytes += count
-                if now_s < self._backlog_until_s and connection.is_client and connection.has_ended():
+                if now_s < self.backlog_until_s and connection.is_client and connection.has_ended():
                     transport.lose(connection)
                     continue
                 budget_bytes -= count
@@ -439,6 +443,14 @@ class DataLoop:
             except Exception as error:
                 transport.abort(connection, error)
         return received
+
+    def _take_unserved(self, peer: Connection, received: list[Received]) -> None:
+        self.direct = None
+        if peer.unserved:
+            received.append((peer.number, peer.unserved))
+            peer.unserved = []
+        else:
+            self.admission.expect_from_peer(peer)
 
     def _read_limit(self, connection: Connection, ready_count: int) -> int:
         if self.admission.is_input_full:
@@ -495,15 +507,15 @@ class DataLoop:
             return []
         return messages[len(replies) :] if connection.open else []
 
-    def send_replies(self, connection: Connection, data: bytes) -> None:
-        """Send replies of the compiled loop that need encryption, or that the socket has not taken."""
+    def send_rest(self, connection: Connection, data: bytes, now_s: float) -> None:
+        """Send output of the compiled loop that needs encryption, or that the socket has not taken."""
         self.transport.send(connection, data)
         if connection.output_bytes:
             if connection.dialect is None:
                 self.admission.sent(connection, [], 0)
             else:
                 connection.dialect.reply([])
-            self.due_s = min(self.due_s, connection.heard_s)
+            self.due_s = min(self.due_s, now_s)
 
     def _require_turn(self) -> None:
         self.due_s = min(self.due_s, self._now.monotonic_s)
@@ -608,7 +620,7 @@ class DataLoop:
 
     def _note_lag(self, lag_s: float, now_s: float) -> None:
         if lag_s > LONG_PAUSE_S:
-            self._backlog_until_s = now_s + BACKLOG_S
+            self.backlog_until_s = now_s + BACKLOG_S
         self._lag_s_max = max(self._lag_s_max, lag_s)
         self.transport.inputs.insert(0, LoopLag(lag_s))
 

@@ -17,6 +17,7 @@ from dynacache.errors import ClusterMismatch, DataDirectoryRefused
 from dynacache.events import Effects, Input, Note, Received
 from dynacache.node import Node
 from dynacache.node.services.direct_reads import DirectReads
+from dynacache.node.services.direct_writes import DirectWrites
 from dynacache.persistence.core import PersistentNode
 from dynacache.persistence.loading import refusing_malformed
 from dynacache.persistence.reader import Stored, scan
@@ -120,6 +121,7 @@ class Disk:
         self._writing.cancel()
         async with self._busy:
             self._core = core = PersistentNode(node)
+            core.wake_writer = self._wake_writer
             self._loop = loop
             self._is_serving = False
             await self._report_damage()
@@ -152,16 +154,25 @@ class Disk:
             raise DataDirectoryRefused(f"cannot write to the data directory {self._path}: {reason}")
 
     def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
-        """Run a turn, and wake the writer if it has work earlier than it planned."""
+        """Run a turn."""
         core = self._core
         effects = core.handle(now, received, inputs)
-        if core.write_due_s < self._wake_s:
-            self._wake_s = -inf
-            self._wake.set()
-            self._hurry()
+        self._wake_writer()
         if core.pauses_clients != self._is_pausing:
             self._follow_pause()
         return effects
+
+    def _wake_writer(self) -> None:
+        """Wake the writer if it has work earlier than it planned."""
+        if self._core.write_due_s < self._wake_s:
+            self._wake_s = -inf
+            self._wake.set()
+            self._hurry()
+
+    @property
+    def direct_writes(self) -> DirectWrites:
+        """The node's direct write."""
+        return self._core.node.direct_writes
 
     @property
     def direct(self) -> DirectReads:

@@ -11,6 +11,9 @@ Costly reads are paced in the same way. Each kind of traffic has a *lane* of its
 queue behind writes, and a single write never queues behind bulk loads. Native requests, which cannot wait for long,
 never queue behind those of Redis and HTTP clients, which can.
 
+The direct write has a credit of its own, `DIRECT_CREDIT`. It is fixed, because those sets are all cheap and are never
+forwarded. Sets beyond it come here like any others.
+
 A write that stays unanswered for long is waiting for a stalled peer or a locked key, and stops counting.
 
 There is no I/O and no clock here. ``admission`` holds the backlogs.
@@ -33,6 +36,7 @@ from dynacache.wire.requests import RID_AT, only_reads
 TURN_COST: Final = 128
 LEAST_CREDIT: Final = 32
 CREDIT_LIMIT: Final = 512
+DIRECT_CREDIT: Final = 1024
 QUEUE_S: Final = 0.12
 INTERACTIVE_MESSAGES: Final = 5
 """Four writes and their ``STAMP``."""

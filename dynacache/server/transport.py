@@ -116,7 +116,7 @@ class Transport:
     raises_bugs: bool = attrs.field(default=True, init=False)
     """Let `report_bug` raise, as tests want. The server turns it off."""
     bugs: BugLog = attrs.field(factory=BugLog, init=False)
-    _busy_links: set[Connection] = attrs.field(factory=set, init=False)
+    busy_links: set[Connection] = attrs.field(factory=set, init=False)
     """Outbound connections with unsent output."""
     _strangers: Strangers = attrs.field(factory=Strangers, init=False)
     _last_number: int = attrs.field(default=0, init=False)
@@ -321,9 +321,9 @@ class Transport:
         is_link = connection.outbound
         high_water_bytes = connection.high_water_bytes
         if is_link and waiting_bytes:
-            self._busy_links.add(connection)
+            self.busy_links.add(connection)
         elif is_link:
-            self._busy_links.discard(connection)
+            self.busy_links.discard(connection)
         if not connection.blocked and waiting_bytes > high_water_bytes:
             connection.blocked = True
             if connection.node_id is not None and connection.closing_s is None:
@@ -357,7 +357,7 @@ class Transport:
     def is_replication_behind(self) -> bool:
         """Return whether more than ``link_limit_bytes`` wait for peers that are not stalled."""
         since_s = monotonic_now() - STALL_S
-        return sum(link.output_bytes for link in self._busy_links if link.progress_s > since_s) > self.link_limit_bytes
+        return sum(link.output_bytes for link in self.busy_links if link.progress_s > since_s) > self.link_limit_bytes
 
     def refuse(self, connection: Connection, error: DynacacheError) -> None:
         """Send the error, then close."""
@@ -415,7 +415,7 @@ class Transport:
         connection.output.clear()
         connection.output_bytes = 0
         connection.open = False
-        self._busy_links.discard(connection)
+        self.busy_links.discard(connection)
         self._strangers.discard(connection)
         self.attempt(None, self.lost, connection)
         if connection.closing_s is None:

@@ -182,7 +182,7 @@ BUGS = (
     Bug(
         "a bulk write hides its failures", "I21",
         "the reply to a WRITE_MANY lists no key that failed",
-        (Patch(many._Replies, "replied", _no_failures),), _bulk_without_a_quorum,
+        (Patch(many.ManyReplies, "replied", _no_failures),), _bulk_without_a_quorum,
         lambda scenario: scenario.options.many_share > 0,
     ),
     Bug(

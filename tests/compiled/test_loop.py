@@ -2,7 +2,7 @@
 
 import socket
 from contextlib import suppress
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -163,19 +163,24 @@ def test_a_connection_whose_input_is_discarded_gets_no_reply(caller):
     assert [mask for _, mask in caller.poll(caller.get())] == [READABLE]
 
 
-def test_a_read_waits_for_one_turn_of_the_peers(caller, nodes):
+@pytest.mark.parametrize("needs_turn", [False, True])
+def test_a_read_waits_for_the_peers_but_only_for_one_turn(caller, nodes, needs_turn, monkeypatch):
     cluster, cache = nodes
     routes = cluster.servers[0].node.cluster.routes
     partition_of = cluster.servers[0].services[1].partition_of
     key = next(key for key in (b"k%d" % number for number in range(99)) if not routes.route(partition_of(key)).leads)
     cache.set(key, b"old")
     cluster.settle()
+    if needs_turn:
+        monkeypatch.setattr(caller.loop.core.direct_writes, "log", Mock(takes_writes_until_s=lambda _: 0.0))
     with patch.object(cluster, "servers", cluster.servers[1:]):
         cache.set(key, b"new")
         caller.loop.turn(caller.poll(caller.get(key)))
         cache.set(key, b"newer")
-    assert caller.poll(), "the next write is left for a turn"
+    events = caller.poll()
+    assert bool(events) == needs_turn
     assert caller.stream.recv(100) == caller.hit(b"new")
+    caller.loop.turn(events)
 
 
 def test_a_pause_needs_a_turn(caller):

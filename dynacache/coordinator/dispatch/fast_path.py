@@ -283,6 +283,19 @@ class FastPath:
                 return
             sets.append((rid, key, partition, route, flags, payload, lifetime_ms, write_id))
 
+    def plan_of_set(self, message: Message) -> tuple[Plan, bytes]:
+        """Return the plan for a client's SET without tags, and its key as it is stored. Raises ``DynacacheError``."""
+        _, _, key, flags, _, level, timeout_ms, _, request_flags, condition, context, _ = message
+        head = b""
+        namespace = self.namespaces.default or DEFAULTS
+        if not key[0]:
+            head, namespace, _, key = self._locate(key, 0)
+        options = (head, flags, level, timeout_ms, request_flags, condition, context)
+        plan = self._sets.get(options)
+        if plan is None or plan.namespace is not namespace:
+            plan = self._plan(options, message, namespace, 0)
+        return plan, key
+
     def _locate(self, key: bytes, hops: int) -> tuple[bytes, NamespaceSettings, int, bytes]:
         """Return a qualified key's namespace prefix, settings and partition, and the key with its layout."""
         namespace = self.namespaces.of(key)

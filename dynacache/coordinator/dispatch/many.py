@@ -22,7 +22,7 @@ from dynacache.wire.messages import ERROR, MANY_LIMIT_KEYS, RESULT
 from dynacache.wire.requests import RID_AT, fields_of, single_writes
 
 
-class _Replies(Pending):
+class ManyReplies(Pending):
     """Collects the replies. It is in ``in_flight`` under the request id of each of its keys."""
 
     __slots__ = ("connection", "count", "failed", "first_id", "in_flight", "left", "rid")
@@ -35,7 +35,15 @@ class _Replies(Pending):
         self.failed: list[list[int | str]] = []
         self.first_id = in_flight.add_many(self, count, in_flight.settings.longest_timeout_ms)
 
+    def add_failures(self, failed: list[list[int | str]]) -> None:
+        """Take over the keys that have failed already, which must not be all of them."""
+        for position, _, _ in failed:
+            del self.in_flight.pending[self.first_id + int(position)]
+        self.failed += failed
+        self.left -= len(failed)
+
     def replied(self, connection: ConnectionId, message: Message) -> bool:
+        """Count the reply for one key."""
         if message[0] == ERROR:
             _, request_id, code, text, *_ = message
             self.failed.append([request_id - self.first_id, code, text])
@@ -46,6 +54,7 @@ class _Replies(Pending):
         return True
 
     def overdue(self) -> None:
+        """Fail the whole request."""
         for request_id in range(self.first_id, self.first_id + self.count):
             self.in_flight.pending.pop(request_id, None)
         self.in_flight.turn.fail(self.connection, self.rid, TimedOut("the writes of some keys did not finish in time"))
@@ -80,5 +89,5 @@ class ManyWriter:
         if self.router.misroutes(connection, keys[0]):
             raise Overloaded("this client cannot compute the owners of these keys; send the writes one by one")
         self.in_flight.require_room()
-        replies = _Replies(self.in_flight, connection, message[RID_AT], len(keys))
+        replies = ManyReplies(self.in_flight, connection, message[RID_AT], len(keys))
         self.serve_all(LOOPBACK, single_writes(message, replies.first_id), self.in_flight.settings.forward_hops)

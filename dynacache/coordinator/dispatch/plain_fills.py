@@ -8,12 +8,11 @@ from typing import Final
 
 import attrs
 
-from dynacache.coordinator.local.fills import FillLimits, is_dated_ahead, may_fill, parse_fill
+from dynacache.coordinator.local.fills import FillLimits, PlainFill, is_dated_ahead, may_fill, parse_fill
 from dynacache.coordinator.local.store import LocalStore
 from dynacache.coordinator.read.leases import Leases
 from dynacache.coordinator.request.parse import is_lease
 from dynacache.coordinator.request.routing import Router
-from dynacache.coordinator.write.writer import PlainFill
 from dynacache.errors import InvalidContext
 from dynacache.events import Message
 from dynacache.runtime.cluster_view import ClusterView

@@ -5,6 +5,8 @@ Otherwise it is written with the timestamp of its miss and yields to every versi
 may be written even if too few replicas answered: it can hide nothing, and a late invalidation still covers it.
 """
 
+from collections.abc import Callable
+
 import attrs
 
 from dynacache.cluster.placement.partitions import fingerprint
@@ -27,6 +29,19 @@ class FillLimits:
     lifetime_ms: int
     founded_ms: int
     """When this node bootstrapped its cluster, 0 if it joined. Nothing is known about earlier deletes."""
+
+
+@attrs.define(eq=False)
+class PlainFill:
+    """What makes a plain set a cache fill (``local.fills``)."""
+
+    time: int
+    """The timestamp of its miss."""
+    record: bytes | None
+    """The key's single version, unless that has expired or been invalidated."""
+    context: Context | None
+    """The versions that the miss saw. None if it saw none, and the key still has none."""
+    release_lease: Callable[[], None]
 
 
 def fill_token(turn: Turn, key: bytes, record: bytes | None) -> bytes:

@@ -6,34 +6,33 @@ supersedes the first attempt's version. Ids live in two generations, so expiring
 
 from typing import Final
 
-import attrs
-from mmh3 import mmh3_32_uintdigest as _hash
 from mmh3 import mmh3_x64_128_digest as _digest
+
+from dynacache.storage import primitives
 
 _IDS_PER_BUCKET: Final = 32
 
 
-@attrs.define(eq=False)
 class OperationIds:
     """A set of recent operations. It keeps each for ``lifetime_s``, but no more than ``limit`` of them."""
 
     limit: int
     lifetime_s: float
-    _buckets: list[bytes] = attrs.field(init=False)
+    _buckets: list[bytes]
     """Each bucket is a concatenation of digests, oldest first."""
 
-    _old_bytes: list[int] = attrs.field(init=False)
+    _old_bytes: list[int]
     """By bucket, the length of its older generation."""
 
-    _bucket_count: int = attrs.field(init=False)
-    _generation_limit: int = attrs.field(init=False)
-    _young_count: int = 0
-    _old_count: int = 0
-    _rotated_at_s: float = 0.0
-    _recalled_bucket: int = 0
-    _recalled_digest: bytes = b""
+    _young_count: int
+    _old_count: int
 
-    def __attrs_post_init__(self) -> None:
+    def __init__(self, limit: int, lifetime_s: float) -> None:
+        self.limit = limit
+        self.lifetime_s = lifetime_s
+        self._rotated_at_s = 0.0
+        self._recalled_bucket = 0
+        self._recalled_digest = b""
         self._bucket_count = self.limit // _IDS_PER_BUCKET + 1
         self._generation_limit = self.limit // 2
         self.forget()
@@ -45,7 +44,7 @@ class OperationIds:
 
     def recall(self, operation_id: bytes, key: bytes) -> bool:
         """Return whether the operation is known to have been applied to ``key`` here."""
-        self._recalled_bucket = bucket = _hash(operation_id) % self._bucket_count
+        self._recalled_bucket = bucket = primitives.key_hash(operation_id) % self._bucket_count
         self._recalled_digest = digest = _digest(operation_id + key, len(key))
         return self._buckets[bucket].find(digest) >= 0
 

@@ -22,7 +22,6 @@ import attrs
 
 from dynacache import features
 from dynacache.coordinator.request.key_order import KeyOrder
-from dynacache.coordinator.write.group import WriteGroup
 from dynacache.coordinator.write.writer import Writer
 from dynacache.events import ConnectionId, Disconnected, Message
 from dynacache.node.peers.members import Members
@@ -267,7 +266,7 @@ class Handover:
 
     def _replications(self) -> set[object]:
         self.writer.flush()
-        return {request for request in self.jobs.in_flight.pending.values() if isinstance(request, WriteGroup)}
+        return set(self.writer.replications())
 
     def _wait(self, is_done: Callable[[], bool], limit_s: float = PAUSE_LIMIT_S) -> Job[None]:
         if not is_done():

@@ -1,0 +1,198 @@
+"""Stores runs of plain sets, and replicates them in *flights*. A flight is one ``WRITE`` to each peer.
+
+A flight understands only a plain acknowledgement. It answers a run when every set has its quorum and has reached its
+first owner. Anything else turns it into an ordinary group of writes (``promotion``).
+
+Like the parts of a turn, it puts its messages into ``Turn.effects``.
+"""
+
+from typing import Any, Final
+
+from dynacache.coordinator.direct.runs import Item, Run
+from dynacache.coordinator.request.key_order import KeyOrder
+from dynacache.coordinator.write.writer import Writer
+from dynacache.events import ConnectionId, Message
+from dynacache.runtime.turn import NO_CLIENT
+from dynacache.types import Level
+from dynacache.wire.messages import DONE, RESULT, SET, WRITE, WRITE_ACK
+from dynacache.wire.positions import ACK_CONFLICTS_AT
+
+_FLIGHT_COST: Final = 96
+"""A flight that has reached this cost takes no more runs, so that the replicas can begin."""
+_QUORUM: Final = int(Level.QUORUM)
+
+
+class Flight:
+    """Runs with the same level and timeout."""
+
+    request_id: int
+    level: int
+    timeout_ms: int
+    began_s: float
+    digest: int
+    """Of the member table under which it was sent."""
+    runs: list[Run]
+    cost: int
+    waiting: dict[ConnectionId, list[bytes]]
+    """The keys and records for each peer, until it has answered."""
+
+
+def is_plain_acknowledgement(message: Any) -> bool:
+    """Return whether an unchecked message is a ``WRITE_ACK`` without exceptions or conflicts."""
+    if len(message) != ACK_CONFLICTS_AT:
+        return False
+    kind, request_id, clock, exceptions = message
+    return kind == WRITE_ACK and type(request_id) is type(clock) is int and exceptions is None
+
+
+class Flights:
+    """The flights of one node."""
+
+    by_id: dict[int, Flight]
+    """Those that have been sent, and are neither finished nor promoted."""
+    unanswered_cost: int
+
+    def __init__(self, writer: Writer, key_order: KeyOrder) -> None:
+        self._turn = writer.turn
+        self._cluster = writer.cluster
+        self._in_flight = writer.in_flight
+        self._minting = writer.minting
+        self._operations = writer.operations
+        self._ordered_sets = key_order.sets
+        self._open: Flight | None = None
+        self.by_id = {}
+        self.unanswered_cost = 0
+
+    def add(self, run: Run, now_s: float) -> None:
+        """Store the sets of a run, and add them to the next flight."""
+        flight = self._flight_for(run, now_s)
+        counters = self._turn.counters
+        counters.writes += len(run.items)
+        counters.direct_sets += len(run.items)
+        stored = []
+        for item in run.items:
+            try:
+                self._store(run, item)
+            except Exception as error:
+                self._fail(run, item, error)
+            else:
+                stored.append(item)
+                _board(flight, item)
+        run.items = stored
+        flight.runs.append(run)
+        flight.cost += run.cost
+        self.unanswered_cost += run.cost
+        self._answer_if_met(flight, run)
+        if flight.cost >= _FLIGHT_COST:
+            self.depart()
+
+    def _flight_for(self, run: Run, now_s: float) -> Flight:
+        flight = self._open
+        if flight is not None and flight.level == run.level and flight.timeout_ms == run.timeout_ms:
+            return flight
+        self.depart()
+        self._open = flight = Flight.__new__(Flight)
+        flight.level = run.level
+        flight.timeout_ms = run.timeout_ms
+        flight.began_s = now_s
+        flight.runs = []
+        flight.cost = 0
+        flight.waiting = {}
+        return flight
+
+    def _store(self, run: Run, item: Item) -> None:
+        route = item.rule.route
+        item.record = self._minting.put(
+            route, item.partition, item.key, item.flags, item.payload, item.ttl_ms, run.fill
+        )
+        item.payload = b""
+        if item.operation_id is not None:
+            self._operations.remember(item.operation_id, item.key)
+        if item.rule.first:  # the first owner may repeat it, so later requests on its key must wait
+            if run.connection not in self._ordered_sets:
+                self._ordered_sets[run.connection] = {}
+            self._ordered_sets[run.connection][item.rid] = item.sent_key
+
+    def _fail(self, run: Run, item: Item, cause: Exception) -> None:
+        error = self._turn.error_for(cause, kind=str(SET))
+        if run.many_rid is None:
+            self._turn.fail(run.connection, item.rid, error)
+        else:
+            self._turn.fail(NO_CLIENT, item.rid, error)  # which only counts it
+            run.failed.append([item.rid, error.code, str(error)])
+
+    def depart(self) -> None:
+        """Send the flight that has been filled, if there is one."""
+        flight = self._open
+        self._open = None
+        if flight is None or not flight.waiting:
+            return
+        self._in_flight.last_id = flight.request_id = self._in_flight.last_id + 1
+        flight.digest = self._cluster.digest
+        self.by_id[flight.request_id] = flight
+        clock = self._turn.clock.last
+        must_win = flight.level == _QUORUM
+        for peer, payload in flight.waiting.items():
+            message = (
+                WRITE,
+                flight.request_id,
+                clock,
+                flight.digest,
+                flight.timeout_ms,
+                None,
+                payload,
+                False,
+                must_win,
+            )
+            self._queue_of(peer).append(message)
+
+    def acknowledge(self, flight: Flight, peer: ConnectionId, now_s: float) -> None:
+        """Count a plain acknowledgement."""
+        if flight.waiting.pop(peer, None) is None:
+            return
+        for run in flight.runs:
+            if not run.is_answered:
+                self._answer_if_met(flight, run)
+        if not flight.waiting:
+            del self.by_id[flight.request_id]
+            self._in_flight.pending.pop(flight.request_id, None)
+        links = self._cluster.links
+        links.succeeded(links.by_connection[peer], (now_s - flight.began_s) * 1000)
+
+    def hand_over(self, flight: Flight) -> None:
+        """Forget a flight that is being promoted."""
+        del self.by_id[flight.request_id]
+        for run in flight.runs:
+            if not run.is_answered:
+                self.unanswered_cost -= run.cost
+
+    def _answer_if_met(self, flight: Flight, run: Run) -> None:
+        for rule in run.rules:
+            if run.items and not rule.is_met(flight.waiting):
+                return
+        run.is_answered = True
+        self.unanswered_cost -= run.cost
+        replies = self._queue_of(run.connection)
+        if run.many_rid is not None:
+            replies.append((RESULT, run.many_rid, run.failed))
+            return
+        ordered = self._ordered_sets.get(run.connection)
+        for item in run.items:
+            replies.append((DONE, item.rid, True))
+            if ordered is not None:
+                ordered.pop(item.rid, None)
+        if ordered is not None and not ordered:
+            del self._ordered_sets[run.connection]
+
+    def _queue_of(self, connection: ConnectionId) -> list[Message]:
+        sends = self._turn.effects.sends
+        return sends.setdefault(connection, [])
+
+
+def _board(flight: Flight, item: Item) -> None:
+    for peer in item.rule.peers:
+        payload = flight.waiting.get(peer)
+        if payload is None:
+            payload = flight.waiting[peer] = []
+        payload.append(item.key)
+        payload.append(item.record)

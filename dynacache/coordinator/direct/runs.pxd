@@ -1,0 +1,68 @@
+cimport cython
+from libc.stdint cimport int64_t
+
+from dynacache.coordinator.write.operation_ids cimport OperationIds
+from dynacache.storage cimport primitives
+
+cdef Py_ssize_t FILL_LENGTH, OPERATION_ID_LIMIT_BYTES, USER_KEY_LIMIT_BYTES, _MANY_LENGTH, _STAMP_LENGTH, _TAGS_AT
+cdef int64_t FILL, TAGGED, _ONE, _QUORUM
+
+@cython.final
+cdef class Rule:
+    cdef readonly object quorum
+    cdef object route, first
+    cdef tuple peers
+    cdef Py_ssize_t spare_count
+
+    @cython.locals(missing_count=Py_ssize_t)
+    cdef bint is_met(self, dict waiting) except -1
+
+@cython.final
+cdef class Item:
+    cdef readonly object rid, key, partition, record
+    cdef readonly Rule rule
+    cdef object sent_key, payload, ttl_ms, operation_id
+    cdef int64_t flags
+
+@cython.final
+cdef class Run:
+    cdef readonly object connection, many_rid
+    cdef readonly list items, failed
+    cdef readonly bint is_answered
+    cdef list rules
+    cdef object fill
+    cdef int64_t level, timeout_ms, cost
+
+@cython.final
+cdef class _Form:
+    cdef object namespace, stored_head
+    cdef int64_t level, timeout_ms
+    cdef bint may_await_first
+    cdef dict rules
+
+@cython.final
+cdef class Runs:
+    cdef object _fast_path, _cluster, _key_order, _covers, _policy
+    cdef OperationIds _operations
+    cdef dict _policies, _forms, _rules
+    cdef list _routes
+    cdef bytes _head
+    cdef int64_t _shift, _value_limit_bytes
+
+    cdef list runs_of(self, connection, list messages, covers, double now_s)
+    @cython.locals(run=Run)
+    cdef bint _add(self, list runs, message, double now_s) except -1
+    cdef bint _add_many(self, Run run, message) except -1
+    @cython.locals(item=Item, form=_Form)
+    cdef bint _add_set(self, Run run, message) except -1
+    cdef bint _enter_namespace(self, key) except -1
+    cdef _Form _form_of(self, tuple options, message)
+    @cython.locals(rule=Rule)
+    cdef bint _place(self, Run run, Item item, _Form form) except -1
+    cdef bint _is_diverted(self, Item item) except -1
+    cdef bint _is_first_attempt(self, Item item) except -1
+    cdef bint _admit_fill(self, Run run, Item item, message) except -1
+
+cdef bint _is_recent(stamp, double now_s) except -1
+@cython.locals(run=Run, item=Item)
+cdef bint _repeats_an_operation(list runs) except -1

@@ -1,0 +1,351 @@
+"""Checks whether the requests of one input are all plain sets that a flight can carry, and makes *runs* of them.
+
+Nothing is stored here, so a turn can still serve whatever is declined, and names its error. What a combination of
+options means is decided by the dispatcher's ``FastPath``, and whose acknowledgements count by ``Quorum``. Both are
+remembered until the next turn.
+"""
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.coordinator.dispatch.fast_path import PLANS_LIMIT, FastPath
+from dynacache.coordinator.dispatch.plain_fills import FILL_LENGTH
+from dynacache.coordinator.local.fills import PlainFill
+from dynacache.coordinator.request.key_order import LOOPBACK
+from dynacache.coordinator.request.lateness import AGE_SLACK_MS
+from dynacache.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS
+from dynacache.coordinator.write.quorum import Quorum
+from dynacache.errors import DynacacheError
+from dynacache.events import ConnectionId, RoutingPolicy
+from dynacache.namespaces.names import namespace_prefix, without_factor
+from dynacache.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
+from dynacache.runtime.routes import Route
+from dynacache.storage import primitives
+from dynacache.types import Level
+from dynacache.versioning.attachments import pack_tags
+from dynacache.versioning.records.packed import FILL, SLIDING, TAGGED
+from dynacache.wire.messages import MANY_LIMIT_KEYS, SET, STAMP, USER_KEY_LIMIT_BYTES, WRITE_MANY
+from dynacache.wire.positions import STAMP_WANTS_TIME_AT
+from dynacache.wire.requests import KEY_AT, position, single_writes
+
+VALUE_LIMIT_BYTES: Final = 32 * 1024
+COST_UNIT_BYTES: Final = 2 * 1024
+"""A set costs one, and one more for each time that its key and value have this size."""
+
+_ONE: Final = int(Level.ONE)
+_QUORUM: Final = int(Level.QUORUM)
+_TAGS_AT: Final = position(SET, "tags")
+_MANY_LENGTH: Final = position(WRITE_MANY, "tags") + 1
+_STAMP_LENGTH: Final = STAMP_WANTS_TIME_AT + 1
+
+
+class Rule:
+    """The acknowledgements that the sets of one route need."""
+
+    quorum: Quorum
+    route: Route
+    peers: tuple[ConnectionId, ...]
+    """The connections to the other owners."""
+    first: ConnectionId
+    """The one to the first owner if sets wait for it, or 0."""
+    spare_count: int
+    """How many of the peers need not answer."""
+
+    def __init__(self, quorum: Quorum) -> None:
+        self.quorum = quorum
+        self.route = quorum.route
+        self.peers = tuple([each.connection for each in self.route.others])
+        self.first = 0 if quorum.first is None else quorum.first.connection
+        self.spare_count = len(self.peers) - self.route.write_needed[quorum.level]
+
+    def is_met(self, waiting: dict[ConnectionId, Any]) -> bool:
+        """Return whether a set may be answered although these peers have not acknowledged it."""
+        missing_count = 0
+        for peer in self.peers:
+            if peer in waiting:
+                missing_count += 1
+        return missing_count <= self.spare_count and self.first not in waiting
+
+
+class Item:
+    """One set."""
+
+    rid: int
+    """Its request id, or its position in a ``WRITE_MANY``."""
+    sent_key: bytes
+    key: bytes
+    """As it is stored."""
+    partition: int
+    rule: Rule
+    flags: int
+    payload: bytes
+    ttl_ms: int
+    operation_id: bytes | None
+    record: bytes
+    """Once it is stored."""
+
+
+class Run:
+    """The consecutive sets of one input from a client, or one ``WRITE_MANY``. They are answered together."""
+
+    connection: ConnectionId
+    items: list[Item]
+    rules: list[Rule]
+    """Those of its items, once each."""
+    level: int
+    timeout_ms: int
+    cost: int
+    fill: PlainFill | None
+    """Describes its only item."""
+    many_rid: int | None
+    """The request id, if it is a ``WRITE_MANY``."""
+    failed: list[list[int | str]]
+    """The position, code and text of each key of that request that could not be stored."""
+    is_answered: bool
+
+    def __init__(self, connection: ConnectionId) -> None:
+        self.connection = connection
+        self.items = []
+        self.rules = []
+        self.level = self.timeout_ms = self.cost = 0
+        self.fill = self.many_rid = None
+        self.failed = []
+        self.is_answered = False
+
+
+class _Form:
+    """What one combination of a namespace and options means."""
+
+    namespace: NamespaceSettings
+    stored_head: bytes
+    """What the namespace's prefix is stored as."""
+    level: int
+    timeout_ms: int
+    may_await_first: bool
+    """Any owner may coordinate, and the timeout is so long that waiting for the first owner needs no extra timer."""
+    rules: dict[Route, Rule | None]
+
+
+class Runs:
+    """Makes the runs of one node."""
+
+    def __init__(self, fast_path: FastPath) -> None:
+        self._fast_path = fast_path
+        self._cluster = fast_path.cluster
+        self._policies = fast_path.router.policies
+        self._key_order = fast_path.key_order
+        self._operations = fast_path.writer.operations
+        self._forms: dict[tuple[object, ...], _Form | None] = {}
+        self._rules: dict[int, dict[Route, Rule | None]] = {_ONE: {}, _QUORUM: {}}
+        self._head = b""
+        # The connection whose input is being checked:
+        self._covers: Callable[[bytes], bool] | None = None
+        self._policy: RoutingPolicy | None = None
+        self.renew()
+
+    def renew(self) -> None:
+        """Read again what a turn may have changed."""
+        self._routes = self._cluster.routes.table
+        self._shift = self._cluster.partition_shift
+        self._value_limit_bytes = min(VALUE_LIMIT_BYTES, self._fast_path.writer.turn.value_limit_bytes)
+        self._forms.clear()
+        for rules in self._rules.values():
+            rules.clear()
+
+    def runs_of(
+        self, connection: ConnectionId, messages: list[Any], covers: Callable[[bytes], bool] | None, now_s: float
+    ) -> list[Run] | None:
+        """Return the runs of unchecked messages, or None if any needs a turn. ``covers`` is a limited token's."""
+        if connection in self._key_order.lanes:
+            return None
+        self._covers = covers
+        self._policy = self._policies.get(connection)
+        if self._policy is not None and not self._fast_path.router.may_divert(self._policy):
+            self._policy = None
+        runs = [Run(connection)]
+        try:
+            for message in messages:
+                if not self._add(runs, message, now_s):
+                    return None
+        except DynacacheError:
+            return None
+        return None if _repeats_an_operation(runs) else runs
+
+    def _add(self, runs: list[Run], message: Any, now_s: float) -> bool:
+        """A fill is checked against the store, so it must be the only set."""
+        kind = message[0]
+        if kind == STAMP:
+            return _is_recent(message, now_s)
+        run = runs[-1]
+        if run.items and (run.fill is not None or len(message) == FILL_LENGTH):
+            return False
+        if run.items and (run.many_rid is not None or kind == WRITE_MANY):
+            run = Run(run.connection)
+            runs.append(run)
+        if kind == WRITE_MANY:
+            return self._add_many(run, message)
+        return kind == SET and self._add_set(run, message)
+
+    def _add_many(self, run: Run, message: Any) -> bool:
+        """A turn orders the keys of all such requests as one connection's, so none of those may be waiting."""
+        if len(message) != _MANY_LENGTH or self._policy is not None:
+            return False
+        if LOOPBACK in self._key_order.lanes or LOOPBACK in self._key_order.sets:
+            return False
+        _, rid, keys, values, _, _, _, operation_id, _ = message
+        if type(rid) is not int or type(keys) is not list or type(values) is not list:
+            return False
+        if type(operation_id) is not bytes or not 0 < len(keys) <= MANY_LIMIT_KEYS or len(values) != 2 * len(keys):
+            return False
+        run.many_rid = rid
+        for single in single_writes(message):  # noqa: SIM110 - a C method cannot have a closure
+            if not self._add_set(run, single):
+                return False
+        return True
+
+    def _add_set(self, run: Run, message: Any) -> bool:
+        length = len(message)
+        is_fill = length == FILL_LENGTH
+        if not (is_fill or _TAGS_AT <= length <= _TAGS_AT + 1):
+            return False
+        fields = message if length == _TAGS_AT else message[:_TAGS_AT]
+        _, rid, key, flags, payload, level, timeout_ms, ttl_ms, request_flags, condition, context, operation_id = fields
+        if not (type(rid) is type(flags) is type(level) is type(timeout_ms) is type(ttl_ms) is int):
+            return False
+        if not (type(request_flags) is type(condition) is int) or request_flags or condition or context is not None:
+            return False
+        if type(payload) is not bytes or len(payload) > self._value_limit_bytes or flags & SLIDING:
+            return False
+        if not NEVER_MS <= ttl_ms <= TTL_LIMIT_MS or not self._enter_namespace(key):
+            return False
+        form = self._form_of((self._head, flags, level, timeout_ms), fields)
+        if form is None or form.level != (_ONE if is_fill else _QUORUM):
+            return False
+        if run.items and form.timeout_ms != run.timeout_ms:
+            return False
+        run.level = form.level
+        run.timeout_ms = form.timeout_ms
+
+        item = Item.__new__(Item)
+        item.rid = rid
+        item.sent_key = key
+        item.flags = flags
+        item.payload = payload
+        item.ttl_ms = (
+            ttl_ms if form.namespace is DEFAULTS and ttl_ms != NEVER_MS else form.namespace.lifetime_ms(ttl_ms)
+        )
+        item.operation_id = operation_id
+        if not self._place(run, item, form) or not self._is_first_attempt(item):
+            return False
+        if length > _TAGS_AT and message[_TAGS_AT] not in (None, []):
+            item.flags |= TAGGED
+            item.payload = pack_tags(message[_TAGS_AT]) + payload
+        run.items.append(item)
+        run.cost += 1 + (len(key) + len(item.payload)) // COST_UNIT_BYTES
+        return not is_fill or self._admit_fill(run, item, message)
+
+    def _enter_namespace(self, key: Any) -> bool:
+        """Set ``_head`` to the namespace prefix of a key. Return False unless the connection may write that key."""
+        if type(key) is not bytes or not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
+            return False
+        if key[0]:
+            self._head = b""
+        elif not self._head or not key.startswith(self._head):
+            self._head = namespace_prefix(key)
+        return len(key) > len(self._head) and (self._covers is None or self._covers(key))
+
+    def _form_of(self, options: tuple[object, ...], message: Any) -> _Form | None:
+        form = self._forms.get(options)
+        if form is None and options not in self._forms and len(self._forms) < PLANS_LIMIT:
+            form = self._forms[options] = self._new_form(message)
+        return form
+
+    def _new_form(self, message: Any) -> _Form | None:
+        plan, key = self._fast_path.plan_of_set(message)
+        if not plan.is_plain or plan.namespace.sliding or message[KEY_AT] != without_factor(key):
+            return None
+        slow_ms = self._fast_path.writer.in_flight.settings.replica_timeout_ms
+        form = _Form()
+        form.namespace = plan.namespace
+        form.stored_head = namespace_prefix(key)
+        form.level = plan.level
+        form.timeout_ms = plan.timeout_ms
+        form.may_await_first = plan.timeout_ms >= 3 * slow_ms and not plan.namespace.colocated
+        form.rules = self._rules[plan.level]
+        return form
+
+    def _place(self, run: Run, item: Item, form: _Form) -> bool:
+        """Set an item's stored key, partition and rule. Return False unless this node coordinates it, as usual."""
+        if self._head:
+            item.key = form.stored_head + item.sent_key[len(self._head) :]
+            item.partition = partition_of_key(item.key, self._shift)
+        else:
+            item.key = item.sent_key
+            item.partition = primitives.key_hash(item.key) >> self._shift
+        route = self._routes[item.partition]
+        if route is None:
+            route = self._cluster.routes.route(item.partition)
+        if route not in form.rules:
+            form.rules[route] = self._new_rule(route, form.level)
+        rule = form.rules[route]
+        if rule is None:
+            return False
+        if rule.first and (run.many_rid is not None or not form.may_await_first or self._is_diverted(item)):
+            return False
+        item.rule = rule
+        if rule not in run.rules:
+            run.rules.append(rule)
+        return True
+
+    def _is_diverted(self, item: Item) -> bool:
+        if self._policy is None:
+            return False
+        return self._fast_path.router.diverts_set(self._policy, item.sent_key, item.partition, 0, _QUORUM)
+
+    def _new_rule(self, route: Route, level: int) -> Rule | None:
+        """Return None unless the local replica is complete, the owners are not changing, and all are healthy."""
+        if route.absent or len(route.owner_sets) != 1 or not (route.complete and route.coordinates):
+            return None
+        if level == _ONE and route.first != self._cluster.node_id:
+            return None
+        for target in route.others:
+            health = self._cluster.links.by_node[target.node_id].health
+            if health.is_late or not health.rules.is_awaited:
+                return None
+        if level not in route.quorums:
+            route.quorums[level] = Quorum(self._cluster, route, level)
+        return Rule(route.quorums[level])
+
+    def _is_first_attempt(self, item: Item) -> bool:
+        operation_id = item.operation_id
+        if operation_id is None:
+            return True
+        if type(operation_id) is not bytes or len(operation_id) > OPERATION_ID_LIMIT_BYTES:
+            return False
+        return not self._operations.recall(operation_id, item.key)
+
+    def _admit_fill(self, run: Run, item: Item, message: Any) -> bool:
+        if run.connection not in self._key_order.sets:
+            run.fill = self._fast_path.fills.admit(message, item.key, item.partition, item.rule.route, run.level)
+        item.flags |= FILL
+        return run.fill is not None
+
+
+def _is_recent(stamp: Any, now_s: float) -> bool:
+    """Return whether a ``STAMP`` needs no reply, and the requests behind it cannot be late."""
+    if len(stamp) != _STAMP_LENGTH:
+        return False
+    _, _, sent_ms, wants_time = stamp
+    return type(sent_ms) is int and not wants_time and now_s * 1000 - sent_ms <= AGE_SLACK_MS
+
+
+def _repeats_an_operation(runs: list[Run]) -> bool:
+    seen = set()
+    for run in runs:
+        for item in run.items:
+            if item.operation_id is not None:
+                if item.operation_id in seen:
+                    return True
+                seen.add(item.operation_id)
+    return False

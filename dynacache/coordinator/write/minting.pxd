@@ -1,0 +1,10 @@
+cimport cython
+from libc.stdint cimport int64_t
+
+cdef int64_t KIND_AT, TAGGED
+
+@cython.final
+cdef class Minting:
+    cdef object _cluster, _local, _turn, _clock, _store, _key_events
+
+    cpdef put(self, route, partition, key, int64_t flags, payload, ttl_ms, fill)

@@ -1,0 +1,69 @@
+"""Creates and stores the version of a plain set. A turn and the direct write both do that here."""
+
+from dynacache import features
+from dynacache.coordinator.local.fills import PlainFill
+from dynacache.coordinator.local.store import LocalStore
+from dynacache.coordinator.push.key_events import KeyEvents
+from dynacache.runtime.cluster_view import ClusterView
+from dynacache.runtime.routes import Route
+from dynacache.types import KeyChange
+from dynacache.versioning.layout import KIND_AT
+from dynacache.versioning.records import packed
+from dynacache.versioning.records.packed import MANY, TAGGED
+
+
+class Minting:
+    """Overwrites the records of one node without reading other replicas."""
+
+    def __init__(self, cluster: ClusterView, local: LocalStore, key_events: KeyEvents) -> None:
+        self._cluster = cluster
+        self._local = local
+        self._turn = local.turn
+        self._clock = local.turn.clock
+        self._store = local.store
+        self._key_events = key_events
+
+    def put(
+        self, route: Route, partition: int, key: bytes, flags: int, payload: bytes, ttl_ms: int, fill: PlainFill | None
+    ) -> bytes:
+        """Store a value, and return its record for the other owners. Raises ``DynacacheError`` with nothing changed."""
+        local = self._local
+        store = self._store
+        now_ms = self._turn.now_ms
+        if fill is None:
+            old = store.peek(partition, key) if route.is_owner else local.hints.find(key, now_ms)
+            if old is not None and store.invalidation.unswept:
+                old = self._reload_if_invalidated(route, partition, key, old)
+            self._clock.last = time = self._clock.last + 1
+            context = None
+        else:
+            old = fill.record
+            time = fill.time
+            context = fill.context
+        has_gaps = not route.complete
+        if old is None and (ttl_ms or flags & TAGGED) and not has_gaps:
+            has_gaps = store.absence.missing(partition, key) is not None
+        expire_ms = now_ms + ttl_ms if ttl_ms else 0
+        new, sent = packed.write(old, local.issuer, time, expire_ms, flags, payload, now_ms, context, has_gaps)
+        if self._cluster.version not in features.CLOCK_PRUNING:
+            local.require_valid(key, sent)
+
+        if fill is not None or not route.is_owner:
+            local.put(route, partition, key, new)
+        elif old is None:
+            store.insert(partition, key, new)
+        else:
+            if old[KIND_AT] == MANY:
+                local.count_resolved(old)
+            store.replace(partition, key, old, new)
+        if fill is not None:
+            fill.release_lease()
+        if self._key_events.subscriptions:
+            self._key_events.emit(KeyChange.SET, key)
+        return sent
+
+    def _reload_if_invalidated(self, route: Route, partition: int, key: bytes, old: bytes) -> bytes | None:
+        """Return the record to overwrite. An invalidated value must not pass on its creation time."""
+        if self._store.invalidation.without_invalidated(key, old) is old:
+            return old
+        return self._local.load(route, partition, key)

@@ -1,0 +1,30 @@
+cimport cython
+from libc.stdint cimport int64_t
+
+from dynacache.coordinator.direct.flights cimport Flights, is_plain_acknowledgement
+from dynacache.coordinator.direct.runs cimport Run, Runs
+
+cdef Py_ssize_t _WRITE_LENGTH
+
+@cython.final
+cdef class DirectWrites:
+    cdef readonly Flights flights
+    cdef readonly object effects
+    cdef readonly bint needs_turn
+    cdef public object log
+    cdef object _reads, _turn, _clock, _key_order, _cluster, _writer, _local, _in_flight, _replica, _record_filter
+    cdef object _turn_number, _last_id_before
+    cdef Runs _runs
+    cdef bint _is_steady, _is_filtering, _is_in_call, _has_written
+    cdef double _began_s, _until_s
+
+    @cython.locals(run=Run, cost=int64_t)
+    cpdef int64_t take_sets(self, connection, list messages, covers, int64_t room, double now_s, wall_ms) except -1
+    cpdef Py_ssize_t take_from_peer(self, connection, peer, list messages, double now_s, wall_ms) except -1
+    cdef bint _is_plain(self, message) except -1
+    cdef bint _begin(self, double now_s, wall_ms) except -1
+    cdef _begin_call(self, double now_s)
+    cpdef end_round(self)
+    cpdef dict take_sends(self)
+    cdef bint _has_other_work(self, dict sends) except -1
+    cpdef double end_call(self) except? -1

@@ -1,0 +1,221 @@
+"""The direct write: serves plain sets, their replication and its acknowledgements between two turns.
+
+It works on messages and a time, like a turn, and has no I/O. Its caller is the compiled loop:
+
+1. `take_sets` and `take_from_peer` serve what they can. A turn must serve the rest.
+2. `take_sends` returns the messages to send. The caller gives back any that it cannot send by itself (`leave`).
+3. `end_call` must follow before a turn or another task runs.
+
+Once something is left for a turn, ``needs_turn`` is set. Nothing more is taken then, and that turn continues with
+``effects``. The caller must not use this while inputs or earlier messages of the same connection wait for a turn.
+"""
+
+import math
+from collections.abc import Callable
+from typing import Any, Final
+
+from dynacache import features
+from dynacache.coordinator.direct.flights import Flights, is_plain_acknowledgement
+from dynacache.coordinator.direct.promotion import PendingFlight
+from dynacache.coordinator.direct.runs import Runs
+from dynacache.coordinator.dispatch.fast_path import FastPath
+from dynacache.coordinator.write.replica import Replica
+from dynacache.events import ConnectionId, Effects, Message
+from dynacache.node.catalogue.record_filter import RecordFilter
+from dynacache.node.services.direct_reads import DirectReads
+from dynacache.runtime.ports import WriteLog
+from dynacache.types import Instant, NodeId
+from dynacache.versioning.hybrid_clock import COUNTER_BITS
+from dynacache.wire.messages import WRITE
+from dynacache.wire.peer_shapes import has_shape
+from dynacache.wire.peers import Write
+from dynacache.wire.rows import position
+
+GRACE_S: Final = 0.02
+"""Writes go on although a timer has been due for this long, as a turn serves its messages before its timers.
+
+Under load a timer is nearly always due. This is too short to hide a pause.
+"""
+
+_WRITE_LENGTH: Final = position(Write, "must_win") + 1
+_VERSIONS: Final = features.FIRST_OWNER_WRITES & features.BULK_WRITES
+
+
+class DirectWrites:
+    """An entry point of a node beside ``Node.handle``."""
+
+    flights: Flights
+    effects: Effects
+    needs_turn: bool
+    log: WriteLog | None
+    """With a data directory, ``PersistentNode`` must set it."""
+
+    def __init__(self, reads: DirectReads, fast_path: FastPath, replica: Replica, record_filter: RecordFilter) -> None:
+        self._reads = reads
+        self._turn = reads.turn
+        self._clock = reads.turn.clock
+        self._key_order = reads.key_order
+        self._cluster = fast_path.cluster
+        self._writer = fast_path.writer
+        self._local = fast_path.writer.local
+        self._in_flight = fast_path.writer.in_flight
+        self._replica = replica
+        self._record_filter = record_filter
+        self._runs = Runs(fast_path)
+        self.flights = Flights(fast_path.writer, reads.key_order)
+        self.effects = Effects()
+        self.needs_turn = False
+        self.log = None
+        self._turn_number = -1
+        self._is_steady = self._is_filtering = self._is_in_call = self._has_written = False
+        self._began_s = self._until_s = -math.inf
+        self._last_id_before = 0
+
+    def take_sets(
+        self,
+        connection: ConnectionId,
+        messages: list[Any],
+        covers: Callable[[bytes], bool] | None,
+        room: int,
+        now_s: float,
+        wall_ms: int,
+    ) -> int:
+        """Serve all of a client's unchecked messages, or none. Return their cost, which is at most ``room``, or 0."""
+        if not self._begin(now_s, wall_ms) or not self._is_steady:
+            return 0
+        runs = self._runs.runs_of(connection, messages, covers, now_s)
+        if runs is None:
+            return 0
+        cost = 0
+        for run in runs:
+            cost += run.cost
+        if not 0 < cost <= room:
+            return 0
+        self._has_written = True
+        for run in runs:
+            self.flights.add(run, now_s)
+        return cost
+
+    def take_from_peer(
+        self, connection: ConnectionId, peer: NodeId, messages: list[Any], now_s: float, wall_ms: int
+    ) -> int:
+        """Serve the leading ones of a peer's unchecked messages, and return how many those were."""
+        count = 0
+        for message in messages:
+            if not self._is_plain(message) or not self._begin(now_s, wall_ms):
+                break
+            if self._is_filtering and self._record_filter.applies_to(peer):
+                break
+            if message[0] == WRITE:
+                self._has_written = True
+                self._replica.write(connection, message)
+            else:
+                _, request_id, clock, _ = message
+                self._clock.observe(clock, wall_ms)
+                self.flights.acknowledge(self.flights.by_id[request_id], connection, now_s)
+            count += 1
+        if count and self._clock.last >> COUNTER_BITS != self._turn.now_ms:  # what has expired there has here too
+            self._reads.until_s = -math.inf
+        return count
+
+    def _is_plain(self, message: Any) -> bool:
+        """Return whether a message acknowledges a flight, or has independent records for this node's own replicas."""
+        if is_plain_acknowledgement(message):
+            _, request_id, _, _ = message
+            return request_id in self.flights.by_id
+        if message[0] != WRITE or len(message) < _WRITE_LENGTH:
+            return False
+        _, _, _, digest, _, hint_for, _, is_batch, _ = message[:_WRITE_LENGTH]
+        return digest == self._cluster.digest and hint_for is None and is_batch is False and has_shape(message)
+
+    def _begin(self, now_s: float, wall_ms: int) -> bool:
+        """Set the node's time. Return False if it is not current, or its disk could make a turn wait."""
+        if self.needs_turn:
+            return False
+        if not self._is_in_call:
+            self._begin_call(now_s)
+        if now_s >= self._until_s:
+            return False
+        is_checked = wall_ms == self._turn.wall_ms and now_s < self._reads.until_s
+        if not is_checked and not self._reads.advance(Instant(now_s, wall_ms), GRACE_S):
+            return False
+        if self._turn_number != self._key_order.turn:
+            self._renew()
+        return True
+
+    def _begin_call(self, now_s: float) -> None:
+        self._is_in_call = True
+        self._began_s = now_s
+        self._last_id_before = self._in_flight.last_id
+        self._turn.effects = self.effects
+        self._until_s = math.inf if self.log is None else self.log.takes_writes_until_s(now_s)
+        if self._replica.jobs.waiting:  # such as a handover; only a turn finds out that their wait has ended
+            self._until_s = -math.inf
+
+    def _renew(self) -> None:
+        """Read again what a turn may have changed."""
+        self._turn_number = self._key_order.turn
+        has_room = 2 * len(self._in_flight.pending) < self._in_flight.settings.pending_limit
+        self._is_steady = has_room and self._cluster.version in _VERSIONS and not self._local.hints.total_bytes
+        self._is_filtering = bool(self._record_filter.sync.log.watermarks)
+        self._runs.renew()
+
+    def end_round(self) -> None:
+        """Send the sets that have been gathered, and do what the end of a turn does after writes."""
+        if self._has_written:
+            self._has_written = False
+            self.flights.depart()
+            self._local.store.evictor.make_reserve()
+
+    def take_sends(self) -> dict[ConnectionId, list[Message]] | None:
+        """Return the messages to send now, if there are any. Near caches and key events get their news with them."""
+        if not self._is_in_call or self.needs_turn:
+            return None
+        if self._turn.endings:
+            self._turn.run_endings()
+        sends = self.effects.sends
+        self.needs_turn = self._has_other_work(sends)
+        if self.needs_turn or not sends:
+            return None
+        self.effects.sends = {}
+        return sends
+
+    def _has_other_work(self, sends: dict[ConnectionId, list[Message]]) -> bool:
+        if self.effects.others or self.effects.shared or self._turn.endings:
+            return True
+        if self._writer.groups or self._local.long_clocks or self._cluster.links.epoch != self._reads.links_epoch:
+            return True
+        lanes = self._key_order.lanes
+        return bool(lanes) and not lanes.keys().isdisjoint(sends)  # a reply may let a queued request start
+
+    def leave(self, connection: ConnectionId, messages: list[Message]) -> None:
+        """Let the next turn send some messages of `take_sends`."""
+        self.effects.sends[connection] = messages
+        self.needs_turn = True
+
+    def end_call(self) -> float:
+        """Make flights and changes known to turns and to the log. Return the node's next deadline, if it may be new."""
+        if not self._is_in_call:
+            return math.inf
+        self.end_round()
+        self._is_in_call = False
+        slow_ms = self._in_flight.settings.replica_timeout_ms
+        for request_id in range(self._last_id_before + 1, self._in_flight.last_id + 1):
+            flight = self.flights.by_id.get(request_id)
+            if flight is not None:
+                pending = PendingFlight(flight, self.flights, self._writer.outbox)
+                self._in_flight.adopt(request_id, pending, flight.timeout_ms, slow_ms)
+        if self.log is not None:
+            self.log.note_writes(self._began_s)
+        if self.effects.sends:
+            self.needs_turn = True
+        due_s = self._reads.next_deadline()
+        self._reads.until_s = min(self._reads.until_s, due_s)
+        return due_s
+
+    def take_effects(self) -> Effects:
+        """Return what has been left for the turn that begins."""
+        effects = self.effects
+        self.effects = Effects()
+        self.needs_turn = False
+        return effects
