@@ -12,6 +12,7 @@ Once something is left for a turn, ``needs_turn`` is set. Nothing more is taken 
 
 import math
 from collections.abc import Callable
+from itertools import chain
 from typing import Any, Final
 
 from dynacache import features
@@ -26,8 +27,7 @@ from dynacache.node.services.direct_reads import DirectReads
 from dynacache.runtime.ports import WriteLog
 from dynacache.types import Instant, NodeId
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.wire.messages import WRITE
-from dynacache.wire.peer_shapes import has_shape
+from dynacache.wire.messages import WRITE, WRITE_ACK
 from dynacache.wire.peers import Write
 from dynacache.wire.rows import position
 
@@ -66,8 +66,15 @@ class DirectWrites:
         self.effects = Effects()
         self.needs_turn = False
         self.log = None
+        self._lanes = reads.key_order.lanes
+        self._endings = reads.turn.endings
+        self._counters = reads.turn.counters
+        self._make_reserve = self._local.store.evictor.make_reserve
+        self._partition_of = replica.checked_partition
+        self._max_skew_ms = self._clock.max_skew_ms
+        self._max_age_ms = replica.settings.max_message_age_ms
         self._turn_number = -1
-        self._is_steady = self._is_filtering = self._is_in_call = self._has_written = False
+        self._is_steady = self._is_filtering = self._is_in_call = self._is_current = self._has_written = False
         self._began_s = self._until_s = -math.inf
         self._last_id_before = 0
 
@@ -102,31 +109,60 @@ class DirectWrites:
         """Serve the leading ones of a peer's unchecked messages, and return how many those were."""
         count = 0
         for message in messages:
-            if not self._is_plain(message) or not self._begin(now_s, wall_ms):
-                break
-            if self._is_filtering and self._record_filter.applies_to(peer):
-                break
-            if message[0] == WRITE:
-                self._has_written = True
-                self._replica.write(connection, message)
+            if is_plain_acknowledgement(message):
+                is_served = self._take_acknowledgement(connection, message, now_s, wall_ms)
             else:
-                _, request_id, clock, _ = message
-                self._clock.observe(clock, wall_ms)
-                self.flights.acknowledge(self.flights.by_id[request_id], connection, now_s)
+                is_served = message[0] == WRITE and self._take_write(connection, peer, message, now_s, wall_ms)
+            if not is_served:
+                break
             count += 1
-        if count and self._clock.last >> COUNTER_BITS != self._turn.now_ms:  # what has expired there has here too
-            self._reads.until_s = -math.inf
         return count
 
-    def _is_plain(self, message: Any) -> bool:
-        """Return whether a message acknowledges a flight, or has independent records for this node's own replicas."""
-        if is_plain_acknowledgement(message):
-            _, request_id, _, _ = message
-            return request_id in self.flights.by_id
-        if message[0] != WRITE or len(message) < _WRITE_LENGTH:
+    def _take_acknowledgement(self, connection: ConnectionId, message: Any, now_s: float, wall_ms: int) -> bool:
+        """It needs no exact time, so it is enough that the node has been current in this call."""
+        _, request_id, clock, _ = message
+        flight = self.flights.by_id.get(request_id)
+        if flight is None or self.needs_turn or not (self._is_current or self._begin(now_s, wall_ms)):
             return False
-        _, _, _, digest, _, hint_for, _, is_batch, _ = message[:_WRITE_LENGTH]
-        return digest == self._cluster.digest and hint_for is None and is_batch is False and has_shape(message)
+        if not self._observe(clock, wall_ms):
+            return False
+        self.flights.acknowledge(flight, connection, now_s)
+        return True
+
+    def _take_write(self, connection: ConnectionId, peer: NodeId, message: Any, now_s: float, wall_ms: int) -> bool:
+        """Serve a ``WRITE`` that has independent records for this node's own replicas."""
+        if len(message) != _WRITE_LENGTH:
+            return False
+        _, request_id, clock, digest, remaining_ms, hint_for, payload, is_batch, _ = message
+        if not (type(request_id) is type(clock) is type(digest) is type(remaining_ms) is int and type(payload) is list):
+            return False
+        if hint_for is not None or is_batch is not False or len(payload) & 1:
+            return False
+        if not self._begin(now_s, wall_ms) or not self._is_steady or digest != self._digest:
+            return False
+        if (self._is_filtering and self._record_filter.applies_to(peer)) or not self._observe(clock, wall_ms):
+            return False
+        self._has_written = True
+        self._counters.replica_writes += len(payload) >> 1
+        left = self._merge(payload, self._shift, self._partition_of, self._turn.now_ms)
+        first = next(left, None)
+        if first is None:
+            self._sends.setdefault(connection, []).append((WRITE_ACK, request_id, self._clock.last, None))
+        else:
+            self._replica.finish_write(connection, message, chain([first], left))
+        return True
+
+    def _observe(self, clock: int, wall_ms: int) -> bool:
+        """Merge a peer's clock. Return False if it may be too old or too far ahead, which a turn decides."""
+        last = self._clock.last
+        if clock <= last:
+            return last - clock >> COUNTER_BITS <= self._max_age_ms
+        if clock >> COUNTER_BITS > wall_ms + self._max_skew_ms:
+            return False
+        self._clock.last = clock
+        if clock >> COUNTER_BITS > last >> COUNTER_BITS:  # what has expired there must count as expired here
+            self._reads.until_s = -math.inf
+        return True
 
     def _begin(self, now_s: float, wall_ms: int) -> bool:
         """Set the node's time. Return False if it is not current, or its disk could make a turn wait."""
@@ -139,8 +175,9 @@ class DirectWrites:
         is_checked = wall_ms == self._turn.wall_ms and now_s < self._reads.until_s
         if not is_checked and not self._reads.advance(Instant(now_s, wall_ms), GRACE_S):
             return False
-        if self._turn_number != self._key_order.turn:
+        if not self._is_current and self._turn_number != self._key_order.turn:
             self._renew()
+        self._is_current = True
         return True
 
     def _begin_call(self, now_s: float) -> None:
@@ -148,6 +185,8 @@ class DirectWrites:
         self._began_s = now_s
         self._last_id_before = self._in_flight.last_id
         self._turn.effects = self.effects
+        self._sends = self.effects.sends
+        self._other_work = (self.effects.others, self.effects.shared, self._writer.groups, self._local.long_clocks)
         self._until_s = math.inf if self.log is None else self.log.takes_writes_until_s(now_s)
         if self._replica.jobs.waiting:  # such as a handover; only a turn finds out that their wait has ended
             self._until_s = -math.inf
@@ -156,7 +195,11 @@ class DirectWrites:
         """Read again what a turn may have changed."""
         self._turn_number = self._key_order.turn
         has_room = 2 * len(self._in_flight.pending) < self._in_flight.settings.pending_limit
-        self._is_steady = has_room and self._cluster.version in _VERSIONS and not self._local.hints.total_bytes
+        is_repairing = self._local.hints.total_bytes or self._local.store.stale
+        self._is_steady = has_room and self._cluster.version in _VERSIONS and not is_repairing
+        self._digest = self._cluster.digest
+        self._shift = self._cluster.partition_shift
+        self._merge = self._local.store.overwrites.merge
         self._is_filtering = bool(self._record_filter.sync.log.watermarks)
         self._runs.renew()
 
@@ -165,28 +208,25 @@ class DirectWrites:
         if self._has_written:
             self._has_written = False
             self.flights.depart()
-            self._local.store.evictor.make_reserve()
+            self._make_reserve()
 
     def take_sends(self) -> dict[ConnectionId, list[Message]] | None:
         """Return the messages to send now, if there are any. Near caches and key events get their news with them."""
         if not self._is_in_call or self.needs_turn:
             return None
-        if self._turn.endings:
+        if self._endings:
             self._turn.run_endings()
-        sends = self.effects.sends
-        self.needs_turn = self._has_other_work(sends)
-        if self.needs_turn or not sends:
+        self.needs_turn = self._has_other_work()
+        if self.needs_turn or not self._sends:
             return None
-        self.effects.sends = {}
+        sends = self._sends.copy()
+        self._sends.clear()
         return sends
 
-    def _has_other_work(self, sends: dict[ConnectionId, list[Message]]) -> bool:
-        if self.effects.others or self.effects.shared or self._turn.endings:
+    def _has_other_work(self) -> bool:
+        if self._endings or any(self._other_work):
             return True
-        if self._writer.groups or self._local.long_clocks or self._cluster.links.epoch != self._reads.links_epoch:
-            return True
-        lanes = self._key_order.lanes
-        return bool(lanes) and not lanes.keys().isdisjoint(sends)  # a reply may let a queued request start
+        return bool(self._lanes) and not self._lanes.keys().isdisjoint(self._sends)  # a reply may free a queued request
 
     def leave(self, connection: ConnectionId, messages: list[Message]) -> None:
         """Let the next turn send some messages of `take_sends`."""
@@ -198,7 +238,7 @@ class DirectWrites:
         if not self._is_in_call:
             return math.inf
         self.end_round()
-        self._is_in_call = False
+        self._is_in_call = self._is_current = False
         slow_ms = self._in_flight.settings.replica_timeout_ms
         for request_id in range(self._last_id_before + 1, self._in_flight.last_id + 1):
             flight = self.flights.by_id.get(request_id)
