@@ -1,0 +1,69 @@
+"""A fake cluster whose nodes offer their input to the direct write first, as the compiled loop does."""
+
+import attrs
+
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.events import Effects
+from dynacache.persistence.core import PersistentNode
+from dynacache.server.pacing import DIRECT_CREDIT
+from dynacache.versioning.layout import decode
+from tests.fake_cluster import CLIENT, FakeCluster
+
+
+@attrs.define(eq=False)
+class DirectCluster(FakeCluster):
+    is_direct: bool = True
+    logs: dict = attrs.field(factory=dict)
+    disk_error: OSError | None = None
+
+    def add_disk(self, name):
+        self.logs[name] = core = PersistentNode(self.nodes[name])
+        list(core.start(None))
+        while core.is_starting:
+            self.write_log(name)
+
+    def write_log(self, name):
+        self.logs[name].take_batch(self.now_s)
+        for effects in self.logs[name].finished(self.now_s, self.disk_error, 0):
+            self.perform(name, effects)
+
+    def offer(self, name, connection, messages, covers=None, room=DIRECT_CREDIT):
+        """Return the messages that the direct write leaves."""
+        node = self.nodes[name]
+        direct, now = node.direct_writes, self.instant(name)
+        times = now.monotonic_s, now.wall_ms
+        if connection == CLIENT:
+            count = direct.take_sets(connection, messages, covers, room, *times) and len(messages)
+        else:
+            count = direct.take_from_peer(connection, self._links[name, connection][0], messages, *times)
+        direct.end_round()
+        effects = Effects()
+        effects.sends.update(direct.take_sends() or {})
+        self.perform(name, effects)
+        direct.end_call()
+        return messages[count:]
+
+    def _turn(self, name, received, inputs):
+        if name not in self.nodes:
+            return
+        if self.is_direct and received:
+            ((connection, messages),) = received
+            left = self.offer(name, connection, messages)
+            received = [(connection, left)] if left else []
+            if not received and not self.nodes[name].direct_writes.needs_turn:
+                return
+        self.perform(name, self.logs.get(name, self.nodes[name]).handle(self.instant(name), received, inputs))
+        if name in self.logs and self.logs[name].write_due_s <= self.now_s:
+            self.write_log(name)
+
+    def versions(self, keys):
+        """Return each node's versions and hints of some stored keys. Timestamps count turns, so they are left out."""
+        found = {}
+        for name, node in self.nodes.items():
+            for key in keys:
+                stored = node.engine.peek(partition_of_key(key, node.cluster.partition_shift), key)
+                for place, record in (("store", stored), ("hints", node.hints.find(key, node.turn.now_ms))):
+                    if record is not None:
+                        versions = decode(record).dots.values()
+                        found[name, place, key] = sorted((v.kind, v.flags, v.expire_ms, v.payload) for v in versions)
+        return found

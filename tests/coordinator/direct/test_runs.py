@@ -1,0 +1,191 @@
+"""Which sets the direct write takes, and that it gives them a turn's results."""
+
+from random import Random
+
+import pytest
+
+from dynacache.config import Config, PersistenceConfig
+from dynacache.coordinator.direct.runs import VALUE_LIMIT_BYTES
+from dynacache.errors import OutOfMemory
+from dynacache.namespaces.names import qualify, with_factor
+from dynacache.persistence.core import WINDOW_S
+from dynacache.redis.pins import Pins
+from dynacache.types import KeyChange
+from dynacache.versioning.records import packed
+from dynacache.wire import messages as wire
+from dynacache.wire.messages import COMMAND, DONE, ERROR, GET, SET, STAMP, WRITE_MANY
+from dynacache.wire.metadata import META_FILL_TOKEN
+from tests.coordinator.direct.rig import DirectCluster
+from tests.fake_cluster import CLIENT
+from tests.node.read_cases import load
+
+NAMESPACES = {
+    "app": {"default_ttl": 5, "maximum_ttl": 30, "key_events": True},
+    "single": {"replication_factor": 1},
+    "pair": {"replication_factor": 2},
+    "queue": {"colocated": True},
+    "cluster": {"slots": True},
+    "sessions": {"default_ttl": 5, "sliding": True},
+    "quick": {"default_write_level": "one"},
+}
+NAMES = [b"a", b"b", b"c", b"{tag}k", b"\0k"]
+ODD = [None, -1, -2, 1, 3, 2**40, 2**63, True, 0.0, b"", b"\0", b"\0\3app", "text", [], [b""], {}, b"k" * 2000]
+
+
+def new_cluster(**options):
+    cluster = DirectCluster(repair=False, **options)
+    for name, settings in NAMESPACES.items():
+        assert cluster.ask("n1", [COMMAND, "namespace_set", {"name": name, "options": settings}])[0] != ERROR
+    cluster.run(1.0003)
+    return cluster
+
+
+def plain(key, value=b"v", ttl_ms=0, operation_id=None):
+    return [SET, key, 1, value, 0, 0, ttl_ms, 0, 0, None, operation_id]
+
+
+def draw_write(random, cluster, keys):
+    key, value = random.choice(keys), random.randbytes(random.choice([0, 9, 300]))
+    ttl_ms, operation_id = random.choice([0, -1, 50, 60_000]), b"%d" % random.randrange(30)
+    tags = random.choice([None, [], [b"t"], [b"v", b"u"]])
+    request = random.choice(
+        [
+            plain(key, value, ttl_ms, operation_id),
+            [*plain(key, value, ttl_ms), tags],
+            [WRITE_MANY, [key, key], [1, b"first", 1, value], 0, 0, ttl_ms, operation_id, tags],
+            random.choice([[wire.DELETE, key], [wire.INCREMENT, key, 1], load(key)]),
+        ]
+    )
+    if request[0] == GET:
+        token = cluster.ask("n1", request, 0.01)[-1]
+        token = token.get(META_FILL_TOKEN) if type(token) is dict else None
+        request = [SET, key, 1, value, 1, 0, ttl_ms, 0, 0, None, None, tags, token, None, request[-1]]
+    if random.random() < 0.2:
+        at = random.randint(1, len(request))
+        request[at : at + 1] = [random.choice(ODD)]
+    return request
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_any_writes_have_the_results_of_a_turn(seed):
+    clusters = [new_cluster(size=3 + seed % 2, is_direct=is_direct) for is_direct in (True, False)]
+    node = clusters[0].nodes["n1"]
+    keys = [qualify(namespace, name) for namespace in ["", "", "new", *NAMESPACES] for name in NAMES]
+    stored = [with_factor(key, layout) if (layout := node.namespaces.of(key).layout) else key for key in keys]
+    for step in range(250):
+        results = []
+        for cluster in clusters:
+            random = Random(f"{seed}.{step}")
+            some = random.sample(keys, 2)
+            requests = [draw_write(random, cluster, some) for _ in range(random.choice([1, 1, 3]))]
+            replies = [reply[:3] for reply in cluster.ask_many("n1", requests, 0.03)]
+            results.append((replies, cluster.versions([stored[keys.index(key)] for key in some])))
+        assert results[0] == results[1], requests
+    assert node.counters.direct_sets > 40
+    assert node.counters.writes == clusters[1].nodes["n1"].counters.writes
+
+
+@pytest.fixture
+def cluster():
+    return new_cluster()
+
+
+def key_of(cluster, namespace="", place=0):
+    """Return a key of which n1 is the first owner, or a later one."""
+    keys = (qualify(namespace, b"k%d" % number) for number in range(99))
+    return next(key for key in keys if cluster.owners(key)[place] == "n1")
+
+
+def is_taken(cluster, *requests, **limits):
+    return not cluster.offer("n1", CLIENT, [[kind, 900, *fields] for kind, *fields in requests], **limits)
+
+
+def test_what_production_sends_is_direct(cluster):
+    for namespace in ("", "new", "app", "single", "pair", "cluster"):
+        key = key_of(cluster, namespace)
+        *_, metadata = cluster.ask("n1", request := load(key))
+        fill = [SET, key, 1, b"v", 1, 0, 0, 0, 0, None, None, [b"tag"], metadata[META_FILL_TOKEN], None, request[-1]]
+        assert is_taken(cluster, fill), namespace
+        assert not cluster.nodes["n1"].updater.leases.held
+        assert is_taken(cluster, [*plain(key), [b"tag"]], [WRITE_MANY, [key], [1, b"v"], 0, 0, 0, b"id", None])
+
+
+def test_a_set_is_left_untouched_if_it_is_late_large_forbidden_or_beyond_the_credit(cluster):
+    now_ms = int(cluster.now_s * 1000)
+    assert not is_taken(cluster, [STAMP, now_ms - 300, False], plain(b"k"))
+    assert not is_taken(cluster, [STAMP, now_ms, True], plain(b"k"))
+    assert not is_taken(cluster, plain(b"k"), plain(b"l", bytes(VALUE_LIMIT_BYTES + 1)))
+    assert not is_taken(cluster, plain(b"k"), plain(b"l"), covers=b"k".__eq__)
+    assert not is_taken(cluster, plain(b"k"), plain(b"l"), room=1)
+    assert cluster.holders(b"k") == []
+    assert is_taken(cluster, [STAMP, now_ms, False], plain(b"k"), covers=b"k".__eq__, room=1)
+
+
+def test_a_pin_applies_only_to_its_key(cluster):
+    pins, pinned = Pins(now_s=cluster.now_s), key_of(cluster, place=1)
+    cluster.nodes["n1"].router.connected(CLIENT, pins.policy())
+    pins.add(pinned)
+    assert not is_taken(cluster, plain(pinned))
+    assert is_taken(cluster, plain(key_of(cluster, place=2)))
+
+
+def test_a_set_waits_for_its_first_owner_and_a_read_waits_for_the_set(cluster):
+    key = key_of(cluster, place=1)
+    cluster.block("n1", cluster.owners(key)[0])
+    assert is_taken(cluster, plain(key))
+    assert cluster.ask("n1", [GET, key], 0.1) is None
+    assert 900 not in cluster.replies
+    cluster.heal()
+    cluster.run(0.01)
+    assert (cluster.replies[900][0][0], cluster.replies[cluster.next_rid - 1][0].payload) == (DONE, b"v")
+
+
+def test_key_events_are_sent_without_a_turn(cluster):
+    key = key_of(cluster, "app")
+    _, _, number = cluster.ask("n1", [wire.SUBSCRIBE, key, int(KeyChange.SET), None])
+    assert cluster.ask("n1", [wire.EVENTS, number, 0, 5_000], 0.0) is None
+    assert is_taken(cluster, plain(key))
+    assert repr(key) in repr(cluster.replies[cluster.next_rid - 1])
+
+
+@pytest.mark.parametrize("has_lost_link", [False, True])
+def test_keys_that_cannot_be_stored_fail_alone(cluster, has_lost_link, monkeypatch):
+    key, real = key_of(cluster), packed.write
+
+    def write(old, issuer, time, expire_ms, flags, payload, *others):
+        if payload == b"bad":
+            raise OutOfMemory("full")
+        return real(old, issuer, time, expire_ms, flags, payload, *others)
+
+    monkeypatch.setattr(packed, "write", write)
+    cluster.ask_many("n1", [[WRITE_MANY, [key] * 2, [1, b"bad", 1, b"v"], 0, 0, 0, b"i", None], plain(key, b"bad")], 0)
+    if has_lost_link:
+        cluster.cut_link("n1", "n2")
+    cluster.run(0.1)
+    (many,), (single,) = cluster.replies[cluster.next_rid - 2], cluster.replies[cluster.next_rid - 1]
+    assert (many[2], single.code) == ([[0, OutOfMemory.code, "full"]], OutOfMemory.code)
+    assert cluster.nodes["n1"].counters.direct_sets == 3
+    assert not cluster.nodes["n1"].in_flight.pending
+
+
+def test_the_log_is_scheduled_and_a_slow_disk_needs_turns(cluster):
+    cluster.add_disk("n1")
+    cluster.run(2.0)
+    log = cluster.logs.pop("n1")  # nothing is written from here on
+    assert is_taken(cluster, plain(b"k"))
+    assert log.write_due_s < cluster.now_s + 0.1
+    cluster.run(WINDOW_S + 0.1)
+    assert not is_taken(cluster, plain(b"k"))
+
+
+def test_every_set_needs_a_turn_if_it_must_be_synced():
+    cluster = new_cluster(config=Config(persistence=PersistenceConfig(fsync="always")))
+    cluster.add_disk("n1")
+    assert not is_taken(cluster, plain(b"k"))
+
+
+@pytest.mark.parametrize("jump_ms", [-100, 0, 100])
+def test_a_pause_or_a_clock_jump_needs_a_turn(cluster, jump_ms):
+    cluster.wall_offset_ms["n1"] = jump_ms
+    cluster.now_s += 0.0 if jump_ms else 0.6
+    assert not is_taken(cluster, plain(b"k"))
