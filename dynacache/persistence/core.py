@@ -15,12 +15,13 @@ After an error, the node keeps serving from memory but its copy counts toward no
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from math import inf
 from typing import Final
 
 import attrs
 
-from dynacache.events import Close, Effects, Input, Note, Received, TablesSynced
+from dynacache.events import Close, ConnectionId, Effects, Input, Message, Note, Received, TablesSynced
 from dynacache.node import Node
 from dynacache.persistence.layout import Kind
 from dynacache.persistence.loading import count_untrusted, load
@@ -225,8 +226,8 @@ class PersistentNode:
 
     @property
     def has_news(self) -> bool:
-        """Whether a turn should follow the last batch: for a callback, or between the slices of a snapshot."""
-        return bool(self._inputs or self._waiters) or self._slices is not None
+        """Whether a turn should follow the last batch: for a callback or a failure, or between a snapshot's slices."""
+        return bool(self._inputs or self._waiters) or self._slices is not None or self._retry_s is not None
 
     def takes_writes_until_s(self, now_s: float) -> float:
         """Return until when a write counts at once, and its messages need not wait."""
@@ -492,6 +493,7 @@ class PersistentNode:
             closed.update(held.sends, *(connections for connections, _ in held.shared))
             effects.others += held.others
         effects.sends = {number: each for number, each in effects.sends.items() if number not in closed}
+        self._leave_replies_to_a_turn(effects, now_s)
         effects.others += [Close(number, f"this node cannot write to its disk: {reason}") for number in sorted(closed)]
         effects.others.append(Note("disk.failed", {"reason": reason, "retry_s": self._retry_after_s}, "error"))
         node.turn.state.disk_failed = True
@@ -505,6 +507,15 @@ class PersistentNode:
         self._end_wait(now_s)
         self._pace()
         return effects
+
+    def _leave_replies_to_a_turn(self, effects: Effects, now_s: float) -> None:
+        """Only a turn passes on the replies to forwarded and bulk writes, and starts the requests behind a write."""
+        order = self.node.key_order
+        for number in [each for each in effects.sends if each < 0 or each in order.lanes or each in order.sets]:
+            self.node.turn.call_at(now_s, partial(self._reply, number, effects.sends.pop(number)))
+
+    def _reply(self, connection: ConnectionId, replies: list[Message]) -> None:
+        self.node.turn.effects.sends.setdefault(connection, []).extend(replies)
 
     def _discard(self) -> None:
         self._records.clear()

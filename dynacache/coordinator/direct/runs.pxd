@@ -47,6 +47,7 @@ cdef class Runs:
     cdef dict _policies, _forms, _rules
     cdef list _routes
     cdef bytes _head
+    cdef bint _is_ordered
     cdef int64_t _shift, _value_limit_bytes
 
     cdef list runs_of(self, connection, list messages, covers, double now_s)

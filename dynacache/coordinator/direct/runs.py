@@ -87,7 +87,7 @@ class Item:
 
 
 class Run:
-    """The consecutive sets of one input from a client, or one ``WRITE_MANY``. They are answered together."""
+    """Sets that are answered together: one request, or one input of a Redis client, whose replies are in order."""
 
     connection: ConnectionId
     items: list[Item]
@@ -142,6 +142,7 @@ class Runs:
         # The connection whose input is being checked:
         self._covers: Callable[[bytes], bool] | None = None
         self._policy: RoutingPolicy | None = None
+        self._is_ordered = False
         self.renew()
 
     def renew(self) -> None:
@@ -161,6 +162,7 @@ class Runs:
             return None
         self._covers = covers
         self._policy = self._policies.get(connection)
+        self._is_ordered = self._policy is not None and self._policy.pins is not None
         if self._policy is not None and not self._fast_path.router.may_divert(self._policy):
             self._policy = None
         runs = [Run(connection)]
@@ -180,7 +182,7 @@ class Runs:
         run = runs[-1]
         if run.items and (run.fill is not None or len(message) == FILL_LENGTH):
             return False
-        if run.items and (run.many_rid is not None or kind == WRITE_MANY):
+        if run.items and (run.many_rid is not None or kind == WRITE_MANY or not self._is_ordered):
             run = Run(run.connection)
             runs.append(run)
         if kind == WRITE_MANY:
@@ -211,9 +213,10 @@ class Runs:
             return False
         fields = message if length == _TAGS_AT else message[:_TAGS_AT]
         _, rid, key, flags, payload, level, timeout_ms, ttl_ms, request_flags, condition, context, operation_id = fields
-        if not (type(rid) is type(flags) is type(level) is type(timeout_ms) is type(ttl_ms) is int):
+        has_numbers = type(rid) is type(flags) is type(level) is type(timeout_ms) is type(ttl_ms) is int
+        if not has_numbers or type(request_flags) is not int or type(condition) is not int:
             return False
-        if not (type(request_flags) is type(condition) is int) or request_flags or condition or context is not None:
+        if request_flags or condition or context is not None:
             return False
         if type(payload) is not bytes or len(payload) > self._value_limit_bytes or flags & SLIDING:
             return False

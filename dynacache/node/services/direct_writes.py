@@ -134,7 +134,8 @@ class DirectWrites:
         if len(message) != _WRITE_LENGTH:
             return False
         _, request_id, clock, digest, remaining_ms, hint_for, payload, is_batch, _ = message
-        if not (type(request_id) is type(clock) is type(digest) is type(remaining_ms) is int and type(payload) is list):
+        has_numbers = type(request_id) is type(clock) is type(digest) is type(remaining_ms) is int
+        if not has_numbers or type(payload) is not list:
             return False
         if hint_for is not None or is_batch is not False or len(payload) & 1:
             return False

@@ -100,8 +100,10 @@ def stop(scene):
 
 
 def clock_jump(scene):
-    scene.cluster.block(scene.peers[0], "n1")
+    scene.step_s = 0.0
     scene.send()
+    scene.cluster._wire.clear()  # only the writes are lost, so that the node can ask its peers for the time
+    scene.cluster.nodes["n1"].turn.clock.last += 60_000 << 16
     scene.cluster.wall_offset_ms["n1"] = 60_000
     scene.cluster.tell("n1", LoopLag(0.0))
     scene.cluster.run(0.06)
@@ -143,7 +145,7 @@ def history(fault, seed, *, is_direct):
     cluster = DirectCluster(3 + seed // 3 % 2 * 2, repair=False, is_direct=is_direct)
     node = cluster.nodes["n1"]
     namespace, is_many = random.choice(["", "app"]), seed % 2 == 0
-    cluster.ask("n1", [COMMAND, "namespace_set", {"name": "app", "options": {"default_ttl": 90}}], 1.0003)
+    cluster.ask("n1", [COMMAND, "namespace_set", {"name": "app", "options": {"default_ttl_ms": 90_000}}], 1.0003)
     owners = {key: cluster.owners(key) for key in (qualify(namespace, b"k%d" % number) for number in range(30))}
     own_keys = [key for key in owners if "n1" in owners[key][: 1 if is_many else 3]]
     keys = random.choices(own_keys, k=random.choice([1, 4]))

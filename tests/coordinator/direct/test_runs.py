@@ -20,12 +20,12 @@ from tests.fake_cluster import CLIENT
 from tests.node.read_cases import load
 
 NAMESPACES = {
-    "app": {"default_ttl": 5, "maximum_ttl": 30, "key_events": True},
+    "app": {"default_ttl_ms": 5_000, "maximum_ttl_ms": 30_000, "key_events": True},
     "single": {"replication_factor": 1},
     "pair": {"replication_factor": 2},
     "queue": {"colocated": True},
     "cluster": {"slots": True},
-    "sessions": {"default_ttl": 5, "sliding": True},
+    "sessions": {"default_ttl_ms": 5_000, "sliding": True},
     "quick": {"default_write_level": "one"},
 }
 NAMES = [b"a", b"b", b"c", b"{tag}k", b"\0k"]

@@ -1,0 +1,92 @@
+"""The direct write in the compiled loop, on real sockets."""
+
+from random import Random
+from unittest.mock import patch
+
+import pytest
+
+from dynacache.bench.load.resp import encode_command
+from dynacache.security.grants import Grant, TokenRole
+from dynacache.server.access import Access
+from dynacache.wire.codec import frame_of_messages
+from dynacache.wire.messages import DONE, SET
+from tests.compiled.rig import Rig
+from tests.compiled.test_loop import caller, nodes  # noqa: F401
+from tests.fuzz.compiled_sets import check
+
+pytestmark = pytest.mark.xdist_group("compiled write")
+
+
+class Writer:
+    def __init__(self, connection):
+        self.caller, self.loop, self.cluster = connection, connection.loop, connection.cluster
+        self.done = b"+OK\r\n" if connection.is_redis else frame_of_messages([[DONE, 2, True]])
+
+    def set(self, key=b"k", value=b"new"):
+        if self.caller.is_redis:
+            return encode_command(b"SET", key, value)
+        return frame_of_messages([[SET, 2, key, 1, value, 0, 0, 0, 0, 0, None, None]])
+
+    def let_peers_answer(self):
+        with patch.object(self.cluster, "servers", self.cluster.servers[1:]):
+            self.cluster.settle()
+
+    def is_direct(self, data):
+        events = self.caller.poll(data)
+        self.output = self.caller.finish(events)
+        return not events
+
+
+@pytest.fixture
+def writer(caller):  # noqa: F811
+    return Writer(caller)
+
+
+def test_the_reader_makes_the_requests_that_python_does():
+    random, rig = Random(2), Rig()
+    assert sum(check(rig, random) for _ in range(2_000)) > 200
+
+
+def test_a_set_is_replicated_answered_and_counted_without_a_turn(writer):
+    loop, connection = writer.loop, writer.caller
+    turns, sets = loop.statistics().turns, loop.meter.requests()["set"]
+    assert connection.poll(writer.set()) == []
+    writer.let_peers_answer()
+    assert connection.poll(connection.get()) == []
+    assert connection.stream.recv(100) == writer.done + connection.hit(b"new")
+    assert (loop.statistics().turns, loop.meter.requests()["set"]) == (turns, sets + 1)
+    assert not loop.core.direct_writes.flights.by_id
+
+
+def test_a_read_behind_an_unanswered_set_sees_it(writer):
+    connection = writer.caller
+    for number in range(9):  # some of these wait for another first owner
+        key = b"k%d" % number
+        assert connection.poll(writer.set(key, key)) == []
+        connection.loop.turn(connection.poll(connection.get(key)))
+        writer.let_peers_answer()
+        output = connection.finish(connection.poll())
+        assert output == writer.done + connection.hit(key) if connection.is_redis else key in output
+
+
+def test_sets_beyond_the_credit_are_left_to_admission_control(writer):
+    with patch.object(writer.loop.admission, "direct_credit", 2):
+        assert writer.caller.poll(writer.set() * 2) == []
+        assert not writer.is_direct(writer.set())
+        assert writer.is_direct(writer.set())
+
+
+def test_a_timer_that_has_just_become_due_does_not_stop_sets_but_a_pause_does(writer):
+    writer.loop.due_s = writer.caller.now_s
+    assert writer.is_direct(writer.set())
+    writer.loop.due_s = writer.caller.now_s - 0.03
+    assert not writer.is_direct(writer.set())
+    with patch.object(writer.loop, "backlog_until_s", writer.caller.now_s + 1):
+        assert not writer.is_direct(writer.set())
+
+
+@pytest.mark.parametrize(("role", "key"), [("WRITE", b"k"), ("WRITE", b"other"), ("READ", b"k")])
+def test_a_token_writes_only_what_it_may(writer, role, key):
+    writer.caller.connection.grant = Grant("app", TokenRole[role], bytes(32), prefixes=(b"k",))
+    with patch.object(Access, "is_valid", lambda *_: True):
+        assert writer.is_direct(writer.set(key)) == ((role, key) == ("WRITE", b"k"))
