@@ -7,6 +7,7 @@ import re
 import shutil
 import signal
 import time
+from collections import Counter
 
 import attrs
 from prometheus_client.parser import text_string_to_metric_families
@@ -59,6 +60,8 @@ class Cluster:
         self.machines = {}
         self.peak_share = 0.0
         """The most memory that a worker of the current code has used, as a share of its limit."""
+        self.set_counts = Counter()
+        """The `sets_of` the machines that have stopped, without those of spikes."""
         self.watchers = []
         """More functions that `watch` calls."""
         self._group = group
@@ -134,6 +137,8 @@ class Cluster:
         """SIGTERM goes to the supervisor, and SIGKILL to every process."""
         self.watch()
         machine = self.machines[name]
+        if machine.is_current:
+            self.set_counts.update(self.sets_of([name]))
         machine.may_exit = True
         if number == signal.SIGTERM:
             machine.supervisor.process.terminate()
@@ -185,6 +190,14 @@ class Cluster:
         samples = [each for family in text_string_to_metric_families("\n".join(lines)) for each in family.samples]
         wanted = (f"dynacache_{metric}", labels)
         return next((each.value for each in samples if (each.name, each.labels) == wanted), None)
+
+    def sets_of(self, machines=MACHINES):
+        """How many sets clients have sent to some machines since their start, and how many were direct."""
+        workers = [worker for worker in WORKERS if worker.machine in machines]
+        return Counter(
+            all=sum(self.metric(worker, "requests_total", operation="set") or 0 for worker in workers),
+            direct=sum(self.metric(worker, "direct_sets_total") or 0 for worker in workers),
+        )
 
     def is_ready(self, worker):
         return self._get(worker, "/readyz") is not None

@@ -31,6 +31,7 @@ _NORMAL_SHARE = 0.95
 def spike(cluster, machine, random):
     address = f"{cluster.lab.address(machine)}:{NATIVE_PORT}"
     secret = cluster.endpoint.secret
+    cluster.set_counts.update(cluster.sets_of())
     refused_before = _busy_refusals(cluster)
     try:
         with ThreadPoolExecutor() as pool:
@@ -44,6 +45,7 @@ def spike(cluster, machine, random):
     except (StartFailed, dynacache.DynacacheError) as error:
         cluster.watch()
         raise SoakFailed(f"the spike failed: {error}") from error
+    cluster.set_counts.subtract(cluster.sets_of())
     summary += f", {_busy_refusals(cluster) - refused_before:,.0f} keys refused by nodes"
     if problem := probe_problem(probes, stored):
         raise SoakFailed(f"{problem} ({summary})")

@@ -47,12 +47,13 @@ cdef class Runs:
     cdef dict _policies, _forms, _rules
     cdef list _routes
     cdef bytes _head
-    cdef bint _is_ordered
+    cdef bint wants_time, _is_ordered
     cdef int64_t _shift, _value_limit_bytes
 
     cdef list runs_of(self, connection, list messages, covers, double now_s)
     @cython.locals(run=Run)
     cdef bint _add(self, list runs, message, double now_s) except -1
+    cdef bint _read_stamp(self, stamp, double now_s) except -1
     cdef bint _add_many(self, Run run, message) except -1
     @cython.locals(item=Item, form=_Form)
     cdef bint _add_set(self, Run run, message) except -1
@@ -64,6 +65,5 @@ cdef class Runs:
     cdef bint _is_first_attempt(self, Item item) except -1
     cdef bint _admit_fill(self, Run run, Item item, message) except -1
 
-cdef bint _is_recent(stamp, double now_s) except -1
 @cython.locals(run=Run, item=Item)
 cdef bint _repeats_an_operation(list runs) except -1

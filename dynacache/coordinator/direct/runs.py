@@ -130,6 +130,9 @@ class _Form:
 class Runs:
     """Makes the runs of one node."""
 
+    wants_time: bool
+    """The latest input has asked for this node's time."""
+
     def __init__(self, fast_path: FastPath) -> None:
         self._fast_path = fast_path
         self._cluster = fast_path.cluster
@@ -160,6 +163,7 @@ class Runs:
         """Return the runs of unchecked messages, or None if any needs a turn. ``covers`` is a limited token's."""
         if connection in self._key_order.lanes:
             return None
+        self.wants_time = False
         self._covers = covers
         self._policy = self._policies.get(connection)
         self._is_ordered = self._policy is not None and self._policy.pins is not None
@@ -178,7 +182,7 @@ class Runs:
         """A fill is checked against the store, so it must be the only set."""
         kind = message[0]
         if kind == STAMP:
-            return _is_recent(message, now_s)
+            return self._read_stamp(message, now_s)
         run = runs[-1]
         if run.items and (run.fill is not None or len(message) == FILL_LENGTH):
             return False
@@ -188,6 +192,15 @@ class Runs:
         if kind == WRITE_MANY:
             return self._add_many(run, message)
         return kind == SET and self._add_set(run, message)
+
+    def _read_stamp(self, stamp: Any, now_s: float) -> bool:
+        """Return False if the requests behind a ``STAMP`` may be late."""
+        if len(stamp) != _STAMP_LENGTH:
+            return False
+        _, _, sent_ms, wants_time = stamp
+        if wants_time:
+            self.wants_time = True
+        return type(sent_ms) is int and now_s * 1000 - sent_ms <= AGE_SLACK_MS
 
     def _add_many(self, run: Run, message: Any) -> bool:
         """A turn orders the keys of all such requests as one connection's, so none of those may be waiting."""
@@ -333,14 +346,6 @@ class Runs:
             run.fill = self._fast_path.fills.admit(message, item.key, item.partition, item.rule.route, run.level)
         item.flags |= FILL
         return run.fill is not None
-
-
-def _is_recent(stamp: Any, now_s: float) -> bool:
-    """Return whether a ``STAMP`` needs no reply, and the requests behind it cannot be late."""
-    if len(stamp) != _STAMP_LENGTH:
-        return False
-    _, _, sent_ms, wants_time = stamp
-    return type(sent_ms) is int and not wants_time and now_s * 1000 - sent_ms <= AGE_SLACK_MS
 
 
 def _repeats_an_operation(runs: list[Run]) -> bool:

@@ -27,7 +27,7 @@ from dynacache.node.services.direct_reads import DirectReads
 from dynacache.runtime.ports import WriteLog
 from dynacache.types import Instant, NodeId
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.wire.messages import WRITE, WRITE_ACK
+from dynacache.wire.messages import TIME, WRITE, WRITE_ACK
 from dynacache.wire.peers import Write
 from dynacache.wire.rows import position
 
@@ -98,6 +98,8 @@ class DirectWrites:
             cost += run.cost
         if not 0 < cost <= room:
             return 0
+        if self._runs.wants_time:
+            self.effects.send(connection, (TIME, 0, int(now_s * 1000)))
         self._has_written = True
         for run in runs:
             self.flights.add(run, now_s)

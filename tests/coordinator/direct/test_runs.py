@@ -113,12 +113,12 @@ def test_what_production_sends_is_direct(cluster):
 def test_a_set_is_left_untouched_if_it_is_late_large_forbidden_or_beyond_the_credit(cluster):
     now_ms = int(cluster.now_s * 1000)
     assert not is_taken(cluster, [STAMP, now_ms - 300, False], plain(b"k"))
-    assert not is_taken(cluster, [STAMP, now_ms, True], plain(b"k"))
     assert not is_taken(cluster, plain(b"k"), plain(b"l", bytes(VALUE_LIMIT_BYTES + 1)))
     assert not is_taken(cluster, plain(b"k"), plain(b"l"), covers=b"k".__eq__)
     assert not is_taken(cluster, plain(b"k"), plain(b"l"), room=1)
     assert cluster.holders(b"k") == []
-    assert is_taken(cluster, [STAMP, now_ms, False], plain(b"k"), covers=b"k".__eq__, room=1)
+    assert is_taken(cluster, [STAMP, now_ms, True], plain(b"k"), covers=b"k".__eq__, room=1)
+    assert cluster.pushed[-1] == [wire.TIME, 0, now_ms]
 
 
 def test_a_pin_applies_only_to_its_key(cluster):
