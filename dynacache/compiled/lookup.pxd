@@ -19,6 +19,7 @@ cdef class Permit:
 @cython.final
 cdef class Lookup:
     cdef KeyLog log
+    cdef Found* remote  # the latest key, if `find` has declined it only because of its route
     cdef object _direct, _local, _turn, _engine, _node_id, _policy
     cdef Table _live, _tombstones
     cdef list _routes, _segments

@@ -8,12 +8,21 @@ from dynacache.compiled.keys cimport Found, KeyLog
 from dynacache.compiled.lookup cimport Lookup, Permit
 
 @cython.final
+cdef class RemoteGet:
+    cdef bytes sent_key, stored_key
+    cdef Py_ssize_t partition
+    cdef tuple options  # the fields of its request behind the key
+    cdef object shortcut  # this and the next are for HTTP
+    cdef bytes path_key, fields
+
+@cython.final
 cdef class Read:
     cdef object _direct
-    cdef Lookup _lookup
+    cdef Lookup lookup
+    cdef RemoteGet remote
     cdef KeyLog _log
     cdef Input _input
-    cdef Output _output
+    cdef Output _output, _metadata
     cdef Permit _permit
     cdef HttpGet _http_get
     cdef HttpHit _http_hit
@@ -31,6 +40,8 @@ cdef class Read:
     cdef int _meter(self, object meter, object clock) except -1
     cdef Found* _find(self, Span head, Span rest, uint64_t level, bint may_miss) except? NULL
     cdef int _count_pending(self) except -1
+    cdef list reply_for(self, Found* found, object rid, bint has_metadata)
+    cdef bint _note_remote(self, tuple options) except -1
     cdef bint _request(self) except -1
     cdef bint _frame(self) except -1
     cdef bint _get(self, Py_ssize_t field_count) except -1
@@ -41,4 +52,3 @@ cdef class Read:
     cdef bint _command(self) except -1
     cdef bint _string(self) except -1
     cdef bint _http(self) except -1
-    cdef list _reply_for(self, Found* found)

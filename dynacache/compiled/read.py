@@ -20,7 +20,7 @@ from msgpack import unpackb
 
 from dynacache.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES
 from dynacache.namespaces.names import DEFAULT, qualify
-from dynacache.node.services.direct_reads import MANY_ROOM_BYTES, DirectReads
+from dynacache.node.services.direct_reads import MANY_ROOM_BYTES, ROOM_BYTES, DirectReads
 from dynacache.observability.requests import RequestMeter
 from dynacache.redis.mapping import value_bytes
 from dynacache.redis.read_keys import ESCAPED
@@ -61,6 +61,9 @@ _HITS_LENGTH = cython.declare(Py_ssize_t, positions.HITS_DESCRIPTIONS_AT)
 _REPORT_KEYS = cython.declare(Py_ssize_t, 128)
 """A report is due after this many keys, so that the log stays in the CPU's cache."""
 
+_METADATA_LIMIT_BYTES = cython.declare(Py_ssize_t, 2 * ROOM_BYTES)
+"""Enough for any record that is read here."""
+
 _METER_COUNTDOWN = cython.declare(Field, field_of(RequestMeter, "countdown"))
 
 _EMPTY = cython.declare(Span, constant(b""))
@@ -83,15 +86,20 @@ def _head_of(prefix: Span, name: Span) -> Span:
     return _ESCAPE if not prefix.size and name.size and _IS_ESCAPED[name.data[0]] else prefix
 
 
+class RemoteGet:
+    """A plain get of a Redis or HTTP client, for which the local replica may not answer."""
+
+
 class Read:
     """The compiled read of one node. Call `take` and send its replies. Call `report` when due, and before a turn."""
 
     def __init__(self, direct: DirectReads) -> None:
         self._direct = direct
-        self._lookup = Lookup(direct)
-        self._log = self._lookup.log
+        self.lookup = Lookup(direct)
+        self._log = self.lookup.log
         self._input = Input()
         self._output = Output(MANY_ROOM_BYTES)
+        self._metadata = Output(_METADATA_LIMIT_BYTES)
         self._http_get = HttpGet()
         self._http_hit = HttpHit()
         self._longest_timeout_ms = direct.local.settings.longest_timeout_ms
@@ -99,7 +107,7 @@ class Read:
     def forget(self) -> cython.int:
         """Drop what is known about the node. Call it whenever other code may have changed that."""
         self._permit = None
-        self._lookup.forget()
+        self.lookup.forget()
 
     def answer(
         self,
@@ -121,7 +129,12 @@ class Read:
         return bytes_of(self.replies()), taken_bytes
 
     def take(self, permit: Permit, data: Span, now_s: double, wall_ms: longlong, room_bytes: Py_ssize_t) -> Py_ssize_t:
-        """Write the `replies` to the leading reads of a connection, and return how many bytes those took."""
+        """Write the `replies` to the leading reads of a connection, and return how many bytes those took.
+
+        If the whole input is one get for another node, ``remote`` describes it.
+        """
+        self.remote = None
+        self.lookup.remote = cython.NULL
         self._permit = permit
         self._now_s = now_s
         self._wall_ms = wall_ms
@@ -139,7 +152,7 @@ class Read:
                 reply_bytes = self._output.size
                 permit.commands += 1
         finally:
-            self._lookup.end_request(False)
+            self.lookup.end_request(False)
             self._output.rewind(reply_bytes)
         return taken_bytes
 
@@ -156,7 +169,7 @@ class Read:
 
     def report(self, meter: object, clock: object) -> bint:
         """Add the answered reads to the node's metrics and samples. Return whether that has left work for a turn."""
-        self._lookup.hand_back_hits()
+        self.lookup.hand_back_hits()
         count: Py_ssize_t = self._log.counted
         if not count:
             return False
@@ -197,21 +210,42 @@ class Read:
         """As `Lookup.find`. The node is checked only here, so that a write does not pay for it."""
         if self._input.failed or self._output.failed:
             return cython.NULL
-        if not self._has_begun and not self._lookup.begin(self._now_s, self._wall_ms):
+        if not self._has_begun and not self.lookup.begin(self._now_s, self._wall_ms):
             return cython.NULL
         self._has_begun = True
-        return self._lookup.find(self._permit, head, rest, level, may_miss)
+        return self.lookup.find(self._permit, head, rest, level, may_miss)
 
     def _count_pending(self) -> cython.int:
         at: Py_ssize_t
         for at in range(self._log.counted, self._log.size):
             found: p_Found = self._log.entries + at
             if found.outcome != Outcome.ABSENT:
-                reason: cython.int = self._lookup.count(self._permit, found)
+                reason: cython.int = self.lookup.count(self._permit, found)
                 if found.reason_at:
                     self._output.fill_in(found.reason_at, reason, 1)
                 self._miss_count += found.outcome != Outcome.HIT
-        self._lookup.end_request(True)
+        self.lookup.end_request(True)
+
+    def reply_for(self, found: p_Found, rid: object, has_metadata: bint) -> list:
+        """Return the native reply to a hit."""
+        reply: list = [_VALUE, rid, found.flags & _PAYLOAD_FLAGS, bytes_of(found.value)]
+        if has_metadata:
+            self._metadata.open(_METADATA_LIMIT_BYTES)
+            self.lookup.write_metadata(self._metadata, found, False)
+            reply.append(unpackb(bytes_of(self._metadata.since(0))))
+        return reply
+
+    def _note_remote(self, options: tuple) -> bint:
+        """Set ``remote`` if the get that has just been declined is the whole input, and is for another node."""
+        found: p_Found = self.lookup.remote
+        if not found or self._output.size or self._input.at != self._input.size or self._permit.is_cluster:
+            return False
+        self.remote = RemoteGet.__new__(RemoteGet)
+        self.remote.sent_key = bytes_of(found.sent)
+        self.remote.stored_key = bytes_of(found.key)
+        self.remote.partition = found.partition
+        self.remote.options = options
+        return True
 
     def _request(self) -> bint:
         if self._permit.session is not None:
@@ -271,7 +305,7 @@ class Read:
         self._begin_reply(_VALUE_LENGTH + 1 if flags else _VALUE_LENGTH, _VALUE, rid)
         reply.integer(found.flags & _PAYLOAD_FLAGS)
         reply.binary(found.value)
-        return not flags or self._lookup.write_metadata(reply, found, is_load)
+        return not flags or self.lookup.write_metadata(reply, found, is_load)
 
     def _claims_only_if_missing(self) -> bint:
         """Read the rest of a load, and return whether it is valid and needs no lease for a hit."""
@@ -327,7 +361,7 @@ class Read:
             else:
                 reply.put(_NIL)
         if describes:
-            now_ms: uint64_t = self._lookup.now_ms
+            now_ms: uint64_t = self.lookup.now_ms
             packed: bytes = codec.pack_message([description_of(results + at, now_ms) for at in range(count)])
             reply.put(span_of(packed))
 
@@ -342,7 +376,10 @@ class Read:
         request: Input = self._input
         count: Py_ssize_t = request.length_line(ord("*")) - 1
         if request.accept(_UPPER_GET) or request.accept(_LOWER_GET):
-            return count == 1 and self._string()
+            if count == 1 and self._string():
+                return True
+            self._note_remote(())
+            return False
         is_mget: bint = request.accept(_UPPER_MGET) or request.accept(_LOWER_MGET)
         if not is_mget or not 0 < count <= _KEYS_LIMIT or self._permit.session.client.shared.blocked:
             return False
@@ -390,19 +427,12 @@ class Read:
         if shortcut.token is not None and not shortcuts.allows(shortcut.token, (_GET, 0, bytes_of(head) + get.key)):
             return False
         found: p_Found = self._find(head, span_of(get.key), level, False)
+        if not found and self._note_remote((level, timeout_ms, flags)):
+            self.remote.shortcut = shortcut
+            self.remote.path_key = get.key
+            self.remote.fields = get.fields
         if not found or found.outcome != Outcome.HIT:
             return False
-        reply: list = self._reply_for(found)
+        reply: list = self.reply_for(found, 0, True)
         date: bytes = http.date(self._now_s)
-        return reply is not None and self._http_hit.write(self._output, shortcut, get.key, reply, date)
-
-    def _reply_for(self, found: p_Found) -> list:
-        """Return the native reply to a hit, with its metadata, or None if the output is full."""
-        output: Output = self._output
-        start: Py_ssize_t = output.size
-        self._lookup.write_metadata(output, found, False)
-        if output.failed:
-            return None
-        metadata = unpackb(bytes_of(output.since(start)))
-        output.rewind(start)
-        return [_VALUE, 0, found.flags & _PAYLOAD_FLAGS, bytes_of(found.value), metadata]
+        return self._http_hit.write(self._output, shortcut, get.key, reply, date)

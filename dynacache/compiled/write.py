@@ -131,10 +131,10 @@ class Write:
         return True
 
     def send(self, connection: object, data: bytes) -> cython.int:
-        """Send bytes to an open connection that has no unsent output."""
+        """Send bytes to an open connection."""
         sent: Py_ssize_t = 0
         output: Span = span_of(data)
-        if connection.tls is None:
+        if connection.tls is None and not connection.output_bytes:
             descriptor: cython.int = connection.descriptor
             with cython.nogil:
                 sent = send(descriptor, output.data, output.size, MSG_NOSIGNAL)

@@ -282,6 +282,8 @@ class Node(NodeParts):
                 self.strong.group.announce()
 
     def _disconnected(self, item: Disconnected) -> None:
+        if item.connection in self.forwarder.relayed:
+            self.forwarder.relayed[item.connection].promoted()
         self.members.clients.discard(item.connection)
         self.members.limited.pop(item.connection, None)
         self.router.disconnected(item.connection)
@@ -298,6 +300,8 @@ class Node(NodeParts):
     # Messages
 
     def _serve_client(self, connection: ConnectionId, messages: list[Message]) -> None:
+        if connection in self.forwarder.relayed:
+            self.forwarder.relayed[connection].promoted()
         self.sampling.sample(messages)
         for message in messages:
             if message[0] == REPORT:

@@ -128,6 +128,8 @@ class Session:
     unread_bytes: int = attrs.field(default=0, init=False)
     slots: Slots = attrs.field(init=False)
     direct: DirectGets = attrs.field(init=False)
+    read_keys: dict[int, bytes] = attrs.field(init=False)
+    """The keys of the plain gets in flight, by slot."""
 
     _inline: InlineCommands = attrs.field(init=False)
     _pins: Pins = attrs.field(init=False)
@@ -158,6 +160,7 @@ class Session:
         self.direct = DirectGets(client, self.slots, self._finish_get, self._finish_mget, self._start_script)
         self.direct.start_plan = self._start_plan
         self._inline = InlineCommands(client, self.slots, self._pins, self._identity)
+        self.read_keys = self._inline.read_keys
         client.wake = self._wake
         client.push = self._push
         client.shared.clients[client.number] = client

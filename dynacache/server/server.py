@@ -352,9 +352,10 @@ class Server:
         admission = self.loop.admission
         admission.attach(sizes, node.workspace)
         admission.pacing.has_stalled_peer = node.forwarder.has_stalled_peer
-        node.peer_messages.pacer = PeerReads(
+        node.peer_messages.pacer = pacer = PeerReads(
             node.turn, node.dispatcher, node.workspace, sizes, admission.budget_bytes, admission.unsent_bytes
         )
+        node.direct.paced_peers = pacer.queues
         if self.owns_process:
             calm()
         cluster_id = outcome.record.cluster_id.hex()

@@ -54,6 +54,17 @@ class Gateways:
             self.turns += 1
             loop.turn(events)
 
+    def poll_with_later_input(self, caller, data):
+        """Run the first node's loop once. A client sends more as soon as its first input has been received."""
+        unsent, now, loop = [data], self.cluster.now, self.server.loop
+
+        def wall_ns():
+            if unsent:
+                caller.send(unsent.pop())
+            return now.wall_ms * 10**6
+
+        loop.turn(ReadLoop(loop, READABLE, UNREAD, lambda: now.monotonic_s, wall_ns).poll(EVENT_LIMIT, 0.01))
+
     def settle(self):
         quiet_rounds = 0
         for _ in range(200):

@@ -26,7 +26,7 @@ from dynacache import features
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.request.key_order import LOOPBACK as LOOPBACK
-from dynacache.coordinator.request.key_order import KeyOrder, size_of
+from dynacache.coordinator.request.key_order import FORWARDED, KeyOrder, size_of
 from dynacache.coordinator.request.lateness import TOO_LATE, is_overwrite, is_update, repeat_after_ms
 from dynacache.coordinator.request.parse import timeout_of_write_ms
 from dynacache.datatypes.listings import Listing
@@ -164,6 +164,8 @@ class Forwarder:
     batches: Final[dict[tuple[ConnectionId, int], list[Message]]] = attrs.field(factory=dict)
     abandoned: int = 0
     """Requests that were sent again without an answer, which the earlier node may have served too."""
+    relayed: Final[dict[ConnectionId, Pending]] = attrs.field(factory=dict)
+    """By client, the gets that the compiled loop has forwarded, until they are answered or promoted (``relayed``)."""
     _is_checking: bool = False
     _withheld: dict[Link, dict[int, None]] = attrs.field(factory=dict)
     """The ids of the unsent requests for each doubtful peer."""
@@ -204,6 +206,12 @@ class Forwarder:
         forwarded.request_id = self.in_flight.add(forwarded, _wait_ms(first.timeout_ms))
         self._queue(forwarded)
 
+    def adopt(self, forwarded: Forwarded, sent_key: bytes) -> None:
+        """Wait for a read that was sent before this turn. Later requests on its key wait too, and do not follow it."""
+        self.in_flight.extend(forwarded.request_id, forwarded, _wait_ms(forwarded.timeout_ms))
+        self.key_order.begin(forwarded.client, forwarded.rid, (sent_key,), FORWARDED, is_read=True)
+        self.key_order.lanes[forwarded.client][sent_key].turn -= 1
+
     def _is_read(self, message: Message) -> bool:
         """Return whether a request that may be forwarded changes nothing."""
         if message[0] == TRANSACT:
@@ -240,6 +248,8 @@ class Forwarder:
             request = self.in_flight.pending.get(request_id)
             if request is None:
                 continue
+            if self.relayed:
+                request = request.promoted()
             if reply[0] != PONG:
                 if reply[0] == ERROR and type(request) is Forwarded and _is_refusal(reply):
                     if overtaken is None and not self.key_order.runs_alone(request.client, request.rid):
@@ -280,6 +290,8 @@ class Forwarder:
         return not any(link.connection in asked and link.health.rules.coordinates for link in stalled)
 
     def _unanswered(self) -> list[Forwarded]:
+        for relayed in list(self.relayed.values()):
+            relayed.promoted()
         return [each for each in self.in_flight.pending.values() if type(each) is Forwarded]
 
     def _retry_after_refusal(self, forwarded: Forwarded, refusal: Message) -> bool:
@@ -345,9 +357,7 @@ class Forwarder:
         """Send what this turn collected."""
         if not self.batches:
             return
-        if not self._is_checking:
-            self._is_checking = True
-            self.turn.call_at(self.turn.now_s + ROUND_S, self._check_unanswered)
+        self.check_soon()
         batches = self.batches.copy()
         self.batches.clear()
         for (connection, hops), messages in batches.items():
@@ -359,6 +369,12 @@ class Forwarder:
                 # In the same list as this turn's WRITE messages, so that it cannot overtake them.
                 message = (FORWARD, self.turn.clock.last, self.cluster.digest, hops + 1, part)
                 self.turn.effects.shared.append(((connection,), message))
+
+    def check_soon(self) -> None:
+        """Check on the unanswered requests within one round of pings."""
+        if not self._is_checking:
+            self._is_checking = True
+            self.turn.call_at(self.turn.now_s + ROUND_S, self._check_unanswered)
 
     def _check_unanswered(self) -> None:
         """Have the peers pinged that keep requests waiting, and stop waiting for silent ones."""

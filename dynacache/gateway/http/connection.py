@@ -105,7 +105,8 @@ class HttpConnection:
         self._last_id = 0
 
         self._request: Request | None = None
-        self._started: Started | None = None
+        self.started: Started | None = None
+        """The current request, if it has taken a shortcut."""
         self._started_s = 0.0
         self._steps: Steps[Response] | None = None
         self._body_limit_bytes = 0
@@ -141,7 +142,7 @@ class HttpConnection:
             parser.feed(data)
             if len(requests) == 1 and not (parser.failure or connection.output_bytes):
                 self._begin(requests.popleft(), connection.heard_s)
-                if self._started is not None:
+                if self.started is not None:
                     outgoing = self._outgoing
                     self._outgoing = []
                     return outgoing
@@ -151,7 +152,7 @@ class HttpConnection:
     def reply(self, replies: list[Message]) -> None:
         """Take native replies."""
         connection = self.connection
-        started = self._started
+        started = self.started
         if not connection.open:
             return
         if started is None:
@@ -173,7 +174,7 @@ class HttpConnection:
                 if len(replies) > 1:
                     self.reply(replies[:-1])
                 return
-            self._started = None
+            self.started = None
             if (data := usual_response(started, reply, self.date(self._started_s))) is None:
                 self._fall_back(started, reply)
             else:
@@ -274,7 +275,7 @@ class HttpConnection:
 
     def awaited(self) -> list[int]:
         """Return the ids of the native requests whose replies it waits for."""
-        rids = list(self._calls) if self._started is None else [self._last_id]
+        rids = list(self._calls) if self.started is None else [self._last_id]
         return [] if self._outgoing else rids
 
     def _ended(self, _: DynacacheError | None) -> None:
@@ -298,6 +299,27 @@ class HttpConnection:
         """Count requests that the loop has answered."""
         self._progress += count
         self._gateway.responses[200] += count
+
+    def await_get(self, started: Started, fields: bytes, now_s: float) -> None:
+        """Wait for the reply to a get that the loop has parsed and forwards. This gives its native request an id."""
+        self._request = Request(b"GET", b"", "1.1", fields, -1, True)
+        self._request.is_complete = True
+        self._progress += 1
+        self._await_reply(started, now_s)
+
+    def finish_directly(self, reply: Message, response: bytes | None = None) -> bytes | None:
+        """End the request that has taken a shortcut, and return the response for the loop to send.
+
+        Return None, with nothing done, if the reply is unusual or other work waits for it.
+        """
+        if self.started is None or reply[1] != self._last_id or self._has_work():
+            return None
+        response = response or usual_response(self.started, reply, self.date(self._started_s))
+        if response is not None:
+            self._gateway.responses[404 if reply[0] == MISS else 200] += 1
+            self._state = _IDLE
+            self._request = self.started = None
+        return response
 
     # Called by the listener
 
@@ -432,16 +454,20 @@ class HttpConnection:
         if request.is_complete and request.keeps_alive and self._takes_shortcuts:
             started = self.shortcuts.start(request)
             if started is not None and (self._has_slot or self._take_slot() is None):
-                message = started[2]
-                message[1] = self._last_id = self._last_id + 1
-                self._started = started
-                self._started_s = now_s
-                self._state = _REPLIES
-                self._outgoing.append(message)
+                self._outgoing.append(self._await_reply(started, now_s))
                 return
         request.read_head()
         self._steps = respond(self._gateway, request, self.connection, self._take_slot)
         self._step()
+
+    def _await_reply(self, started: Started, now_s: float) -> Message:
+        """Begin a request that takes a shortcut, and return its native request."""
+        message = started[2]
+        message[1] = self._last_id = self._last_id + 1
+        self.started = started
+        self._started_s = now_s
+        self._state = _REPLIES
+        return message
 
     def _take_slot(self) -> Overloaded | None:
         refusal = None if self._has_slot else self._owner.take_slot(self)
@@ -642,7 +668,7 @@ class HttpConnection:
         if self._request is not None:
             self._hold(0)
             self._request.body = bytearray()
-        self._state, self._request, self._steps, self._started, self._pieces = _IDLE, None, None, None, iter(())
+        self._state, self._request, self._steps, self.started, self._pieces = _IDLE, None, None, None, iter(())
 
     def _chunk(self, data: bytes) -> bytes:
         request = self._request

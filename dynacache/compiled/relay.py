@@ -1,0 +1,220 @@
+# cython: binding=False, auto_pickle=False, cdivision=True
+"""Forwards the lone get of a Redis or HTTP client to a healthy owner, and passes its reply on, without a turn.
+
+The client's dialect, admission control and the metrics see the request as they would in a turn. So a turn can take over
+at any point (``coordinator.request.relayed``), and does for any reply but a miss or a small, plain value.
+"""
+
+import cython
+from cython import Py_ssize_t, bint, double
+from cython.cimports.dynacache.compiled.buffers import Output, bytes_of, span_of
+from cython.cimports.dynacache.compiled.http_response import HttpHit
+from cython.cimports.dynacache.compiled.lookup import Permit
+from cython.cimports.dynacache.compiled.read import RemoteGet
+from cython.cimports.dynacache.compiled.write import Write
+
+from dynacache.coordinator.dispatch.fast_path import SMALL_RECORD_BYTES
+from dynacache.coordinator.request.relayed import Relayed
+from dynacache.node.services.direct_reads import MANY_ROOM_BYTES, ROOM_BYTES
+from dynacache.redis.mapping import value_bytes
+from dynacache.redis.replies import ENCODED_NULL
+from dynacache.wire.codec import Encoder
+from dynacache.wire.messages import FORWARD, GET, MISS, PAYLOAD_MSGPACK, PAYLOAD_RAW, VALUE
+from dynacache.wire.positions import VALUE_FLAGS_AT, VALUE_PAYLOAD_AT
+from dynacache.wire.requests import RID_AT
+
+_ROOM_BYTES = cython.declare(Py_ssize_t, ROOM_BYTES)
+_OUTPUT_BYTES = cython.declare(Py_ssize_t, MANY_ROOM_BYTES)
+_SMALL_BYTES = cython.declare(Py_ssize_t, SMALL_RECORD_BYTES)
+"""Admission control never expects a smaller reply."""
+
+
+@cython.cfunc
+def _value_size(reply: list) -> Py_ssize_t:
+    """Return the size of an unchecked reply's value. Any reply but a value or a miss counts as too large."""
+    if reply[0] == VALUE and len(reply) > VALUE_PAYLOAD_AT and type(reply[VALUE_PAYLOAD_AT]) is bytes:
+        return len(reply[VALUE_PAYLOAD_AT])
+    return 0 if reply[0] == MISS else _ROOM_BYTES
+
+
+@cython.cfunc
+def _redis_reply(session: object, reply: list, output: Output) -> bytes:
+    """As ``Session.answer`` and ``take_output``, if the get is still the only command. Otherwise None."""
+    if session is None or not session.is_plain or session.output:
+        return None
+    slots = session.slots
+    if not reply[RID_AT] == slots.due == slots.next - 1:
+        return None
+    if reply[0] == MISS:
+        output.put(span_of(ENCODED_NULL[session.client.protocol]))
+    elif reply[VALUE_FLAGS_AT] == PAYLOAD_RAW:
+        output.bulk(span_of(reply[VALUE_PAYLOAD_AT]))
+    elif reply[VALUE_FLAGS_AT] == PAYLOAD_MSGPACK:
+        value: bytes = value_bytes(PAYLOAD_MSGPACK, reply[VALUE_PAYLOAD_AT])
+        output.bulk(span_of(value))
+    if output.failed or not output.size:
+        return None
+    del session.read_keys[slots.due]
+    slots.due = slots.next
+    return bytes_of(output.since(0))
+
+
+class Relay:
+    """The relayed gets of a ``DataLoop`` and its present core. ``by_client`` has those that are not promoted."""
+
+    def __init__(self, loop: object, write: Write, monotonic: object) -> None:
+        self._loop = loop
+        self._write = write
+        self._monotonic = monotonic
+        self._direct = loop.core.direct
+        self._cluster = self._direct.local.cluster
+        self._forwarder = self._direct.local.router.forwarder
+        self._in_flight = self._forwarder.in_flight
+        self.by_client = self._forwarder.relayed
+        self._by_number = loop.transport.by_number
+        self._flows = loop.admission.flows
+        self._unreserved = loop.admission.unreserved
+        self._unsent = {}
+        self._encoder = Encoder()
+        self._http_hit = HttpHit()
+        self._output = Output(_OUTPUT_BYTES)
+
+    # Requests
+
+    def start(self, permit: Permit, client: object, get: RemoteGet, now_s: double) -> bint:
+        """Take a get, which `end_round` sends, and return True. Or do nothing."""
+        number = permit.number
+        needs_no_reservation: bint = 0 < client.guess_bytes < _ROOM_BYTES and number not in self._unreserved
+        peer = self._peer_for(permit, get, now_s) if needs_no_reservation else None
+        if peer is None or not self._loop.admission.direct_credit:
+            return False
+        message: list = [GET, 0, get.sent_key, *get.options]
+        if permit.http is None:
+            slots = permit.session.slots
+            message[RID_AT] = slots.next
+            permit.session.read_keys[slots.next] = get.sent_key
+            slots.next += 1
+            permit.commands += 1
+        else:
+            permit.http.await_get((get.shortcut, get.path_key, message), get.fields, now_s)
+        self._unreserved[number] = message[RID_AT]
+
+        relayed = Relayed()
+        relayed.forwarder = self._forwarder
+        relayed.request_id = self._in_flight.last_id = request_id = self._in_flight.last_id + 1
+        relayed.client = number
+        relayed.peer = peer.number
+        relayed.message = message
+        relayed.stored_key = get.stored_key
+        relayed.began_s = now_s
+        self._in_flight.pending[request_id] = self.by_client[number] = relayed
+        self._unsent.setdefault(peer, []).append((GET, request_id, get.stored_key, *get.options))
+        self._count(number, message, now_s)
+        return True
+
+    def _peer_for(self, permit: Permit, get: RemoteGet, now_s: double) -> object:
+        """Return the connection that is the forwarder's first choice, or None unless all is well with it."""
+        links = self._cluster.links
+        route = self._cluster.routes.table[get.partition]
+        if route is None or permit.routing is None or links.has_relays or not self._forwarder.settings.forward_hops:
+            return None
+        if route.coordinates and not (route.complete and permit.routing.uses_first_owner):
+            return None
+        pins = permit.routing.pins
+        if pins is not None and now_s < pins.last_until_s:
+            pins.now_s = now_s
+            if pins.has(get.sent_key):
+                return None
+        link = links.by_node.get(route.first)
+        if link is None or link.health.is_late or not link.health.rules.coordinates:
+            return None
+        peer = self._by_number.get(link.connection)
+        return peer if peer is not None and peer.open and not peer.output_bytes else None
+
+    def _count(self, number: object, message: list, now_s: double) -> cython.int:
+        """Count a get. The samplers are called only if they would take it."""
+        direct = self._direct
+        counters = direct.turn.counters
+        counters.reads += 1
+        counters.forwarded += 1
+        hot_keys = direct.sampling.hot_keys
+        if hot_keys.countdown > 1:
+            hot_keys.countdown -= 1
+        else:
+            direct.sampling.sample([message])
+            if direct.members.topology_changed:  # the topology lists hot keys
+                self._loop.due_s = min(self._loop.due_s, now_s)
+        meter = self._loop.meter
+        if meter is not None and meter.countdown > 1:
+            meter.countdown -= 1
+            meter.counts[GET] += 1
+        elif meter is not None:
+            meter.arrived(number, [message], now_s)
+
+    def end_round(self) -> cython.int:
+        """Send one ``FORWARD`` to each peer. The loss of a connection promotes its gets."""
+        while self._unsent:
+            peer, requests = self._unsent.popitem()
+            message = (FORWARD, self._direct.turn.clock.last, self._cluster.digest, 1, requests)
+            if peer.open:
+                self._write.send(peer, self._encoder.frame([message]))
+
+    def end_call(self) -> cython.int:
+        """Have the forwarder check on the gets that are still unanswered."""
+        self.end_round()
+        if self.by_client:
+            self._forwarder.check_soon()
+            self._loop.due_s = min(self._loop.due_s, self._direct.turn.alarm_s)
+
+    # Replies
+
+    def finish_all(self, peer: object, replies: list) -> cython.int:
+        """Pass on the usual replies to relayed gets, and remove them from ``replies``."""
+        link = self._cluster.links.by_connection.get(peer.number)
+        if link is None or link.health.is_late:  # an answer changes its health
+            return 0
+        pending: dict = self._in_flight.pending
+        others: list = []
+        for reply in replies:
+            relayed = pending.get(reply[RID_AT])
+            if type(relayed) is not Relayed or not self._finish(relayed, list(reply)):
+                others.append(reply)
+        replies[:] = others
+
+    def _finish(self, relayed: object, reply: list) -> bint:
+        """Answer the client and return True, or do nothing."""
+        number = relayed.client
+        client = self._by_number.get(number)
+        if client is None or not client.open or client.output_bytes or number in self._flows:
+            return False
+        size_bytes: Py_ssize_t = _value_size(reply)
+        if size_bytes >= _ROOM_BYTES:
+            return False
+        reply[RID_AT] = relayed.message[RID_AT]
+        self._output.open(_OUTPUT_BYTES)
+        if client.http is None:
+            data = _redis_reply(client.plain_session, reply, self._output)
+        else:
+            data = self._http_response(client.http, reply, relayed.began_s)
+        if data is None:
+            return False
+        del self._in_flight.pending[relayed.request_id]
+        del self.by_client[number]
+        if size_bytes <= _SMALL_BYTES == client.guess_bytes:
+            del self._unreserved[number]
+        else:
+            self._loop.admission.learn(client, [reply])
+        self._write.send(client, data)
+        meter = self._loop.meter
+        if meter is not None and number in meter.followed:
+            meter.sent(meter.answered({number: [reply]}), self._monotonic())
+        return True
+
+    def _http_response(self, http: object, reply: list, began_s: object) -> bytes:
+        """As ``HttpConnection.reply``, without sending. Return None, with nothing done, if that needs a turn."""
+        if http.started is None:
+            return None
+        shortcut, key, _ = http.started
+        if reply[0] == VALUE and self._http_hit.write(self._output, shortcut, key, reply, http.date(began_s)):
+            return http.finish_directly(reply, bytes_of(self._output.since(0)))
+        return http.finish_directly(reply)

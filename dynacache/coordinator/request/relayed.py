@@ -1,0 +1,56 @@
+"""Lets turns handle a get that the compiled loop has forwarded (``compiled.relay``).
+
+Whenever a turn has anything to do with it, it is *promoted* to an ordinary ``Forwarded`` with the same id. Order,
+retries and timeouts therefore exist only once. It has no timer of its own: the forwarder's regular check promotes it.
+"""
+
+from typing import Any
+
+from dynacache.coordinator.request.forward import Forwarded, Forwarder
+from dynacache.events import ConnectionId
+from dynacache.runtime.in_flight import Pending
+from dynacache.wire.requests import field_of
+
+
+class Relayed(Pending):
+    """The only unanswered request of its client. It is in ``InFlight.pending`` and in ``Forwarder.relayed``."""
+
+    __slots__ = ("began_s", "client", "forwarder", "message", "peer", "request_id", "stored_key")
+
+    forwarder: Forwarder
+    request_id: int
+    client: ConnectionId
+    peer: ConnectionId
+    message: list[Any]
+    """As the client's dialect would have made it."""
+    stored_key: bytes
+    began_s: float
+
+    def lost(self, connection: ConnectionId) -> bool:
+        """Ask the next node."""
+        return connection == self.peer and self.promoted().lost(connection)
+
+    def refused(self, connection: ConnectionId) -> bool:
+        """Resend it with the new member table."""
+        return self.promoted().refused(connection)
+
+    def promoted(self) -> Pending:
+        """Put the request that a turn would have made in its place, unless that has been done, and return that."""
+        forwarder = self.forwarder
+        if forwarder.relayed.pop(self.client, None) is not None:
+            kind, rid, sent_key, *options = self.message
+            forwarded = Forwarded(
+                forwarder,
+                self.client,
+                rid,
+                [kind, rid, self.stored_key, *options],
+                hops=0,
+                timeout_ms=field_of(self.message, "timeout_ms") or forwarder.settings.read_timeout_ms,
+                began_s=self.began_s,
+                connection=self.peer,
+                tried=[self.peer],
+                is_read=True,
+                request_id=self.request_id,
+            )
+            forwarder.adopt(forwarded, sent_key)
+        return forwarder.in_flight.pending[self.request_id]
