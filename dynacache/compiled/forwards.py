@@ -40,7 +40,7 @@ def _are_messages(items: object) -> bint:
     if type(items) is not list:
         return False
     for item in items:
-        if type(item) is not list or len(item) <= RID_AT or not (type(item[0]) is type(item[RID_AT]) is int):
+        if type(item) is not list or len(item) <= RID_AT or type(item[0]) is not int or type(item[RID_AT]) is not int:
             return False
     return True
 
@@ -118,7 +118,8 @@ class Forwards:
         if len(request) not in (_BARE_GET, _PLAIN_GET):
             return None
         _, rid, key, level, timeout_ms, flags = request if len(request) == _PLAIN_GET else [*request, 0, 0, 0]
-        if type(key) is not bytes or not key or not (type(level) is type(timeout_ms) is type(flags) is int):
+        has_numbers: bint = type(level) is type(timeout_ms) is type(flags) is int
+        if type(key) is not bytes or not key or not has_numbers:
             return None
         is_plain: bint = 0 <= level <= _ONE and flags in (0, FLAG_METADATA)
         if not is_plain or not 0 <= timeout_ms <= self._local.settings.longest_timeout_ms:

@@ -14,6 +14,9 @@ cdef class Write:
     cdef Py_ssize_t _room
 
     cdef bint take(self, Permit permit, Span data, double now_s, long long wall_ms) except -1
+    cdef bint take_http(self, Permit permit, Span data, double now_s, long long wall_ms) except -1
+    cdef bint _has_room(self, Span data) except -1
+    cdef bint _serve(self, Permit permit, list requests, double now_s, long long wall_ms) except -1
     cdef int _meter(self, object number, list requests, double now_s) except -1
     cdef int end_round(self) except -1
     cdef int send_all(self) except -1

@@ -7,7 +7,7 @@ is left for a turn.
 
 import cython
 from cython import Py_ssize_t, bint, double, longlong
-from cython.cimports.dynacache.compiled.buffers import Span, span_of
+from cython.cimports.dynacache.compiled.buffers import Span, bytes_of, span_of
 from cython.cimports.dynacache.compiled.linux import MSG_NOSIGNAL, send
 from cython.cimports.dynacache.compiled.lookup import Permit
 from cython.cimports.dynacache.compiled.sets import SetReader
@@ -55,12 +55,28 @@ class Write:
 
     def take(self, permit: Permit, data: Span, now_s: double, wall_ms: longlong) -> bint:
         """Serve all of a client's input and return True, or do nothing."""
-        if self._room == _UNKNOWN:  # once in each round, so that it also limits the sets that are answered at once
-            self._room = max(0, self._admission.direct_credit - self.direct.flights.unanswered_cost)
-        if data.size > self._room * _COST_UNIT_BYTES:
+        if not self._has_room(data):
             return False
         requests: list = self._sets.read(permit, data, self._room)
-        if requests is None or self._transport.busy_links or now_s < self._loop.backlog_until_s:
+        return requests is not None and self._serve(permit, requests, now_s, wall_ms)
+
+    def take_http(self, permit: Permit, data: Span, now_s: double, wall_ms: longlong) -> bint:
+        """Give an HTTP client's input to its dialect. Return True if it is one plain set, which has been served."""
+        request = permit.http.start_shortcut(bytes_of(data), now_s)
+        if request is None:
+            return False
+        if self._has_room(data) and self._serve(permit, [request], now_s, wall_ms):
+            return True
+        permit.http.leave_to_turn(request)
+        return False
+
+    def _has_room(self, data: Span) -> bint:
+        if self._room == _UNKNOWN:  # once in each round, so that it also limits the sets that are answered at once
+            self._room = max(0, self._admission.direct_credit - self.direct.flights.unanswered_cost)
+        return data.size <= self._room * _COST_UNIT_BYTES
+
+    def _serve(self, permit: Permit, requests: list, now_s: double, wall_ms: longlong) -> bint:
+        if self._transport.busy_links or now_s < self._loop.backlog_until_s:
             return False
         if permit.session is not None:
             permit.routing.pins.now_s = now_s
@@ -120,6 +136,8 @@ class Write:
             return False
         if connection.dialect is None:
             data = self._encoder.frame(messages)
+        elif connection.http is not None:
+            data = connection.http.finish_directly(messages[0]) if len(messages) == 1 else None
         else:
             data = _confirm_sets(connection.plain_session, messages)
         if data is None:

@@ -1,5 +1,6 @@
-"""HTTP gets in the compiled loop, compared with the shortcuts and the general path."""
+"""HTTP gets and sets in the compiled loop, compared with the shortcuts and the general path."""
 
+import json
 import socket
 from random import Random
 from unittest.mock import patch
@@ -9,7 +10,7 @@ import pytest
 from dynacache.security.tls.identity import NodeTls
 from tests.compiled.gateways import Caller, gateways
 from tests.compiled.http_cases import CLIENTS, draw_get, write_all
-from tests.gateway.exchanges import BYTES
+from tests.gateway.exchanges import BYTES, request, responses_in
 from tests.processes.nodes import until
 
 pytestmark = pytest.mark.xdist_group("compiled http")
@@ -107,12 +108,59 @@ def test_other_framing_is_left_to_python(nodes, key, lines):
 
 def test_a_get_does_not_overtake_a_set(nodes, key):
     caller = Caller(nodes)
+    caller.ask(caller.set(key, b"old"))
     caller.send(caller.set(key, b"new"))
-    nodes.step(nodes.server)
-    caller.send(caller.get(key))
-    nodes.step(nodes.server)
+    nodes.poll_with_later_input(caller, caller.get(key))
     output = caller.receive()
     assert output.index(b'"success"') < output.index(b'"new"')
+
+
+@pytest.mark.parametrize("is_first_owner", [True, False])
+@pytest.mark.parametrize("options", [{}, {"ttl": 60, "tags": ["t"], "namespace": "app"}])
+def test_a_plain_set_needs_no_turn_and_gets_the_general_response(nodes, is_first_owner, options):
+    caller, namespace = Caller(nodes), options.get("namespace", "")
+    key = nodes.key_where(lambda route: route.leads == is_first_owner, "set", namespace)
+    old, new = (request("POST /cache", {"key": key, "value": [n], **options}, *caller.headers) for n in (1, 2))
+    caller.ask_python(old)
+    outputs = caller.ask_general_path(old) + caller.ask(new)
+    assert not caller.needed_turn
+    outputs += caller.ask(caller.get(f"{key}?level=all" + f"&namespace={namespace}" * bool(namespace)))
+    general, direct, (_, headers, body) = responses_in(outputs, ["GET"] * 3)
+    assert json.loads(body)["value"] == [2]
+    assert general[1].pop("etag") != direct[1].pop("etag") == headers["etag"]
+    assert general == direct
+    expected = nodes.counted(caller.ask_python, new)
+    expected[0, "direct_sets"] = 1
+    assert nodes.counted(caller.ask, new) == expected
+
+
+def test_a_set_whose_flight_is_promoted_reports_its_version(nodes, key):
+    caller = Caller(nodes)
+    caller.ask(caller.set(key, b"old"))
+    caller.send(caller.set(key, b"new"))
+    nodes.step(nodes.server)
+    (request_id,) = nodes.server.node.direct_writes.flights.by_id
+    nodes.server.node.in_flight.pending[request_id].promoted()
+    (_, written, _), (_, read, _) = responses_in(caller.receive() + caller.ask(caller.get(key)), ["GET"] * 2)
+    assert written["etag"] == read["etag"]
+
+
+@pytest.mark.parametrize(("query", "size"), [("?level=all", 9), ("", 20_000)])
+def test_a_set_that_the_direct_write_declines_is_written_once(nodes, key, query, size):
+    caller = Caller(nodes)
+    for letter in (b"x", b"y"):
+        counts = nodes.counted(caller.ask, caller.set(key + query, letter * size))
+        assert [counts[0, name] for name in (200, "set", "writes", "direct_sets")] == [1, 1, 1, 0]
+        assert letter * size in caller.ask(caller.get(key))
+
+
+def test_sets_may_be_cut_anywhere(nodes, key):
+    caller = Caller(nodes)
+    for cut in range(1, 2 * len(caller.set(key, b"000")), 3):
+        data = caller.set(key, b"old") + caller.set(key, b"%03d" % cut) + caller.get(key)
+        *sets, (_, _, body) = responses_in(caller.ask(data[:cut]) + caller.ask(data[cut:]), ["GET"] * 3)
+        assert [status for status, _, _ in sets] == [200, 200]
+        assert int(json.loads(body)["value"]) == cut
 
 
 def test_a_retiring_connection_announces_its_end(nodes, key):
@@ -147,6 +195,8 @@ def test_a_token_reads_only_what_it_covers_and_only_while_it_is_valid(nodes, key
     assert not caller.needed_turn
     assert caller.ask(caller.get(other)).startswith(b"HTTP/1.1 403")
     assert caller.ask(caller.get(key).replace(b"authorization", b"x")).startswith(b"HTTP/1.1 401")
+    for _ in range(2):
+        assert caller.ask(caller.set(key, b"new")).startswith(b"HTTP/1.1 403")
     nodes.grant(b"other")
     assert caller.ask(caller.get(key)).startswith(b"HTTP/1.1 401")
 

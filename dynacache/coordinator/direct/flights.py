@@ -9,12 +9,14 @@ Like the parts of a turn, it puts its messages into ``Turn.effects``.
 from typing import Any, Final
 
 from dynacache.coordinator.direct.runs import Item, Run
+from dynacache.coordinator.read.reply import metadata_of
 from dynacache.coordinator.request.key_order import KeyOrder
 from dynacache.coordinator.write.writer import Writer
+from dynacache.datatypes.reading import read
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.turn import NO_CLIENT
 from dynacache.types import Level
-from dynacache.wire.messages import DONE, RESULT, SET, WRITE, WRITE_ACK
+from dynacache.wire.messages import RESULT, SET, WRITE, WRITE_ACK
 from dynacache.wire.positions import ACK_CONFLICTS_AT
 
 _FLIGHT_COST: Final = 96
@@ -106,6 +108,9 @@ class Flights:
             route, item.partition, item.key, item.flags, item.payload, item.ttl_ms, run.fill
         )
         item.payload = b""
+        if item.is_described:
+            now_ms = self._turn.now_ms
+            item.metadata = metadata_of(item.record, read(item.record, now_ms), item.key, now_ms)
         if item.operation_id is not None:
             self._operations.remember(item.operation_id, item.key)
         if item.rule.first:  # the first owner may repeat it, so later requests on its key must wait
@@ -178,7 +183,7 @@ class Flights:
             return
         ordered = self._ordered_sets.get(run.connection)
         for item in run.items:
-            replies.append((DONE, item.rid, True))
+            replies.append(item.reply(item.rid))
             if ordered is not None:
                 ordered.pop(item.rid, None)
         if ordered is not None and not ordered:

@@ -16,7 +16,6 @@ from dynacache.coordinator.write.write import Answer, Write
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.in_flight import Pending
 from dynacache.types import Level
-from dynacache.wire.messages import DONE
 
 
 @attrs.define(eq=False)
@@ -76,7 +75,7 @@ class PendingFlight(Pending):
         for run in flight.runs:
             connection, first_id = self._reply_address(run)
             for item in run.items:
-                write = self._add_write(group, item, (connection, (DONE, first_id + item.rid, True)))
+                write = self._add_write(group, item, (connection, item.reply(first_id + item.rid)))
                 if run.is_answered:
                     write.answer = None
                 write.conclude(self.outbox.turn)

@@ -23,6 +23,10 @@ cdef class Item:
     cdef readonly Rule rule
     cdef object sent_key, payload, ttl_ms, operation_id
     cdef int64_t flags
+    cdef bint is_described
+    cdef dict metadata
+
+    cpdef reply(self, rid)
 
 @cython.final
 cdef class Run:

@@ -17,7 +17,7 @@ from dynacache.coordinator.request.lateness import AGE_SLACK_MS
 from dynacache.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS
 from dynacache.coordinator.write.quorum import Quorum
 from dynacache.errors import DynacacheError
-from dynacache.events import ConnectionId, RoutingPolicy
+from dynacache.events import ConnectionId, Message, RoutingPolicy
 from dynacache.namespaces.names import namespace_prefix, without_factor
 from dynacache.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
 from dynacache.runtime.routes import Route
@@ -25,7 +25,7 @@ from dynacache.storage import primitives
 from dynacache.types import Level
 from dynacache.versioning.attachments import pack_tags
 from dynacache.versioning.records.packed import FILL, SLIDING, TAGGED
-from dynacache.wire.messages import MANY_LIMIT_KEYS, SET, STAMP, USER_KEY_LIMIT_BYTES, WRITE_MANY
+from dynacache.wire.messages import DONE, FLAG_METADATA, MANY_LIMIT_KEYS, SET, STAMP, USER_KEY_LIMIT_BYTES, WRITE_MANY
 from dynacache.wire.positions import STAMP_WANTS_TIME_AT
 from dynacache.wire.requests import KEY_AT, position, single_writes
 
@@ -84,6 +84,13 @@ class Item:
     operation_id: bytes | None
     record: bytes
     """Once it is stored."""
+    is_described: bool
+    """Its reply has ``metadata``, which HTTP needs."""
+    metadata: dict[str, Any]
+
+    def reply(self, rid: int) -> Message:
+        """Return its reply, once it is stored."""
+        return (DONE, rid, True, self.metadata) if self.is_described else (DONE, rid, True)
 
 
 class Run:
@@ -229,7 +236,7 @@ class Runs:
         has_numbers = type(rid) is type(flags) is type(level) is type(timeout_ms) is type(ttl_ms) is int
         if not has_numbers or type(request_flags) is not int or type(condition) is not int:
             return False
-        if request_flags or condition or context is not None:
+        if request_flags not in (0, FLAG_METADATA) or condition or context is not None:
             return False
         if type(payload) is not bytes or len(payload) > self._value_limit_bytes or flags & SLIDING:
             return False
@@ -245,6 +252,7 @@ class Runs:
 
         item = Item.__new__(Item)
         item.rid = rid
+        item.is_described = request_flags == FLAG_METADATA
         item.sent_key = key
         item.flags = flags
         item.payload = payload

@@ -137,7 +137,7 @@ class HttpConnection:
         connection = self.connection
         requests = parser.requests
         if self._state or self._has_work() or len(data) > SLICE_BYTES:
-            self._unread += [bytes(data[at : at + SLICE_BYTES]) for at in range(0, len(data), SLICE_BYTES)]
+            self._keep_unread(data)
         else:
             parser.feed(data)
             if len(requests) == 1 and not (parser.failure or connection.output_bytes):
@@ -307,6 +307,28 @@ class HttpConnection:
         self._progress += 1
         self._await_reply(started, now_s)
 
+    def start_shortcut(self, data: bytes, now_s: float) -> Message | None:
+        """Take input, and return its native request if it is one request that takes a shortcut.
+
+        Otherwise a turn must go on with it, by feeding no further bytes.
+        """
+        if len(data) > SLICE_BYTES or not self.is_plain():
+            self._keep_unread(data)
+            return None
+        parser = self._parser
+        parser.feed(data)
+        is_alone = len(parser.requests) == 1 and parser.is_between_requests and not parser.failure
+        started = self.shortcuts.start(parser.requests[0]) if is_alone and parser.requests[0].keeps_alive else None
+        if started is None:
+            return None
+        self._request = parser.requests.popleft()
+        self._progress += 1
+        return self._await_reply(started, now_s)
+
+    def leave_to_turn(self, message: Message) -> None:
+        """Take back the request of `start_shortcut`. A turn must then go on in the same way."""
+        self._outgoing.append(message)
+
     def finish_directly(self, reply: Message, response: bytes | None = None) -> bytes | None:
         """End the request that has taken a shortcut, and return the response for the loop to send.
 
@@ -370,6 +392,9 @@ class HttpConnection:
         elif self._has_slot and session is None:
             self._is_screened = False
         return data
+
+    def _keep_unread(self, data: bytes | memoryview) -> None:
+        self._unread += [bytes(data[at : at + SLICE_BYTES]) for at in range(0, len(data), SLICE_BYTES)]
 
     def _is_shaking_hands(self) -> bool:
         tls = self.connection.tls
