@@ -95,7 +95,7 @@ class Forwards:
             return False
         order = self._direct.key_order
         client = -peer.number
-        is_waiting: bint = client in order.lanes or client in order.sets or peer.number in self._direct.paced_peers
+        is_waiting: bint = client in order.lanes or client in order.sets or self._direct.is_pacing(peer.number)
         return peer.open and not (is_waiting or peer.output_bytes)
 
     def _answer_leading(self, peer: object, requests: list) -> cython.int:

@@ -66,16 +66,16 @@ class PeerReads:
     sizes: ReplySizes
     budget_bytes: int
     unsent_bytes: Callable[[ConnectionId], int]
-    queues: dict[ConnectionId, _Queue] = attrs.field(factory=dict, init=False)
+    _queues: dict[ConnectionId, _Queue] = attrs.field(factory=dict, init=False)
 
     def is_holding(self, connection: ConnectionId) -> bool:
-        """Return whether large reads of a connection may be waiting."""
-        return connection in self.queues
+        """Return whether large reads of a connection are waiting. Those that have begun hold their keys' lanes."""
+        return connection in self._queues and bool(self._queues[connection].waiting)
 
     def hold_forwarded(self, connection: ConnectionId, requests: list[Message], hops: int, clock: int) -> list[Message]:
         """Queue the gets of large values in a ``FORWARD``, and return its other requests."""
         others = self._hold_large(connection, requests, hops, clock)
-        queue = self.queues.get(connection)
+        queue = self._queues.get(connection)
         if queue is not None and any(read.clock == clock for read in queue.waiting):
             self._serve_before(others, queue, clock)
         return others
@@ -119,9 +119,9 @@ class PeerReads:
         return True
 
     def _hold(self, connection: ConnectionId, read: _Read) -> None:
-        if connection not in self.queues:
-            self.queues[connection] = _Queue()
-        self.queues[connection].waiting.append(read)
+        if connection not in self._queues:
+            self._queues[connection] = _Queue()
+        self._queues[connection].waiting.append(read)
         self._serve_at_end()
 
     def _serve_at_end(self) -> None:
@@ -131,16 +131,16 @@ class PeerReads:
         """Serve the reads that have room. A peer that was served goes last in the next turn."""
         held_bytes = self._count_held()
         built_bytes = 0
-        for connection, queue in list(self.queues.items()):
+        for connection, queue in list(self._queues.items()):
             while queue.waiting and built_bytes <= self._window_bytes:
                 read = queue.waiting[0]
                 if not self._may_serve(queue, held_bytes + VALUE_COPIES * (built_bytes + read.size_bytes)):
                     break
                 built_bytes += read.size_bytes
                 queue.running.append(queue.waiting.popleft())
-                self.queues[connection] = self.queues.pop(connection)
+                self._queues[connection] = self._queues.pop(connection)
                 self.turn.attempt(read.serve)
-        if any(queue.waiting for queue in self.queues.values()):
+        if any(queue.waiting for queue in self._queues.values()):
             self.turn.call_at(self.turn.now_s + (0 if built_bytes else _RETRY_S), self._serve_at_end)
 
     @property
@@ -157,12 +157,12 @@ class PeerReads:
     def _count_held(self) -> int:
         """Forget the reads that have finished, and return the memory that the others may still take."""
         held_bytes = 0
-        for connection, queue in list(self.queues.items()):
+        for connection, queue in list(self._queues.items()):
             busy_keys = self.dispatcher.key_order.lanes.get(-connection, {})
             queue.running = [read for read in queue.running if read.key in busy_keys]
             queue.running_bytes = sum(read.size_bytes for read in queue.running)
             queue.unsent_bytes = self.unsent_bytes(connection)
             held_bytes += VALUE_COPIES * queue.running_bytes + queue.unsent_bytes
             if not (queue.waiting or queue.running or queue.unsent_bytes):
-                del self.queues[connection]
+                del self._queues[connection]
         return held_bytes

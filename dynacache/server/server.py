@@ -355,7 +355,7 @@ class Server:
         node.peer_messages.pacer = pacer = PeerReads(
             node.turn, node.dispatcher, node.workspace, sizes, admission.budget_bytes, admission.unsent_bytes
         )
-        node.direct.paced_peers = pacer.queues
+        node.direct.is_pacing = pacer.is_holding
         if self.owns_process:
             calm()
         cluster_id = outcome.record.cluster_id.hex()

@@ -25,8 +25,8 @@ import attrs
 from dynacache import features
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config.coordination import CoordinationConfig
-from dynacache.coordinator.request.key_order import LOOPBACK as LOOPBACK
 from dynacache.coordinator.request.key_order import FORWARDED, KeyOrder, size_of
+from dynacache.coordinator.request.key_order import LOOPBACK as LOOPBACK
 from dynacache.coordinator.request.lateness import TOO_LATE, is_overwrite, is_update, repeat_after_ms
 from dynacache.coordinator.request.parse import timeout_of_write_ms
 from dynacache.datatypes.listings import Listing
