@@ -21,6 +21,7 @@ from dynacache.events import ConnectionId, Message, RoutingPolicy
 from dynacache.namespaces.names import namespace_prefix, without_factor
 from dynacache.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
 from dynacache.runtime.routes import Route
+from dynacache.runtime.timeline import timeout_class_ms
 from dynacache.storage import primitives
 from dynacache.types import Level
 from dynacache.versioning.attachments import pack_tags
@@ -295,7 +296,7 @@ class Runs:
         form.stored_head = namespace_prefix(key)
         form.level = plan.level
         form.timeout_ms = plan.timeout_ms
-        form.may_await_first = plan.timeout_ms >= 3 * slow_ms and not plan.namespace.colocated
+        form.may_await_first = timeout_class_ms(plan.timeout_ms // 3) >= slow_ms and not plan.namespace.colocated
         form.rules = self._rules[plan.level]
         return form
 
