@@ -110,3 +110,5 @@ CLUSTER_PORTS: Final = _since(6)
 
 CHECKED_TTLS: Final = _since(7)
 """Replicas check an addition's TTL change in place of a quorum read, and an addition can have ``then_touch``."""
+KEYSPACE_NOTIFICATIONS: Final = _since(7)
+"""Nodes publish key events to the subscriptions of Redis clients."""

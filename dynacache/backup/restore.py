@@ -87,6 +87,9 @@ class Restore:
         wanted = {option: value for option, value in settings.items() if option in known}
         if unknown := sorted(settings.keys() - known.keys()):
             self.notes.append(f"{shown}: ignored settings of a later release: {ascii(unknown)[:200]}")
+        for option in wanted.keys() - current["settings"].keys():  # a node of an earlier release would refuse these
+            if wanted[option] == known[option]:
+                del wanted[option]
         if current["is_set"] and wanted.items() <= current["settings"].items():
             return False
         if current["version"] and not self.overwrite and (current["is_set"] or not self.undelete):

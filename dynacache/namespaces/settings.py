@@ -15,6 +15,7 @@ import msgpack
 
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import FACTOR_LIMIT, layout_of
+from dynacache.namespaces.notifications import FLAGS, are_flags, normalized
 
 GROUPS_LIMIT: Final = 64
 """The most namespaces with their own eviction policy or memory share (see `storage.eviction`)."""
@@ -28,6 +29,7 @@ _NOT_FOR_STRONG: Final = (
     "eviction",
     "memory_share",
     "key_events",
+    "notify_keyspace_events",
     "replication_factor",
     "colocated",
     "slots",
@@ -66,6 +68,7 @@ class NamespaceSettings:
     - ``persistent``: nodes with a data directory write its entries to disk.
     - ``colocated``: all its keys share one partition. It changes only while the namespace is empty.
     - ``slots``: its keys are partitioned by Redis Cluster hash slot. It too changes only while the namespace is empty.
+    - ``notify_keyspace_events``: the keyspace notifications that Redis clients get, in Redis's letters.
     """
 
     mode: str = "causal"
@@ -82,6 +85,7 @@ class NamespaceSettings:
     persistent: bool = True
     colocated: bool = False
     slots: bool = False
+    notify_keyspace_events: str = ""
     unknown: tuple[tuple[str, Any], ...] = ()
     """Fields of a later release, kept."""
     read_level: int = attrs.field(init=False, eq=False, default=0)
@@ -108,6 +112,9 @@ class NamespaceSettings:
         share = self.memory_share
         _expect("memory_share", share, type(share) in (int, float) and 0 <= share <= 1, "a share from 0 (none) to 1")
         _one_of("compression", self.compression, _COMPRESSIONS)
+        flags = self.notify_keyspace_events
+        _expect("notify_keyspace_events", flags, are_flags(flags), f"some of the letters {FLAGS}")
+        object.__setattr__(self, "notify_keyspace_events", normalized(flags))
         factor = self.replication_factor
         _expect(
             "replication_factor",

@@ -233,7 +233,7 @@ class NodeParts:
             random=self.random,
             announce_hot=self.members.set_hot,
         )
-        self.push = Push(turn, cluster, self.engine, self.catalogue, self.sampling.key_events)
+        self.push = Push(turn, cluster, self.engine, self.catalogue, self.namespaces, self.sampling.key_events)
         self.programs = Programs(Tokens(self.catalogue), self.push.channels)
         self.interpreters = self.programs.interpreters
         self.redis_commands = interpreter_of(config, self.random, self.workspace)

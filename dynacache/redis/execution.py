@@ -16,7 +16,7 @@ from dynacache.redis.plans import Ask, Plan, Script, Sleep, is_script, run
 from dynacache.redis.programs import COMMAND_WORK_LIMIT, LANGUAGE, WRITE_WORK
 from dynacache.redis.replies import CommandError, Encoded, translated
 from dynacache.redis.stepwise import stepwise, with_memory
-from dynacache.redis.table import READ, RESOLVERS, Command
+from dynacache.redis.table import READ, RESOLVERS, Command, lookup
 from dynacache.runtime.costs import REQUESTED_KEY_BYTES
 from dynacache.strong.operations import VALUE_LIMIT_BYTES as STRONG_LIMIT_BYTES
 from dynacache.wire.messages import BATCH_LIMIT_COUNT, FRAME_LIMIT_BYTES, SET, TRANSACT, VALUE_LIMIT_BYTES
@@ -136,7 +136,7 @@ def in_one_step(
         except CommandError as error:
             if not isinstance(error.cause, CrossPartition | TransactionTooLarge):
                 raise
-            is_long = isinstance(error.cause, TransactionTooLarge) and (len(keys) > 1 or len(words) > _MANY_WORDS)
+            is_long = isinstance(error.cause, TransactionTooLarge) and (len(keys) > 1 or _has_many_members(words))
         if is_long and (len(keys) > 1 or not is_read):
             try:
                 return _single_reply((yield from in_slices(client, keys, [words], watched=None, is_read=is_read)))
@@ -144,6 +144,10 @@ def in_one_step(
                 if not isinstance(error.cause, CrossPartition):
                     raise
     return (yield from stepwise(client, start, is_read))
+
+
+def _has_many_members(words: Sequence[bytes]) -> bool:
+    return len(words) > _MANY_WORDS or "bulk" in lookup(words).flags
 
 
 def share_a_partition(client: Client, keys: list[bytes]) -> Script[bool]:

@@ -56,6 +56,7 @@ class Command:
     - ``program``: it runs only at the coordinator.
     - ``pops``: its handler queues behind blocked clients by itself.
     - ``adds``: it need not wait for blocked clients.
+    - ``bulk``: one of its words can hold very many members.
     - ``noted``: it is a read that the coordinator must see, because it can abort a ``WATCH``.
     """
     keys: KeyRange
@@ -107,7 +108,7 @@ UNSUPPORTED: Final = {
     " GEOSEARCH GEOSEARCHSTORE",
     "Modules": "MODULE",
     "Redis's replication and migration": "FAILOVER MIGRATE PSYNC REPLCONF REPLICAOF SLAVEOF SYNC",
-    "Redis's storage formats": "BGREWRITEAOF BGSAVE DUMP LASTSAVE OBJECT PFDEBUG PFSELFTEST RESTORE SAVE",
+    "Redis's storage formats": "BGREWRITEAOF BGSAVE LASTSAVE OBJECT PFDEBUG PFSELFTEST SAVE",
     "Server administration commands": "DEBUG LATENCY LOLWUT MONITOR SHUTDOWN SLOWLOG SWAPDB",
     "String comparisons": "LCS",
 }

@@ -73,8 +73,10 @@ def _program(grant: Grant, message: Message) -> bool:
 
 
 def _channels(grant: Grant, message: Message) -> bool:
-    """Channels count as keys."""
-    _, head, channels, patterns, _ = fields_of(message, allows_more=True)
+    """Channels count as keys. Keyspace notifications can name any key."""
+    _, head, channels, patterns, _, notifications = fields_of(message, allows_more=True)
+    if notifications and not grant.is_unlimited:
+        return False
     starts = [*channels, *(literal_prefix(pattern[:PATTERN_LIMIT_BYTES]) for pattern in patterns)]
     return all(grant.allows(head[NAME_AT:], start) for start in starts)
 

@@ -204,9 +204,11 @@ _ROWS: Final = (
         _READ,
     ),
     # Replaces a subscription's channels and patterns. Answered by SUBSCRIBED, or with ``only_changes`` by DONE.
+    # With ``notifications`` it also receives keyspace notifications, which needs access to all keys (version 7).
     RequestType(
         kinds.LISTEN, "listen",
-        dict(subscription=..., namespace_prefix=..., channels=..., patterns=..., only_changes=False),
+        dict(subscription=..., namespace_prefix=..., channels=..., patterns=..., only_changes=False,
+             notifications=False),
         _READ,
     ),
     # Subscribes a near cache to the node's changes. Answered by SUBSCRIBED (version 2).

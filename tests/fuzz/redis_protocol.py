@@ -3,8 +3,10 @@
 from random import Random
 
 from dynacache.bench.load.resp import encode_command
+from dynacache.redis.dumps import seal, unseal
 from dynacache.redis.parser import ARGUMENT_BYTES, LINE_LIMIT_BYTES, Parser
 from dynacache.redis.table import COMMANDS
+from tests.redis.dumped import KINDS, dump_of
 from tests.redis.local import Local
 from tests.redis.random_commands import Commands
 
@@ -50,6 +52,33 @@ def resp_commands(data: bytes) -> None:
     local.settle(session)
     local.close(session)
     assert not local.shared.blocked
+
+
+def dump_payloads(data: bytes) -> None:
+    """With or without a right checksum, a payload is refused and changes nothing, or makes a key that can be read."""
+    local = Local()
+    session = local.open()
+    for payload in (data, seal([data])):
+        local.ask(session, "SET key before")
+        reply = local.ask(session, ["RESTORE", "key", 0, payload, "REPLACE"])
+        if reply != b"+OK\r\n":
+            assert reply.startswith((b"-ERR DUMP payload", b"-ERR Bad data format")), reply
+            assert local.ask(session, "GET key") == b"$6\r\nbefore\r\n"
+            continue
+        assert local.ask(session, "DUMP key").startswith(b"$")
+        for kind in KINDS.values():
+            assert local.ask(session, kind.read).endswith(b"\r\n")
+
+
+def dump_seeds() -> list[bytes]:
+    """Inputs for `dump_payloads`."""
+    local = Local()
+    session = local.open()
+    streams = []
+    for kind in KINDS.values():
+        local.ask(session, "DEL key", kind.write)
+        streams.append(bytes(unseal(dump_of(local, session))))
+    return streams
 
 
 def resp_seeds() -> list[bytes]:

@@ -31,7 +31,7 @@ from dynacache.wire.handshake import Acceptor, Initiator
 from tests.fuzz.backups import backup_files, backup_seeds
 from tests.fuzz.data_directory import data_directory, data_directory_seeds
 from tests.fuzz.http_protocol import http_parser, http_seeds, http_values
-from tests.fuzz.redis_protocol import resp_commands, resp_parser, resp_seeds
+from tests.fuzz.redis_protocol import dump_payloads, dump_seeds, resp_commands, resp_parser, resp_seeds
 
 KINDS = sorted(value for name, value in vars(wire).items() if name.isupper() and type(value) is int and value < 80)
 CLIENT, PEER, BULK, LINK = 1, 2, 3, 4
@@ -280,6 +280,7 @@ TARGETS: tuple[Callable[[bytes], None], ...] = (
     resp_commands,
     http_parser,
     http_values,
+    dump_payloads,
 )
 
 
@@ -300,6 +301,7 @@ def seeds() -> list[bytes]:
     found += [bytes((TARGETS.index(backup_files),)) + seed for seed in backup_seeds()]
     found += [bytes((TARGETS.index(data_directory),)) + seed for seed in data_directory_seeds()]
     found += [bytes((TARGETS.index(each),)) + seed for each in (resp_parser, resp_commands) for seed in resp_seeds()]
+    found += [bytes((TARGETS.index(dump_payloads),)) + seed for seed in dump_seeds()]
     found += [bytes((TARGETS.index(http_parser),)) + seed for seed in http_seeds()]
     found += [bytes((TARGETS.index(http_values), 0)) + msgpack.packb([{"a": "text" * 9, 1: b"bytes"}, [0.5] * 9])]
     return found

@@ -11,6 +11,7 @@ from dynacache.config.memory import MemoryConfig
 from dynacache.events import MemoryMeasured, TrimMemory
 from dynacache.runtime.costs import VALUE_COPIES
 from dynacache.storage.memory.workspace import LEASE_S, Use
+from tests.redis.dumped import dump_of
 from tests.redis.local import Local
 from tests.redis.members import members
 
@@ -137,6 +138,7 @@ def peaks_and_claims(count, size):
     for command in (
         *("SUNION a b", "SDIFF a b", "ZUNION 2 z b WITHSCORES", "ZDIFFSTORE d 2 z b", "COPY h d REPLACE", "SORT l"),
         *(f"HRANDFIELD h -{count} WITHVALUES", "SSCAN a 0 MATCH *?", "ZRANGESTORE d z 0 -1"),
+        *("DUMP h", ("RESTORE", "d", 0, dump_of(local, session, "h"))),
     ):
         local.ask(session, "DEL d")
         local.turn(2 * LEASE_S)
@@ -145,7 +147,7 @@ def peaks_and_claims(count, size):
         peak_bytes = tracemalloc.get_traced_memory()[1]
         tracemalloc.stop()
         stored = local.ask(session, "MEMORY USAGE d")
-        found[command] = peak_bytes - int(stored[1:]), workspace._claims[Use.COMMAND][0]
+        found[str(command)[:40]] = peak_bytes - int(stored[1:]), workspace._claims[Use.COMMAND][0]
     return found
 
 

@@ -25,7 +25,7 @@ RELEASED = {
     m.LOCK: "key owner ttl_ms timeout_ms only_renews only_asks",
     m.PUBLISH: "key payload_flags payload id",
     m.SUBSCRIBE: "prefix changes subscription",
-    m.LISTEN: "subscription namespace_prefix channels patterns only_changes",
+    m.LISTEN: "subscription namespace_prefix channels patterns only_changes notifications",
     m.TRACK: "subscription names",
     m.EVENTS: "subscription taken wait_ms",
     m.UNSUBSCRIBE: "subscription",

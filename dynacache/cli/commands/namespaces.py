@@ -113,6 +113,7 @@ def configure(
     eviction: Literal["", "s3fifo", "lru", "lfu", "ttl", "random", "noeviction"] | None = None,
     memory_share: float | None = None,
     key_events: bool | None = None,
+    notify_keyspace_events: str | None = None,
     persistent: bool | None = None,
     compression: Literal["", "zstandard"] | None = None,
     replication_factor: int | None = None,
@@ -148,6 +149,8 @@ def configure(
         Write the entries to disk, on nodes that have a data directory.
     key_events
         Allow clients to subscribe to key events.
+    notify_keyspace_events
+        The keyspace notifications that Redis clients get, such as Egx; "" for none.
     compression
         Compress large values in the client; "" for no compression.
     replication_factor
@@ -163,13 +166,17 @@ def configure(
         "default_ttl_ms": _milliseconds("--default-ttl", default_ttl),
         "maximum_ttl_ms": _milliseconds("--maximum-ttl", maximum_ttl),
         "mode": mode, "sliding": sliding, "eviction": eviction, "memory_share": memory_share,
-        "key_events": key_events, "persistent": persistent, "compression": compression,
-        "replication_factor": replication_factor, "colocated": colocated, "slots": slots,
+        "key_events": key_events, "persistent": persistent, "compression": compression, "colocated": colocated,
+        "replication_factor": replication_factor, "slots": slots, "notify_keyspace_events": notify_keyspace_events,
     }  # fmt: skip
-    options = {key: value for key, value in given.items() if value is not None}
+    return _configure(context, _parse_name(name), _given_settings(given), version, level)
+
+
+def _given_settings(flags: dict[str, Any]) -> dict[str, Any]:
+    options = {key: value for key, value in flags.items() if value is not None}
     if not options:
         raise InvalidRequest("namespaces set: expected at least one setting (see --help)")
-    return _configure(context, _parse_name(name), options, version, level)
+    return options
 
 
 @app.command

@@ -7,7 +7,7 @@ Memory is bounded twice. One queue holds as much as the largest value. Together,
 channels take at most ``_TOTAL_SHARE`` times that; beyond it the longest queues lose their oldest messages.
 """
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Collection, Container
 from typing import Any, NamedTuple
 
 import attrs
@@ -15,13 +15,14 @@ import attrs
 from dynacache.coordinator.push.subscriptions import Batch, Queue, Subscriptions
 from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.events import ConnectionId, Message
-from dynacache.namespaces.names import namespace_of, prefix, split
+from dynacache.namespaces.names import namespace_of, prefix, qualify, split
 from dynacache.wire.channel_names import is_sharded
 from dynacache.wire.messages import (
     CHANNEL_LIMIT_COUNT,
     DONE,
     NUMBER,
     PAYLOAD_FLAGS,
+    PAYLOAD_RAW,
     PUBLISH_LIMIT_BYTES,
     SUBSCRIBED,
     USER_KEY_LIMIT_BYTES,
@@ -92,6 +93,8 @@ class Listener(Queue[_Published]):
     usage: _Usage
     channels: _Names = attrs.field(factory=dict)
     patterns: _Names = attrs.field(factory=dict)
+    is_notified: bool = False
+    """It also receives keyspace notifications, which can name any key."""
 
     def trim(self, limit_bytes: int) -> None:
         """Drop the oldest messages until the others fit, and count them."""
@@ -146,6 +149,18 @@ class Channels(Subscriptions[Listener]):
         channel, flags, payload, message_id = fields
         receivers = self._checked_receivers(fields, hops)
         self.published += 1
+        self._enqueue(receivers, message_id, channel, flags, payload)
+        self.turn.effects.send(connection, _count_reply(message, receivers))
+
+    def notify(self, namespace: str, channel: bytes, payload: bytes) -> None:
+        """Queue a keyspace notification for the subscribers that take them."""
+        if not is_sharded(channel):  # a key may end as the name of a shard channel does
+            receivers = [each for each in self._receivers(namespace, channel) if each.is_notified]
+            self._enqueue(receivers, None, qualify(namespace, channel), PAYLOAD_RAW, payload)
+
+    def _enqueue(
+        self, receivers: Collection[Listener], message_id: bytes | None, channel: bytes, flags: int, payload: bytes
+    ) -> None:
         if receivers:
             size_bytes = len(channel) + len(payload) + _MESSAGE_BYTES
             event = _Published((message_id, channel, flags, payload), size_bytes, len(receivers))
@@ -154,7 +169,6 @@ class Channels(Subscriptions[Listener]):
                 listener.add(event)
                 self._wake(listener)
             self._enforce_memory_limit()
-        self.turn.effects.send(connection, _count_reply(message, receivers))
 
     def audience(self, message: Message) -> Message:
         """Return what ``publish`` would answer, or raise as it would."""
@@ -177,7 +191,7 @@ class Channels(Subscriptions[Listener]):
 
     def listen(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Open a subscription, or replace its channels and patterns. Raises ``InvalidRequest`` or ``Overloaded``."""
-        number, head, channels, patterns, only_changes = fields_of(message, allows_more=True)
+        number, head, channels, patterns, only_changes, notifications = fields_of(message, allows_more=True)
         is_valid = type(number) is int and type(head) is bytes and len(head) != 1
         if not is_valid or hops:
             raise InvalidRequest("listen: expected a subscription id and a namespace prefix")
@@ -194,16 +208,18 @@ class Channels(Subscriptions[Listener]):
         if listener is not None:
             removed = _Topics(_without(listener.channels, channels), _without(listener.patterns, patterns))
         self._change(number, connection, added=_Topics(channels, patterns), removed=removed)
+        self.subscriptions[number].is_notified |= notifications is True
         reply = (DONE, message[RID_AT], True) if only_changes else (SUBSCRIBED, message[RID_AT], number)
         self.turn.effects.send(connection, reply)
 
     def amend(
         self, number: int, connection: ConnectionId, namespace: str, channels: object, patterns: object, is_adding: bool
     ) -> None:
-        """Add or remove some names at once, for a subscriber in this process. Raises as `listen`."""
+        """Add or remove some names at once, for a Redis client of this process. Raises as `listen`."""
         topics = _Topics(_names("channel", namespace, channels), _names("pattern", namespace, patterns))
         if is_adding:
             self._change(number, connection, added=topics, removed=_NO_TOPICS)
+            self.subscriptions[number].is_notified = True
         elif number in self.subscriptions:
             self._change(number, connection, added=_NO_TOPICS, removed=topics)
 

@@ -78,6 +78,14 @@ class KeyEvents(Subscriptions[Subscription]):
     """Called with the change and the key of each event."""
     on_subscriptions: Callable[[bool], None] | None = None
     """Called with whether there are subscriptions, after one was opened or closed."""
+    is_observed: bool = attrs.field(default=False, init=False)
+    """Whether deletes must be reported. Sets need to be only while there are subscriptions."""
+    _follower: Callable[[int, bytes], None] | None = attrs.field(default=None, init=False)
+
+    def follow_removals(self, follower: Callable[[int, bytes], None] | None) -> None:
+        """Set or clear a callback that gets the change and the key of each delete, expiry and eviction."""
+        self._follower = follower
+        self._observers_changed()
 
     def subscribe(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Serve SUBSCRIBE, which is idempotent. Raises ``InvalidRequest`` or ``Overloaded``."""
@@ -102,6 +110,8 @@ class KeyEvents(Subscriptions[Subscription]):
         if self.on_event is not None:
             self.on_event(change, key)
         key = without_factor(key)
+        if self._follower is not None and change != KeyChange.SET:
+            self._follower(change, key)
         for subscription in self.subscriptions.values():
             if subscription.changes & change and subscription.covers(key):
                 subscription.add((change, key, self.turn.now_ms))
@@ -124,9 +134,13 @@ class KeyEvents(Subscriptions[Subscription]):
             self._close(number)
             self._require_allowed(prefix)
 
+    def _observers_changed(self) -> None:
+        """Listen to the store only while its events are wanted."""
+        self.is_observed = bool(self.subscriptions) or self._follower is not None
+        self.listen(self.gone if self.is_observed else None)
+
     def _subscriptions_changed(self) -> None:
-        """Listen to the store only while there are subscriptions."""
-        self.listen(self.gone if self.subscriptions else None)
+        self._observers_changed()
         if self.on_subscriptions is not None:
             self.on_subscriptions(bool(self.subscriptions))
 

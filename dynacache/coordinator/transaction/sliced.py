@@ -274,7 +274,7 @@ class Sliced(Interpreted):
                 if update.rest is None:  # a later part cannot be put off, because the operation would be repeated
                     raise
                 self.context.local.sorted_views.next_turn()
-        if change is not None and update.latest is not None and not self.context.key_events.subscriptions:
+        if change is not None and update.latest is not None and not self.context.key_events.is_observed:
             self.note_event(update, change)  # there may be some by the end
         return change
 
@@ -394,7 +394,7 @@ class Sliced(Interpreted):
         merged = self._merged(part)
         self.context.local.put_all(self.route, self.partition, merged, is_reserved=True)
         key_events = self.context.key_events
-        if key_events.subscriptions:
+        if key_events.is_observed:
             for key, _ in merged:
                 for change in self._used[key].events:
                     key_events.emit(KeyChange(change), key)

@@ -10,6 +10,7 @@ import trio
 from dynacache.entropy import draw_random, monotonic_now
 from dynacache.gateway.resp.connections import RespListener
 from dynacache.namespaces.names import DEFAULT
+from dynacache.namespaces.notifications import notifying_namespace
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.redis.client import Shared
 from dynacache.redis.mapping import DATABASES
@@ -66,7 +67,7 @@ class Information:
             "maxclients": self.server.loop.transport.capacity.client_limit,
             "maxmemory": self._quota(namespace).limit_bytes,
             "maxmemory-policy": self._redis_policy(namespace),
-            "notify-keyspace-events": "",
+            "notify-keyspace-events": self._namespace(notifying_namespace(namespace)).notify_keyspace_events,
             "port": self.port,
             "proto-max-bulk-len": value_limit_bytes,
             "timeout": 0,

@@ -17,6 +17,7 @@ from dynacache.gateway.resp.subscriptions import SubscriptionChange, Subscriptio
 from dynacache.gateway.resp.tracking import FeedRunner
 from dynacache.gateway.security import local_client
 from dynacache.namespaces.names import prefix
+from dynacache.namespaces.notifications import CHANNEL_PREFIX, notifying_namespace
 from dynacache.node import Node
 from dynacache.node.redis_host import NodeHost
 from dynacache.parsing import format_address
@@ -178,7 +179,15 @@ class RespService(NodeHost):
                 self._server.access.check(grant, request, client.address)
 
     def authorize_listening(self, client: Client, channels: Sequence[bytes], patterns: Sequence[bytes]) -> None:
-        """Raise PermissionDenied unless a connection may subscribe to all of these."""
+        """Raise PermissionDenied unless a connection may subscribe to all of these.
+
+        The channels of keyspace notifications need access only to some keys, because each message is checked.
+        """
+        grant = self._server.loop.transport.by_number[client.number].grant
+        namespaces = {notifying_namespace(each.decode()) for each in grant.namespaces} if grant else set()
+        if not namespaces or client.channel_namespace in namespaces:
+            channels = [each for each in channels if not each.startswith(CHANNEL_PREFIX)]
+            patterns = [each for each in patterns if not each.startswith(CHANNEL_PREFIX)]
         if channels or patterns:
             self.authorize(client, [[LISTEN, 1, 1, prefix(client.channel_namespace), list(channels), list(patterns)]])
 

@@ -24,10 +24,13 @@ from dynacache.entropy import draw_random
 from dynacache.errors import DynacacheError, Overloaded, UnavailableError, UncertainError
 from dynacache.gateway.security import reopen_after_bugs
 from dynacache.namespaces.names import prefix
+from dynacache.namespaces.notifications import subject_of
 from dynacache.node import Node
 from dynacache.redis.client import Client
 from dynacache.redis.mapping import value_bytes
 from dynacache.redis.replies import Push
+from dynacache.security.grants import Grant
+from dynacache.server.connections import Connection
 from dynacache.server.data_loop import DataLoop
 from dynacache.server.transport import INTERNAL_ERROR
 from dynacache.wire.channel_names import is_sharded, name_of
@@ -89,6 +92,8 @@ class _Subscriber:
         endpoints = self.native.carrier.router.endpoints
         others = []
         for call in calls:
+            if call.message[0] == LISTEN:
+                call.put("notifications", True)
             endpoint = endpoints.get(call.address) if call.address else None
             if call.message[0] != LISTEN or endpoint is None or endpoint.node_id != self.node.cluster.node_id:
                 others.append(call)
@@ -125,7 +130,10 @@ class _Subscriber:
                 del self.patterns[pattern]
         change.done()
 
-    async def deliver(self, channel: bytes, message: bytes) -> None:
+    def _may_read(self, grant: Grant, channel: bytes, message: bytes) -> bool:
+        return grant.is_unlimited or grant.covers(subject_of(self.namespace, channel, message))
+
+    async def deliver(self, channel: bytes, message: bytes, connection: Connection) -> None:
         """Send a message once for the channel and once for each pattern that it matches, after their confirmations."""
         client = self.client
         count = self.confirmed + len(self.pending)
@@ -134,6 +142,9 @@ class _Subscriber:
             or client.patterns.keys() != self.patterns.keys()
         ):
             await self.progressed.wait()
+        grant = connection.grant
+        if grant is not None and not self._may_read(grant, channel, message):
+            return
         if is_sharded(channel):
             if channel in self.channels:
                 client.push(Push([b"smessage", name_of(channel), message]))
@@ -233,7 +244,7 @@ class Subscriptions:
                 raise error
             if isinstance(item, Message):
                 assert isinstance(item.channel, bytes)
-                await subscriber.deliver(item.channel, value_bytes(item.flags, item.payload))
+                await subscriber.deliver(item.channel, value_bytes(item.flags, item.payload), connection)
 
     def _fail(self, subscriber: _Subscriber, error: DynacacheError) -> None:
         connection = self.loop.transport.by_number.get(subscriber.client.number)

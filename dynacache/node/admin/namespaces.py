@@ -17,6 +17,7 @@ from dynacache.cluster.placement.partitions import SLOT_COUNT, largest_factor, l
 from dynacache.cluster.placement.table import FACTORS_LIMIT, FACTORS_PARTITION_LIMIT
 from dynacache.datatypes.sorted_views import SortedViews
 from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas, Overloaded
+from dynacache.namespaces import notifications
 from dynacache.namespaces.names import DEFAULT, NAME_AT, bare, check_name, prefix
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.node.catalogue.acknowledgements import Finished
@@ -94,6 +95,8 @@ class NamespaceAdmin:
         _, _, value = entry
         new = NamespaceSettings.from_value(value)
         old = self.namespaces.named(name)
+        if options.get(notifications.SETTING):
+            self._require_notifications(name)
         if new.is_strong != old.is_strong:
             return self._change_mode(name, entry, new)
 
@@ -111,7 +114,14 @@ class NamespaceAdmin:
             return PendingChange(entry, Level.ALL, answer, precondition=check)
         if gets_factor or options.get("mode") == "strong":
             write_level = Level.ALL  # a node that does not know it yet writes elsewhere
-        return PendingChange(entry, write_level, answer)
+        return PendingChange(entry, write_level, answer, awaits_reachable=notifications.SETTING in options)
+
+    def _require_notifications(self, name: str) -> None:
+        """Raise unless keyspace notifications can be turned on for a namespace."""
+        if notifications.notifying_namespace(name) != name:
+            raise InvalidRequest(f"{notifications.SETTING}: databases 1 to 15 use the setting of the default namespace")
+        if self.cluster.version not in features.KEYSPACE_NOTIFICATIONS:
+            raise InvalidRequest(f"{notifications.SETTING}: every node needs release 0.7.0 or later")
 
     def _change_mode(self, name: str, entry: Entry, new: NamespaceSettings) -> PendingChange:
         """Return the change of a namespace to or from strong mode."""

@@ -5,10 +5,12 @@ from typing import Any, Final
 import attrs
 
 from dynacache.cluster.metadata.catalogue import Catalogue
+from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.coordinator.dispatch.dispatcher import Handler
 from dynacache.coordinator.push.change_log import ChangeLog
 from dynacache.coordinator.push.channels import Channels
 from dynacache.coordinator.push.key_events import KeyEvents
+from dynacache.coordinator.push.notifications import Notifier
 from dynacache.coordinator.push.subscriptions import Subscriptions
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.cluster_view import ClusterView
@@ -31,6 +33,7 @@ class Push:
     cluster: ClusterView
     engine: Engine
     catalogue: Catalogue
+    namespaces: Namespaces
     key_events: KeyEvents
     channels: Channels = attrs.field(init=False)
     changes: ChangeLog = attrs.field(init=False)
@@ -39,6 +42,7 @@ class Push:
         self.channels = Channels(self.turn)
         self.changes = ChangeLog(self.turn, self.cluster, self._listen)
         self.catalogue.listeners.append(self.changes.catalogue_changed)
+        self.namespaces.changed.append(Notifier(self.namespaces, self.key_events, self.channels).settings_changed)
 
     def client_handlers(self) -> dict[int, Handler]:
         """Return the dispatcher's handlers."""
@@ -58,6 +62,8 @@ class Push:
             return False
         listener = self.channels.subscriptions.get(number)
         if listener is not None:
+            if listener.is_notified:
+                return False
             prefixes = list(listener.channels)
             prefixes += [(namespace, literal_prefix(pattern)) for namespace, pattern in listener.patterns]
             if not all(grant.allows(namespace.encode(), prefix) for namespace, prefix in prefixes):

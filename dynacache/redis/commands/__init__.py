@@ -10,6 +10,7 @@ from dynacache.redis.commands import (
     bitmaps,
     cluster,
     connection,
+    dumping,
     expiry,
     hashes,
     hyperloglogs,
@@ -41,7 +42,7 @@ GROUPS = tuple(
     dict.fromkeys(
         module.command.name
         for module in (
-            *(strings, keys, expiry, scans, sorting, hashes, lists, sets, sorted_sets, sorted_algebra),
+            *(strings, keys, dumping, expiry, scans, sorting, hashes, lists, sets, sorted_sets, sorted_algebra),
             *(bitmaps, hyperloglogs, pubsub, scripts, transactions, connection, tracking, server, cluster),
         )
     )

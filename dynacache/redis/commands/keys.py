@@ -1,32 +1,23 @@
 """Commands on keys of any type."""
 
 import enum
-from typing import Final, NamedTuple
+from typing import Final
 
-from dynacache.datatypes.operations import BITMAP, HASH, HYPERLOGLOG, LIST, SET, SORTED_SET
+from dynacache.datatypes.operations import HASH, LIST, SET, SORTED_SET
 from dynacache.redis import native
 from dynacache.redis.arguments import integer, named_values, options
 from dynacache.redis.client import Caller
-from dynacache.redis.commands.bulk import LISTED_BYTES, replace
 from dynacache.redis.commands.common import SEVERAL_KEYS
 from dynacache.redis.commands.connection import parse_database
+from dynacache.redis.commands.whole_collections import read_items, write_items
 from dynacache.redis.native import Entry
-from dynacache.redis.plans import Ask, Cost, Script, each, gather, or_none
+from dynacache.redis.plans import Ask, Cost, Script, gather
 from dynacache.redis.replies import OK, CommandError
 from dynacache.redis.stepwise import retries
 from dynacache.redis.table import ALL_KEYS, READ, TWO_KEYS, WRITE, Group, KeyRange
 from dynacache.types import WriteCondition
 
 command = Group("Keys")
-
-
-class _CopyOperations(NamedTuple):
-    """The native operations that read and write a whole collection."""
-
-    read: str
-    write: str
-    width: int
-    """The number of items per member."""
 
 
 class _MoveResult(enum.Enum):
@@ -36,14 +27,6 @@ class _MoveResult(enum.Enum):
 
 
 _TYPE_NAMES: Final = {SET: "set", HASH: "hash", SORTED_SET: "zset", LIST: "list"}
-_COPY_OPERATIONS: Final = {
-    SET: _CopyOperations("set.members", "set.add", width=1),
-    HASH: _CopyOperations("hash.get_all", "hash.set", width=3),
-    SORTED_SET: _CopyOperations("sorted_set.entries", "sorted_set.add", width=2),
-    LIST: _CopyOperations("list.range", "list.push_right", width=1),
-    BITMAP: _CopyOperations("bitmap.chunks", "bitmap.merge_in", width=2),
-    HYPERLOGLOG: _CopyOperations("hyperloglog.blocks", "hyperloglog.merge_in", width=2),
-}
 _SAME_KEY: Final = "ERR source and destination objects are the same"
 
 
@@ -106,29 +89,14 @@ def _copy_string(client: Caller, target: bytes, entry: Entry, *, overwrites: boo
 
 
 def _copy_collection(client: Caller, source: bytes, target: bytes, entry: Entry, *, overwrites: bool) -> Script[bool]:
-    operations = _COPY_OPERATIONS[entry.type_code]
-    member_bytes = LISTED_BYTES * min(operations.width, 2)
-    yield Cost(size_bytes=entry.size_bytes, built_bytes=entry.memory_bytes(per_member=member_bytes))
     ttl_ms = entry.ttl_ms(client.now_ms())
     if not overwrites:
         existing: Entry = yield native.fetch(target)
         if existing.found:
             return False
-    yield from _check_allows_collections(target)
-    if entry.type_code == SORTED_SET:
-        items = yield native.scored_members(source, is_upgraded=client.is_upgraded)
-        items = list(items)
-        items.reverse()  # they are read as member and score, but written as score and member
-    else:
-        items = yield native.call(source, operations.read)
-    yield from replace(client, target, operations.write, items, width=operations.width, ttl_ms=ttl_ms, tags=entry.tags)
+    items = yield from read_items(client, source, entry)
+    yield from write_items(client, target, entry.type_code, items, ttl_ms=ttl_ms, tags=entry.tags)
     return True
-
-
-def _check_allows_collections(key: bytes) -> Script[None]:
-    """Raise if the key is in a strong namespace, which would refuse a collection only after the key was deleted."""
-    (outcome,) = yield each([native.call(key, "set.size")])
-    or_none(outcome)  # raises any error except that the key has another type
 
 
 def _move(client: Caller, source: bytes, target: bytes, *, overwrites: bool) -> Script[_MoveResult]:

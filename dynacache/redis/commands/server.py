@@ -3,15 +3,16 @@
 from functools import cache
 from typing import Final
 
+from dynacache.namespaces import notifications
 from dynacache.redis import native
 from dynacache.redis.arguments import integer, one_of, syntax_error
 from dynacache.redis.client import Caller, Client
 from dynacache.redis.descriptions import describe, families, named_keys
 from dynacache.redis.mapping import DATABASES, namespace_of_database
 from dynacache.redis.plans import Ask, Script
-from dynacache.redis.replies import OK, CommandError, Encoded, Reply, Text, encode
+from dynacache.redis.replies import OK, CommandError, Encoded, Reply, Text, encode, shown
 from dynacache.redis.table import COMMANDS, NO_KEYS, WRITE, Group
-from dynacache.wire.messages import INVALIDATE
+from dynacache.wire.messages import COMMAND, INVALIDATE
 from dynacache.wire.patterns import compile_pattern
 from dynacache.wire.requests import build
 
@@ -20,6 +21,8 @@ command = Group("Server", NO_KEYS)
 _WHOLE_NAMESPACE: Final = ord("f")
 """The scope of an INVALIDATE that flushes a namespace."""
 _PATTERNS_LIMIT: Final = 64
+_NOTIFY: Final = "notify-keyspace-events"
+_NOTIFY_REFUSED: Final = f"ERR CONFIG SET failed (possibly related to argument '{_NOTIFY}')"
 
 
 @command("FLUSHDB", -1, WRITE, note="Invalidates the namespace. Memory is freed in the background.")
@@ -83,6 +86,27 @@ def _config_get(client: Client, *patterns: bytes) -> dict[bytes, bytes]:
     settings = {name.encode(): str(value).encode() for name, value in parameters.items()}
     matchers = [compile_pattern(pattern.lower()) for pattern in patterns[:_PATTERNS_LIMIT] if pattern]
     return {name: value for name, value in settings.items() if any(matches(name) for matches in matchers)}
+
+
+@command("CONFIG|SET", -4, note=f"Only [`{_NOTIFY}`](pubsub.md#keyspace-notifications), for the whole cluster.")
+def _config_set(client: Client, *words: bytes) -> Script[str]:
+    if len(words) % 2:
+        raise syntax_error()
+    for name in words[::2]:
+        if name.lower() != _NOTIFY.encode():
+            raise CommandError(f"ERR CONFIG SET of '{shown(name)}' is not supported; only {_NOTIFY} can be set")
+    _, value, *repeated = words
+    if repeated:
+        raise CommandError(f"{_NOTIFY_REFUSED} - duplicate parameter")
+    flags = value.decode(errors="replace")
+    if not notifications.are_flags(flags):
+        raise CommandError(f"{_NOTIFY_REFUSED} - Invalid event class character. Use '{notifications.FLAGS}'.")
+    arguments = {
+        "name": notifications.notifying_namespace(client.namespace),
+        "options": {notifications.SETTING: notifications.normalized(flags)},
+    }
+    yield Ask([build(COMMAND, name="namespace_set", arguments=arguments)], lambda _: None)
+    return OK
 
 
 @command("TIME", 1, "in_program")

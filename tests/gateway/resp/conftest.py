@@ -5,6 +5,8 @@ import contextlib
 import pytest
 
 import dynacache
+from dynacache.bench.redis_servers import start_server
+from dynacache.harness.processes import ProcessGroup
 from tests.gateway.resp.link import OK, Link, port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, free_ports, nodes_in
 
@@ -21,6 +23,14 @@ def resp_cluster(tmp_path_factory):
 @pytest.fixture(scope="session")
 def ports(resp_cluster):
     return [port_of(process) for process in resp_cluster]
+
+
+@pytest.fixture(scope="module")
+def redis_port(redis_server_path):
+    with ProcessGroup() as group:
+        (port,) = free_ports(1)
+        start_server(group, port, "--hz", "200")  # blocking commands time out on time
+        yield port
 
 
 @pytest.fixture

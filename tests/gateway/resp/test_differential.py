@@ -8,11 +8,10 @@ from random import Random
 
 import pytest
 
-from dynacache.bench.redis_servers import start_server
-from dynacache.harness.processes import ProcessGroup, free_ports
 from dynacache.redis.commands import GROUPS
 from dynacache.redis.table import COMMANDS
 from tests.gateway.resp.link import Link, error_of, words_of
+from tests.redis.dumped import KINDS
 from tests.redis.random_commands import SETUP, TEMPLATES, Commands, Drawn, keys_of, tagged
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
@@ -26,14 +25,6 @@ _UNORDERED |= {"HGETALL", "HRANDFIELD", "ZRANDMEMBER", "HSCAN", "SSCAN", "ZSCAN"
 _SECONDS = {"TTL": 1, "EXPIRETIME": 1, "PTTL": 1000, "PEXPIRETIME": 1000}
 _KEY_FIRST = {"LINDEX", "BITCOUNT", "BITPOS", "GETEX", "HSCAN", "SSCAN", "ZSCAN"}
 """Redis answers these for a missing key without looking at the other arguments."""
-
-
-@pytest.fixture(scope="module")
-def redis_port(redis_server_path):
-    with ProcessGroup() as group:
-        (port,) = free_ports(1)
-        start_server(group, port, "--hz", "200")  # blocking commands time out on time
-        yield port
 
 
 def _in_order(command, reply):
@@ -148,8 +139,31 @@ def test_edge_cases_equal_those_of_redis(connect, redis_port, protocol):
             assert link(command) == redis(command), command
 
 
+RESTORES = """
+DUMP none; RESTORE key 0 @; RESTORE key 0 @ REPLACE; TYPE key; TTL key; RESTORE key 0 @ absttl replace; TTL key
+RESTORE key 900000 @ REPLACE; PERSIST key; RESTORE key 4000000000000 @ REPLACE ABSTTL; PERSIST key
+RESTORE key 1 @ ABSTTL; RESTORE key 1 @ ABSTTL REPLACE; EXISTS key; RESTORE key 1 @ ABSTTL; RESTORE key -1 @
+RESTORE key x @; RESTORE key 0 @ OTHER; RESTORE key 0 @ FREQ; RESTORE key 0 @ FREQ 256; RESTORE key 0 @ IDLETIME -1
+RESTORE key 0 @ FREQ 1 IDLETIME 1; RESTORE key 0; EXISTS key; SADD key other; RESTORE key 0 @ REPLACE IDLETIME 5
+MULTI; DEL key; RESTORE key 0 @ FREQ 5; RESTORE key 0 @; EXEC
+"""
+"""``@`` stands for the server's own payload."""
+
+
+@pytest.mark.parametrize("kind", KINDS.values(), ids=list(KINDS))
+def test_dump_and_restore_equal_those_of_redis(link, redis_port, kind):
+    def replies_of(server):
+        *_, payload = server.pipeline(["FLUSHDB", kind.write, "EXPIRE key 900", "DUMP key"])
+        commands = [*RESTORES.strip().replace("\n", ";").split(";"), kind.read]
+        return [(each, server([payload if word == "@" else word for word in each.split()])) for each in commands]
+
+    with Link(redis_port) as redis:
+        assert replies_of(link) == replies_of(redis)
+        assert "`dynacache import`" in error_of(link("RESTORE", "new", 0, redis("DUMP key")))
+
+
 def test_every_data_command_is_compared_and_has_the_arity_and_keys_of_redis(link, redis_port):
-    compared = set((TEMPLATES + EDGES).replace("|", " ").replace(";", " ").split())
+    compared = set((TEMPLATES + EDGES + RESTORES).replace("|", " ").replace(";", " ").split())
     data = {row.name for row in COMMANDS.values() if row.group in GROUPS[:-5] and row.words == 1}
     assert data - compared == {"SUBSCRIBE", "PSUBSCRIBE", "PUNSUBSCRIBE", "SSUBSCRIBE"}
     with Link(redis_port) as redis:

@@ -1,0 +1,64 @@
+"""When a node publishes key events, and to whom."""
+
+import pytest
+
+from dynacache.errors import InvalidRequest, PermissionDenied
+from dynacache.security.grants import Grant, TokenRole
+from dynacache.security.rules import authorize
+from dynacache.wire.messages import LISTEN
+from dynacache.wire.requests import build
+from tests.redis.local import Local
+
+
+def _notifying(flags):
+    """A node, a session, and the queue of a Redis client that subscribes to everything."""
+    local = Local(value_limit_bytes=4 * 1024 * 1024)
+    session = local.open()
+    assert local.ask(session, ["CONFIG", "SET", "notify-keyspace-events", flags]) == b"+OK\r\n"
+    local.channels().amend(1, session.client.number, "", [], [b"*"], True)
+    return local, session, local.channels().subscriptions[1]
+
+
+@pytest.mark.parametrize(("flags", "count"), [("", 0), ("A", 0), ("KExe$", 0), ("Kg", 1), ("Eg", 1), ("KEA", 2)])
+def test_a_delete_needs_its_class_and_a_kind_of_channel(flags, count):
+    local, session, queue = _notifying(flags)
+    local.ask(session, "SET a 1", "DEL a", "SELECT other", "SET a 1", "DEL a")
+    assert queue.last == count
+
+
+def test_a_large_transaction_reports_each_delete():
+    local, session, queue = _notifying("Eg")
+    keys = [f"{{a}}{number}" for number in range(1_100)]
+    local.ask(session, *(["SET", key, 1] for key in keys))
+    assert local.ask(session, ["DEL", *keys]) == b":1100\r\n"
+    assert queue.last == len(keys)
+
+
+def test_a_node_stops_observing_keys_when_notifications_are_turned_off():
+    local, session, _ = _notifying("KEA")
+    assert local.node.push.key_events.is_observed
+    local.ask(session, ["CONFIG", "SET", "notify-keyspace-events", ""])
+    assert not local.node.push.key_events.is_observed
+
+
+def test_the_setting_is_refused_where_it_would_have_no_effect():
+    node = Local().node
+    options = {"notify_keyspace_events": "Ex"}
+    with pytest.raises(InvalidRequest, match="setting of the default namespace"):
+        node.namespace_admin.change("3", options)
+    with pytest.raises(InvalidRequest, match="strong namespace does not support"):
+        node.namespace_admin.change("locks", options | {"mode": "strong"})
+    node.cluster.version = 6
+    with pytest.raises(InvalidRequest, match="every node needs release"):
+        node.namespace_admin.change("", options)
+
+
+def test_a_limited_token_cannot_get_unfiltered_notifications():
+    local, _, _ = _notifying("KEA")
+    grant = Grant("limited", TokenRole.READ, b"", namespaces=(b"",))
+    is_within = local.node.push.is_within
+    fields = {"namespace_prefix": b"", "channels": [], "patterns": [b"*"]}
+    authorize(grant, build(LISTEN, subscription=2, **fields), is_within)
+    with pytest.raises(PermissionDenied):
+        authorize(grant, build(LISTEN, subscription=2, notifications=True, **fields), is_within)
+    assert not is_within(grant, 1)
