@@ -17,6 +17,7 @@ cdef class Relay:
 
     cdef bint start(self, Permit permit, object client, RemoteGet get, double now_s) except -1
     cdef object _peer_for(self, Permit permit, RemoteGet get, double now_s)
+    cdef bint _is_admitted(self, object client, RemoteGet get) except -1
     cdef int _count(self, object number, list message, double now_s) except -1
     cdef int end_round(self) except -1
     cdef int end_call(self) except -1

@@ -84,9 +84,8 @@ class Relay:
     def start(self, permit: Permit, client: object, get: RemoteGet, now_s: double) -> bint:
         """Take a get, which `end_round` sends, and return True. Or do nothing."""
         number = permit.number
-        needs_no_reservation: bint = 0 < client.guess_bytes < _ROOM_BYTES and number not in self._unreserved
-        peer = self._peer_for(permit, get, now_s) if needs_no_reservation else None
-        if peer is None or not self._loop.admission.direct_credit:
+        peer = self._peer_for(permit, get, now_s)
+        if peer is None or not self._is_admitted(client, get):
             return False
         message: list = [GET, 0, get.sent_key, *get.options]
         if permit.http is None:
@@ -130,6 +129,17 @@ class Relay:
             return None
         peer = self._by_number.get(link.connection)
         return peer if peer is not None and peer.open and not peer.output_bytes else None
+
+    def _is_admitted(self, client: object, get: RemoteGet) -> bint:
+        """As ``Admission.offer``: no reservation is needed if recent replies were small, or the local record is."""
+        if client.number in self._unreserved or not self._loop.admission.direct_credit:  # none while all requests wait
+            return False
+        if 0 < client.guess_bytes < _ROOM_BYTES:
+            return True
+        if not self._cluster.routes.table[get.partition].complete:
+            return False
+        record = self._direct.local.store.peek(get.partition, get.stored_key)
+        return record is None or len(record) < _ROOM_BYTES
 
     def _count(self, number: object, message: list, now_s: double) -> cython.int:
         """Count a get. The samplers are called only if they would take it."""

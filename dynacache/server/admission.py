@@ -212,6 +212,7 @@ class Admission:
                 may_pass = message[0] == GET and connection.number not in self.unreserved
                 if may_pass and self._sizes.is_elsewhere(message) and type(message[RID_AT]) is int:
                     self.unreserved[connection.number] = message[RID_AT]
+                    connection.is_reading = True  # the compiled loop can relay such a get
                     return messages
             if count * MESSAGE_BYTES < SMALL_BYTES:
                 guess_bytes = connection.guess_bytes or _FIRST_GUESS_BYTES

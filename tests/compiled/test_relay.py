@@ -10,7 +10,7 @@ from dynacache.bench.load.resp import encode_command
 from dynacache.errors import NotReady
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.messages import FORWARD, GET
-from tests.compiled.gateways import gateways
+from tests.compiled.gateways import Caller, gateways
 from tests.compiled.http_cases import KEYS, draw_get, write_all
 from tests.compiled.remote import PROTOCOLS, Remote
 
@@ -59,11 +59,12 @@ def test_a_hit_or_miss_needs_no_turn_on_either_node_and_is_counted_alike(nodes, 
 
 
 def test_an_owner_that_is_not_the_first_relays_an_http_get(nodes):
-    caller = Remote(nodes, "http")
+    caller = Caller(nodes)
     key = nodes.key_where(lambda route: route.is_owner and not route.leads, namespace="pair")
     nodes.set(key, "value", "pair")
     sent = caller.get(f"{key}?namespace=pair")
     assert caller.ask_python(sent) == caller.ask(sent)
+    caller.connection.guess_bytes = 0  # as in a cluster where every node has every key
     assert nodes.counted(caller.ask, sent)[0, "forwarded"] == 1
     assert not caller.needed_turn
 
@@ -99,6 +100,15 @@ def test_a_turn_may_read_the_reply(nodes, caller):
     assert caller.ask_python(b"") == caller.hit
 
 
+def test_gets_that_turns_have_forwarded_do_not_keep_each_other_in_turns(nodes, caller):
+    other = Remote(nodes, "redis")
+    other.send(other.get(other.key))
+    nodes.server.loop.turn(nodes.server.loop.transport.poller.poll(9))
+    nodes.step(caller.owner)
+    caller.begin()  # it arrives together with a reply that needs a turn
+    assert caller.end() == caller.hit
+
+
 def test_a_large_value_is_read_once_and_the_next_get_needs_a_reservation(nodes, caller):
     nodes.set(caller.key, "x" * 60_000)
     before = caller.owner.node.counters.reads
@@ -109,6 +119,9 @@ def test_a_large_value_is_read_once_and_the_next_get_needs_a_reservation(nodes, 
     caller.ask(caller.get(caller.key))
     assert caller.connection.number in nodes.server.loop.admission.flows
     assert b"x" * 60_000 in caller.end()
+    small = Remote(nodes, "redis")
+    assert small.ask(small.get(small.key)) == small.hit
+    assert not small.needed_turn
 
 
 def test_a_refusal_sends_it_to_the_next_owner(nodes, caller):

@@ -4,6 +4,7 @@ import socket
 
 import pytest
 
+from dynacache.parsing import format_address
 from tests.compiled.gateways import gateways
 from tests.compiled.remote import PROTOCOLS, Remote
 
@@ -24,3 +25,17 @@ def test_the_next_owner_answers(fault):
         assert [each.receive() for each in callers] == hits
         assert [each.end() for each in callers] == [b"", b""], "a late reply is dropped"
         assert all(each.holds_nothing() for each in callers)
+
+
+def test_gets_are_answered_throughout_a_drain_of_their_owner():
+    with gateways(4) as nodes:
+        callers = [Remote(nodes, protocol) for protocol in PROTOCOLS]
+        hits = [each.ask(each.get(each.key)) for each in callers]
+        owner = callers[0].owner
+        name = owner.node.cluster.node_id
+        nodes.cache.command("drain", {"node": name}, address=format_address(*owner.loop.listener.address))
+        for _ in range(25):
+            assert [each.ask(each.get(each.key)) for each in callers] == hits
+            nodes.wait(0.04)
+        assert nodes.route(callers[0].key).first != name
+        assert not any(each.needed_turn for each in callers)
