@@ -13,7 +13,7 @@ cdef class RemoteGet:
     cdef Py_ssize_t partition
     cdef tuple options  # the fields of its request behind the key
     cdef object shortcut  # this and the next are for HTTP
-    cdef bytes path_key, fields
+    cdef bytes path_key
 
 @cython.final
 cdef class Read:

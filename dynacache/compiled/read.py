@@ -430,7 +430,6 @@ class Read:
         if not found and self._note_remote((level, timeout_ms, flags)):
             self.remote.shortcut = shortcut
             self.remote.path_key = get.key
-            self.remote.fields = get.fields
         if not found or found.outcome != Outcome.HIT:
             return False
         reply: list = self.reply_for(found, 0, True)

@@ -95,7 +95,7 @@ class Relay:
             slots.next += 1
             permit.commands += 1
         else:
-            permit.http.await_get((get.shortcut, get.path_key, message), get.fields, now_s)
+            permit.http.await_reply(get.shortcut.head, (get.shortcut, get.path_key, message), now_s)
         self._unreserved[number] = message[RID_AT]
 
         relayed = Relayed()

@@ -102,11 +102,12 @@ def test_a_turn_may_read_the_reply(nodes, caller):
 
 def test_gets_that_turns_have_forwarded_do_not_keep_each_other_in_turns(nodes, caller):
     other = Remote(nodes, "redis")
+    hit = caller.ask_python(caller.get(caller.key))
     other.send(other.get(other.key))
     nodes.server.loop.turn(nodes.server.loop.transport.poller.poll(9))
     nodes.step(caller.owner)
     caller.begin()  # it arrives together with a reply that needs a turn
-    assert caller.end() == caller.hit
+    assert caller.end() == hit
 
 
 def test_a_large_value_is_read_once_and_the_next_get_needs_a_reservation(nodes, caller):

@@ -300,13 +300,6 @@ class HttpConnection:
         self._progress += count
         self._gateway.responses[200] += count
 
-    def await_get(self, started: Started, fields: bytes, now_s: float) -> None:
-        """Wait for the reply to a get that the loop has parsed and forwards. This gives its native request an id."""
-        self._request = Request(b"GET", b"", "1.1", fields, -1, True)
-        self._request.is_complete = True
-        self._progress += 1
-        self._await_reply(started, now_s)
-
     def start_shortcut(self, data: bytes, now_s: float) -> Message | None:
         """Take input, and return its native request if it is one request that takes a shortcut.
 
@@ -321,9 +314,7 @@ class HttpConnection:
         started = self.shortcuts.start(parser.requests[0]) if is_alone and parser.requests[0].keeps_alive else None
         if started is None:
             return None
-        self._request = parser.requests.popleft()
-        self._progress += 1
-        return self._await_reply(started, now_s)
+        return self.await_reply(parser.requests.popleft(), started, now_s)
 
     def leave_to_turn(self, message: Message) -> None:
         """Take back the request of `start_shortcut`. A turn must then go on in the same way."""
@@ -474,19 +465,21 @@ class HttpConnection:
     # Running a request
 
     def _begin(self, request: Request, now_s: float) -> None:
-        self._request = request
-        self._progress += 1
         if request.is_complete and request.keeps_alive and self._takes_shortcuts:
             started = self.shortcuts.start(request)
             if started is not None and (self._has_slot or self._take_slot() is None):
-                self._outgoing.append(self._await_reply(started, now_s))
+                self._outgoing.append(self.await_reply(request, started, now_s))
                 return
+        self._request = request
+        self._progress += 1
         request.read_head()
         self._steps = respond(self._gateway, request, self.connection, self._take_slot)
         self._step()
 
-    def _await_reply(self, started: Started, now_s: float) -> Message:
-        """Begin a request that takes a shortcut, and return its native request."""
+    def await_reply(self, request: Request, started: Started, now_s: float) -> Message:
+        """Begin a request that takes a shortcut, and return its native request, which now has an id."""
+        self._request = request
+        self._progress += 1
         message = started[2]
         message[1] = self._last_id = self._last_id + 1
         self.started = started

@@ -75,7 +75,17 @@ def _timestamp(seconds: int) -> bytes:
 class Shortcut:
     """How to serve one shape."""
 
-    __slots__ = ("content_type", "fall_back", "head_parts", "message", "requests", "settings", "token", "wants_bytes")
+    __slots__ = (
+        "content_type",
+        "fall_back",
+        "head",
+        "head_parts",
+        "message",
+        "requests",
+        "settings",
+        "token",
+        "wants_bytes",
+    )
 
     def __init__(
         self,
@@ -83,7 +93,7 @@ class Shortcut:
         settings: object,
         message: list[Any],
         token: Grant | None,
-        content_type: str,
+        request: Request,
         wants_bytes: bool,
         fall_back: FallBack,
     ) -> None:
@@ -91,7 +101,10 @@ class Shortcut:
         self.settings = settings
         self.message = message
         self.token = token
-        self.content_type = content_type
+        self.content_type = request.headers.get("content-type", "")
+        self.head = Request(request.method, b"", request.version, request.fields, -1, True)
+        """Stands for the requests that the compiled loop has parsed, in case their replies need the general path."""
+        self.head.is_complete = True
         self.wants_bytes = wants_bytes
         self.fall_back = fall_back
         self.head_parts = tuple(re.split(rb"%[db]", _BYTES if wants_bytes else _JSON)[:3])
@@ -129,10 +142,7 @@ class Shortcuts:
             if message[0] == SET:
                 message[3:5] = message[3] & PAYLOAD_SLIDING, b""
             settings = self._settings(requests)
-            content_type = request.headers.get("content-type", "")
-            self.by_shape[request.shape] = Shortcut(
-                requests, settings, message, token, content_type, wants_bytes, fall_back
-            )
+            self.by_shape[request.shape] = Shortcut(requests, settings, message, token, request, wants_bytes, fall_back)
 
     def start(self, request: Request) -> Started | None:
         """Translate a complete request of a known shape. Give an unknown one its ``shape``."""
