@@ -1,7 +1,7 @@
 """I1: no set or delete acknowledged at ``quorum`` or above is lost.
 
 At the end, its version is still held, or one that superseded it is, or an exemption explains where the chain ends. To a
-client a lost write looks like an overwritten one, so this follows the ledger. I21 checks increments.
+client a lost write looks like an overwritten one, so this follows the ledger. I21 checks most increments.
 
 A loss beyond the fault model must be logged, and a value that last-write-wins discards must be counted.
 """
@@ -18,6 +18,7 @@ from ..recording.history import OperationKind, OperationRecord, StoreCause
 from ..recording.ledger import Mint
 from .case import SETTERS, Case
 from .exemptions import Exemption, exempt
+from .i01_increments import miscounted
 from .ordering import named
 
 _HELD = "held"
@@ -26,7 +27,7 @@ _HELD = "held"
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each acknowledged write that is gone without a reason."""
     case = Case.of(evidence)
-    return [*_lost(case), *_wrongly_invalidated(case), *_uncounted(case)]
+    return [*_lost(case), *_wrongly_invalidated(case), *_uncounted(case), *miscounted(case)]
 
 
 def _lost(case: Case) -> Iterator[Violation]:

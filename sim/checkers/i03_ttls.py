@@ -9,12 +9,10 @@ TTL, whatever its coordinator had missed.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import pairwise
 from math import ceil
 from typing import Any
 
 from dynacache import features
-from dynacache.types import Level
 from dynacache.versioning.attachments import sliding_ms_of
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.kernel import REGISTER, SLIDING
@@ -26,10 +24,9 @@ from ..recording.states import decode
 from .case import SETTERS, Case
 from .exemptions import Exemption, exempt
 from .held_settings import Span, held_between, settings_of
-from .incidents import LINK
 from .invalidations import namespace_of
-from .ordering import is_earlier, may_be_late, named
-from .ttl_changes import TtlChanges, changes_ttl, reached_a_majority
+from .ordering import may_be_late, named
+from .ttl_changes import TtlChanges, last_under_one_fault
 from .type_models import shown
 
 _SLACK_MS = 2
@@ -61,7 +58,7 @@ def _outlived(case: Case) -> Iterator[Violation]:
     for read in case.evidence.final_reads:
         if not (isinstance(read.result, bytes | int) or shown(read)):
             continue
-        touch = _last_of_a_value(case, read) or _last_under_one_fault(case, read.key)
+        touch = _last_of_a_value(case, read) or last_under_one_fault(case, read.key)
         if touch is None or not touch.arguments.get("ttl_s") or may_be_late(touch):
             continue
         end_s = (touch.return_s or 0.0) + touch.arguments["ttl_s"] + conditions.skew_s
@@ -75,23 +72,6 @@ def _last_of_a_value(case: Case, read: OperationRecord) -> OperationRecord | Non
     """Return the TTL change of a plain value that a majority has stored, if no write has followed it."""
     held = TtlChanges.before(case, read).held if isinstance(read.result, bytes) else ()
     return held[-1] if held and _is_last_write(case, held[-1]) else None
-
-
-def _last_under_one_fault(case: Case, key: bytes) -> OperationRecord | None:
-    """Return the acknowledged TTL change that ends a key's writes, if they ran one by one and met one fault at most."""
-    writes = [each for each in case.operations.get(key, ()) if each.writes]
-    if not writes or any(may_be_late(each) or each.arguments.get("sliding") for each in writes):
-        return None
-    *earlier, touch = writes
-    if not changes_ttl(touch) or touch.level < Level.QUORUM:
-        return None
-    end_s = (touch.return_s or 0.0) + (touch.arguments.get("ttl_s") or 0.0)
-    incident = case.order.single_faults.only_incident(writes[0].call_s, end_s, key)
-    is_one_link = incident is not None and incident.kind == LINK  # a schedule lists each direction
-    if len(case.conditions.active(writes[0].call_s, end_s)) > 1 and not is_one_link:
-        return None
-    is_sequential = all(is_earlier(first, second) for first, second in pairwise(writes))
-    return touch if is_sequential and all(reached_a_majority(case, each) for each in earlier) else None
 
 
 def _is_last_write(case: Case, touch: OperationRecord) -> bool:

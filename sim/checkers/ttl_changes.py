@@ -5,6 +5,7 @@ wins over every change with an earlier timestamp.
 """
 
 from collections.abc import Sequence
+from itertools import pairwise
 from math import inf
 
 import attrs
@@ -15,7 +16,8 @@ from dynacache.types import Level
 from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause
 from ..recording.states import decode
 from .case import Case
-from .ordering import may_be_late
+from .incidents import LINK
+from .ordering import is_earlier, may_be_late
 
 _SLACK_MS = 2
 """Rounding."""
@@ -69,6 +71,23 @@ def changes_ttl(operation: OperationRecord) -> bool:
     if operation.kind is OperationKind.INCREMENT:
         return bool(operation.arguments.get("ttl_s"))
     return operation.kind is OperationKind.TOUCH and operation.result is not False
+
+
+def last_under_one_fault(case: Case, key: bytes) -> OperationRecord | None:
+    """Return the acknowledged TTL change that ends a key's writes, if they ran one by one and met one fault at most."""
+    writes = [each for each in case.operations.get(key, ()) if each.writes]
+    if not writes or any(may_be_late(each) or each.arguments.get("sliding") for each in writes):
+        return None
+    *earlier, touch = writes
+    if not changes_ttl(touch) or touch.level < Level.QUORUM:
+        return None
+    end_s = (touch.return_s or 0.0) + (touch.arguments.get("ttl_s") or 0.0)
+    incident = case.order.single_faults.only_incident(writes[0].call_s, end_s, key)
+    is_one_link = incident is not None and incident.kind == LINK  # a schedule lists each direction
+    if len(case.conditions.active(writes[0].call_s, end_s)) > 1 and not is_one_link:
+        return None
+    is_sequential = all(is_earlier(first, second) for first, second in pairwise(writes))
+    return touch if is_sequential and all(reached_a_majority(case, each) for each in earlier) else None
 
 
 def _holds(case: Case, change: OperationRecord) -> bool:

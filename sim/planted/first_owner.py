@@ -9,7 +9,8 @@ from dynacache import features
 from dynacache.coordinator.dispatch import many
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.request.parse import Request
-from dynacache.coordinator.transaction import mutations, read_policy, transaction
+from dynacache.coordinator.transaction import checked_writes, mutations, read_policy, transaction
+from dynacache.coordinator.transaction.missed_writes import Fate
 from dynacache.coordinator.write import replica
 from dynacache.coordinator.write.group import WriteGroup
 from dynacache.coordinator.write.quorum import Quorum
@@ -153,6 +154,12 @@ BUGS = (
         "replicas do not check a TTL change", "I3",
         "an increment's TTL is acknowledged by a replica whose newer value it does not cover",
         (Patch(replica, "find_ttl_conflict", lambda original: lambda *_: None),), _incremented_after_a_missed_set,
+        lambda scenario: scenario.options.carried_ttls,
+    ),
+    Bug(
+        "a lost increment is not applied again", "I1",
+        "an increment with a TTL is acknowledged although a delete that its coordinator missed has superseded it",
+        (Patch(checked_writes, "fate_of", lambda original: lambda *_: Fate.KEPT),), _incremented_after_a_missed_set,
         lambda scenario: scenario.options.carried_ttls,
     ),
     Bug(

@@ -1,11 +1,11 @@
-"""Increments that carry a TTL, at a first owner that has just missed an overwrite behind a broken link.
+"""Increments that carry a TTL, at a first owner that has just missed a set or delete behind a broken link.
 
 That node is unaware of the overwrite only for a second or two, so these keys are chosen for each ``cut``. Redis clients
 also send ``INCR`` with ``PEXPIRE`` throughout, as rate limiters do.
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import count, islice
+from itertools import count
 from typing import Any
 
 from dynacache.types import Level
@@ -21,7 +21,8 @@ from .operations import Operation, value_of
 
 _FIRST_NUMBER = 380_000
 _FIRST_REDIS_NUMBER = 300_000
-_KEYS_A_CUT = 3
+_MISSED = (OperationKind.SET,) * 3 + (OperationKind.DELETE,) * 2
+"""The overwrite of each key of a cut."""
 _LEAD_S = 0.6
 _LENGTH_S = 1.0
 
@@ -35,8 +36,8 @@ def draw(options: Options, draws: Draws, faults: Sequence[Fault]) -> tuple[Opera
     cuts = [each for each in faults if each.kind == "cut" and _LEAD_S < each.at_s < options.duration_s - _LENGTH_S]
     for index, cut in enumerate(cuts):
         stream = draws.stream("carried ttl", index)
-        for key in islice(_keys_across(options, cut, index), _KEYS_A_CUT):
-            operations += _history(options, stream, key, cut.at_s, numbers)
+        for missed, key in zip(_MISSED, _keys_across(options, cut, index), strict=False):
+            operations += _history(options, stream, key, missed, cut.at_s, numbers)
     for second in range(int(options.duration_s) if options.redis_per_s else 0):
         operations.append(_rate_limit(draws.stream("rate limit", second), second))
     return tuple(operations)
@@ -51,12 +52,17 @@ def _keys_across(options: Options, cut: Fault, index: int) -> Iterator[bytes]:
             yield key
 
 
-def _history(options: Options, stream: Stream, key: bytes, cut_s: float, numbers: Iterator[int]) -> Iterator[Operation]:
+def _history(
+    options: Options, stream: Stream, key: bytes, missed: OperationKind, cut_s: float, numbers: Iterator[int]
+) -> Iterator[Operation]:
+    incremented_s = stream.uniform(0.6, _LENGTH_S)
     steps: list[tuple[float, OperationKind, dict[str, Any]]] = [
         (-_LEAD_S, OperationKind.INCREMENT, {"delta": 1}),
-        (0.02, OperationKind.SET, {"owner": 1}),
-        (stream.uniform(0.6, _LENGTH_S), OperationKind.INCREMENT, {"delta": 2, "ttl_s": 1.0}),
+        (0.02, missed, {"owner": 1}),
+        (incremented_s, OperationKind.INCREMENT, {"delta": 2, "ttl_s": 1.0 if missed is OperationKind.SET else 2.0}),
     ]
+    if missed is OperationKind.DELETE:
+        steps.append((incremented_s + 0.6, OperationKind.GET, {}))
     for (offset_s, kind, arguments), number in zip(steps, numbers, strict=False):
         arguments["level"] = Level.QUORUM.value
         if kind is OperationKind.SET:

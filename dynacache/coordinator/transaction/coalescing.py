@@ -23,6 +23,7 @@ from dynacache.coordinator.request.namespaces import RequestParser
 from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.request.routing import Router
 from dynacache.coordinator.transaction.acknowledgements import ITSELF
+from dynacache.coordinator.transaction.checked_writes import CheckedWrite
 from dynacache.coordinator.transaction.combined_writes import Combining, can_combine, operand_of, with_operand
 from dynacache.coordinator.transaction.update import Update
 from dynacache.coordinator.transaction.updater import Single, Updater
@@ -297,6 +298,8 @@ def _may_wait(request: Request) -> bool:
 class _Coalesced(Combining):
     """Gathered writes. One that fails gets its error, and the others go on."""
 
+    may_skip_ttl_reads = True
+
     def __init__(self, updater: Updater, writes: _KeyWrites) -> None:
         run = writes.runs[0]
         connection, rid = run.senders[0]
@@ -321,15 +324,27 @@ class _Coalesced(Combining):
             context.turn.report_bug(error)
             self._one_by_one()
             return
+        answer: Callable[[Message], bool] = partial(self._answer, answers, failures)
+        if self.needs_ttl_check():
+            after = self.copies[self.key].stored
+            assert after is not None
+            answer = CheckedWrite(context.local.store.peek(self.partition, self.key), after, self._requests, answer)
         try:
             payload = self.store()
         except DynacacheError:
             self._one_by_one()
             return
-        number = context.acknowledgements.expect(partial(self._answer, answers, failures))
+        number = context.acknowledgements.expect(answer)
         if self.replicate(payload, (ITSELF, (DONE, number, True))):
             for connection, rid in self.writes.lane_rids.items():
                 context.key_order.finish(connection, rid)
+
+    def _requests(self) -> list[tuple[ConnectionId, Request]]:
+        return [
+            (connection, run.request_at(index))
+            for run in self.writes.runs
+            for index, (connection, _) in enumerate(run.senders)
+        ]
 
     def _apply_all(self, answers: _Answers, failures: _Failures) -> None:
         context = self.context

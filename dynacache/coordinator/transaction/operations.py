@@ -18,7 +18,7 @@ from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction.mutations import MUTATIONS, Mutations
 from dynacache.coordinator.transaction.update import OperationResult, Update
 from dynacache.datatypes.reading import View, read
-from dynacache.errors import InvalidContext, WrongType
+from dynacache.errors import InvalidContext, RequestError, WrongType
 from dynacache.events import Message
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.routes import Route
@@ -30,6 +30,7 @@ from dynacache.wire.messages import (
     CALL,
     DELETE,
     DONE,
+    ERROR,
     FLAG_METADATA,
     FLAG_PREVIOUS,
     FLAG_RECEIPT,
@@ -40,7 +41,16 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.metadata import META_KEY_STATES, META_PREVIOUS, META_RECEIPT, META_SESSION_MARK
 from dynacache.wire.named_changes import key_states
+from dynacache.wire.replies import Batched
 from dynacache.wire.requests import DEPENDENT_FLAGS
+from dynacache.wire.rows import build
+
+
+def failure_reply(request: Request, error: RequestError, *, is_found: bool) -> Message:
+    """Return the reply to an addition that has failed on what its key holds."""
+    if not request.then_touch:
+        return ERROR, request.rid, error.code, str(error)
+    return build(Batched, request.rid, refused=None, answers=[[ERROR, error.code, str(error)], [DONE, is_found]])
 
 
 @attrs.define(eq=False)

@@ -86,7 +86,6 @@ class Sliced(Interpreted):
 
     slices_limit = 1 << 30
     packs_listings = False
-    may_skip_ttl_reads = False
 
     def run(self, just_read: bytes = b"") -> None:
         """Start the job."""

@@ -13,15 +13,16 @@ from dynacache.coordinator.read.operation import FLAG_LATE_ANSWERS, ReadCallback
 from dynacache.coordinator.request.lateness import time_left_ms
 from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction.acknowledgements import ITSELF
+from dynacache.coordinator.transaction.checked_writes import CheckedWrite, note_report
 from dynacache.coordinator.transaction.programs import Programs
 from dynacache.coordinator.transaction.read_policy import may_be_blind, overwrites
 from dynacache.coordinator.transaction.sliced_calls import SlicedCall
 from dynacache.coordinator.transaction.transaction import Read, Transaction, TransactionContext
-from dynacache.coordinator.transaction.ttl_repeats import repeat_ttl_change
 from dynacache.coordinator.transaction.update import OperationResult, Update
+from dynacache.coordinator.write.write import Answer
 from dynacache.errors import DynacacheError
-from dynacache.events import ConnectionId
-from dynacache.wire.messages import DELETE, FLAG_STATES, SET
+from dynacache.events import ConnectionId, Message
+from dynacache.wire.messages import DELETE, DONE, ERROR, FLAG_STATES, SET
 from dynacache.wire.requests import RESULT_AT
 
 
@@ -35,7 +36,7 @@ class Updater:
 
     def __attrs_post_init__(self) -> None:
         self.leases = Leases(self.context.turn, self.context.local)
-        self.context.writer.outbox.repeat_ttl_change = partial(repeat_ttl_change, self.context)
+        self.context.writer.outbox.correct = partial(note_report, self.context)
 
     def start(self, connection: ConnectionId, request: Request, sliced: SlicedCall | None = None) -> None:
         """Run a single write, or the next slice of one."""
@@ -49,6 +50,7 @@ class Single(Transaction):
 
     __slots__ = ("due_s", "failed_read", "has_passed", "is_forwarded", "request", "sliced", "then", "updater")
 
+    may_skip_ttl_reads = True
     due_s: float
     """When the caller may retry it. Set when it starts a read."""
     is_forwarded: bool
@@ -79,6 +81,8 @@ class Single(Transaction):
         if sliced is not None:
             update.rest = sliced.rest
         change = self.apply_with_touch(update) if request.then_touch else self.apply(update)
+        if update.needs_ttl_check and change is not None and (sliced or change.rest):  # slices cannot be corrected
+            self.want(self.key, self.level)
         payload = self.store()
         failed_read = self.failed_read
         self.failed_read = None
@@ -98,12 +102,30 @@ class Single(Transaction):
             change.reply = reply = list(change.reply)
             failed_read.on_late_record = partial(_correct_result, context, update, reply)
         must_win = is_overwrite and request.context is None
-        may_go_on = self.replicate(payload, (self.connection, change.reply), must_win)
+        answer = self._checked(update, change.reply) if update.needs_ttl_check else (self.connection, change.reply)
+        may_go_on = self.replicate(payload, answer, must_win)
         if sliced is not None:
             sliced.rest = change.rest
         elif may_go_on:
             self.has_passed = True
             context.key_order.finish(self.connection, self.rid)
+
+    def _checked(self, update: Update, reply: Message) -> Answer:
+        """Return an answer that leads to the reply once the replicas have checked the write."""
+        assert update.stored is not None
+        checked = CheckedWrite(
+            before=update.held,
+            after=update.stored,
+            requests=lambda: [(self.connection, self.request)],
+            answer=partial(self._answer, reply),
+            metadata=reply[RESULT_AT + 1 :],
+        )
+        return ITSELF, (DONE, self.context.acknowledgements.expect(checked), True)
+
+    def _answer(self, reply: Message, outcome: Message) -> bool:
+        kind, _, *fields = outcome
+        self.context.turn.effects.send(self.connection, (ERROR, self.rid, *fields) if kind == ERROR else reply)
+        return True
 
     def start_read(self, key: bytes, marks: bool, timeout_ms: int, callback: ReadCallback) -> None:
         """Read the key within the time that the caller has left, if it would then retry the write elsewhere.

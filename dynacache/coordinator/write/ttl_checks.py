@@ -1,56 +1,64 @@
 """Lets the acknowledgements of an addition replace the quorum read of the TTL change that it carries.
 
-A TTL is set on the versions that its coordinator holds, so it is lost if that node has missed an overwrite. Such a
-change is therefore acknowledged by a majority of the owners themselves. Each reports whether it holds a version or a
-later TTL change that the coordinator had not seen, and the change is then repeated (``transaction.ttl_repeats``).
+An addition and its TTL build on the versions that their coordinator holds, so both can be lost if that node has missed
+an overwrite. Such a write is therefore acknowledged by a majority of the owners themselves. An owner that holds a write
+that the coordinator had not seen reports its record, as it would have answered the read. It also reports a later TTL
+change. The coordinator then corrects the write (``transaction.checked_writes``).
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from dynacache.versioning import kernel
-from dynacache.versioning.actors import ActorIssuer
+from dynacache.versioning.actors import Dot
+from dynacache.versioning.kernel import State, Version
 from dynacache.versioning.layout import decode
 from dynacache.versioning.records import packed
 
-_DATE_BYTES: Final = 8
+REPORTS_LIMIT_BYTES: Final = 256 * 1024
+"""The records in one acknowledgement. The coordinator compares all their members in one turn."""
+LATER_TTL: Final = b"\x01"
+"""Reported in place of a record that has only a later TTL change."""
+TOO_LARGE: Final = b"\x02"
+"""Reported in place of a record that does not fit."""
 
 
-def date_of_ttl(version: kernel.Version) -> int:
-    """Return the hybrid time at which a version's TTL was decided: by a dated change, or else by its own write."""
-    return version.ttl_time or version.time
+def date_of_ttl(version: Version) -> int:
+    """Return the hybrid time at which a version's TTL was decided. A counter cell without a date has decided none."""
+    return version.ttl_time or (0 if version.kind == kernel.COUNTER else version.time)
 
 
-def find_ttl_conflict(held: bytes | None, written: bytes) -> bytes | None:
-    """Return the date of the latest thing that a replica holds and an arriving change has missed, or None."""
-    if held is None:
-        return None
+def newest_dot(written: State) -> Dot:
+    """Return the dot of the version that a write has made."""
+    return max(written.dots, key=lambda dot: written.dots[dot].time)
+
+
+def writer_of(dot: Dot) -> int:
+    """Return the number of the process that made a version."""
+    (_, writer), _ = dot
+    return writer
+
+
+def missed_versions(held: State, known: State, own_writer: int) -> dict[Dot, Version]:
+    """Return the writes of other processes that ``known`` lacks. A coordinator's own may arrive in any order."""
+
+    def is_missed(dot: Dot, version: Version) -> bool:
+        if dot in known.dots:  # an increment keeps the dot of its cell
+            return version.time > known.dots[dot].time
+        return not kernel.covers(known, dot)
+
+    return {dot: each for dot, each in held.dots.items() if writer_of(dot) != own_writer and is_missed(dot, each)}
+
+
+def find_ttl_conflict(held: bytes | None, written: bytes, reported: Sequence[tuple[int, bytes]]) -> bytes | None:
+    """Return what a replica reports about an arriving write, or None. ``reported`` are its message's earlier ones."""
     arrived = decode(written)
-    changed_at = max(map(date_of_ttl, arrived.dots.values()), default=0)
-    is_delta = packed.is_partial(written)
-    dates = []
-    for dot, version in decode(held).dots.items():
-        if is_delta and version.kind == kernel.TOMBSTONE:  # a delta does not name those that its collection keeps
-            continue
-        if version.ttl_time > changed_at or not kernel.covers(arrived, dot):
-            dates.append(date_of_ttl(version))
-    return max(dates).to_bytes(_DATE_BYTES) if dates else None
-
-
-def intended_expiry_ms(written: bytes, current: bytes | None, conflict: bytes, issuer: ActorIssuer) -> int | None:
-    """Return the expiry of a change, or of a later one in its coordinator's ``current`` record. None after a delete.
-
-    That record may have received the missed write by now, which clock skew can make look like a later one. But what
-    a replica reports can also be a later change by this coordinator, whose message has overtaken that of the addition.
-    """
-    versions = list(decode(written).dots.values())
-    if current is not None:
-        missed_at = int.from_bytes(conflict)
-        held = decode(current).dots
-        own_writers = (issuer.writer, issuer.member_writer)
-        was_missed = any(
-            each.time == missed_at and writer not in own_writers for ((_, writer), _), each in held.items()
-        )
-        versions += [each for each in held.values() if not (was_missed and date_of_ttl(each) == missed_at)]
-    latest = max(versions, key=date_of_ttl)
-    is_deleted = latest.kind == kernel.TOMBSTONE and not latest.flags & kernel.EXPIRED
-    return None if is_deleted else kernel.end_of(latest)
+    if held is None or not arrived.dots:
+        return None
+    state = decode(held)
+    changed_at = max(map(date_of_ttl, arrived.dots.values()))
+    if not missed_versions(state, arrived, writer_of(newest_dot(arrived))):
+        has_later_ttl = any(version.ttl_time > changed_at for version in state.dots.values())
+        return LATER_TTL if has_later_ttl else None
+    room_bytes = REPORTS_LIMIT_BYTES - sum(len(report) for _, report in reported)
+    return packed.wire(held) if len(held) <= room_bytes else TOO_LARGE

@@ -1,4 +1,4 @@
-"""A write that carries a TTL keeps it, although its coordinator has missed an overwrite."""
+"""A write that carries a TTL has the right effect and reply, although its coordinator has missed an overwrite."""
 
 import itertools
 
@@ -6,6 +6,8 @@ import pytest
 
 from dynacache import features
 from dynacache.cluster.placement.partitions import key_hash
+from dynacache.coordinator.transaction.missed_writes import content_of
+from dynacache.coordinator.write.ttl_checks import REPORTS_LIMIT_BYTES
 from dynacache.datatypes.reading import read
 from dynacache.errors import WrongType, error_from_code
 from dynacache.events import Disconnected
@@ -17,6 +19,7 @@ from dynacache.versioning.kernel import SLIDING
 from dynacache.wire.messages import (
     BATCH,
     BATCHED,
+    CALL,
     DELETE,
     DONE,
     ERROR,
@@ -31,7 +34,8 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.metadata import META_EXPIRE_MS
 from dynacache.wire.peers import CHECK_TTL, Write
-from tests.coordinator.ttl_requests import KEY, add, increment, touch
+from dynacache.wire.requests import position
+from tests.coordinator.ttl_requests import KEY, NUMBERS, add, increment, total, touch
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 from tests.node.layouts import configure
@@ -61,7 +65,7 @@ def holding(*requests, size=3):
     cluster.run(0.1)
     owners = cluster.owners(KEY)
     for request in requests:
-        cluster.ask(owners[0], request, SOON_S)
+        assert cluster.ask(owners[0], request, SOON_S)[0] != ERROR
     return cluster, owners
 
 
@@ -71,7 +75,9 @@ def after_a_missed(missed, *earlier, size=3, skew_ms=0):
     cluster.cut.add(frozenset((first, second)))
     cluster.wall_offset_ms[second] = skew_ms
     cluster.tell(second, Disconnected(cluster.nodes[second].cluster.links.by_node[first].connection))
-    assert cluster.ask(second, missed, SOON_S)[0] == DONE
+    if missed[0] == CALL:
+        missed[position(CALL, "level") - 1] = Level.ONE  # or it would be relayed to the first owner
+    assert cluster.ask(second, missed, SOON_S)[0] != ERROR
     assert cluster.record(first, KEY) != cluster.record(third, KEY)
     return cluster, first, third
 
@@ -116,7 +122,7 @@ def test_an_acknowledged_ttl_ends_the_key(name, version, monkeypatch):
     create, requests = CARRIERS[name]
     cluster, first, third = after_a_missed(overwrite(), create())
     reply = cluster.ask_many(first, requests(), 0.6)[-1]
-    if (name, version) == ("add", OLD_VERSION):  # its read has found the value
+    if name == "add":
         assert reply[:3:2] == [ERROR, WrongType.code]
         return
     assert reply[0] != ERROR
@@ -154,11 +160,11 @@ LATER = {
 def test_a_repeat_does_not_override_a_later_change(write, name, gap_s, skew_ms):
     """The later requests arrive before the report, or during the repeat's read."""
     later, expected_s = LATER[name]
-    cluster, first, third = after_a_missed(overwrite(), write(), skew_ms=skew_ms)
+    missed = overwrite() if write is increment else add(900_000, b"\x01missed")
+    cluster, first, third = after_a_missed(missed, write(), skew_ms=skew_ms)
     assert cluster.ask(first, write(100_000), gap_s) is None
-    replies = cluster.ask_many(first, later(write), 0.6)
-    is_refused = any(reply[:3:2] == [ERROR, WrongType.code] for reply in replies)
-    assert ttl_s(cluster, third) == (100 if is_refused else expected_s)
+    cluster.ask_many(first, later(write), 0.6)
+    assert ttl_s(cluster, third) == expected_s
 
 
 @both_kinds
@@ -214,20 +220,12 @@ def test_a_failed_addition_still_sets_the_ttl(count):
     assert ttl_s(cluster, third) == 100
 
 
-def test_a_touch_needs_no_read_behind_a_trim_that_changed_nothing():
-    commands = (b"LPUSH key a", b"LTRIM key 0 9", b"EXPIRE key 100")
-    cluster, (first, *_) = holding(program(*commands))
-    before = reads(cluster)
-    assert cluster.ask(first, program(*commands))[0] != ERROR
-    assert reads(cluster) == before
-
-
 def test_a_repeat_keeps_a_ttl_sliding():
     cluster, (first, second, third) = holding()
     configure(cluster, "", sliding=True, default_ttl_ms=900_000)
     cluster.ask(first, add())
     cluster.cut.add(frozenset((first, second)))
-    cluster.ask(second, overwrite(), 0.6)
+    cluster.ask(second, [DELETE, KEY], 0.6)
     before = reads(cluster)
     assert cluster.ask(first, add(100_000, b"\x01b"), 0.6)[0] != ERROR
     assert reads(cluster) > before
@@ -258,3 +256,97 @@ def test_a_later_set_that_reaches_the_replicas_first_keeps_its_ttl(write, ttl_ms
     earlier = set_message(NEIGHBOR, b"1", level=Level.QUORUM)
     cluster.ask_many(first, [earlier, write(100_000), overwrite(ttl_ms)], 0.6)
     assert ttl_s(cluster, third) == expected_s
+
+
+def call(name, *arguments):
+    return lambda ttl_ms=0: [CALL, KEY, NUMBERS[name], list(arguments), Level.QUORUM, 0, ttl_ms]
+
+
+def content(cluster, node):
+    return content_of(cluster.record(node, KEY), cluster.nodes[node].turn.now_ms)
+
+
+def is_uncertain(reply):
+    kind, _, *error = reply
+    return kind == ERROR and not error_from_code(*error).definite
+
+
+ADDITIONS = {
+    "INCR": increment,
+    "SADD": add,
+    "HSET": call("hash.set", [b"field", PAYLOAD_RAW, b"value"]),
+    "HINCRBY": call("hash.increment", b"field", 1),
+    "LPUSH": call("list.push_left", [b"\x01job"]),
+    "ZINCRBY": call("sorted_set.increment", b"\x01member", 1.0),
+}
+MISSED = {
+    "a number": overwrite,
+    "a text": lambda: set_message(KEY, b"text", level=Level.QUORUM),
+    "a delete": lambda: [DELETE, KEY],
+}
+
+
+@pytest.mark.parametrize("missed", MISSED)
+@pytest.mark.parametrize("name", ADDITIONS)
+def test_additions_act_as_if_nothing_had_been_missed(name, missed):
+    write = ADDITIONS[name]
+
+    def outcome(cluster, first, third, is_alone):
+        requests = [write(100_000)] if is_alone else [write(), write(), touch(100_000)]
+        replies = [reply[::2] for reply in cluster.ask_many(first, requests, 0.6)]
+        return replies, content(cluster, first), content(cluster, third), ttl_s(cluster, third)
+
+    for is_alone in (True, False):
+        healthy, (first, _, third) = holding(write(), write(), MISSED[missed]())
+        expected = outcome(healthy, first, third, is_alone)
+        for skew_ms in (0, 200):
+            assert outcome(*after_a_missed(MISSED[missed](), write(), write(), skew_ms=skew_ms), is_alone) == expected
+
+
+def test_a_first_increment_that_survives_a_missed_set_counts_once():
+    cluster, first, third = after_a_missed(overwrite(), set_message(KEY, b"100", level=Level.QUORUM))
+    assert cluster.ask(first, joined(100_000), 0.6)[2] == 6
+    assert total(fetch(cluster, third)) == 6
+
+
+@pytest.mark.parametrize("skew_ms", [0, 200])
+@pytest.mark.parametrize(("missed", "start"), [("a number", 5), ("a delete", 0)])
+def test_a_stream_of_increments_counts_each_once(missed, start, skew_ms):
+    cluster, first, third = after_a_missed(MISSED[missed](), increment(delta=100), skew_ms=skew_ms)
+    rids = range(cluster.next_rid, cluster.next_rid + 12)
+    for _ in rids:
+        cluster.ask(first, joined(100_000), 0.0007)
+    cluster.run(1)
+    assert sorted(cluster.replies[rid][0][2] for rid in rids) == list(range(start + 1, start + 13))
+    assert total(fetch(cluster, third)) == start + 12
+    assert ttl_s(cluster, third) == 100
+
+
+def test_a_lost_increment_is_not_added_to_a_later_set():
+    cluster, first, third = after_a_missed([DELETE, KEY], increment())
+    incremented, _ = cluster.ask_many(first, [joined(100_000), overwrite()], 0.6)
+    assert is_uncertain(incremented)
+    assert fetch(cluster, third)[3] == b"5"
+
+
+@pytest.mark.parametrize("gap_s", [0.0002, 0.0007, 0.0015, 0.0025])
+def test_a_concurrent_set_gets_the_ttl_only_with_the_increment(gap_s):
+    cluster, first, third = after_a_missed(overwrite(), increment())
+    cluster.ask(first, joined(100_000), gap_s)
+    cluster.ask(third, set_message(KEY, b"70", level=Level.QUORUM), 1)
+    assert (fetch(cluster, third)[3], ttl_s(cluster, third)) in [(b"70", None), (bytes([71]), 100)]
+
+
+def test_a_missed_value_that_is_too_large_to_report_makes_the_write_uncertain():
+    large = set_message(KEY, bytes(REPORTS_LIMIT_BYTES), level=Level.QUORUM)
+    cluster, first, third = after_a_missed(large, increment())
+    assert is_uncertain(cluster.ask(first, joined(100_000), 0.6))
+    assert ttl_s(cluster, third) is None
+
+
+@both_kinds
+def test_a_rewritten_delete_spares_the_addition_behind_it(write):
+    healthy, (_, _, third) = holding(write())
+    cluster, first, _ = after_a_missed(overwrite(), write(), skew_ms=200)
+    cluster.ask_many(first, [[DELETE, KEY], write()], 0.6)
+    assert content(cluster, third) == content(healthy, third)
