@@ -79,10 +79,12 @@ class Decisions:
             leaf = context.forest.node(partition, level, fingerprint >> 64 - level)
             if only and not (our and their) and self._is_stray_ghost(leaf, only, watermark):
                 action = TELL if our else WITNESS
+            is_forgotten = only is not None and self._is_below(partition, only, key or b"", watermark)
+            (session.with_forgotten if is_forgotten else session.with_others).add(session.leaf_above(leaf))
             if action == LEAVE:
                 context.counters.forgotten_differences += watermark > 0
                 continue
-            if only and key and self._is_below(partition, only, key, watermark):
+            if only and key and is_forgotten:
                 context.counters.forgotten_differences += 1
                 if only.kind == RESIDENT and action != WITNESS and not session.one_way:
                     self._verify(partition, leaf, key, our)
@@ -193,6 +195,7 @@ class Decisions:
         context = self.session.context
         if our is not None and not context.abstains(self.session.view, partition, our.fingerprint):
             return
+        self.session.with_others.add(self.session.leaf_above(leaf))  # the read may need a second attempt
         if context.verify is not None and context.can_vote(partition):
             context.counters.verified += 1
             if not context.verify(key):

@@ -139,13 +139,14 @@ class PeerView:
             self._reopen(self.forest.partition(node))
         return digest ^ self.settled.under(node)
 
-    def settle(self, leaf: int, difference: int) -> bool:
+    def settle(self, leaf: int, difference: int, *, is_final: bool = False) -> bool:
         """Settle a leaf if the previous repair left the same difference, and return whether it is settled.
 
-        One repair is not enough: entries that expire within two seconds are in digests but not in listings. Leaves
+        One repair is not enough: entries that expire within two seconds are in digests but not in listings. It is
+        enough for a difference that ``is_final``, of which a full cache has one in most leaves. Leaves
         settled at another tree level are reopened.
         """
-        if difference and self.unsettled.pop(leaf, 0) != difference:
+        if difference and self.unsettled.pop(leaf, 0) != difference and not is_final:
             if len(self.unsettled) >= UNSETTLED_LIMIT:
                 self.unsettled = dict(list(self.unsettled.items())[1::2])
             self.unsettled[leaf] = difference

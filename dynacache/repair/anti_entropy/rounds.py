@@ -104,17 +104,21 @@ def _repair_and_settle(session: Session, nodes: list[int]) -> Steps[BitMap]:
     result = session.result
     forest = context.forest
     counters = context.counters
-    if nodes:
-        result.is_explained = True
-        yield Delay(context.settings.confirm_s)
-        nodes = yield from session.narrow(nodes)
+    if not nodes:
+        return BitMap()
+    result.is_explained = True
+    yield Delay(context.settings.confirm_s)
+    before = yield from session.differing(nodes)
+    nodes = sorted(before)
     if not nodes:
         return BitMap()
     counters.leaves_differing += len(nodes)
     later = yield from repair_leaves(session, nodes)
     left = yield from session.differing(nodes)
+    beyond_repair = session.with_forgotten - session.with_others
     for node, difference in left.items():
-        if session.leaf_above(node) not in later and view.settle(node, difference):
+        is_final = node in beyond_repair and before.get(node) == difference
+        if session.leaf_above(node) not in later and view.settle(node, difference, is_final=is_final):
             counters.settled_leaves += 1
         else:
             counters.postponed_leaves += 1

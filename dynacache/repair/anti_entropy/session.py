@@ -88,6 +88,10 @@ class Session:
     leaves: frozenset[int] = frozenset()
     """The leaves that are being repaired."""
 
+    with_forgotten: BitMap = attrs.field(factory=BitMap)
+    with_others: BitMap = attrs.field(factory=BitMap)
+    """The leaves that differed by an entry below the other side's watermark, and those that differed otherwise."""
+
     one_way: bool = False
     """This is a handover: we send what the peer lacks and take nothing."""
 
@@ -235,6 +239,8 @@ class Session:
 
     def leaf_above(self, node: int) -> int:
         """Return the leaf under repair that a node lies in: large leaves are listed in pieces, and trees grow."""
+        if node in self.leaves:
+            return node
         return next((node >> up for up in range(PREFIX_BITS + 1) if node >> up in self.leaves), node)
 
     def _limit(self, partition: int) -> int:

@@ -297,6 +297,24 @@ def test_entries_behind_a_watermark_are_not_listed_again() -> None:
     assert _values(forgetful, keys) == [None] * len(keys)
 
 
+def test_ghosts_that_the_peer_has_forgotten_are_settled_by_one_repair() -> None:
+    world = World(storage=ROOMY)
+    keys = [b"key%d" % index for index in range(20)]
+    for key in keys:
+        world.write(key, b"value", "a")
+    world.run(30)
+    forgetful = world.owners["b"]
+    for key in keys:
+        for owner in world.owners.values():
+            owner.engine.absence.evict(owner.partition(key), key)
+        forgetful.engine.absence.inherit_watermark(forgetful.partition(key), forgetful.now_ms << 16)
+    world.run(100)
+    assert world.total("settled_leaves") == world.total("leaves_differing") > 0
+    world.write(keys[0], b"missed", "a", ())
+    world.run(30)
+    assert _values(forgetful, keys[:1]) == [b"missed"]
+
+
 def test_settled_differences_cost_nothing_under_writes_either() -> None:
     world = World(storage=TIGHT)
     for index in range(1500):
