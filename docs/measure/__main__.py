@@ -16,6 +16,7 @@ from typing import Any
 
 import attrs
 
+from docs.measure.balanced_http import measure_balanced_http
 from docs.measure.builds import measure_builds
 from docs.measure.failover import FIGURES, summarise_runs
 from docs.measure.features import measure_features
@@ -94,7 +95,7 @@ def machine(_: Run) -> _Tables:
 
 def application(run: Run) -> _Tables:
     """Single calls from Python."""
-    options = run.options(rounds=9, seconds=0.35)
+    options = run.options(rounds=5, seconds=1)
     found, _ = run_calls(options, with_near_cache=True)
     rates = {
         call: {side: [each.rate for each in rounds] for side, rounds in sides.items()} for call, sides in found.items()
@@ -104,7 +105,7 @@ def application(run: Run) -> _Tables:
 
 def native(run: Run) -> _Tables:
     """Throughput of the native protocol."""
-    options = run.options(rounds=7, seconds=0.5, against="redis")
+    options = run.options(rounds=5, seconds=1, against="redis")
     with filled_jobs(options) as (jobs, _):
         cases = {
             f"{name}, depth {depth}": changed(jobs, depth=depth, read_share=share, wait="batch")
@@ -117,7 +118,7 @@ def native(run: Run) -> _Tables:
 
 def latency(run: Run) -> _Tables:
     """Latency of the native protocol at a fixed rate."""
-    options = run.options(rounds=7, seconds=1.5, against="redis")
+    options = run.options(rounds=5, seconds=1, against="redis")
     with filled_jobs(options) as (jobs, _):
         steady = changed(jobs, rate=500 if run.is_quick else 5000, read_share=0.8)
         levels = {"default levels": changed(steady, read_level=Level.ONE), "reads at `quorum`": steady}
@@ -132,13 +133,13 @@ def latency(run: Run) -> _Tables:
 
 def resp(run: Run) -> _Tables:
     """The Redis protocol."""
-    options = run.options(rounds=7, seconds=0.4)
+    options = run.options(rounds=5, seconds=1)
     yield "resp", _with_rounds(compared("Requests per second", measure_commands(options)), options)
 
 
 def builds(run: Run) -> _Tables:
     """Pure Python beside the compiled build."""
-    options = run.options(rounds=7, seconds=0.5)
+    options = run.options(rounds=3, seconds=1)
     cells = [(load, number(share)) for load, share in measure_builds(options).items()]
     yield "builds", _with_rounds(markdown(["Load", "Share of the compiled rate"], cells), options)
 
@@ -153,6 +154,17 @@ def http(run: Run) -> _Tables:
     yield "http", markdown(["Request", "Per second", "p99, ms"], cells)
 
 
+def balanced_http(run: Run) -> _Tables:
+    """The HTTP API behind a load balancer, on a small and a large cluster."""
+    options = run.options(rounds=3, seconds=2, keys=2000)
+    rows = [
+        (f"{size} nodes, {load}", number(cost.rate), number(cost.p99_ms), number(cost.cpu_us))
+        for size in ((3, 4) if run.is_quick else (3, 12))
+        for load, cost in measure_balanced_http(attrs.evolve(options, nodes=size)).items()
+    ]
+    yield "balanced-http", _with_rounds(markdown(["Load", "Per second", "p99, ms", "CPU, µs"], rows), options)
+
+
 def replay(run: Run) -> _Tables:
     """A cached function."""
     case, sides, _ = run_replay(run.options(replay=run.traces / "web07.txt.xz"), with_synchronous=False)
@@ -162,7 +174,7 @@ def replay(run: Run) -> _Tables:
 
 def features(run: Run) -> _Tables:
     """What TLS, a data directory and a strong namespace cost."""
-    shares = measure_features(run.options(rounds=3, seconds=0.6, keys=2000))
+    shares = measure_features(run.options(rounds=3, seconds=1, keys=2000))
     cells = [(feature, "no measurable cost" if share.median >= 1 else share) for feature, share in shares]
     yield "features", markdown(["Feature", "Share of the plain rate"], cells)
 
@@ -190,7 +202,7 @@ def capacity(run: Run) -> _Tables:
 def protocols(run: Run) -> _Tables:
     """CPU time per request of each protocol, without and with forwarding."""
     small, large = (3, 4) if run.is_quick else (3, 12)
-    options = run.options(rounds=5, seconds=0.3, keys=2000)
+    options = run.options(rounds=3, seconds=1, keys=2000)
     small_us, large_us = (measure_protocols(attrs.evolve(options, nodes=size)) for size in (small, large))
     rows = [(request, number(small_us[request]), number(large_us[request])) for request in small_us]
     table = markdown(["Request", f"µs on {small} nodes", f"µs on {large} nodes"], rows)
@@ -251,6 +263,7 @@ SECTIONS = {
         resp,
         builds,
         http,
+        balanced_http,
         capacity,
         protocols,
         replay,

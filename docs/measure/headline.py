@@ -10,7 +10,10 @@ from dynacache.bench.application_calls import CACHED_MIX
 from dynacache.bench.capacity import nodes_for, rate_per_node
 
 USUAL_LOAD = "16 connections per node"
-"""The row of the CPU table on which the recommendation rests."""
+"""The load on which the recommendation rests."""
+_EXAMPLE_RATE = 10_000
+_EXAMPLE_NODES_FOR_MEMORY = 5
+_EXAMPLE_MACHINES = 3
 _SPEEDS = {
     "Python `get`": ("application", "get"),
     "Python `set`": ("application", "set"),
@@ -27,7 +30,6 @@ _PROTOCOLS = {
     "Native": ("Native `get`", "Native `set`"),
     "Redis Cluster": ("Redis Cluster `GET`", "Redis Cluster `SET`"),
     "Redis, behind a balancer": ("Redis `GET`", "Redis `SET`"),
-    "HTTP, behind a balancer": ("HTTP `GET`", "HTTP `POST`"),
 }
 """The rows of each protocol's read and write in the table of protocols."""
 _READ_SHARES = {"80% reads": 0.8, "Only reads": 1.0}
@@ -52,7 +54,7 @@ def derived_blocks() -> dict[str, str]:
         "speed": _speed(),
         "speed-summary": f"{_latency()} {_cores()}",
         "failures": _failures(),
-        "recommended": _cores(),
+        "recommended": f"{_cores()}\n\n{_example()}",
         "nodes": _nodes(),
         "protocol-factors": _protocol_factors(),
     }
@@ -79,27 +81,45 @@ def _latency() -> str:
     )
 
 
-def _rate_per_core(load: str, nodes: int) -> int:
-    cost_us = value_of(_row("cpu", load)[f"µs on {nodes} nodes"])
+def _http_us(load: str, nodes: int) -> float:
+    return value_of(_row("balanced-http", f"{nodes} nodes, {load}")["CPU, µs"])
+
+
+def _native_us(load: str, nodes: int) -> float:
+    return value_of(_row("cpu", load)[f"µs on {nodes} nodes"])
+
+
+def _rate_per_core(cost_us: float) -> int:
     return 100 * math.floor(rate_per_node(cost_us) / 100)
 
 
 def _cores() -> str:
-    small, large = (_rate_per_core(USUAL_LOAD, nodes) for nodes in (3, 16))
-    single = _rate_per_core("one request at a time", 3)
+    http_small, http_large = (_rate_per_core(_http_us(USUAL_LOAD, nodes)) for nodes in (3, 12))
+    small, large = (_rate_per_core(_native_us(USUAL_LOAD, nodes)) for nodes in (3, 16))
     return (
-        f"Plan one core for every {small:,} native requests per second in a cluster of three nodes, "
-        f"and for every {large:,} in a cluster of 16. That assumes {USUAL_LOAD}. "
-        f"With one request at a time, plan a core for every {single:,} on three nodes."
+        f"Behind a load balancer, plan one core for every {http_small:,} HTTP requests per second on three nodes, "
+        f"and for every {http_large:,} on 12. With the native protocol, plan one for every {small:,} on three nodes, "
+        f"and for every {large:,} on 16. Both assume {USUAL_LOAD}."
+    )
+
+
+def _example() -> str:
+    nodes = nodes_for(_EXAMPLE_RATE, _http_us(USUAL_LOAD, 12))
+    needed = max(nodes, _EXAMPLE_NODES_FOR_MEMORY)
+    workers = math.ceil(needed / _EXAMPLE_MACHINES)
+    return (
+        f"To be safe, take the HTTP rate of the larger cluster. That gives {nodes} nodes, including a spare.\n\n"
+        f"**Result.** The cluster needs {needed} nodes. Use three machines, so that each holds one replica of every "
+        f"key. Each has {workers} cores for the cache and 9 GiB of memory, "
+        f"and runs with `--workers {workers} --memory 8GiB`."
     )
 
 
 def _nodes() -> str:
     rates = (100_000, 1_000_000)
-    rows = [
-        [row["Load"], *(f"{nodes_for(rate, value_of(row['µs on 16 nodes'])):,}" for rate in rates)]
-        for row in read_rows("cpu")
-    ]
+    costs_us = {f"HTTP, {load}": _http_us(load, 12) for load in ("1 connection per node", USUAL_LOAD)}
+    costs_us |= {f"Native, {row['Load']}": _native_us(row["Load"], 16) for row in read_rows("cpu")}
+    rows = [[load, *(f"{nodes_for(rate, cost_us):,}" for rate in rates)] for load, cost_us in costs_us.items()]
     return markdown(["Load", *(f"Nodes for {rate:,}/s" for rate in rates)], rows)
 
 

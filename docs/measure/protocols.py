@@ -23,8 +23,8 @@ from dynacache.harness.local_cluster import LocalCluster
 from dynacache.harness.processes import ProcessGroup
 from dynacache.harness.resources import cpu_seconds
 
-_HOST: Final = "127.0.0.1"
-_HTTP_PORT: Final = "http.port"
+HOST: Final = "127.0.0.1"
+HTTP_PORT: Final = "http.port"
 _CLUSTER_PORT: Final = "resp.cluster_port"
 _VALUE: Final = b"v" * 512
 _FIELDS: Final = {b"field%d" % number: b"x" * 20 for number in range(5)}
@@ -74,7 +74,7 @@ def measure_protocols(options: BenchOptions) -> dict[str, float]:
     """Return the median µs by request. Raises StartFailed, or ValueError for a wrong result."""
     count = options.keys_wanted
     keys = _Keys([f"user:{number}" for number in range(count)], [f"hash:{number}" for number in range(count // 10)])
-    with _cluster(options.nodes) as cluster, contextlib.ExitStack() as stack:
+    with cluster_with_all_ports(options.nodes) as cluster, contextlib.ExitStack() as stack:
         protocols = [open_calls(cluster, keys, stack) for open_calls in (_native, _standalone, _by_slot, _http)]
         time.sleep(_SETTLING_S)
         reads = {name: call for calls in protocols for name, call in calls.reads.items()}
@@ -83,9 +83,10 @@ def measure_protocols(options: BenchOptions) -> dict[str, float]:
 
 
 @contextlib.contextmanager
-def _cluster(count: int) -> Iterator[LocalCluster]:
+def cluster_with_all_ports(count: int) -> Iterator[LocalCluster]:
+    """Start nodes that each serve every protocol."""
     with ProcessGroup() as group:
-        cluster = LocalCluster(group, count, resp=True, port_options=(_HTTP_PORT, _CLUSTER_PORT))
+        cluster = LocalCluster(group, count, resp=True, port_options=(HTTP_PORT, _CLUSTER_PORT))
         with contextlib.closing(cluster):
             cluster.start()
             cluster.wait_until_agreed()
@@ -103,7 +104,9 @@ def _native(cluster: LocalCluster, keys: _Keys, stack: contextlib.ExitStack) -> 
 
 
 def _standalone(cluster: LocalCluster, keys: _Keys, stack: contextlib.ExitStack) -> _Calls:
-    clients = [stack.enter_context(redis.Redis(_HOST, port)) for port in cluster.resp_ports]
+    clients = [stack.enter_context(redis.Redis(HOST, port)) for port in cluster.resp_ports]
+    for client in clients:  # a node works out each partition's route when it first needs it
+        client.mget(keys.values)
     calls = _redis_calls("Redis", partial(random.choice, clients), keys)
     batch = [_VALUE] * _BATCH_SIZE
     calls.reads[f"Redis `MGET` of {_BATCH_SIZE}"] = lambda: random.choice(clients).mget(keys.batch()) == batch
@@ -113,7 +116,7 @@ def _standalone(cluster: LocalCluster, keys: _Keys, stack: contextlib.ExitStack)
 def _by_slot(cluster: LocalCluster, keys: _Keys, stack: contextlib.ExitStack) -> _Calls:
     with cluster.connect() as admin:
         admin.namespace("cluster").configure({"slots": True})
-    client = stack.enter_context(redis.RedisCluster(_HOST, cluster.option_ports[_CLUSTER_PORT][0]))
+    client = stack.enter_context(redis.RedisCluster(HOST, cluster.option_ports[_CLUSTER_PORT][0]))
     for key in keys.values:
         client.set(key, _VALUE, ex=_TTL_S)
     return _redis_calls("Redis Cluster", lambda: client, keys)
@@ -131,8 +134,8 @@ def _redis_calls(title: str, client: Callable[[], Any], keys: _Keys) -> _Calls:
 
 def _http(cluster: LocalCluster, keys: _Keys, stack: contextlib.ExitStack) -> _Calls:
     connections = [
-        stack.enter_context(contextlib.closing(http.client.HTTPConnection(_HOST, port)))
-        for port in cluster.option_ports[_HTTP_PORT]
+        stack.enter_context(contextlib.closing(http.client.HTTPConnection(HOST, port)))
+        for port in cluster.option_ports[HTTP_PORT]
     ]
 
     def succeeds(method: str, path: str, body: bytes | None = None) -> bool:

@@ -21,6 +21,7 @@ COMMANDS = (
 )
 _WARMUPS = 3
 """The first is so short that it mostly measures connecting."""
+_WARMUP_S = 0.2
 
 
 def measure_commands(options: BenchOptions) -> dict[str, dict[str, list[float]]]:
@@ -53,6 +54,6 @@ def calibrated(options: BenchOptions, port: int, command: str, depth: int) -> Ca
 
     warmup = max(5 * keys if command == SET else keys, 3 * options.connections * depth)  # SET writes GET's keys
     requests = warmup
-    for _ in range(_WARMUPS):
-        requests = options.requests or max(warmup, round(min(rate(requests), 1e6) * (options.seconds or 0.5)))
+    for seconds in (*[_WARMUP_S] * (_WARMUPS - 1), options.seconds_wanted):
+        requests = options.requests or max(warmup, round(min(rate(requests), 1e6) * seconds))
     return partial(rate, requests)

@@ -7,6 +7,8 @@ import shutil
 import statistics
 from functools import partial
 
+import attrs
+
 from dynacache.bench.load.requests import TTL_S, size_of
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.report import Record, table
@@ -40,6 +42,16 @@ end
 """
 
 
+@attrs.frozen
+class Served:
+    """The requests of one run of wrk."""
+
+    count: int
+    rate: float
+    p50_ms: float
+    p99_ms: float
+
+
 def measure_http(options: BenchOptions) -> Result:
     """Start a cluster, and measure sets and gets. Raises ValueError without wrk, or if a request fails."""
     if not shutil.which("wrk"):
@@ -67,14 +79,19 @@ def measure_http(options: BenchOptions) -> Result:
 
 
 def _wrk(cluster: LocalCluster, requests: list[str], connections: int, seconds: float) -> Record:
+    served = run_wrk(cluster, cluster.url, requests, connections, seconds)
+    return {"requests_per_s": round(served.rate), "p50_ms": round(served.p50_ms, 2), "p99_ms": round(served.p99_ms, 2)}
+
+
+def run_wrk(cluster: LocalCluster, url: str, requests: list[str], connections: int, seconds: float) -> Served:
+    """Send requests in a cycle. Each is a line with a method, a path and a body. Raises ValueError if one fails."""
     script = cluster.group.folder / "wrk.lua"
     lines = cluster.group.folder / "requests.txt"
     script.write_text(_SCRIPT)
     lines.write_text("".join(requests))
     load = ("--threads", 1, "--connections", connections, "--duration", math.ceil(seconds), "--timeout", _TIMEOUT_S)
-    output = run_tool("wrk", *load, "--script", script, cluster.url, "--", lines, timeout_s=seconds + 2 * _TIMEOUT_S)
+    output = run_tool("wrk", *load, "--script", script, url, "--", lines, timeout_s=seconds + 2 * _TIMEOUT_S)
     failed, count, duration_us, p50_us, p99_us = map(float, output.splitlines()[-1].split())
     if failed or not count:
         raise ValueError(f"{failed:.0f} HTTP requests failed, and {count:.0f} were answered")
-    rate = round(count * 1e6 / duration_us)
-    return {"requests_per_s": rate, "p50_ms": round(p50_us / 1000, 2), "p99_ms": round(p99_us / 1000, 2)}
+    return Served(int(count), count * 1e6 / duration_us, p50_us / 1000, p99_us / 1000)
