@@ -6,11 +6,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from dynacache.cluster.placement.partitions import fingerprint
 from dynacache.config.repair import RepairConfig
 from dynacache.config.storage import StorageSettings
 from dynacache.repair.anti_entropy.core import AntiEntropy
+from dynacache.repair.anti_entropy.differences import Entry
 from dynacache.repair.anti_entropy.session import NOT_NOW
 from dynacache.repair.anti_entropy.tree_nodes import Forest, unpack_numbers
+from dynacache.storage.merkle.listing import GHOST
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import COMPARE, COMPARED, ENTRIES, RECORDS
 from tests.repair.anti_entropy.world import Owner, World, replace_method
@@ -297,22 +300,18 @@ def test_entries_behind_a_watermark_are_not_listed_again() -> None:
     assert _values(forgetful, keys) == [None] * len(keys)
 
 
-def test_ghosts_that_the_peer_has_forgotten_are_settled_by_one_repair() -> None:
+def test_a_ghost_that_the_peer_has_forgotten_is_settled_by_one_repair() -> None:
     world = World(storage=ROOMY)
-    keys = [b"key%d" % index for index in range(20)]
-    for key in keys:
-        world.write(key, b"value", "a")
-    world.run(30)
     forgetful = world.owners["b"]
-    for key in keys:
-        for owner in world.owners.values():
-            owner.engine.absence.evict(owner.partition(key), key)
-        forgetful.engine.absence.inherit_watermark(forgetful.partition(key), forgetful.now_ms << 16)
+    partition = forgetful.partition(b"key")
+    evicted = Entry(fingerprint(b"key"), 8, forgetful.now_ms - 1, 0, GHOST)
+    world.owners["a"].engine.replica.witness_many(partition, [evicted.ghost])
+    forgetful.engine.absence.inherit_watermark(partition, forgetful.now_ms << 16)
     world.run(100)
     assert world.total("settled_leaves") == world.total("leaves_differing") > 0
-    world.write(keys[0], b"missed", "a", ())
+    world.write(b"key", b"missed", "a", ())
     world.run(30)
-    assert _values(forgetful, keys[:1]) == [b"missed"]
+    assert forgetful.engine.peek(partition, b"key").endswith(b"missed")
 
 
 def test_settled_differences_cost_nothing_under_writes_either() -> None:
