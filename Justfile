@@ -86,6 +86,10 @@ soak duration="20m" seed="": build
 scale machines="16" workers="5": build
     {{python}} -m tests.scale {{machines}} {{workers}}
 
+# Build the Dockerfile without an engine or a registry, and run the demo in it. Needs root on Debian 12.
+image:
+    PYTHON={{python}} bash tests/image.sh
+
 # A live cluster with a kill and a restart; arguments go to `dynacache demo`.
 demo *arguments:
     {{python}} -m dynacache demo {{arguments}}

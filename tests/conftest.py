@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from dynacache.extensions import loading
 from dynacache.harness import processes
 
 pytest_plugins = ["pytester", "tests.cpu_times"]
@@ -28,6 +29,9 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
 for _name in list(os.environ):
     if _name.startswith("DYNACACHE_") and not _name.startswith(("DYNACACHE_TEST_", "DYNACACHE_COMPILED")):
         del os.environ[_name]
+
+if loading.slow_build_warning():  # nodes print the same on a machine without a compiler
+    os.environ[loading.VARIABLE] = loading.Mode.OFF.value
 
 gc.set_threshold(20_000, 20, 20)
 """With nearly ten thousand tests in memory, an eighth of all processor time went into the search for garbage."""

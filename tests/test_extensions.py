@@ -58,6 +58,13 @@ def test_the_variable_selects_the_build(built):
     assert "got 'maybe', expected 0 or 1" in run(built, IMPORT, "maybe").stderr
 
 
+def test_a_free_threaded_python_loads_no_binary_unless_the_gil_is_asked_for(built):
+    free_threaded = "import sys; sys.abiflags = 't'; from dynacache.extensions.loading import ask_for_gil;"
+    assert run(built, ("-c", free_threaded + IMPORT[1])).stdout == "py"
+    assert run(built, ("-c", free_threaded + IMPORT[1]), "1").stdout == "so"
+    assert run(built, ("-c", f"{free_threaded} ask_for_gil(); {IMPORT[1]}")).stdout == "so"
+
+
 def test_a_node_reports_a_wrong_value_in_one_line():
     done = run(ROOT, ("-m", "dynacache", "serve", "--founders", "1"), "maybe")
     assert (done.returncode, done.stderr) == (1, "dynacache: DYNACACHE_COMPILED: got 'maybe', expected 0 or 1\n")

@@ -39,7 +39,8 @@ metadata:
 spec:
   serviceName: dynacache-nodes
   replicas: 3
-  # The founders wait for each other. Updates still replace one pod at a time.
+  # The founders wait for each other. Updates still replace one pod at a time, but do not wait for another pod
+  # that is already down, so check that all pods are ready first.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: dynacache}
@@ -80,7 +81,7 @@ spec:
             - --seed=dynacache-nodes.$(NAMESPACE).svc
             - --name=$(POD)
             - --zone=$(ZONE)
-            - --host=0.0.0.0
+            - "--host=::" # IPv4 and IPv6
             - --advertise-host=$(POD).dynacache-nodes.$(NAMESPACE).svc
             - --http-port=8080
             - --memory=85%
@@ -112,6 +113,7 @@ spec:
               exec: {command: [sleep, "5"]}
           # Holds a rolling update back until the node has all its data and its peers reach it, for up to two hours.
           # Allow an hour per GiB of memory, which covers small values under heavy load.
+          # A pod that reaches under half of the ring, as with a wrong Secret, does not pass.
           # After an outage, a majority of the pods with their volumes passes without the rest.
           startupProbe:
             httpGet: {path: "/readyz?recovered=true", port: https, scheme: HTTPS}

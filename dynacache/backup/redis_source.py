@@ -197,6 +197,9 @@ class RedisSource:
                 yield server
         except redis.AuthenticationError as error:
             hint = "put the password in the URL or in REDISCLI_AUTH"
+            password = str(options["password"] or "")
+            if password != password.strip():
+                hint = "the password begins or ends with a newline or other whitespace"
             raise AuthenticationFailed(f"Redis at {address} refused the login; {hint}") from error
         except redis.RedisError as error:
             raise UnavailableError(f"Redis at {address}: {ascii(str(error))[1:-1][:200]}") from error

@@ -6,10 +6,12 @@ A file appears whole or not at all, and is durable when ``put`` returns. Failure
 import contextlib
 import errno
 import fcntl
+import functools
 import os
 import re
+import ssl
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import timedelta
 from pathlib import Path
 from typing import Any, Protocol
@@ -18,6 +20,7 @@ from urllib.parse import unquote, urlsplit
 import attrs
 
 from dynacache.errors import InvalidOption
+from dynacache.server.text_files import read_text
 
 _ENDPOINTS = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
 _CREDENTIALS = (
@@ -32,6 +35,9 @@ _RETRIES: Any = {
     "max_retries": 1_000,  # more than fit in the timeout
     "backoff": {"init_backoff": timedelta(milliseconds=100), "max_backoff": timedelta(seconds=5), "base": 2},
 }
+_PROBE_TIMEOUT = timedelta(seconds=5)
+_BAD_CERTIFICATE = re.compile(r"InvalidCertificate\(\s*(?:Other\w*\(\s*)*(\w*)")
+_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[\w\s+/=]*-----END CERTIFICATE-----", re.ASCII)
 
 
 class Target(Protocol):
@@ -123,12 +129,14 @@ def _sync_folder(folder: Path) -> None:
         os.close(descriptor)
 
 
-@attrs.frozen
+@attrs.define
 class Bucket:
     """A prefix in an S3 bucket, through an obstore ``store``."""
 
     url: str
     store: Any
+    probe: Callable[[], object] | None = None
+    """A request without retries, to send before the first. obstore would retry a bad certificate for a minute."""
 
     def directories(self) -> list[str]:
         """Return the names of the directories."""
@@ -169,11 +177,31 @@ class Bucket:
         from obstore.exceptions import BaseError
 
         try:
+            self._check_certificate()
             yield
         except (BaseError, OSError) as error:
-            answer = re.search(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", str(error), re.DOTALL)
-            reason = ": ".join(answer.groups()) if answer else str(error).partition("\n")[0]
-            raise OSError(f"{self.url}: {ascii(reason)[1:-1][:400]}") from error
+            raise OSError(f"{self.url}: {ascii(_reason(str(error)))[1:-1][:400]}") from error
+
+    def _check_certificate(self) -> None:
+        from obstore.exceptions import BaseError
+
+        try:
+            if probe := self.probe:
+                probe()
+        except (BaseError, OSError) as error:
+            if _BAD_CERTIFICATE.search(str(error)):
+                raise
+        self.probe = None
+
+
+def _reason(error: str) -> str:
+    if problem := _BAD_CERTIFICATE.search(error):
+        return (
+            f"the TLS certificate of the server was rejected ({problem[1]}); it must be current and name the host, and"
+            " AWS_CA_BUNDLE must name the file of a private authority"
+        )
+    answer = re.search(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", error, re.DOTALL)
+    return ": ".join(answer.groups()) if answer else error.partition("\n")[0]
 
 
 def open_target(text: str, endpoint: str | None = None) -> Target:
@@ -197,6 +225,7 @@ def _open_bucket(url: str, endpoint: str | None) -> Bucket:
     bucket, _, prefix = url.partition("://")[2].partition("/")
     if not re.fullmatch(r"[\w.-]+", bucket, re.ASCII):
         raise InvalidOption("target: expected s3://BUCKET/PREFIX; give the server with --endpoint")
+    _strip_variables()
     endpoint = endpoint or next(filter(None, map(os.environ.get, _ENDPOINTS)), None)
     settings: dict[str, Any] = {}
     if endpoint:
@@ -211,18 +240,37 @@ def _open_bucket(url: str, endpoint: str | None) -> Bucket:
         from obstore.store import S3Store
     except ImportError as error:
         raise InvalidOption("s3:// targets need the package obstore: pip install 'dynacache[s3]'") from error
+    uses_tls = not (endpoint and endpoint.startswith("http://"))
+    options: Any = {"allow_http": bool(endpoint), "timeout": timedelta(minutes=5)}
+    if uses_tls and (bundle := os.environ.get("AWS_CA_BUNDLE")):
+        options["root_certificate"] = _read_authorities(Path(bundle).expanduser())
+    open_store = functools.partial(S3Store, bucket, prefix=prefix.strip("/") or None, **settings)
+
+    def probe() -> None:
+        once = _RETRIES | {"max_retries": 0}
+        open_store(client_options=options | {"timeout": _PROBE_TIMEOUT}, retry_config=once).list_with_delimiter()
+
     try:
-        store = S3Store(
-            bucket,
-            prefix=prefix.strip("/") or None,
-            client_options={"allow_http": bool(endpoint), "timeout": timedelta(minutes=5)},
-            retry_config=_RETRIES,
-            **settings,
-        )
+        store = open_store(client_options=options, retry_config=_RETRIES)
     except (BaseError, ValueError) as error:
         reason = str(error).partition("\n")[0]
         raise InvalidOption(f"target: cannot use {url!r}: {reason}") from error
-    return Bucket(url, store)
+    return Bucket(url, store, probe if uses_tls else None)
+
+
+def _strip_variables() -> None:
+    """Drop the final newline of values that were made from files. obstore reads the environment by itself."""
+    os.environ.update({name: value.strip() for name, value in os.environ.items() if name.startswith("AWS_")})
+
+
+def _read_authorities(path: Path) -> str:
+    text = "\n".join(_CERTIFICATE.findall(read_text(path, f"AWS_CA_BUNDLE: cannot read {path}")))
+    certificates = "".join(f"{line.strip()}\n" for line in text.splitlines() if line.strip())
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=certificates)
+    except (ssl.SSLError, ValueError):
+        raise InvalidOption(f"AWS_CA_BUNDLE: expected certificates in PEM format in {path}") from None
+    return certificates
 
 
 def _check_credentials(endpoint: str | None) -> None:

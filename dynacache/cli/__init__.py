@@ -13,6 +13,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if arguments is None and os.getpid() == 1:
         # A container's first process gets only the signals that it handles, and a node sets its handlers much later.
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
+    if arguments is None and sys.argv[1:2] == ["serve"]:
+        _prepare_server()
     from dynacache.cli.app import run
 
     return run(sys.argv[1:] if arguments is None else arguments)
+
+
+def _prepare_server() -> None:
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a reload must not kill a node that is starting or stopping
+    from dynacache.extensions.loading import ask_for_gil
+
+    ask_for_gil()

@@ -5,6 +5,7 @@ with its error. Nodes that are known to be down are not contacted. A denial conc
 ends the command.
 """
 
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -12,6 +13,7 @@ from typing import Any
 import attrs
 
 from dynacache.cli.command import Context
+from dynacache.cli.output import escape_controls
 from dynacache.errors import DynacacheError, InvalidRequest, PermissionDenied
 from dynacache.observability.machines import Machine, machines_of
 from dynacache.parsing import bracket_ipv6
@@ -133,6 +135,23 @@ def report_from_all(
     client = context.client
     members = cluster_view(context).present if members is None else members
     return _fan_out(members, lambda address: client.report(topic, argument, address=address, timeout=_TIMEOUT_S))
+
+
+def warn_of_missing_addresses(context: Context) -> None:
+    """Name the members to which ``--server`` does not lead, before a command that would wait for them."""
+    from dynacache.client.detours import NO_ADDRESS
+
+    client = context.client
+    try:
+        members = ClusterView.of(client.report("status", timeout=_TIMEOUT_S)).present
+        if {member.address for member in members}.issuperset(context.connection.addresses):
+            return
+        replies = report_from_all(context, "ready", members=members)
+    except DynacacheError:
+        return  # the command itself may still work, and otherwise says why not
+    for note in replies.error_notes():
+        if NO_ADDRESS in note:
+            print(f"dynacache: warning: {escape_controls(note)}", file=sys.stderr, flush=True)
 
 
 def command_to_all(context: Context, name: str, arguments: Mapping[str, Any], members: Sequence[Member]) -> Replies:

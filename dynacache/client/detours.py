@@ -22,6 +22,7 @@ TRIES_PER_MEMBER: Final = 8
 """A random balancer misses a node this often once in 3,000 searches. One that seems down gets a single round."""
 JITTER_S: Final = 0.004
 """Searches that ran in step would each get the same node from a round-robin balancer every time."""
+NO_ADDRESS: Final = "no given address leads to this node, so if it runs, add one that does"
 
 
 @attrs.define(eq=False)
@@ -35,6 +36,10 @@ class Detour:
     """The member's own address has been given up."""
     problem: str = ""
     """Why it was."""
+    has_met_others: bool = False
+    """A configured address has led to another member."""
+    has_dead_end: bool = False
+    """A configured address has accepted no connection. It may be this member's."""
 
     @classmethod
     def to(cls, endpoint: Endpoint, router: Router) -> "Detour | None":
@@ -45,10 +50,23 @@ class Detour:
         rounds = TRIES_PER_MEMBER if endpoint.alive and not endpoint.failures else 1
         return cls(endpoint.node_id, addresses, rounds * len(router.nodes)) if addresses else None
 
+    @property
+    def lacks_address(self) -> bool:
+        """Whether the search is over, and every configured address has led to another member."""
+        return not self.tries_left and self.has_met_others and not self.has_dead_end
+
+    def why_failed(self, last_problem: str) -> str:
+        """Return why the member was not reached."""
+        problem = self.problem or last_problem
+        if self.lacks_address:
+            return f"{problem}; {NO_ADDRESS}"
+        return problem
+
     def next_address(self, is_reachable: bool) -> Address | None:
         """Return where to connect next, or None to give up. Pass whether the last address accepted the connection."""
         if self.is_taken and not is_reachable:
             self.addresses.pop()
+            self.has_dead_end = True
         if not self.addresses or not self.tries_left:
             return None
         self.is_taken = True

@@ -106,6 +106,8 @@ class Router:
     _layouts: dict[bytes, int] = attrs.field(factory=dict, init=False)
     """The layouts of the namespaces that have one, by key prefix."""
     _by_node: dict[str, Endpoint] = attrs.field(factory=dict, init=False)
+    _by_advertised: dict[Address, Endpoint] = attrs.field(factory=dict, init=False)
+    """The seeds that are used for members, by those members' own addresses."""
     _partitions: dict[int, tuple[Endpoint, ...]] = attrs.field(factory=dict, init=False)
     _shift: int = attrs.field(default=0, init=False)
     _members: tuple[Endpoint, ...] = attrs.field(default=(), init=False)
@@ -170,7 +172,7 @@ class Router:
     def choose_for(self, call: Call[object], now_s: float) -> Endpoint:
         """Return the best endpoint for a call."""
         if call.address is not None:
-            return self.endpoint_at(call.address)
+            return self._addressed(call.address, call.tried)
         if call.partition is not None:
             return self._choose_slowly(self.owners_of(call.partition), now_s, call.tried, call.repeatable)
         key = call.key
@@ -178,6 +180,13 @@ class Router:
             return owner
         endpoint = self.choose(key, call.spread, now_s, call.tried, call.repeatable)
         return self._around_slow(endpoint, key, call) if key and endpoint.is_slow else endpoint
+
+    def _addressed(self, address: Address, tried: tuple[Endpoint, ...]) -> Endpoint:
+        """Return the endpoint for a call to one node. That is the seed at which it answers, unless that has failed."""
+        member = self._by_advertised.get(address)
+        if member is None or (member in tried and (member.silent or not member.connections)):
+            return self.endpoint_at(address)
+        return member
 
     def _around_slow(self, slow: Endpoint, key: bytes, call: Call[object]) -> Endpoint:
         """Return another owner for the first attempt of a call, if the healthy ones are a quorum and can serve it."""
@@ -368,6 +377,7 @@ class Router:
         self.endpoints = {seed.address: seed for seed in self.seeds}
         self.table = None
         self._by_node = {}
+        self._by_advertised = {}
         self._partitions = {}
         self._members = ()
         self._others = self.seeds
@@ -414,6 +424,8 @@ class Router:
         self._firsts = self._members, firsts, shift
         self._others = tuple(seed for seed in self.seeds if seed not in self._members)
         self.endpoints = {endpoint.address: endpoint for endpoint in (*self._members, *self._others)}
+        advertised = {(table.entries[name].host, table.entries[name].port): each for name, each in by_node.items()}
+        self._by_advertised = {address: each for address, each in advertised.items() if address not in self.endpoints}
         self.table = table
 
     def _apply_states(self, states: dict[str, int], source: Endpoint | None, now_s: float) -> None:

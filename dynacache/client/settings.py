@@ -137,7 +137,7 @@ def _secret(secret: object) -> str | None:
     # The surrogates that stand for undecodable bytes of an environment variable are fine.
     if secret and re.search("[\ud800-\udc7f\udd00-\udfff]", secret):
         raise InvalidRequest("secret: must be valid Unicode")
-    return secret
+    return secret.strip() if secret and is_token(secret.strip()) else secret
 
 
 def _near_cache(given: object) -> NearCache | None:

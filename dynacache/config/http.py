@@ -10,6 +10,11 @@ def _host(text: str) -> str:
     return parse_host(text, "http.host") if text else ""
 
 
+def _secret(text: str) -> str:
+    """Drop the whitespace that no header can carry. A blank secret stays, so that it opens nothing."""
+    return text.strip() or text
+
+
 @attrs.frozen
 class HttpConfig:
     """The HTTP API, metrics and dashboard."""
@@ -20,7 +25,7 @@ class HttpConfig:
     host: str = attrs.field(default="", converter=_host)
     """Address to serve HTTP on; ``network.host`` if empty."""
 
-    secret: str = attrs.field(default="", repr=False)
+    secret: str = attrs.field(default="", repr=False, converter=_secret)
     """Bearer token that HTTP clients must send; ``network.secret`` if empty. Without either, only loopback addresses
     are allowed.
     """

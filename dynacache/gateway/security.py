@@ -18,7 +18,6 @@ from dynacache.server.access import Access
 from dynacache.server.server import Server
 from dynacache.server.transport import Transport
 
-_LOOPBACK: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 _REOPEN_S: Final = 0.05
 
 
@@ -30,12 +29,11 @@ def local_client(server: Server) -> AsyncClient:
     access = server.access
     listener = server.loop.listener
     assert listener is not None
-    host, port = listener.address
     retries = RetryPolicy(circuit_breaker=False)  # this node is up, and requests wait for it to become ready
     client = connect(
         format_address(*server.address), secret=access.secret, tls=access.outbound, lazy=True, retries=retries
     )
-    client.config = attrs.evolve(client.config, aliases={client.config.addresses[0]: (_LOOPBACK.get(host, host), port)})
+    client.config = attrs.evolve(client.config, aliases={client.config.addresses[0]: listener.local_address})
 
     def follow() -> None:
         if (client.config.secret, client.config.tls) != (access.secret, access.outbound):

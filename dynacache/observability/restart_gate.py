@@ -18,6 +18,11 @@ def why_incomplete(report: _Report, *, excuses_absent: bool = False) -> str | No
     """
     if not report.get("ready"):
         return report.get("reason") or "the node is stopping"
+    if peers := report.get("unreached_majority"):
+        return (
+            f"the node reaches under half of the ring, with no answer from {_some_of(peers)}; if they run, check the"
+            " cluster secret, the certificates and the network"
+        )
     is_excused = excuses_absent and "awaited_members" in report
     if not is_excused and (reason := _why_lacking_data(report)):
         return reason

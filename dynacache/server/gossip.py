@@ -16,6 +16,7 @@ import trio
 
 from dynacache.entropy import monotonic_now
 from dynacache.events import Address, DatagramReceived
+from dynacache.server.dual_stack import is_dual_stack, mapped, unmapped
 
 DATAGRAM_LIMIT: Final = 256
 """The most datagrams read in one turn."""
@@ -30,7 +31,7 @@ LOOK_UP_TIMEOUT_S: Final = 5.0
 
 @attrs.define(eq=False)
 class Names:
-    """A cache of members' host names for one address family, resolved in the background.
+    """A cache of members' host names, resolved in the background.
 
     Sending a datagram to a name would block the whole loop on DNS, whereas gossip tolerates losing its first packets.
     Names are resolved again every `REFRESH_INTERVAL_S`, because a restarted container has a new address. A failed
@@ -38,6 +39,7 @@ class Names:
     """
 
     family: socket.AddressFamily
+    """``AF_UNSPEC`` for a socket that serves both families. It uses IPv6 for a name that has both."""
     _addresses: dict[str, str] = attrs.field(factory=dict, init=False)
     _due_s: dict[str, float] = attrs.field(factory=dict, init=False)
 
@@ -46,7 +48,7 @@ class Names:
         address = self._addresses.get(host)
         if address is None and host not in self._due_s and len(self._addresses) + len(self._due_s) < NAME_LIMIT:
             if _is_address(host):
-                self._addresses[host] = address = host
+                self._addresses[host] = address = self._for_socket(host)
             else:
                 self._due_s[host] = 0.0
         return address
@@ -68,7 +70,11 @@ class Names:
             found = await trio.socket.getaddrinfo(host, None, family=self.family, type=socket.SOCK_DGRAM)
         except (OSError, UnicodeError):
             return None
-        return str(found[0][4][0])
+        preferred = [each for each in found if each[0] == socket.AF_INET6] or found
+        return self._for_socket(str(preferred[0][4][0]))
+
+    def _for_socket(self, address: str) -> str:
+        return mapped(address) if self.family == socket.AF_UNSPEC else address
 
 
 def _is_address(host: str) -> bool:
@@ -94,7 +100,7 @@ class GossipSocket:
     def __attrs_post_init__(self) -> None:
         """Keep the descriptor, which is needed after closing."""
         self.socket.setblocking(False)
-        self.names = Names(self.socket.family)
+        self.names = Names(socket.AF_UNSPEC if is_dual_stack(self.socket) else self.socket.family)
         self.descriptor = self.socket.fileno()
 
     def receive(self) -> list[DatagramReceived]:
@@ -108,7 +114,7 @@ class GossipSocket:
             except OSError:
                 # The kernel reports here, once, that an earlier datagram reached a closed port.
                 continue
-            datagrams.append(DatagramReceived(payload, (address[0], address[1])))
+            datagrams.append(DatagramReceived(payload, (unmapped(address[0]), address[1])))
         self.received += len(datagrams)
         return datagrams
 

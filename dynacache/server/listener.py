@@ -13,6 +13,7 @@ import attrs
 
 from dynacache.errors import AddressInUse
 from dynacache.parsing import format_address
+from dynacache.server.dual_stack import is_dual_stack
 from dynacache.server.gossip import GossipSocket
 
 BACKLOG: Final = 16_384
@@ -36,6 +37,7 @@ def prepare_stream(stream: Socket, unacknowledged_limit_ms: int = UNACKNOWLEDGED
     stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in (
         ("TCP_KEEPIDLE", KEEPALIVE_IDLE_S),
+        ("TCP_KEEPALIVE", KEEPALIVE_IDLE_S),  # its name on macOS
         ("TCP_KEEPINTVL", KEEPALIVE_INTERVAL_S),
         ("TCP_KEEPCNT", KEEPALIVE_COUNT),
         ("TCP_USER_TIMEOUT", unacknowledged_limit_ms),
@@ -66,6 +68,14 @@ class Listener:
         """The bound host and port."""
         host, port = self.socket.getsockname()[:2]
         return str(host), int(port)
+
+    @property
+    def local_address(self) -> tuple[str, int]:
+        """Where this machine reaches the socket. A container may lack ``::1`` although it can listen on ``::``."""
+        host, port = self.address
+        if host == "0.0.0.0" or is_dual_stack(self.socket):
+            return "127.0.0.1", port
+        return "::1" if host == "::" else host, port
 
     def accept(self) -> list[Socket]:
         """Accept and prepare the waiting connections."""
@@ -112,7 +122,12 @@ def bind_stream(host: str, port: int) -> Socket:
 
 def _listen(host: str, port: int) -> Socket:
     family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
-    stream = Socket(family, socket.SOCK_STREAM)
+    try:
+        stream = Socket(family, socket.SOCK_STREAM)
+    except OSError as error:
+        if host == "::" and error.errno == errno.EAFNOSUPPORT:  # every address of a kernel without IPv6
+            return _listen("0.0.0.0", port)
+        raise
     try:
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         stream.bind(address)

@@ -97,12 +97,17 @@ class Reloader:
             before = watched.seen
             watched.seen = _signature(watched.paths)
             if watched.seen == before and (before != watched.loaded or monotonic_now() >= watched.retry_s):
-                self._reload(watched)
+                self._reload(watched, is_retry=before == watched.loaded)
         self._warn_of_expiry()
 
-    def _reload(self, watched: _Watched) -> None:
+    def reload_all(self) -> None:
+        """Load every file now, changed or not, and log each outcome."""
+        for watched in self._watched:
+            watched.seen = _signature(watched.paths)
+            self._reload(watched, is_retry=False)
+
+    def _reload(self, watched: _Watched, *, is_retry: bool) -> None:
         access = self.access
-        is_retry = watched.loaded == watched.seen
         watched.loaded = watched.seen
         watched.retry_s = math.inf
         try:

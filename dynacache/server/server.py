@@ -5,7 +5,8 @@ loop and its open connections. All tasks share one nursery, so any failure stops
 a client never fails a task: a bug in it ends that request or connection.
 
 A stop first closes the Redis and HTTP connections, while the node still serves. The node then has `stop_timeout_s` to
-finish requests, hand over coordination and hints, and notify peers. A second signal exits at once.
+finish requests, hand over coordination and hints, and notify peers. A second signal exits at once. SIGHUP only
+reloads the credential files.
 
 The process ends with code 0, or with a DynacacheError's code and message. A traceback means a bug.
 """
@@ -25,7 +26,7 @@ from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Bootstrap
 from dynacache.cluster.bootstrap.outcome import Failed, Founded, Joined
 from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
 from dynacache.cluster.placement.checks import WireValueError
-from dynacache.cluster.placement.identity import location, shortened
+from dynacache.cluster.placement.identity import location, shortened, split_location
 from dynacache.config import Config
 from dynacache.entropy import draw_incarnation, draw_nonce, draw_random, instant_now, monotonic_now, processor_now
 from dynacache.errors import (
@@ -76,6 +77,7 @@ HOUSEKEEPING_INTERVAL_S: Final = 1.0
 LINGER_S: Final = 0.005
 FINISH_GRACE_S: Final = 1.0
 """How long output may take to drain after the node has stopped or timed out."""
+SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 _WILDCARDS: Final = frozenset({"0.0.0.0", "::", ""})
 _HALTS: Final = (AddressInUse, AuthenticationFailed, ClusterMismatch, VersionMismatch)
 
@@ -116,7 +118,7 @@ async def serve(
     """
     has_signals = owns_process and threading.current_thread() is threading.main_thread()
     # Signals are caught before a port opens, because a supervisor may send one as soon as it sees that.
-    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) if has_signals else nullcontext() as signals:
+    with trio.open_signal_receiver(*SIGNALS) if has_signals else nullcontext() as signals:
         server = Server.bound(config, log, owns_process=owns_process)
         server.services += [service(server) for service in services]
         task_status.started(server)
@@ -237,6 +239,10 @@ class Server:
             return "this node is loading its data directory"
         return NOT_JOINED
 
+    def reload(self) -> None:
+        """Load the certificate, secret and token files again."""
+        self._reloader.reload_all()
+
     def stop(self) -> None:
         """Begin a graceful stop. The node stays in the ring."""
         self._stop.set()
@@ -321,6 +327,7 @@ class Server:
         if isinstance(outcome, Failed):
             self._fail(outcome.error)
             return
+        self._warn_of_zone(outcome)
         node = self._make_node(outcome)
         disk = self.disk
         if disk is not None:
@@ -361,6 +368,14 @@ class Server:
         cluster_id = outcome.record.cluster_id.hex()
         self.log.write(Note("node.serving", {"cluster": cluster_id, "complete": outcome.complete}))
         self.ready.set()
+
+    def _warn_of_zone(self, outcome: Founded | Joined) -> None:
+        configured = self.config.network.zone
+        in_ring, _ = split_location(outcome.entry.zone)
+        if configured != in_ring:
+            text = "a node keeps the zone with which it joined the ring; to change it, let it leave and join again"
+            fields = {"configured": configured, "in_ring": in_ring, "text": text}
+            self.log.write(Note("node.zone_ignored", fields, "warning"))
 
     def _make_node(self, outcome: Founded | Joined) -> Node:
         me = outcome.entry
@@ -423,10 +438,13 @@ class Server:
 
     async def _watch_signals(self, signals: AsyncIterator[int]) -> None:
         async for number in signals:
-            if self._stop.is_set():
-                self._scope.cancel()
             self.log.write(Note("node.signal", {"signal": signal.Signals(number).name}))
-            self.stop()
+            if number == signal.SIGHUP:
+                self.reload()
+            elif self._stop.is_set():
+                self._scope.cancel()
+            else:
+                self.stop()
 
     async def _stop_when_asked(self) -> None:
         await self._stop.wait()

@@ -22,8 +22,8 @@ from dynacache.errors import InvalidOption
 from dynacache.parsing import parse_bool, parse_duration, parse_duration_ms, parse_level, parse_size, redact
 from dynacache.server.memory_limits import parse_memory
 from dynacache.server.text_files import read_toml
+from dynacache.server.variables import options_in
 
-ENVIRONMENT_PREFIX: Final = "DYNACACHE_"
 _PARSERS: Final = {"_bytes": parse_size, "bytes_per_s": parse_size, "_ms": parse_duration_ms, "_s": parse_duration}
 _TYPE_NAMES: Final = {int: "a whole number", float: "a number", str: "a string"}
 
@@ -34,9 +34,9 @@ def load_config(
     environment: Mapping[str, str] | None = None,
 ) -> Config:
     """Merge all sources. ``environment`` defaults to the process's. Raises InvalidOption."""
-    types = _option_types()
+    types = option_types()
     merged: dict[str, object] = {} if path is None else _of_file(path)
-    merged |= _of_environment(os.environ if environment is None else environment, types)
+    merged |= options_in(os.environ if environment is None else environment, types)
     merged |= overrides or {}
     sections: dict[str, dict[str, Any]] = {}
     for name, value in merged.items():
@@ -48,7 +48,7 @@ def load_config(
     return Config(**{name: classes[name](**options) for name, options in sections.items()})
 
 
-def _option_types() -> dict[str, Any]:
+def option_types() -> dict[str, Any]:
     """Return the type of every ``section.option``."""
     return {
         f"{name}.{option.name}": option.type
@@ -68,16 +68,10 @@ def _of_file(path: Path) -> dict[str, object]:
     for section, options in document.items():
         if not isinstance(options, dict):
             raise InvalidOption(
-                f"{section} in {path}: expected an option inside a [section]{_hint(section, _option_types())}"
+                f"{section} in {path}: expected an option inside a [section]{_hint(section, option_types())}"
             )
         found |= {f"{section}.{option}": value for option, value in options.items()}
     return found
-
-
-def _of_environment(environment: Mapping[str, str], types: Mapping[str, Any]) -> dict[str, object]:
-    """Unknown variables with our prefix are ignored, because other dynacache commands read some of them."""
-    names = {name: ENVIRONMENT_PREFIX + name.upper().replace(".", "_") for name in types}
-    return {name: environment[variable] for name, variable in names.items() if variable in environment}
 
 
 def _converted(name: str, wanted: Any, value: object) -> Any:

@@ -39,6 +39,7 @@ from dynacache.security.tls.session import HANDSHAKE_BYTE, TlsSession
 from dynacache.server.access import Access, secret_grant
 from dynacache.server.capacity import Capacity
 from dynacache.server.connections import Connection, Traffic, advance_hello, overdue
+from dynacache.server.dual_stack import unmapped
 from dynacache.server.poller import READABLE, WRITABLE, Poller
 from dynacache.server.tls_stream import HANDSHAKE_LIMIT_BYTES
 from dynacache.types import NodeId, Role
@@ -510,4 +511,4 @@ def _peer_address(socket: Socket) -> Address:
         host, port = socket.getpeername()[:2]
     except (OSError, ValueError):
         return "", 0
-    return host, port
+    return unmapped(host), port

@@ -44,6 +44,7 @@ NODE_ID_LIMIT_CHARACTERS: Final = 64
 CLUSTER_ID_LIMIT_BYTES: Final = 32
 HELLO_LIMIT_BYTES: Final = 4096
 """The largest frame that either side may send during the handshake."""
+_DIFFERENT: Final = "the two sides have different cluster secrets"
 _ERROR_TEXT_LIMIT_CHARACTERS: Final = 500
 _ROLES: Final = frozenset(int(role) for role in Role)
 
@@ -93,7 +94,17 @@ def _check_proof(given: bytes, expected: bytes) -> None:
     if given and not expected:
         raise AuthenticationFailed("the other side requires the cluster secret or a token, and this side has none")
     if not hmac.compare_digest(given, expected):
-        raise AuthenticationFailed("the two sides have different cluster secrets")
+        raise AuthenticationFailed(_DIFFERENT)
+
+
+def _check_whitespace(secret: str | None, said: _Transcript, proof: bytes) -> None:
+    """Name the cause if the secrets differ only in whitespace, which a file drops and a variable keeps."""
+    if not secret or not proof or hmac.compare_digest(proof, said.proof(secret, "acceptor")):
+        return
+    if secret != secret.strip():
+        raise AuthenticationFailed(f"{_DIFFERENT}: this side's begins or ends with a newline or other whitespace")
+    if any(hmac.compare_digest(proof, said.proof(secret + end, "acceptor")) for end in ("\n", "\r\n", "\r")):
+        raise AuthenticationFailed(f"{_DIFFERENT}: the other side's ends with a newline, and this side's does not")
 
 
 def _check_clusters(own: bytes, other: bytes) -> None:
@@ -182,6 +193,7 @@ class Initiator:
         expected = said.proof(self.secret, "acceptor")
         others = further if expected and isinstance(further, list | tuple) else ()
         if not any(type(other) is bytes and hmac.compare_digest(other, expected) for other in others):
+            _check_whitespace(self.secret, said, proof)
             _check_proof(proof, expected)
         return said.proof(self.secret, "initiator")
 

@@ -194,3 +194,17 @@ def test_skipping_a_newer_incomplete_backup_warns(backup, tmp_path, action):
     assert (done.code, done.id, len(done.warnings)) == (0, ids[1], 1)
     assert done.error.startswith(f"warning: skipped the newer backup {ids[2]}: it has no manifest")
     assert backup(cache, action, "--id", ids[1]).error == ""
+
+
+def test_a_failure_to_delete_says_that_the_backup_was_made(backup, monkeypatch, tmp_path):
+    def refuse(*_):
+        raise PermissionError("Access Denied")
+
+    cache = VirtualClient(1)
+    cache.set_many(KEYS)
+    first = backup(cache, "create").id
+    monkeypatch.setattr("dynacache.backup.targets.Folder.delete", refuse)
+    done = backup(cache, "create", "--keep", "1")
+    (second,) = {each.name for each in tmp_path.iterdir()} - {first}
+    assert done.code == 1
+    assert f"created backup {second}, but --keep could not delete older ones: Access Denied" in done.error

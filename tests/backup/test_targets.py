@@ -3,6 +3,7 @@
 import errno
 import http.server
 import os
+import ssl
 import threading
 from types import SimpleNamespace
 
@@ -11,6 +12,7 @@ import pytest
 from dynacache.backup import targets
 from dynacache.backup.targets import Folder, open_target
 from dynacache.errors import InvalidOption
+from dynacache.security.tls.authority import Authority
 
 KEYS = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
 PAIRS = [
@@ -46,7 +48,7 @@ def serve(environment):
     environment(KEYS)
     servers = []
 
-    def start(busy_count=0):
+    def start(busy_count=0, tls=None):
         requests = []
 
         class Handler(http.server.BaseHTTPRequestHandler):
@@ -61,8 +63,10 @@ def serve(environment):
                 pass
 
         servers.append(http.server.HTTPServer(("127.0.0.1", 0), Handler))
+        if tls:
+            servers[-1].socket = tls.wrap_socket(servers[-1].socket, server_side=True)
         threading.Thread(target=servers[-1].serve_forever, args=(0.01,)).start()
-        return f"http://127.0.0.1:{servers[-1].server_port}", requests
+        return f"{'https' if tls else 'http'}://127.0.0.1:{servers[-1].server_port}", requests
 
     yield start
     for server in servers:
@@ -77,6 +81,35 @@ def test_the_endpoint_flag_wins_over_the_environment(serve, environment, variabl
     open_target("s3://bucket", flag).put("backup", "file", b"flag")
     open_target("s3://bucket").put("backup", "file", b"variable")
     assert (at_flag, at_other) == ([b"flag"], [b"variable"])
+
+
+def test_a_private_authority_is_trusted_or_named_without_retries(serve, environment, tmp_path):
+    authority = Authority.create()
+    bundle, _ = authority.save(tmp_path, "ca")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*authority.issue("s3", ["127.0.0.1"], 1).save(tmp_path, "s3"))
+    connections = set()
+    tls.sni_callback = lambda stream, *_: connections.add(stream.getpeername())
+    endpoint, requests = serve(tls=tls)
+    with pytest.raises(OSError, match=r"certificate .* \(UnknownIssuer\).* AWS_CA_BUNDLE"):
+        open_target("s3://bucket", endpoint).put("backup", "file", b"refused")
+    assert len(connections) == 1
+
+    bundle.write_text(f"# Société\n{bundle.read_text()}", "utf-16", newline="\r\n")
+    environment({"AWS_CA_BUNDLE": str(bundle)})
+    open_target("s3://bucket", endpoint).put("backup", "file", b"trusted")
+    assert requests == [b"trusted"]
+
+    bundle.write_text("nothing")
+    with pytest.raises(InvalidOption, match="AWS_CA_BUNDLE: expected certificates"):
+        open_target("s3://bucket", endpoint)
+
+
+def test_variables_lose_their_final_newline(serve, environment):
+    endpoint, requests = serve()
+    environment(dict.fromkeys([*KEYS, "AWS_SESSION_TOKEN", "AWS_REGION"], "test\n"))
+    open_target("s3://bucket", endpoint).put("backup", "file", b"x")
+    assert requests == [b"x"]
 
 
 def test_an_empty_endpoint_variable_is_overridden(stores, environment):

@@ -165,7 +165,8 @@ def test_charts_open_with_what_happened_before(page, nodes):
     until(lambda: Web.of(second)("GET", "/cache/absent") and 0 in ratios(), 60, "the other node's misses are recorded")
     until(lambda: ratios()[-1] is None, 60, "they are over")
     page.driver.get(web.url)
-    page.wait_for("#hit-ratio text", "15 min ago")
+    page.wait_for("#hit-ratio text", "ago")
+    assert "15 min ago" not in page.texts("#hit-ratio text"), "the axis fits the short history"
     assert page.texts("#hit-ratio .line")
     assert page.texts("#hit-ratio .legend b") == ["–"]
 

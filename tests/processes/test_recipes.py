@@ -54,6 +54,7 @@ def test_the_manifests_fit_together(tmp_path, zone):
     assert config.cluster.seeds == (f"{spec['serviceName']}.default.svc:7400",)
     assert (config.cluster.founders, config.network.zone) == (spec["replicas"], zone)
     assert {each["containerPort"] for each in container()["ports"]} == {config.network.port, config.http.port}
+    assert config.network.host == "::"
     mounts = [Path(f"{tmp_path}{each['mountPath']}") for each in container()["volumeMounts"]]
     for path in (config.persistence.data_dir, config.network.secret_file, config.tls.cert, config.tls.key):
         assert Path(path).parent in mounts
@@ -76,6 +77,18 @@ def test_the_recipes_wait_longer_for_a_stop_than_the_supervisor_does():
         ("kubernetes.yaml", "terminationGracePeriodSeconds: "),
     ]:
         assert int(re.search(rf"{option}(\d+)", (FOLDER / name).read_text())[1]) > limit_s, name
+
+
+def test_the_guides_certificate_has_the_usual_names_of_the_service():
+    names = re.search(r"dynacache tls init '(.*)'", (FOLDER / "index.md").read_text())[1].split(",")
+    assert {f"dynacache{end}" for end in ("", ".default", ".default.svc", ".default.svc.cluster.local")} <= set(names)
+
+
+def test_the_guides_commands_name_their_files_and_check_before_an_update():
+    guide = (FOLDER / "index.md").read_text()
+    assert guide.count("docker compose ") == guide.count("docker compose -f docs/deploy/compose.yaml ")
+    assert [name for name in re.findall(r"(?:docs|\.ci)/[\w./-]+", guide) if not (ROOT / name).exists()] == []
+    assert re.search(r"kubectl rollout status [^`]* && kubectl set image", guide)
 
 
 def test_the_units_configuration_loads():

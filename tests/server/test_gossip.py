@@ -2,11 +2,14 @@
 
 import socket
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
+import trio
 
 from dynacache.events import DatagramReceived
 from dynacache.server.gossip import DATAGRAM_LIMIT, GossipSocket
+from dynacache.server.listener import bind
 
 
 def made() -> GossipSocket:
@@ -81,3 +84,16 @@ async def test_a_name_is_resolved_in_the_background(two: tuple[GossipSocket, Gos
     await one.names.refresh()
     one.send([(b"now", address)])
     assert [item.payload for item in other.receive()] == [b"now"]
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "127.1"], ids=["address", "looked up"])
+def test_a_node_on_the_ipv6_wildcard_gossips_over_ipv4(host: str) -> None:
+    listener, both = bind("::", 0)
+    with closing(listener), closing(both), closing(made()) as peer:
+        address = peer.socket.getsockname()
+        both.names.address_of(host)
+        trio.run(both.names.refresh)
+        both.send([(b"ping", (host, address[1]))])
+        assert peer.receive() == [DatagramReceived(b"ping", listener.local_address)]
+        peer.send([(b"ack", listener.local_address)])
+        assert both.receive() == [DatagramReceived(b"ack", address)]

@@ -2,11 +2,12 @@
 
 import errno
 import socket
+from contextlib import closing
 
 import pytest
 
 from dynacache.errors import AddressInUse
-from dynacache.server.listener import Listener, bind
+from dynacache.server.listener import KEEPALIVE_IDLE_S, Listener, bind, prepare_stream
 
 
 def test_both_protocols_have_the_same_free_port() -> None:
@@ -78,3 +79,24 @@ def test_out_of_descriptors_pauses() -> None:
     listener = Listener(Exhausted())  # type: ignore[arg-type]
     assert listener.accept() == []
     assert listener.paused
+
+
+def test_a_kernel_without_ipv6_listens_on_every_ipv4_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    def ipv4_only(family: int, kind: int) -> socket.socket:
+        if family == socket.AF_INET6:
+            raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
+        return socket.socket(family, kind)
+
+    monkeypatch.setattr("dynacache.server.listener.Socket", ipv4_only)
+    listener, gossip = bind("::", 0)
+    with closing(listener), closing(gossip):
+        assert (listener.address[0], listener.local_address[0]) == ("0.0.0.0", "127.0.0.1")
+
+
+def test_the_idle_time_is_set_under_its_name_on_macos(monkeypatch: pytest.MonkeyPatch) -> None:
+    option = getattr(socket, "TCP_KEEPALIVE", None) or socket.TCP_KEEPIDLE
+    monkeypatch.delattr(socket, "TCP_KEEPIDLE", raising=False)
+    monkeypatch.setattr(socket, "TCP_KEEPALIVE", option, raising=False)
+    with socket.socket() as stream:
+        prepare_stream(stream)
+        assert stream.getsockopt(socket.IPPROTO_TCP, option) == KEEPALIVE_IDLE_S

@@ -228,3 +228,12 @@ def test_the_secret_is_in_no_repr() -> None:
     for machine in (initiator(secret="hush"), acceptor(secret="hush")):
         assert "hush" not in repr(machine)
         assert "secret" in {field.name for field in attrs.fields(type(machine))}
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+def test_a_newline_in_only_one_secret_is_named(end: str) -> None:
+    greet(initiator(secret=f"s{end}"), acceptor(secret=f"s{end}"))
+    with pytest.raises(AuthenticationFailed, match="this side's begins or ends with a newline"):
+        greet(initiator(secret=f"s{end}"), acceptor())
+    with pytest.raises(AuthenticationFailed, match="the other side's ends with a newline"):
+        greet(initiator(), acceptor(secret=f"s{end}"))

@@ -18,6 +18,7 @@ from dynacache.backup.restore import Restore
 from dynacache.backup.targets import open_target
 from dynacache.backup.tokens import restore_tokens
 from dynacache.cli.command import Context, cluster_command
+from dynacache.cli.members import warn_of_missing_addresses
 from dynacache.cli.options import LEVEL, Flag, OutputOption, check_minimum, encode_key
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_bytes, format_key, plural, show
 from dynacache.cli.progress import progress_bar
@@ -74,6 +75,7 @@ def create(
         check_minimum("--keep", keep, 1)
     archive = Archive(open_target(target, endpoint))
     archive.ids()  # an unreachable target fails before the cluster is read
+    warn_of_missing_addresses(context)
     cluster = Cluster(context.client)
     warnings: list[str] = []
     with _interrupted_by_sigterm(), progress_bar("Backing up", "partitions") as bar:
@@ -88,7 +90,10 @@ def create(
     if keep is not None and not manifest.keys:
         notes.append("the cluster is empty, so no older backup was deleted")
     elif keep is not None:
-        deleted = archive.prune(keep, backup_id, manifest.finished_ms, spared.append)
+        try:
+            deleted = archive.prune(keep, backup_id, manifest.finished_ms, spared.append)
+        except OSError as error:
+            raise OSError(f"created backup {backup_id}, but --keep could not delete older ones: {error}") from error
     warnings += [
         f"this backup has only {plural(manifest.keys, 'key')}, so backup {each.id} with {plural(each.keys, 'key')} was"
         " not deleted; it stays until it is at least 30 days old"

@@ -10,6 +10,7 @@ from cyclopts import Parameter
 from dynacache.cli.command import Context, key_command
 from dynacache.cli.commands.keys import value_to_store
 from dynacache.cli.commands.scan import describe_loss
+from dynacache.cli.members import warn_of_missing_addresses
 from dynacache.cli.options import DURATION, FILE_OR_STREAM, Flag, check_minimum, encode_key
 from dynacache.cli.output import Result, format_key, format_value, jsonable, plural
 from dynacache.errors import ProtocolError
@@ -68,6 +69,7 @@ def listen(
         Stop after this long.
     """
     check_minimum("--limit", limit, 0)
+    warn_of_missing_addresses(context)
     count = lost = 0
     with context.client.listen(*map(encode_key, channels), patterns=list(map(encode_key, pattern))) as messages:
         if context.output != "json":

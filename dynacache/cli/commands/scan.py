@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal
 from cyclopts import Parameter
 
 from dynacache.cli.command import Context, key_command
+from dynacache.cli.members import warn_of_missing_addresses
 from dynacache.cli.options import (
     DURATION,
     LEVEL,
@@ -52,6 +53,8 @@ def scan(
         Stop after this many keys; 0 for no limit.
     """
     check_minimum("--limit", limit, 0)
+    if level in ("quorum", "all"):
+        warn_of_missing_addresses(context)
     keys = context.client.scan(
         encode_key(prefix), pattern=None if pattern is None else encode_key(pattern), level=level
     )
@@ -93,6 +96,7 @@ def watch(
         Stop after this long.
     """
     check_minimum("--limit", limit, 0)
+    warn_of_missing_addresses(context)
     count = lost = 0
     with context.client.subscribe(encode_key(prefix), changes=list(change) or None) as events:
         deadline_s = float("inf") if seconds is None else time.monotonic() + seconds

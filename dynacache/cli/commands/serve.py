@@ -5,7 +5,7 @@ import re
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import attrs
 from cyclopts import Parameter
@@ -14,6 +14,9 @@ from dynacache.cli.options import Flag, Repeated
 from dynacache.errors import InvalidOption, NoSeedNorFounders
 from dynacache.server.credential_files import read_secrets
 from dynacache.server.memory_limits import parse_memory, within_cgroup
+
+if TYPE_CHECKING:
+    from dynacache.events import Note
 
 
 @Parameter(name="*")
@@ -132,25 +135,24 @@ _DEFAULTS = ServeOptions()
 def serve(*, options: ServeOptions = _DEFAULTS) -> int:
     """Run a node.
 
-    Start a single node with `dynacache serve --founders 1`. SIGTERM or Ctrl-C stops it gracefully.
+    Start a single node with `dynacache serve --founders 1`. SIGTERM or Ctrl-C stops it gracefully. SIGHUP
+    reloads its certificate, secret and token files.
 
     Flags take precedence over environment variables (`DYNACACHE_SECTION_OPTION`), which take precedence over the
     configuration file.
     """
     from dynacache.cluster.bootstrap.core import NO_CLUSTER
     from dynacache.server.directory_checks import check_directory
-    from dynacache.server.logs import LogWriter
     from dynacache.server.settings import load_config
+    from dynacache.server.startup_warnings import startup_warnings
 
     config = within_cgroup(load_config(options.config, options.overrides()))
+    _log(startup_warnings(config, os.environ))
     if (options.fsync is not None or options.data_dir is not None) and not config.persistence.data_dir:
         raise InvalidOption("--data-dir: expected a directory; without one, nothing is stored on disk")
     if not (config.cluster.founders or config.cluster.seeds or config.persistence.data_dir):
         raise NoSeedNorFounders(NO_CLUSTER)  # once, and not by every worker
-    if notes := check_directory(config):
-        with closing(LogWriter()) as log:
-            for note in notes:
-                log.write(note)
+    _log(check_directory(config))
     if config.cluster.workers is not None:
         from dynacache.server.workers.supervisor import supervise
 
@@ -158,6 +160,15 @@ def serve(*, options: ServeOptions = _DEFAULTS) -> int:
     from dynacache.cli.node import run_node
 
     return run_node(config)
+
+
+def _log(notes: Sequence["Note"]) -> None:
+    from dynacache.server.logs import LogWriter
+
+    if notes:
+        with closing(LogWriter()) as log:
+            for note in notes:
+                log.write(note)
 
 
 def _assignments(settings: Sequence[str]) -> list[tuple[str, str]]:

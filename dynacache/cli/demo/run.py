@@ -17,6 +17,7 @@ from dynacache.cli.demo.scaling import Scaling
 from dynacache.cli.demo.screen import NodeRow, Screen, Snapshot
 from dynacache.client.io.blocking.client import Client
 from dynacache.errors import InvalidOption
+from dynacache.extensions.loading import slow_build_warning
 from dynacache.harness.checker import acknowledged_keys, check_writes
 from dynacache.harness.local_cluster import LocalCluster
 from dynacache.harness.processes import ProcessGroup, StartFailed, terminate_as_exit
@@ -37,6 +38,8 @@ def demo(*, options: DemoOptions = _DEFAULTS) -> int:
     shape = shape_of(options)
     if options.json is not None and not options.json.absolute().parent.is_dir():
         raise InvalidOption(f"--json: got {options.json}, expected a file in an existing directory")
+    if warning := slow_build_warning():
+        print(f"dynacache demo: warning: {warning}", file=sys.stderr)
     with terminate_as_exit(), ProcessGroup() as group:
         cluster = LocalCluster(group, options.nodes, options.memory, http=True, resp=True)
         try:

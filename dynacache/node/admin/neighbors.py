@@ -4,8 +4,9 @@ import attrs
 
 from dynacache import features
 from dynacache.cluster.placement.identity import has_machine, shortened
-from dynacache.cluster.placement.ring_rules import IN_RING
+from dynacache.cluster.placement.ring_rules import IN_RING, voters
 from dynacache.cluster.placement.table import MemberEntry, MemberState
+from dynacache.cluster.swim.state import Liveness
 from dynacache.config import NetworkConfig
 from dynacache.node.health.handover import Handover
 from dynacache.node.peers.members import Members
@@ -46,6 +47,24 @@ class Neighbors:
         missing = [entry.node_id for entry in self._others_in_ring() if not self.handover.is_followed_by(entry.node_id)]
         siblings = self.siblings()
         return [name for name in missing if name not in siblings and self._may_be_alive(name)]
+
+    def unreached_majority(self) -> list[NodeId]:
+        """Return the members that do not answer this node, if they are more than half of the ring.
+
+        Unlike ``Links.is_isolated``, this gives a node that has just started no credit for the peers that it awaits.
+        """
+        cluster = self.members.cluster
+        answering = {link.node_id for link in cluster.links.by_node.values() if link.connection and link.health.answers}
+        ring = voters(self.members.table)
+        unreached = [name for name in ring if name != cluster.node_id and name not in answering]
+        return unreached if 2 * len(unreached) > len(ring) else []
+
+    def liveness(self, name: NodeId) -> Liveness:
+        """Return a member's state for operators. One that gossip may be about to find is only suspect."""
+        member = self.members.swim.member(name)
+        if member is not None:
+            return member.state
+        return Liveness.SUSPECT if name in self.members.peers and self._may_be_alive(name) else Liveness.DEAD
 
     def _may_be_alive(self, name: NodeId) -> bool:
         links = self.members.cluster.links

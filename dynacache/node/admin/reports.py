@@ -134,9 +134,8 @@ class Reports:
 
     def status(self) -> dict[str, Any]:
         """Return the cluster as this node sees it: one row per member, and this node's readiness."""
-        states = self.members.states()
         entries = self.members.table.entries.values()
-        members = [self._member_row(entry, Liveness(states[entry.node_id])) for entry in entries]
+        members = [self._member_row(entry, self.neighbors.liveness(entry.node_id)) for entry in entries]
         return {
             "node": self.cluster.node_id,
             "cluster": self.members.table.cluster_id.hex(),
@@ -213,6 +212,7 @@ class Reports:
         optional = {
             "joining": self.ring.is_joining,
             "top_up_partitions": len(self.transfer.top_up.todo),
+            "unreached_majority": self.neighbors.unreached_majority(),
             "not_reached_by": self.neighbors.not_reached_by(),
             "lagging": self.cluster.is_lagging,
             "hidden_peers": self.cluster.links.hidden_peers(),

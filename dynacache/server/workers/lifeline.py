@@ -1,10 +1,13 @@
 """A worker's end of the pipe from its supervisor.
 
 The pipe brings the configuration, so no secret is on a command line. The worker stops gracefully when it closes, and
-so does not outlive a supervisor that was killed.
+so does not outlive a supervisor that was killed. It also brings requests to reload, because a signal would kill a
+worker that has not set its handlers yet.
 """
 
+import os
 import pickle
+import signal
 import sys
 from collections.abc import Callable
 from typing import Final
@@ -17,6 +20,7 @@ from dynacache.config import Config
 from dynacache.errors import DynacacheError
 from dynacache.server.server import Server, Service
 
+RELOAD: Final = b"r"
 EXIT_RESTART: Final = 1
 """A worker that exits with this code or by a signal is restarted.
 
@@ -31,6 +35,9 @@ class _Lifeline:
 
     async def run(self) -> None:
         await trio.lowlevel.wait_readable(sys.stdin)
+        while os.read(sys.stdin.fileno(), len(RELOAD)):
+            self.server.reload()
+            await trio.lowlevel.wait_readable(sys.stdin)
         self.is_closed = True
         self.server.stop()
 
@@ -40,6 +47,7 @@ class _Lifeline:
 
 def work(run_node: Callable[[Config, Callable[[Server], Service]], int]) -> int:
     """Run a worker, and return the exit code for the supervisor."""
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # except while the server handles it
     config: Config = pickle.load(sys.stdin.buffer)
     lifelines: list[_Lifeline] = []
 

@@ -1,4 +1,4 @@
-"""Starts the workers, restarts those that exit, and stops all of them on SIGTERM or SIGINT."""
+"""Starts the workers, restarts those that exit, has them reload on SIGHUP, and stops them on SIGTERM or SIGINT."""
 
 import os
 import pickle
@@ -17,8 +17,9 @@ from dynacache.errors import DataDirectoryRefused, DynacacheError
 from dynacache.events import Note
 from dynacache.server.logs import LogWriter
 from dynacache.server.memory import ResidentMemory
+from dynacache.server.server import SIGNALS
 from dynacache.server.workers.division import divide
-from dynacache.server.workers.lifeline import EXIT_RESTART
+from dynacache.server.workers.lifeline import EXIT_RESTART, RELOAD
 
 _FIRST_DELAY_S: Final = 0.5
 _LONGEST_DELAY_S: Final = 30.0
@@ -45,6 +46,8 @@ class _Supervisor:
     command: tuple[str, ...]
     note: Callable[[Note], None]
     _stop: trio.Event = attrs.field(factory=trio.Event, init=False)
+    _reload: trio.Event = attrs.field(factory=trio.Event, init=False)
+    """Set and replaced at each SIGHUP."""
     _exit_code: int = attrs.field(default=0, init=False)
 
     async def run(self) -> int:
@@ -57,13 +60,17 @@ class _Supervisor:
         return self._exit_code
 
     async def _watch_signals(self, everything: trio.CancelScope, task_status: "trio.TaskStatus[None]") -> None:
-        with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+        with trio.open_signal_receiver(*SIGNALS) as signals:
             task_status.started()
             async for number in signals:
-                if self._stop.is_set():
-                    everything.cancel()
                 self.note(Note("node.signal", {"signal": signal.Signals(number).name}))
-                self._stop.set()
+                if number == signal.SIGHUP:
+                    self._reload.set()
+                    self._reload = trio.Event()
+                elif self._stop.is_set():
+                    everything.cancel()
+                else:
+                    self._stop.set()
 
     async def _keep_running(self, config: Config) -> None:
         delay_s = _FIRST_DELAY_S
@@ -106,6 +113,7 @@ class _Supervisor:
             async with process.stdin, trio.open_nursery() as nursery:
                 with suppress(trio.BrokenResourceError):
                     await process.stdin.send_all(pickle.dumps(config))
+                nursery.start_soon(self._pass_on_reloads, process.stdin)
                 nursery.start_soon(self._stop_when_asked, process, _stop_limit_s(config), nursery.cancel_scope)
                 await process.wait()
                 nursery.cancel_scope.cancel()
@@ -127,6 +135,12 @@ class _Supervisor:
             error = DataDirectoryRefused
         self.note(Note("worker.killed", {"node": config.network.name, "text": text}, "error"))
         self._exit_code = self._exit_code or error.exit_code
+
+    async def _pass_on_reloads(self, lifeline: trio.abc.SendStream) -> None:
+        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+            while True:
+                await self._reload.wait()
+                await lifeline.send_all(RELOAD)
 
     async def _stop_when_asked(self, process: trio.Process, limit_s: float, waiting: trio.CancelScope) -> None:
         assert process.stdin is not None

@@ -46,7 +46,7 @@ def test_watch_prints_what_happens(command, fake_client):
         KeyEvent(KeyChange.EVICT, b"user:2", 2.0, "n1"),
     ]
     ran = command("watch", "user:", "--change", "set", "--change", "evict", "--limit", "2")
-    assert fake_client.calls == [("subscribe", b"user:", ["set", "evict"])]
+    assert fake_client.calls == [("report", "status", None), ("subscribe", b"user:", ["set", "evict"])]
     first, second, third, fourth = ran.out.splitlines()
     assert first.split() == ["1970-01-01", "00:00:01.500", "set", "user:1", "(n1)"]
     assert second == "lost 3 events from n2: they were not read fast enough"

@@ -16,7 +16,7 @@ from dynacache.client.io.host import THIS_MACHINE
 from dynacache.client.io.link import Link
 from dynacache.errors import NotReady
 from dynacache.wire.handshake import Acceptor
-from dynacache.wire.messages import GET, SET
+from dynacache.wire.messages import GET, PING, SET
 from tests.client.io.balancer import balancer
 from tests.client.io.fake_node import CLUSTER_ID, FakeCluster, answer_all
 from tests.client.io.shells import SHELLS, run
@@ -45,7 +45,7 @@ def coordinators(cluster):
     found = {}
     for node in cluster.nodes:
         for request in node.requests:
-            if len(request) > 2:
+            if len(request) > 2 and request[0] != PING:  # a stalled call causes pings
                 found.setdefault(request[2], set()).add(node.node_id)
         node.requests.clear()
     return found

@@ -6,6 +6,7 @@ import { bytes, compact, count, duration, milliseconds, perSecond, percent, rate
 
 const HISTORY_MS = 15 * 60 * 1000;
 const GAP_MS = 4000;
+const SHORTER_SPANS_MS = [10, 20, 30, 60, 120, 180, 240, 360, 480, 600].map((seconds) => 1000 * seconds);
 
 const CARDS = {
   throughput: {
@@ -67,8 +68,11 @@ const cards = Object.entries(CARDS).map(([id, card]) => ({
   details: card.details && byId(id).appendChild(html("dl", { class: "facts" })),
 }));
 
+/** Draw the selected range, or a shorter one that holds the whole history of a young cluster. */
 export function drawTrends() {
-  const spanMs = 1000 * byId("range").querySelector(":checked").value;
+  const selectedMs = 1000 * byId("range").querySelector(":checked").value;
+  const knownMs = history.length ? Date.now() - history[0].time : 0;
+  const spanMs = Math.min(selectedMs, ...SHORTER_SPANS_MS.filter((each) => each > knownMs));
   for (const { chart } of cards) chart.show(history, Date.now(), spanMs);
 }
 

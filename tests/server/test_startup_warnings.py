@@ -1,0 +1,58 @@
+"""Warnings about variables, secrets and the build."""
+
+import pytest
+
+from dynacache.extensions import loading
+from dynacache.server.settings import load_config
+from dynacache.server.startup_warnings import startup_warnings
+
+
+def warnings_of(**variables):
+    environment = {f"DYNACACHE_{name}": value for name, value in variables.items()}
+    return [note.fields["text"] for note in startup_warnings(load_config(environment=environment), environment)]
+
+
+@pytest.mark.parametrize(
+    ("given", "meant"),
+    [
+        ("DATA_DIR", "PERSISTENCE_DATA_DIR"),
+        ("PERSISTENCE_DATADIR", "PERSISTENCE_DATA_DIR"),
+        ("PORT", "NETWORK_PORT"),
+        ("network_zone", "NETWORK_ZONE"),
+        ("MEMORY", "MEMORY_LIMIT_BYTES"),
+        ("SEED", "CLUSTER_SEEDS"),
+        ("SECRETFILE", "SECRET_FILE"),
+    ],
+)
+def test_an_unknown_variable_is_named_without_its_value(given, meant):
+    expected = f"DYNACACHE_{given} is not an option, and is ignored; did you mean DYNACACHE_{meant}?"
+    assert warnings_of(**{given: "hidden"}) == [expected]
+
+
+@pytest.mark.parametrize("service", ["", "NODES_", "HTTP_"])
+def test_the_variables_of_kubernetes_and_of_clients_are_harmless(service):
+    links = {
+        "SERVICE_HOST": "10.0.0.1",
+        "SERVICE_PORT": "7400",
+        "SERVICE_PORT_NATIVE": "7400",
+        "PORT": "tcp://10.0.0.1:7400",
+        "PORT_7400_UDP": "udp://10.0.0.1:7400",
+        "PORT_7400_TCP_ADDR": "10.0.0.1",
+    }
+    assert warnings_of(SERVER="a", TOKEN="b", **{service + name: value for name, value in links.items()}) == []
+
+
+def test_only_the_cluster_secret_keeps_its_newline():
+    config = load_config(environment={"DYNACACHE_NETWORK_SECRET": "hush\n", "DYNACACHE_HTTP_SECRET": "web\r\n"})
+    assert (config.network.secret, config.http.secret) == ("hush\n", "web")
+    assert [note.event for note in startup_warnings(config, {})] == ["secret.whitespace"]
+    assert warnings_of(NETWORK_SECRET="hush") == []
+
+
+def test_the_slow_build_is_announced_unless_it_was_chosen(monkeypatch):
+    monkeypatch.setattr(loading, "_installed_binaries", dict)
+    monkeypatch.setenv(loading.VARIABLE, "")
+    (warning,) = warnings_of()
+    assert "install a C compiler" in warning
+    monkeypatch.setenv(loading.VARIABLE, "0")
+    assert warnings_of() == []
