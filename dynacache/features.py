@@ -110,5 +110,7 @@ CLUSTER_PORTS: Final = _since(6)
 
 CHECKED_TTLS: Final = _since(7)
 """Replicas check an addition's TTL change in place of a quorum read, and an addition can have ``then_touch``."""
+DUMPS: Final = _since(7)
+"""A transaction can have Redis's ``DUMP`` and ``RESTORE``."""
 KEYSPACE_NOTIFICATIONS: Final = _since(7)
 """Nodes publish key events to the subscriptions of Redis clients."""

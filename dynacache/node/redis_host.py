@@ -137,6 +137,11 @@ class NodeHost:
         node = self._find_node()
         return node is not None and node.cluster.version in features.REDIS_FLAGS
 
+    def has_dumps(self) -> bool:
+        """Return whether every member of the cluster can run ``DUMP`` and ``RESTORE``."""
+        node = self._find_node()
+        return node is not None and node.cluster.version in features.DUMPS
+
     def joins_touches(self, namespace: str) -> bool:
         """Return whether an addition with ``then_touch`` can stand for an addition and a touch in a namespace.
 

@@ -60,6 +60,9 @@ class Host(Protocol):
     def has_request_flags(self) -> bool:
         """Return whether every member of the cluster knows ``FLAG_UNCOUNTED`` and ``FLAG_STATES``."""
 
+    def has_dumps(self) -> bool:
+        """Return whether every member of the cluster can run ``DUMP`` and ``RESTORE``."""
+
     def joins_touches(self, namespace: str) -> bool:
         """Return whether an addition with ``then_touch`` can stand for an addition and a touch in a namespace."""
 

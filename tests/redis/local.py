@@ -2,6 +2,7 @@
 
 from random import Random
 
+from dynacache import features
 from dynacache.bench.load.resp import encode_command
 from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.cluster.placement.bootstrap_record import BootstrapRecord, Candidate
@@ -130,6 +131,9 @@ class Local:
 
     def has_request_flags(self):
         return self.is_upgraded
+
+    def has_dumps(self):
+        return self.node.cluster.version in features.DUMPS
 
     def joins_touches(self, namespace):
         return self.is_upgraded and not self.is_strong(namespace)

@@ -39,6 +39,13 @@ def test_another_cluster_restores_every_type(is_upgraded):
         assert target.ask(writer, kind.read, "TYPE key") == source.ask(reader, kind.read, "TYPE key")
 
 
+def test_both_commands_are_refused_until_every_node_has_them():
+    local = Local()
+    session = local.open()
+    local.node.cluster.version = 6
+    assert local.ask(session, "DUMP key", "RESTORE key 0 x").count(b"needs release 0.7.0") == 2
+
+
 def test_a_script_can_rename_a_key():
     local = Local()
     script = "return redis.call('RESTORE', KEYS[2], 0, redis.call('DUMP', KEYS[1]))"

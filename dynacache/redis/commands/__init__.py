@@ -89,6 +89,9 @@ def _check_state(client: Client, command: Command) -> None:
     elif "cluster" in command.flags:
         name, _, _ = command.name.partition("|")
         raise CommandError(f"ERR unknown command '{name}': it is supported only on the port of --resp-cluster-port")
+    if command.name in ("DUMP", "RESTORE") and not client.shared.host.has_dumps():
+        refusal = f"ERR {command.name} needs release 0.7.0 or later on every node"
+        raise CommandError(client.shared.host.unavailable() or refusal)
     if (client.channels or client.patterns) and client.protocol == 2 and "subscribed" not in command.flags:
         raise CommandError(
             f"ERR Can't execute '{command.name.lower()}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET"
