@@ -2,11 +2,12 @@
 
 import os
 import shutil
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from dynacache.extensions.compiler import check_compiler, compile_module
-from dynacache.extensions.modules import BINARIES, binary_paths
+from dynacache.extensions.compiler import check_compiler, compile_module, translate
+from dynacache.extensions.modules import BINARIES, binary_paths, source_path
 
 
 def build(folder: Path = BINARIES, *, sanitized: bool = False, force: bool = False) -> list[str]:
@@ -17,13 +18,16 @@ def build(folder: Path = BINARIES, *, sanitized: bool = False, force: bool = Fal
         return []
     check_compiler()
 
-    def replace(name: str) -> None:
-        compile_module(name, paths[name], sanitized=sanitized)
+    def replace(name: str, generated: Path) -> None:
+        compile_module(name, generated, paths[name], sanitized=sanitized)
         current = paths[name].parent
         for other in current.parent.glob(f"{name}-*"):
             if other != current:
                 shutil.rmtree(other, ignore_errors=True)
 
-    with ThreadPoolExecutor(os.cpu_count()) as pool:
-        list(pool.map(replace, outdated))
+    longest_first = sorted(outdated, key=lambda name: source_path(name).stat().st_size, reverse=True)
+    with tempfile.TemporaryDirectory() as scratch, ThreadPoolExecutor(os.cpu_count()) as pool:
+        jobs = [pool.submit(replace, name, translate(name, Path(scratch))) for name in longest_first]
+    for job in jobs:
+        job.result()
     return outdated

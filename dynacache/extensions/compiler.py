@@ -1,5 +1,8 @@
 """Runs Cython and the C compiler. This file is part of every binary's hash, because it has their flags."""
 
+import contextlib
+import gc
+import io
 import os
 import shlex
 import subprocess
@@ -45,19 +48,41 @@ def check_compiler() -> None:
             raise NoCompiler(f"no working C compiler with Python's headers: {error}") from None
 
 
-def compile_module(name: str, binary: Path, *, sanitized: bool) -> None:
-    """Compile one module. The binary appears whole or not at all."""
+def translate(name: str, folder: Path) -> Path:
+    """Write a module's C source into a folder, and return its path. Only one thread may call this.
+
+    Cython runs in this process, because starting it takes several times as long as translating a module.
+    """
+    try:
+        from Cython.Compiler import CmdLine, Main
+    except ImportError as error:
+        raise BuildError(f"cannot run Cython: {error}") from None
     source = source_path(name).relative_to(ROOT)
-    is_typed = name in TYPED_MODULES
-    release_flags = _TYPED_FLAGS if is_typed else _RELEASE_FLAGS
+    generated = folder / f"{name}.c"
+    directives = _TYPED_DIRECTIVES if name in TYPED_MODULES else ()
+    arguments = ["-3", "-I.", *directives, "--module-name", name, "-o", str(generated), str(source)]
+    gc.disable()  # Cython's syntax trees live until the end, so collections would free nothing.
+    try:
+        with contextlib.chdir(ROOT), contextlib.redirect_stderr(io.StringIO()) as messages:
+            options, sources = CmdLine.parse_command_line(arguments)
+            result = Main.compile(sources, options)
+    except Exception as error:  # An install falls back to pure Python even if Cython crashes.
+        raise BuildError(f"Cython failed on {source}: {error!r}") from error
+    finally:
+        gc.enable()
+    if result.num_errors:
+        raise BuildError(f"Cython failed on {source}\n{messages.getvalue()}".rstrip())
+    return generated
+
+
+def compile_module(name: str, generated: Path, binary: Path, *, sanitized: bool) -> None:
+    """Compile a module's C source. The binary appears whole or not at all."""
+    release_flags = _TYPED_FLAGS if name in TYPED_MODULES else _RELEASE_FLAGS
     flags = _SANITIZER_FLAGS if sanitized else release_flags
-    directives = _TYPED_DIRECTIVES if is_typed else ()
     binary.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=binary.parent) as folder:
-        generated = Path(folder, f"{source.stem}.c")
         linked = Path(folder, binary.name)
-        _run(sys.executable, "-m", "cython", "-3", "-I.", *directives, "--module-name", name, "-o", generated, source)
-        _compile_c(generated, linked, (*flags, f"-I{source.parent}"))
+        _compile_c(generated, linked, (*flags, f"-I{source_path(name).parent}"))
         linked.replace(binary)
 
 

@@ -18,3 +18,9 @@ cpdef Py_ssize_t count_below(numbers, uint64_t number) except -1
 cpdef Py_ssize_t find_slot(bucket, int64_t hashed, Py_ssize_t start) except -2
 cpdef bytes with_slot_replaced(bucket, old, new)
 cpdef Py_ssize_t find_number(numbers, uint64_t number) except -2
+cpdef uint64_t number_at(numbers, Py_ssize_t index) except? 0
+cpdef set_number(numbers, Py_ssize_t index, uint64_t number)
+cpdef bytes read_bytes(memory, Py_ssize_t start, Py_ssize_t end)
+cpdef write_bytes(memory, Py_ssize_t start, content)
+cpdef bytes expired_version(head, record, Py_ssize_t clock_end)
+cpdef bint advances_counter(held, record, Py_ssize_t counter_at, Py_ssize_t clock_end) except -1

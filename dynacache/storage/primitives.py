@@ -7,6 +7,7 @@ Here, most primitives are library functions under another name, so that they cos
 """
 
 import bisect
+import operator
 import struct
 from array import array
 from collections.abc import Callable
@@ -15,8 +16,12 @@ from typing import Any, Final
 import mmh3
 
 from dynacache.storage.formats import HEADER, SLOT, SLOT_BYTES
+from dynacache.versioning.layout import HEADER_BYTES as _CLOCK_AT
 
 _NUMBER_BYTES: Final = 8
+_COUNTER_BYTES: Final = 4
+_NEVER: Final = bytes(8)
+_read_stamp_and_expiry = struct.Struct("3x10s8s").unpack_from
 _pack_hash = struct.Struct("<I").pack
 _pack_number = struct.Struct("=Q").pack
 
@@ -52,6 +57,41 @@ read_times: Callable[[bytes], tuple[int, int]] = struct.Struct(">5xQQ").unpack_f
 
 count_below: "Callable[[array[int], int], int]" = bisect.bisect_left
 """Return how many items of a sorted array of 64-bit numbers are below a number."""
+
+number_at: "Callable[[array[int], int], int]" = operator.getitem
+"""Return an item of an array of 64-bit numbers. Raises ``IndexError``."""
+
+set_number: "Callable[[array[int], int, int], None]" = operator.setitem
+"""Set the item at an index of an array of 64-bit numbers. Raises ``IndexError``."""
+
+
+def read_bytes(memory: Any, start: int, end: int) -> bytes:
+    """Return a slice of a record or of a segment's memory."""
+    return memory[start:end]  # type: ignore[no-any-return]
+
+
+def write_bytes(memory: Any, start: int, content: bytes) -> None:
+    """Overwrite a part of a segment's memory."""
+    end = start + len(content)
+    if start < 0 or end > len(memory):
+        raise struct.error(f"{len(content)} bytes at offset {start} are outside a buffer of {len(memory)} bytes")
+    memory[start:end] = content
+
+
+def expired_version(head: bytes, record: bytes, clock_end: int) -> bytes:
+    """Return a value's version with ``head`` as its kind and flags, and its expiry moved to its creation time."""
+    stamp, expiry = _read_stamp_and_expiry(record)
+    return b"".join((head, stamp, _NEVER, expiry, record[_CLOCK_AT:clock_end]))
+
+
+def advances_counter(held: bytes, record: bytes, counter_at: int, clock_end: int) -> bool:
+    """Return whether the clocks of two records differ only in one counter, which is higher in ``record``."""
+    counter_end = counter_at + _COUNTER_BYTES
+    return (
+        held[_CLOCK_AT:counter_at] == record[_CLOCK_AT:counter_at]
+        and held[counter_at:counter_end] < record[counter_at:counter_end]
+        and (counter_end == clock_end or held[counter_end:clock_end] == record[counter_end:clock_end])
+    )
 
 
 def find_slot(bucket: bytes, hashed: int, start: int) -> int:

@@ -3,16 +3,19 @@
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBUF_WRITABLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.string cimport memcmp, memcpy
+from libc.string cimport memcmp, memcpy, memmove, memset
 
 from struct import error as StructError
 
 cdef enum:
     HEADER_BYTES = 9  # these two are from ``formats``
     SLOT_BYTES = 12
-    TIME_AT = 5  # these three are from ``versioning.layout``
+    ENTRY_COUNT_AT = 3  # these five are from ``versioning.layout``
+    TIME_AT = 5
     EXPIRY_AT = 13
     EXPIRY_END = 21
+    CLOCK_AT = 29
+    COUNTER_BYTES = 4
     HASH_BYTES = 4
     NUMBER_BYTES = 8
 
@@ -39,6 +42,31 @@ cdef uint8_t* _field_at(owner, Py_ssize_t offset, Py_ssize_t size, int access) e
     if not 0 <= offset <= memory.size - size:
         raise StructError(f"{size} bytes at offset {offset} are outside a buffer of {memory.size} bytes")
     return memory.data + offset
+
+
+cdef inline Memory _slice(Memory memory, size_t start, size_t end) noexcept:
+    """Return as much of a range as lies inside a buffer."""
+    end = min(end, <size_t> memory.size)
+    start = min(start, end)
+    return Memory(memory.data + start, end - start)
+
+
+cdef int _compare(Memory first, Memory second, size_t start, size_t end) noexcept:
+    """Order the same slice of two buffers, with a result like that of ``memcmp``."""
+    first = _slice(first, start, end)
+    second = _slice(second, start, end)
+    cdef int order = memcmp(first.data, second.data, min(first.size, second.size))
+    return order if order else (first.size > second.size) - (first.size < second.size)
+
+
+cpdef bytes read_bytes(memory, Py_ssize_t start, Py_ssize_t end):
+    cdef Memory part = _slice(_memory_of(memory, PyBUF_SIMPLE), start, end)
+    return PyBytes_FromStringAndSize(<char*> part.data, part.size)
+
+
+cpdef write_bytes(memory, Py_ssize_t start, content):
+    cdef Memory part = _memory_of(content, PyBUF_SIMPLE)
+    memmove(_field_at(memory, start, part.size, PyBUF_WRITABLE), part.data, part.size)
 
 
 cdef int _check_fits(int64_t number, int size) except -1:
@@ -196,6 +224,28 @@ cpdef (uint64_t, uint64_t) read_times(record):
     return _big_endian_64(head + TIME_AT), _big_endian_64(head + EXPIRY_AT)
 
 
+cpdef bytes expired_version(head, record, Py_ssize_t clock_end):
+    cdef Memory first = _memory_of(head, PyBUF_SIMPLE)
+    cdef Memory clock = _slice(_memory_of(record, PyBUF_SIMPLE), CLOCK_AT, clock_end)
+    cdef const uint8_t* held = _field_at(record, 0, EXPIRY_END, PyBUF_SIMPLE)
+    cdef uint8_t[CLOCK_AT] header
+    memcpy(header, held, EXPIRY_AT)
+    memset(&header[EXPIRY_AT], 0, NUMBER_BYTES)
+    memcpy(&header[EXPIRY_END], held + EXPIRY_AT, NUMBER_BYTES)
+    return _joined(first, Memory(&header[ENTRY_COUNT_AT], CLOCK_AT - ENTRY_COUNT_AT), clock)
+
+
+cpdef bint advances_counter(held, record, Py_ssize_t counter_at, Py_ssize_t clock_end) except -1:
+    cdef Memory old = _memory_of(held, PyBUF_SIMPLE)
+    cdef Memory new = _memory_of(record, PyBUF_SIMPLE)
+    cdef size_t counter_end = <size_t> counter_at + COUNTER_BYTES
+    return (
+        _compare(old, new, CLOCK_AT, counter_at) == 0
+        and _compare(old, new, counter_at, counter_end) < 0
+        and _compare(old, new, counter_end, clock_end) == 0
+    )
+
+
 # Buckets.
 
 cpdef bytes pack_slot(int64_t hashed, int64_t number, int64_t offset):
@@ -230,17 +280,18 @@ cpdef bytes with_slot_replaced(bucket, old, new):
     cdef Py_ssize_t at = 0
     while at <= slots.size - SLOT_BYTES:
         if not memcmp(slots.data + at, wanted, SLOT_BYTES):
-            return _spliced(slots, at, at + SLOT_BYTES, _memory_of(new, PyBUF_SIMPLE))
+            rest = _slice(slots, at + SLOT_BYTES, slots.size)
+            return _joined(_slice(slots, 0, at), _memory_of(new, PyBUF_SIMPLE), rest)
         at += SLOT_BYTES
     return None
 
 
-cdef bytes _spliced(Memory whole, Py_ssize_t start, Py_ssize_t end, Memory part):
-    cdef bytes result = PyBytes_FromStringAndSize(NULL, start + part.size + whole.size - end)
+cdef bytes _joined(Memory first, Memory second, Memory third):
+    cdef bytes result = PyBytes_FromStringAndSize(NULL, first.size + second.size + third.size)
     cdef char* data = PyBytes_AS_STRING(result)
-    memcpy(data, whole.data, start)
-    memcpy(data + start, part.data, part.size)
-    memcpy(data + start + part.size, whole.data + end, whole.size - end)
+    memcpy(data, first.data, first.size)
+    memcpy(data + first.size, second.data, second.size)
+    memcpy(data + first.size + second.size, third.data, third.size)
     return result
 
 
@@ -267,3 +318,20 @@ cpdef Py_ssize_t find_number(numbers, uint64_t number) except -2:
         if _number_at(memory, index) == number:
             return index
     return -1
+
+
+cdef uint8_t* _item_at(numbers, Py_ssize_t index, int access) except NULL:
+    cdef Memory memory = _memory_of(numbers, access)
+    if not 0 <= index < memory.size // NUMBER_BYTES:
+        raise IndexError("array index out of range")
+    return memory.data + index * NUMBER_BYTES
+
+
+cpdef uint64_t number_at(numbers, Py_ssize_t index) except? 0:
+    cdef uint64_t number
+    memcpy(&number, _item_at(numbers, index, PyBUF_SIMPLE), NUMBER_BYTES)
+    return number
+
+
+cpdef set_number(numbers, Py_ssize_t index, uint64_t number):
+    memcpy(_item_at(numbers, index, PyBUF_WRITABLE), &number, NUMBER_BYTES)

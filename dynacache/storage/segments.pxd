@@ -25,10 +25,17 @@ cdef class Queue:
     cdef public Segment head
 
 @cython.final
+cdef class Budget:
+    cdef public object limit_bytes
+    cdef public int64_t used_bytes
+
+@cython.final
 cdef class Log:
     cdef public int64_t segment_bytes, dead_bytes, large_bytes
     cdef public list segments, dead, _free_numbers, _spare
     cdef public object on_mapped, on_refused
 
     cdef bint resize(self, Segment segment, int64_t offset, int64_t end, int64_t growth) except -1
+
+    @cython.locals(dead=int64_t)
     cdef kill(self, Segment segment, int64_t offset, int64_t size)

@@ -7,6 +7,7 @@ from dynacache.storage.expiry.wheel cimport ExpiryWheel
 from dynacache.storage.segments cimport Log, Queue, Segment
 
 cdef int64_t ATTACHED, ENTRY_BYTES, HEADER_BYTES, SLOT_BYTES, VALUE, _CLOCK_AT, _CLOCK_ENTRY_BYTES, _PAYLOAD_FLAGS
+cdef int64_t _GAP_ABOVE_BYTES
 
 @cython.final
 cdef class Table:

@@ -11,6 +11,7 @@ from copy import deepcopy
 from random import Random
 
 from dynacache.storage.formats import SLOT_BYTES
+from dynacache.versioning.layout import HEADER_BYTES
 from tests.builds import compiled, interpreted
 
 IN_C = compiled("dynacache.storage.primitives")
@@ -46,7 +47,27 @@ def sorted_numbers(random):
     return array("Q", sorted(number(random, 64) for _ in range(random.randrange(9))))
 
 
+def bound(random, data):
+    return abs(place(random, data)[1])
+
+
+def clocks(random, data):
+    """Return two records that differ in a few bytes, and a counter near the last difference."""
+    held = bytes(random.choice([0, HEADER_BYTES])) + data
+    record = held
+    for _ in range(random.randint(1, 2)):
+        at = random.randint(0, len(held))
+        record = record[:at] + random.randbytes(1) + record[at + 1 :]
+    return held, record, random.choice([max(0, at - random.randrange(5)), bound(random, held)]), bound(random, held)
+
+
 ARGUMENTS = {
+    "read_bytes": lambda random, data: [data, bound(random, data), bound(random, data)],
+    "write_bytes": lambda random, data: [*place(random, bytearray(data)), text(random)[:9]],
+    "expired_version": lambda random, data: [text(random)[:2], data, bound(random, data)],
+    "advances_counter": clocks,
+    "number_at": lambda random, data: place(random, sorted_numbers(random)),
+    "set_number": lambda random, data: [*place(random, sorted_numbers(random)), number(random, 64)],
     "key_hash": lambda random, data: [data],
     "digest": lambda random, data: [data, number(random, 32)],
     "pack_header": lambda random, data: fields(random, 8, 16, 16, 32),
@@ -81,7 +102,7 @@ def outcome(module, name, arguments):
     """Return a call's result, and its buffers afterwards."""
     try:
         result = getattr(module, name)(*arguments)
-    except struct.error:
+    except (struct.error, IndexError):
         return REFUSED
     buffers = [bytes(each) for each in arguments if not isinstance(each, int)]
     return result % 2**64 if name == "digest" else result, buffers

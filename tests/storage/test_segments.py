@@ -14,6 +14,7 @@ from dynacache.config.storage import EVICTION_POLICIES
 from dynacache.errors import OutOfMemory
 from dynacache.storage import sorted_keys
 from dynacache.storage.eviction.groups import GroupSettings
+from tests.builds import in_pure_build
 from tests.storage.builders import START_MS, Mirror, engine_of, key_of, table_of, tombstone, value
 from tests.storage.engine_model import AgainstModel
 from tests.storage.ordering import RECORD, ordered
@@ -139,6 +140,7 @@ class Unreadable(bytes):
         return found
 
 
+@in_pure_build
 def test_a_read_that_the_heap_refuses_leaves_the_store_consistent():
     engine = engine_of(1, limit_bytes=100_000)
     small, large, record = key_of(1), key_of(2), value(5_000)

@@ -42,7 +42,7 @@ class Minting:
             context = fill.context
         has_gaps = not route.complete
         if old is None and (ttl_ms or flags & TAGGED) and not has_gaps:
-            has_gaps = store.absence.missing(partition, key) is not None
+            has_gaps = store.may_have_evicted(partition, key)
         expire_ms = now_ms + ttl_ms if ttl_ms else 0
         new, sent = packed.write(old, local.issuer, time, expire_ms, flags, payload, now_ms, context, has_gaps)
         if self._cluster.version not in features.CLOCK_PRUNING:

@@ -4,6 +4,7 @@ from libc.stdint cimport int64_t, uint64_t
 from dynacache.storage cimport primitives
 
 cdef int64_t DELETED, _ROW_BYTES
+cdef object _pack_number, _pack_row, _unpack_row
 
 @cython.final
 cdef class GhostShard:

@@ -2,12 +2,14 @@ cimport cython
 from libc.stdint cimport int64_t, uint64_t
 
 from dynacache.storage.eviction.ghost_shard cimport GhostShard
+from dynacache.storage.eviction.watermarks cimport Watermarks
 from dynacache.storage.merkle.trees cimport Trees
 
 @cython.final
 cdef class Ghosts:
     cdef readonly Trees trees
-    cdef public object gone_keys, shard_limit, limit_bytes, grace_s, watermarks, on_leave, unswept
+    cdef readonly Watermarks watermarks
+    cdef public object gone_keys, shard_limit, limit_bytes, grace_s, on_leave, unswept
     cdef readonly int64_t count, _part_bits
     cdef readonly dict _parts
     cdef object _earliest_s, _extent
@@ -17,10 +19,13 @@ cdef class Ghosts:
     @cython.locals(held=GhostShard, count=int64_t)
     cpdef leave(self, left, now_s)
 
-    @cython.locals(held=GhostShard)
     cpdef find(self, int64_t shard, uint64_t number, now_s)
+    cdef bint has(self, int64_t shard, uint64_t number) except -1
+
+    @cython.locals(held=GhostShard)
+    cdef _stored(self, int64_t shard, uint64_t number)
 
     @cython.locals(held=GhostShard)
     cpdef uint64_t take(self, int64_t shard, uint64_t number) except? 0
 
-    cdef _place(self, shard, uint64_t number)
+    cdef int64_t _place(self, int64_t shard, uint64_t number) except -1

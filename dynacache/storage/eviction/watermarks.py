@@ -10,8 +10,6 @@ therefore leaves a *trace*, its exact timestamp by key, and joins the watermark 
 from collections.abc import Iterable
 from typing import Final
 
-import attrs
-
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
 
 TRACE_LIMIT: Final = 8_192
@@ -25,37 +23,49 @@ def trace_limit_for(limit_bytes: int) -> int:
     return max(TRACE_LIMIT, limit_bytes // _LIMIT_BYTES_PER_TRACE)
 
 
-@attrs.define(eq=False)
 class _Generation:
     """The traces of one period."""
 
-    since_ms: int = 0
-    times: dict[int, int] = attrs.field(factory=dict)
+    since_ms: int
+    times: dict[int, int]
     """Timestamps by ``partition << 64 | fingerprint``."""
 
-    highest: dict[int, int] = attrs.field(factory=dict)
+    highest: dict[int, int]
     """The newest of them by partition."""
 
+    def __init__(self, since_ms: int) -> None:
+        self.since_ms = since_ms
+        self.times = {}
+        self.highest = {}
 
-@attrs.define(eq=False)
+
 class Watermarks:
     """The watermarks of one node, as hybrid timestamps."""
 
-    trace_ms: int = 6_000
+    trace_ms: int
     """How long a write can be in flight."""
 
-    highest: dict[int, int] = attrs.field(factory=dict)
+    highest: dict[int, int]
     """By partition, the watermark including all traces."""
 
-    newest: int = 0
+    newest: int
     """The highest watermark of this node or of a peer."""
 
-    trace_limit: int = TRACE_LIMIT
+    trace_limit: int
     """Traces in each of the two generations. Beyond it the older generation joins the watermarks early."""
 
-    _untraced: dict[int, int] = attrs.field(factory=dict)
-    _current: _Generation = attrs.field(factory=_Generation)
-    _previous: _Generation = attrs.field(factory=_Generation)
+    _untraced: dict[int, int]
+    _current: _Generation
+    _previous: _Generation
+
+    def __init__(self) -> None:
+        self.trace_ms = 6_000
+        self.highest = {}
+        self.newest = 0
+        self.trace_limit = TRACE_LIMIT
+        self._untraced = {}
+        self._current = _Generation(0)
+        self._previous = _Generation(0)
 
     def of(self, partition: int) -> int:
         """Return the watermark for keys that have no trace."""
@@ -63,7 +73,9 @@ class Watermarks:
 
     def trace(self, partition: int, fingerprint: int) -> int:
         """Return the timestamp of a key's recently discarded entry, or 0."""
-        name = partition << 64 | fingerprint
+        return self._time_of(partition << 64 | fingerprint)
+
+    def _time_of(self, name: int) -> int:
         return self._current.times.get(name) or self._previous.times.get(name, 0)
 
     def forget(self, partition: int, entries: Iterable[tuple[int, int]], now_ms: int) -> None:
@@ -94,14 +106,15 @@ class Watermarks:
             self.newest = now_ms << COUNTER_BITS
             self.highest = {partition: min(time, self.newest) for partition, time in self.highest.items()}
             self._untraced = dict(self.highest)
-            self._previous, self._current = _Generation(), _Generation(now_ms)
+            self._previous, self._current = _Generation(0), _Generation(now_ms)
         elif not 0 <= now_ms - self._current.since_ms < self.trace_ms:
             self._rotate(now_ms)
 
     def _add_trace(self, partition: int, fingerprint: int, time: int, now_ms: int) -> None:
         if len(self._current.times) >= self.trace_limit:
             self._rotate(now_ms)
-        self._current.times[partition << 64 | fingerprint] = max(time, self.trace(partition, fingerprint))
+        name = partition << 64 | fingerprint
+        self._current.times[name] = max(time, self._time_of(name))
         _raise(self._current.highest, partition, time)
         _raise(self.highest, partition, time)
         self.newest = max(self.newest, time)

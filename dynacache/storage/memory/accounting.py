@@ -18,14 +18,6 @@ def stored_bytes(key: bytes, record: bytes) -> int:
     return len(key) + len(record) + ENTRY_BYTES
 
 
-@attrs.define(eq=False)
-class Budget:
-    """The memory limit in force, and the running total that every part of the engine adds to."""
-
-    limit_bytes: int
-    used_bytes: int = 0
-
-
 @attrs.frozen
 class Usage:
     """Bytes by share. Their sum is what the limit bounds."""

@@ -13,8 +13,9 @@ import attrs
 from dynacache.errors import InvalidRequest, OutOfMemory
 from dynacache.storage.eviction.evictor import EVICT_COUNT, Evictor
 from dynacache.storage.eviction.policy import EvictionPolicy
-from dynacache.storage.memory.accounting import UNLIMITED, Budget, stored_bytes
+from dynacache.storage.memory.accounting import UNLIMITED, stored_bytes
 from dynacache.storage.records import is_tombstone, only_removes_members, value_bytes
+from dynacache.storage.segments import Budget
 from dynacache.storage.store import Store
 from dynacache.storage.tables import Table
 

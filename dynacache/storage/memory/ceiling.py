@@ -16,8 +16,8 @@ from typing import Final
 
 import attrs
 
-from dynacache.storage.memory.accounting import UNLIMITED, Budget
-from dynacache.storage.segments import hold
+from dynacache.storage.memory.accounting import UNLIMITED
+from dynacache.storage.segments import Budget, hold
 from dynacache.storage.tables import Table
 
 HEADROOM_BYTES: Final = (8 * 1024 * 1024, 128 * 1024 * 1024)

@@ -3,8 +3,8 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from dynacache.storage cimport primitives
 
-cdef int64_t ENTRY_BYTES, ENTRY_COUNT_AT, HEADER_BYTES, KIND_AT, MAY_BE_OUTLIVED, RECORD_FLAGS_AT, VALUE
-cdef uint64_t _MASK, _REST_BITS, _REST_MASK
+cdef int64_t ENTRY_BYTES, HEADER_BYTES, KIND_AT, MAY_BE_OUTLIVED, TAGGED, VALUE
+cdef uint64_t _LEAVES_TOMBSTONE, _MASK, _REST_BITS, _REST_MASK
 
 @cython.locals(kind=int64_t, flags=int64_t, count=int64_t)
 cpdef uint64_t contribution(record, uint32_t seed) except? 0

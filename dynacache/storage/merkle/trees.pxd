@@ -1,7 +1,10 @@
 cimport cython
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint64_t
+
+from dynacache.storage cimport primitives
 
 cdef int64_t PREFIX_BITS, PREFIX_MASK
+cdef object _NONE
 
 @cython.final
 cdef class Trees:
@@ -12,4 +15,4 @@ cdef class Trees:
     cpdef int64_t prefix(self, int64_t hashed) except -1
 
     @cython.locals(growth=int64_t, drop=int64_t)
-    cpdef int64_t toggle(self, int64_t shard, int64_t prefix, difference, bint marked=*) except -1
+    cpdef int64_t toggle(self, int64_t shard, int64_t prefix, uint64_t difference, bint marked=*) except -1

@@ -1,1 +1,5 @@
 """Operations on packed records."""
+
+from dynacache.extensions.loading import binary_folders
+
+__path__[:0] = binary_folders(__name__)
