@@ -105,7 +105,7 @@ def application(run: Run) -> _Tables:
 
 def native(run: Run) -> _Tables:
     """Throughput of the native protocol."""
-    options = run.options(rounds=5, seconds=1, against="redis")
+    options = run.options(rounds=3, seconds=1, against="redis")
     with filled_jobs(options) as (jobs, _):
         cases = {
             f"{name}, depth {depth}": changed(jobs, depth=depth, read_share=share, wait="batch")
@@ -118,7 +118,7 @@ def native(run: Run) -> _Tables:
 
 def latency(run: Run) -> _Tables:
     """Latency of the native protocol at a fixed rate."""
-    options = run.options(rounds=5, seconds=1, against="redis")
+    options = run.options(rounds=3, seconds=1, against="redis")
     with filled_jobs(options) as (jobs, _):
         steady = changed(jobs, rate=500 if run.is_quick else 5000, read_share=0.8)
         levels = {"default levels": changed(steady, read_level=Level.ONE), "reads at `quorum`": steady}
