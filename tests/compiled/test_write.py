@@ -10,11 +10,12 @@ from dynacache.security.grants import Grant, TokenRole
 from dynacache.server.access import Access
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.messages import DONE, SET
+from tests.compiled import callers
 from tests.compiled.rig import Rig
-from tests.compiled.test_loop import caller, nodes  # noqa: F401
 from tests.fuzz.compiled_sets import check
 
 pytestmark = pytest.mark.xdist_group("compiled write")
+caller, nodes = callers.caller, callers.nodes
 
 
 class Writer:
@@ -38,7 +39,7 @@ class Writer:
 
 
 @pytest.fixture
-def writer(caller):  # noqa: F811
+def writer(caller):
     return Writer(caller)
 
 

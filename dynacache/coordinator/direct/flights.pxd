@@ -16,6 +16,7 @@ cdef class Flight:
     cdef readonly dict waiting
     cdef int64_t cost
 
+cpdef tuple plain_acknowledgement(request_id, clock)
 cpdef bint is_plain_acknowledgement(message) except -1
 
 @cython.final

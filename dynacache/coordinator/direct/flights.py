@@ -39,6 +39,11 @@ class Flight:
     """The keys and records for each peer, until it has answered."""
 
 
+def plain_acknowledgement(request_id: int, clock: int) -> Message:
+    """Return the ``WRITE_ACK`` of a replica that has taken every record."""
+    return WRITE_ACK, request_id, clock, None
+
+
 def is_plain_acknowledgement(message: Any) -> bool:
     """Return whether an unchecked message is a ``WRITE_ACK`` without exceptions or conflicts."""
     if len(message) != ACK_CONFLICTS_AT:

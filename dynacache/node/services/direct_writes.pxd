@@ -1,7 +1,7 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-from dynacache.coordinator.direct.flights cimport Flights, is_plain_acknowledgement
+from dynacache.coordinator.direct.flights cimport Flights, is_plain_acknowledgement, plain_acknowledgement
 from dynacache.coordinator.direct.runs cimport Run, Runs
 
 cdef Py_ssize_t _WRITE_LENGTH

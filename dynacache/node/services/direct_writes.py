@@ -16,7 +16,7 @@ from itertools import chain
 from typing import Any, Final
 
 from dynacache import features
-from dynacache.coordinator.direct.flights import Flights, is_plain_acknowledgement
+from dynacache.coordinator.direct.flights import Flights, is_plain_acknowledgement, plain_acknowledgement
 from dynacache.coordinator.direct.promotion import PendingFlight
 from dynacache.coordinator.direct.runs import Runs
 from dynacache.coordinator.dispatch.fast_path import FastPath
@@ -27,7 +27,7 @@ from dynacache.node.services.direct_reads import DirectReads
 from dynacache.runtime.ports import WriteLog
 from dynacache.types import Instant, NodeId
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.wire.messages import TIME, WRITE, WRITE_ACK
+from dynacache.wire.messages import TIME, WRITE
 from dynacache.wire.peers import Write
 from dynacache.wire.rows import position
 
@@ -150,7 +150,7 @@ class DirectWrites:
         left = self._merge(payload, self._shift, self._partition_of, self._turn.now_ms)
         first = next(left, None)
         if first is None:
-            self._sends.setdefault(connection, []).append((WRITE_ACK, request_id, self._clock.last, None))
+            self._sends.setdefault(connection, []).append(plain_acknowledgement(request_id, self._clock.last))
         else:
             self._replica.finish_write(connection, message, chain([first], left))
         return True
