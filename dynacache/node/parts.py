@@ -1,6 +1,7 @@
 """Builds the parts of a node and connects them. ``node.core`` runs them."""
 
 from collections.abc import Callable
+from functools import partial
 from random import Random
 
 from dynacache import features
@@ -74,6 +75,7 @@ from dynacache.node.services.push import Push
 from dynacache.node.services.repair_port import NodeRepairPort
 from dynacache.node.services.sampling import Sampling
 from dynacache.node.services.scripts import ScriptSharing
+from dynacache.node.services.served_polls import is_from_listener
 from dynacache.node.services.strong import Strong
 from dynacache.persistence.tables import DurableTables
 from dynacache.redis.commands import interpreter_of
@@ -555,7 +557,7 @@ class NodeParts:
         self.dispatcher = Dispatcher(
             turn=turn,
             cluster=cluster,
-            is_from_listener=self.push.changes.is_from_listener,
+            is_from_listener=partial(is_from_listener, self.push),
             local=self.local,
             settings=settings,
             namespaces=self.namespaces,

@@ -92,9 +92,7 @@ class NodeHost:
         is_same_cluster = built is not None and built.routes is routes.table and built.table is node.members.table
         if built and is_same_cluster and built.announcements == node.cluster_ports.changes and built.head == head:
             return built.slot_map
-        slot_map = self._build_slot_map(node)
-        if built and built.slot_map == slot_map:
-            slot_map = built.slot_map
+        slot_map = self._build_slot_map(node).after(built.slot_map if built else None, self.wall_ms())
         self._slot_map = _BuiltMap(slot_map, routes.table, node.members.table, node.cluster_ports.changes, head)
         return slot_map
 
@@ -106,7 +104,9 @@ class NodeHost:
             return routes.coordinators(placement.owners(partition)) if placement.has(partition) else []
 
         own = Primary.of(node.node_id, self.cluster_address)
-        return assign_slots(own, self.partitions(CLUSTER_NAMESPACE), coordinators, node.cluster_ports.addresses())
+        partitions = self.partitions(CLUSTER_NAMESPACE)
+        ports = node.cluster_ports
+        return assign_slots(own, partitions, coordinators, ports.addresses(), ports.last_addresses())
 
     def is_strong(self, namespace: str) -> bool:
         """Return whether a namespace is known to be strong."""

@@ -2,6 +2,9 @@
 
 A slot names the node that coordinates its partition now. The map is only a routing hint, because any node serves any
 key. So the slots of a node without a cluster port go to their next owner, or else to any node that has one.
+
+A member that is down or on standby stays listed without slots, because Lettuce refuses a redirection to a node that it
+does not know. A node's epoch rises when its slots change, which tells GLIDE to scan that node again.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -54,6 +57,29 @@ class SlotMap:
     partitions: range
     primaries: tuple[Primary, ...]
     """The node of each of the partitions."""
+    members: tuple[Primary, ...]
+    """The nodes that are known to have a cluster port, with or without slots, and this one first."""
+    absent: tuple[Primary, ...]
+    """The other members that clients should not use now."""
+    epochs: Mapping[Primary, int] = attrs.field(factory=dict, eq=False)
+    """The configuration epoch of each member, which `after` sets."""
+
+    def after(self, previous: "SlotMap | None", wall_ms: int) -> "SlotMap":
+        """Return this map with epochs. A new epoch is the time, so that a restarted node does not use one again."""
+        if previous is None:
+            return attrs.evolve(self, epochs=dict.fromkeys(self.members, wall_ms))
+        if previous == self:
+            return previous
+        epochs = dict.fromkeys(self.members, max(wall_ms, previous.current_epoch + 1))
+        for member, ranges in self.ranges_by_primary.items():
+            if previous.ranges_by_primary.get(member) == ranges:
+                epochs[member] = previous.epochs[member]
+        return attrs.evolve(self, epochs=epochs)
+
+    @property
+    def current_epoch(self) -> int:
+        """The highest epoch of any member."""
+        return max(self.epochs.values())
 
     def primary_of(self, slot: int) -> Primary:
         """Return the node of a slot."""
@@ -79,16 +105,16 @@ class SlotMap:
 
     @cached_property
     def ranges_by_primary(self) -> dict[Primary, list[SlotRange]]:
-        """The slots of each node that has any."""
-        by_primary: dict[Primary, list[SlotRange]] = {}
+        """The slots of each member."""
+        by_primary: dict[Primary, list[SlotRange]] = {member: [] for member in self.members}
         for each in self.ranges:
-            by_primary.setdefault(each.primary, []).append(each)
+            by_primary[each.primary].append(each)
         return by_primary
 
     @cached_property
     def encoded(self) -> Encoded:
         """The reply to ``CLUSTER SLOTS``, in either version of the protocol."""
-        nodes = {each: encode([each.host, each.port, each.id], 2) for each in self.ranges_by_primary}
+        nodes = {each: encode([each.host, each.port, each.id], 2) for each in self.members}
         rows = [b"*3\r\n:%d\r\n:%d\r\n%b" % (first, last, nodes[primary]) for first, last, primary in self.ranges]
         return Encoded(b"*%d\r\n%b" % (len(rows), b"".join(rows)))
 
@@ -98,12 +124,21 @@ def assign_slots(
     partitions: range,
     coordinators: Callable[[int], Sequence[NodeId]],
     addresses: Mapping[NodeId, Address],
+    last_addresses: Mapping[NodeId, Address],
 ) -> SlotMap:
-    """Give each partition to the first of its coordinators that has an address. Without any, this node takes all."""
+    """Give each partition to the first of its coordinators that has an address. Without any, this node takes all.
+
+    ``last_addresses`` also has the members that clients should not use now.
+    """
     available = {node_id: Primary.of(node_id, address) for node_id, address in addresses.items()}
     substitutes = sorted(available.values()) or [own]
     primaries = []
     for partition in partitions:
         owners = (available[node_id] for node_id in coordinators(partition) if node_id in available)
         primaries.append(next(owners, substitutes[partition % len(substitutes)]))
-    return SlotMap(own, partitions, tuple(primaries))
+    known = [Primary.of(node_id, address) for node_id, address in last_addresses.items()]
+    present = [own, *available.values()]
+    taken = {(each.host, each.port) for each in present}  # a replacement may have the address of a dead member
+    absent = tuple(each for each in known if (each.host, each.port) not in taken)
+    members = tuple(dict.fromkeys([*present, *absent]))
+    return SlotMap(own, partitions, tuple(primaries), members, absent)

@@ -8,6 +8,7 @@ import pytest
 
 from dynacache.bench.load.resp import encode_command
 from dynacache.cluster.placement.partitions import slot_of
+from dynacache.cluster.placement.table import MemberState
 from dynacache.node.redis_host import NodeHost
 from dynacache.redis.client import Client, Shared
 from dynacache.redis.session import Session
@@ -144,6 +145,58 @@ def test_a_cursor_finishes_the_slots_that_it_began_with(cluster, links):
     assert sorted(found + first.scan(cursor=cursor)) == own
     assert third.pipeline(["SCAN 0", "KEYS *", "DBSIZE", "RANDOMKEY"]) == [[b"0", []], [], 0, NIL]
     assert sorted(first.scan() + second.scan()) == sorted(KEYS)
+
+
+def _info(link):
+    return dict(line.removeprefix("cluster_").split(":") for line in link("CLUSTER INFO").decode().split())
+
+
+def _listing(link, name):
+    """Return the flags of a node, the state of its link, and whether it has slots."""
+    for line in link("CLUSTER NODES").decode().splitlines():
+        _, address, flags, _, _, _, _, state, *slots = line.split()
+        if address == f"{name}:7000@7000":
+            return flags, state, bool(slots)
+    return None
+
+
+@pytest.mark.parametrize("is_planned", [False, True])
+def test_a_member_is_listed_until_it_leaves_the_ring(cluster, links, is_planned):
+    first, _, third = links
+    assert _listing(first, "n3") == ("master", "connected", True)
+    if is_planned:
+        third.host.node.cluster_ports.announce(None)
+        cluster.run(0.1)
+        assert _listing(third, "n3") == ("myself,master", "connected", False)
+    cluster.kill("n3")
+    cluster.run(1.0)
+    assert _listing(first, "n3") == ("master,fail", "disconnected", False)
+    assert [node[-1] for _, slots, _, (node,) in first("CLUSTER SHARDS") if not slots] == [b"fail"]
+    assert _info(first).items() >= {"state": "ok", "known_nodes": "3", "size": "2"}.items()
+    cluster.set_state("n3", MemberState.REMOVED, known_to=("n1", "n2"))
+    cluster.run(1.0)
+    assert _listing(first, "n3") is None
+
+
+def test_an_epoch_rises_with_each_change_of_slots_and_after_a_restart(cluster, links):
+    first, _, third = links
+    epochs = [int(_info(first)["my_epoch"])]
+    for address in (None, third.host.cluster_address):
+        third.host.node.cluster_ports.announce(address)
+        cluster.run(1.0)
+        epochs.append(int(_info(first)["my_epoch"]))
+    third.host.node.cluster_ports.announce(("elsewhere", 7000))
+    cluster.run(1.0)
+    assert int(_info(first)["current_epoch"]) > int(_info(first)["my_epoch"]) == epochs[-1]
+    epochs.append(int(_info(NodeLink(cluster, "n1"))["my_epoch"]))
+    assert epochs == sorted(set(epochs))
+
+
+@pytest.mark.parametrize("call", ["'keys', '*'", "'scan', 0", "'get', 'elsewhere'"])
+def test_no_error_advises_a_colocated_database(links, call):
+    error = error_of(links[0]("EVAL", f"return redis.call({call})", 1, "key"))
+    assert "hash" in error
+    assert "colocated" not in error
 
 
 def test_flushes_at_every_node_leave_other_namespaces_and_later_writes(cluster, links):

@@ -26,7 +26,7 @@ class TwoNodes(Local):
         self.limit = RedirectLimit()
 
     def slot_map(self):
-        return assign_slots(A, range(2), lambda partition: [self.owners[partition]], ADDRESSES)
+        return assign_slots(A, range(2), lambda partition: [self.owners[partition]], ADDRESSES, {})
 
     def connect(self, host="10.0.1.1"):
         client = self.open().client
@@ -45,13 +45,13 @@ def node():
 
 def test_slots_go_to_the_first_coordinator_with_a_cluster_port_or_else_to_any_such_node():
     coordinators = [["a", "b"], ["c", "a"], ["b", "a"], ["c"]]
-    slot_map = assign_slots(A, range(8, 12), lambda partition: coordinators[partition - 8], ADDRESSES)
+    slot_map = assign_slots(A, range(8, 12), lambda partition: coordinators[partition - 8], ADDRESSES, {})
     assert slot_map.primaries[:3] == (A, A, B)
     assert slot_map.primaries[3] in (A, B)
     assert slot_map.own_partitions[:2] == (8, 9)
     assert slot_map.ranges[0] == (0, SLOT_COUNT // 2 - 1, A)
     assert [slot for first, last, _ in slot_map.ranges for slot in range(first, last + 1)] == list(range(SLOT_COUNT))
-    assert assign_slots(A, range(4), lambda _: ["c"], {}).ranges == [(0, SLOT_COUNT - 1, A)]
+    assert assign_slots(A, range(4), lambda _: ["c"], {}, {}).ranges == [(0, SLOT_COUNT - 1, A)]
 
 
 @pytest.mark.parametrize("read", [f"GET {THERE}", f"HGETALL {THERE}", f"ZUNION 1 {THERE}"])

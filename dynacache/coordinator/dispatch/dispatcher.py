@@ -100,7 +100,7 @@ class Dispatcher:
     """Runs an admin command."""
     strong: StrongHandler
     is_from_listener: Callable[[Message], bool]
-    """Recognizes the polls of Redis listeners. They are served in every state, because peers still read from here."""
+    """Recognizes the requests of subscribers that are served even while other requests are refused."""
     batcher: Batcher = attrs.field(init=False)
     coalescer: Coalescer = attrs.field(init=False)
     fast_path: FastPath = attrs.field(init=False)

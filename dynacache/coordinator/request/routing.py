@@ -75,9 +75,10 @@ class Router:
     def serves_while_stopping(self, connection: ConnectionId, kind: int) -> bool:
         """Return whether a stopping or drained node takes a request, because its client would not try another node.
 
-        Subscribers no longer poll this node, so a message that is published here would reach none.
+        A node that is about to exit takes no message, because its subscribers might not fetch it in time.
         """
-        if self.cluster.state.why_replaced is not None or kind == PUBLISH:
+        state = self.cluster.state
+        if state.why_replaced is not None or (kind == PUBLISH and state.is_ending):
             return False
         return self.routes_for(connection) or connection == LOOPBACK
 

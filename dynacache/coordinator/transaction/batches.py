@@ -253,7 +253,10 @@ class Copies(Scope):
 
     def page_of(self, query: KeyQuery) -> KeyPage:
         transaction = self.transaction
-        if not transaction.context.operations.namespaces.named(query.namespace).colocated:
+        settings = transaction.context.operations.namespaces.named(query.namespace)
+        if settings.slots:
+            raise InvalidRequest("a script cannot list keys in a namespace with hash slots; send SCAN from the client")
+        if not settings.colocated:
             return super().page_of(query)
         any_key = self._parsed((GET, 0, qualify(query.namespace, b"any key"))).key  # this checks the partition
         head = prefix_of(any_key)

@@ -27,6 +27,7 @@ class ClusterPorts:
     changes: int = attrs.field(default=0, init=False)
     """Counts the changes of any announcement."""
     _announcements: dict[NodeId, ClusterPort] = attrs.field(factory=dict, init=False)
+    _last_addresses: dict[NodeId, Address] = attrs.field(factory=dict, init=False)
     _sent_on: dict[NodeId, ConnectionId] = attrs.field(factory=dict, init=False)
 
     def announce(self, address: Address | None) -> bool:
@@ -53,6 +54,14 @@ class ClusterPorts:
             if port and self._is_active(node_id) and entries[node_id].generation == generation
         }
 
+    def last_addresses(self) -> dict[NodeId, Address]:
+        """Return the latest address of each peer that has announced one, even if it is down or has withdrawn it."""
+        return {
+            node_id: address
+            for node_id, address in sorted(self._last_addresses.items())
+            if node_id in self.members.peers
+        }
+
     def _is_active(self, node_id: NodeId) -> bool:
         if node_id in self.cluster.routes.standby:
             return False
@@ -66,6 +75,8 @@ class ClusterPorts:
         if self._announcements.get(node_id) == announcement:
             return False
         self._announcements[node_id] = announcement
+        if announcement.port:
+            self._last_addresses[node_id] = announcement.host, announcement.port
         self.changes += 1
         return True
 

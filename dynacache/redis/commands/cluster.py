@@ -10,8 +10,6 @@ from dynacache.redis.table import NO_KEYS, Group
 
 command = Group("Cluster", NO_KEYS)
 
-_EPOCH: Final = 1
-"""Clients parse a configuration epoch. No slot is ever claimed by two nodes of one map, so it need not change."""
 _ALTERNATIVES: Final = {
     "ADDSLOTS ADDSLOTSRANGE MEET REPLICATE": "dynacache cluster join",
     "DELSLOTS DELSLOTSRANGE FLUSHSLOTS RESET": "dynacache cluster leave",
@@ -30,7 +28,8 @@ def _slots(client: Client) -> Reply:
 @command("CLUSTER|SHARDS", 2, "cluster", note="Every node is a primary without replicas.")
 def _shards(client: Client) -> list[Reply]:
     shards: list[Reply] = []
-    for primary, ranges in client.shared.host.slot_map().ranges_by_primary.items():
+    slot_map = client.shared.host.slot_map()
+    for primary, ranges in slot_map.ranges_by_primary.items():
         node = {
             b"id": primary.id,
             b"port": primary.port,
@@ -38,7 +37,7 @@ def _shards(client: Client) -> list[Reply]:
             b"endpoint": primary.host,
             b"role": b"master",
             b"replication-offset": 0,
-            b"health": b"online",
+            b"health": b"fail" if primary in slot_map.absent else b"online",
         }
         shards.append({b"slots": [slot for each in ranges for slot in (each.first, each.last)], b"nodes": [node]})
     return shards
@@ -48,10 +47,15 @@ def _shards(client: Client) -> list[Reply]:
 def _nodes(client: Client) -> Text:
     slot_map = client.shared.host.slot_map()
     lines = []
-    for primary, ranges in {slot_map.own: [], **slot_map.ranges_by_primary}.items():
+    for primary, ranges in slot_map.ranges_by_primary.items():
         address = f"{primary.host.decode()}:{primary.port}@{primary.port}"
         flags = "myself,master" if primary == slot_map.own else "master"
-        fields = [primary.id.decode(), address, flags, f"- 0 0 {_EPOCH} connected", *map(_format_range, ranges)]
+        link = "connected"
+        if primary in slot_map.absent:
+            flags = "master,fail"
+            link = "disconnected"
+        epoch = slot_map.epochs[primary]
+        fields = [primary.id.decode(), address, flags, f"- 0 0 {epoch} {link}", *map(_format_range, ranges)]
         lines.append(" ".join(fields) + "\n")
     return Text("".join(lines))
 
@@ -69,10 +73,10 @@ def _info(client: Client) -> Text:
         "slots_ok": SLOT_COUNT,
         "slots_pfail": 0,
         "slots_fail": 0,
-        "known_nodes": len({slot_map.own, *slot_map.ranges_by_primary}),
-        "size": len(slot_map.ranges_by_primary),
-        "current_epoch": _EPOCH,
-        "my_epoch": _EPOCH,
+        "known_nodes": len(slot_map.members),
+        "size": len(set(slot_map.primaries)),
+        "current_epoch": slot_map.current_epoch,
+        "my_epoch": slot_map.epochs[slot_map.own],
     }
     return Text("".join(f"cluster_{name}:{value}\r\n" for name, value in fields.items()))
 

@@ -112,6 +112,21 @@ def test_the_map_follows_a_rollout_a_kill_and_a_stop(tmp_path):
         assert first.log("message.failed") + second.log("message.failed") == []
 
 
+def test_a_drained_node_delivers_messages_to_earlier_and_later_subscribers(tmp_path):
+    with nodes_in(tmp_path) as nodes:
+        drained, other = nodes.found(free_ports(2), "--resp-port", "0", *PATIENT_NODE)
+        address = f"{HOST}:{drained.port}"
+        with dynacache.Client(address, timeout=30) as cache, Link(port_of(other)) as earlier:
+            assert earlier("SUBSCRIBE news") == [b"subscribe", b"news", 1]
+            cache.command("drain", {"node": drained.report()["node"]}, address=address)
+            with cache.listen("news") as later:
+                for text in (b"first", b"second", b"third"):
+                    with Link(port_of(drained)) as publisher:
+                        assert publisher("PUBLISH", "news", text) == 2
+                    assert earlier.read() == [b"message", b"news", text]
+                    assert later.get(30).data == text
+
+
 def test_workers_with_tls_tokens_and_an_advertised_host(tmp_path):
     assert main(["tls", "init", HOST, "--directory", str(tmp_path)]) == 0
     tls = ssl.create_default_context(cafile=tmp_path / "ca.pem")

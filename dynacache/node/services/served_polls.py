@@ -1,0 +1,26 @@
+"""The requests of subscribers that a node serves although it refuses other native requests."""
+
+from dynacache.events import Message
+from dynacache.node.services.push import Push
+from dynacache.wire.messages import EVENTS, LISTEN, UNSUBSCRIBE
+from dynacache.wire.requests import field_of
+
+
+def is_from_listener(push: Push, message: Message) -> bool:
+    """Return whether an unchecked request belongs to a subscription that must go on.
+
+    Redis listeners follow the changes in every state, because peers still read from here. Subscribers of channels stay
+    at a drained node, because its Redis and HTTP clients still publish here.
+    """
+    if push.changes.is_from_listener(message):
+        return True
+    return push.turn.state.is_drained and _is_about_channels(push, message)
+
+
+def _is_about_channels(push: Push, message: Message) -> bool:
+    """An unknown subscription counts too, so that its client learns that it must subscribe again."""
+    kind, *_ = message
+    if kind not in (EVENTS, UNSUBSCRIBE):
+        return bool(kind == LISTEN)
+    number = field_of(message, "subscription")
+    return type(number) is int and not (number in push.key_events.subscriptions or number in push.changes.subscriptions)
