@@ -1,7 +1,7 @@
 """Unmodified Redis Cluster libraries on the cluster port, with TLS, a token, data directories and workers.
 
 DYNACACHE_TEST_CLUSTER_CLIENTS names a folder that `cluster_clients/install.py` has filled. Without it, the tests
-install ioredis and go-redis themselves. With `-s`, the second test prints when calls failed.
+install the libraries themselves. With `-s`, the second test prints when calls failed.
 """
 
 import contextlib
@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance.cluster_clients.commands import ACROSS_NODES, REFUSED, REQUESTS, SCANNED_KEYS, error_code
-from tests.acceptance.cluster_clients.drivers import LIBRARIES, driver_of
+from tests.acceptance.cluster_clients.drivers import LIBRARIES, LOADED_LIBRARIES, driver_of
 from tests.acceptance.cluster_clients.install import CannotInstall, install
 from tests.acceptance.cluster_clients.load import Load
 from tests.acceptance.cluster_clients.servers import FOUNDERS, JOINER, NAMESPACE, PATIENCE_S, Cluster, redis_cluster
@@ -29,6 +29,8 @@ pytestmark = [
 
 SUCCESSES_IN_A_ROW = 60
 """So many calls cannot all miss the slots of one node among five by chance."""
+UNKNOWN_NODE = "not known in the cluster view"
+"""Lettuce's error for a redirection to a node that was missing from `CLUSTER NODES`."""
 
 
 @pytest.fixture(scope="module")
@@ -80,8 +82,10 @@ def _report(what, began, loads):
 
 def test_libraries_keep_their_writes_through_a_join_a_kill_and_a_rolling_restart(installed, cluster):
     with contextlib.ExitStack() as stack:
-        pool = stack.enter_context(ThreadPoolExecutor(len(LIBRARIES)))
-        loads = [Load(each, stack.enter_context(driver_of(each, cluster.endpoint, installed))) for each in LIBRARIES]
+        pool = stack.enter_context(ThreadPoolExecutor(len(LOADED_LIBRARIES)))
+        loads = [
+            Load(each, stack.enter_context(driver_of(each, cluster.endpoint, installed))) for each in LOADED_LIBRARIES
+        ]
         threads = [pool.submit(load.run) for load in loads]
         for load in loads:
             stack.callback(load.stop)
@@ -100,20 +104,30 @@ def test_libraries_keep_their_writes_through_a_join_a_kill_and_a_rolling_restart
             until(lambda: have_succeeded(calls_before, successes), PATIENCE_S, f"calls succeed after {what}")
             _report(what, began, loads)
 
+        scanner = stack.enter_context(driver_of("glide", cluster.endpoint, installed))
+        with step("the start"):
+            scanner("pipeline", *(["SET", key, "1"] for key in SCANNED_KEYS))
         with step("the join"):
             cluster.start(JOINER)
+        victim = cluster.founder_without_first_slot()  # GLIDE's scan begins at the node of that slot
+        scanned = set(scanner("next_page", ["scanned:*"]))
         # The node stays down, and go-redis has no timer. So each library must learn the new map from the others.
         with step("the kill", SUCCESSES_IN_A_ROW):
-            cluster.kill(FOUNDERS[0])
+            cluster.kill(victim)
+        while (page := scanner("next_page", ["scanned:*"])) is not None:
+            scanned.update(page)
+        assert sorted(scanned) == SCANNED_KEYS
+        killed_until = time.monotonic()
         with step("the return"):
-            cluster.start(FOUNDERS[0])
-        for name in (FOUNDERS[1], JOINER):
+            cluster.start(victim)
+        for name in (FOUNDERS[2], JOINER):
             with step(f"the restart of {name}"):
                 cluster.stop(name)
                 cluster.start(name)
         for load, thread in zip(loads, threads, strict=True):
             load.stop()
             thread.result()
+            assert [error for at, error in load.failures if at > killed_until and UNKNOWN_NODE in error] == []
     with cluster.client(namespace=NAMESPACE) as cache:
         for load in loads:
             load.check(cache)

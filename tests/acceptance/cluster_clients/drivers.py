@@ -1,13 +1,15 @@
-"""redis-py, ioredis and go-redis in cluster mode, behind one interface.
+"""Redis libraries in cluster mode, behind one interface.
 
 A driver is a function of an operation and its commands, each a list of strings. It returns the library's reply, or
 raises `CallFailed`. The libraries keep their default retries. `main.js` and `main.go` have the same operations as
-`RedisPy`, and exchange one line of JSON for each request and reply.
+`RedisPy`, and exchange one line of JSON for each request and reply. `Main.java` and `glide_driver.py` have those of
+the load, and need TLS.
 """
 
 import contextlib
 import json
 import subprocess
+import sys
 
 import attrs
 import redis
@@ -16,6 +18,7 @@ from redis.exceptions import RedisClusterException
 from tests.processes.nodes import HOST, until
 
 LIBRARIES = ("redis-py", "ioredis", "go-redis")
+LOADED_LIBRARIES = (*LIBRARIES, "lettuce", "glide")
 
 
 class CallFailed(Exception):
@@ -96,7 +99,12 @@ def driver_of(library, endpoint, installed):
         with redis.RedisCluster(**endpoint.redis_py_options()) as cluster:
             yield RedisPy(cluster)
         return
-    program = ["node", installed / "main.js"] if library == "ioredis" else [installed / "driver"]
+    program = {
+        "ioredis": ["node", installed / "main.js"],
+        "go-redis": [installed / "driver"],
+        "lettuce": ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{installed}:{installed}/jars/*", "Main"],
+        "glide": [sys.executable, installed / "python/glide_driver.py"],
+    }[library]
     command = [*program, HOST, str(endpoint.port), endpoint.password, endpoint.ca_file]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:

@@ -1,4 +1,4 @@
-"""Installs ioredis and builds the go-redis driver: `python -m tests.acceptance.cluster_clients.install FOLDER`."""
+"""Installs the libraries and builds their drivers: `python -m tests.acceptance.cluster_clients.install FOLDER`."""
 
 import os
 import shutil
@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 _SOURCES = Path(__file__).parent
+_COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 
 
 class CannotInstall(Exception):
@@ -15,10 +16,14 @@ class CannotInstall(Exception):
 
 def install(folder):
     folder.mkdir(exist_ok=True)
-    for name in ("package.json", "main.js", "go.mod", "go.sum", "main.go"):
+    for name in ("package.json", "main.js", "go.mod", "go.sum", "main.go", "pom.xml", "Main.java"):
         shutil.copy(_SOURCES / name, folder)
     _run(folder, "npm", "install", "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund")
     _run(folder, "go", "build", "-buildvcs=false", "-o", "driver")
+    _run(folder, "mvn", "--quiet", "--batch-mode", _COPY_JARS, "-DoutputDirectory=jars")
+    _run(folder, "javac", "-cp", "jars/*", "Main.java")
+    _run(folder, sys.executable, "-m", "pip", "install", "--target", "python", "-r", _SOURCES / "requirements.txt")
+    shutil.copy(_SOURCES / "glide_driver.py", folder / "python")  # a script finds the packages beside it
 
 
 def _run(folder, program, *arguments):
@@ -28,7 +33,7 @@ def _run(folder, program, *arguments):
     environment = {**os.environ, "CGO_ENABLED": "0", "GOTOOLCHAIN": "local"}
     done = subprocess.run([path, *arguments], cwd=folder, env=environment, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise CannotInstall(f"{program} {arguments[0]} failed: {done.stderr}")
+        raise CannotInstall(f"{program} {arguments[0]} failed: {done.stdout}{done.stderr}")
 
 
 if __name__ == "__main__":

@@ -136,6 +136,11 @@ class Cluster:
         process.terminate()
         assert process.exit_code() == 0, process.said()
 
+    def founder_without_first_slot(self):
+        with redis.Redis(**self.endpoint.redis_py_options()) as node:
+            (_, _, (_, port, _)), *_ = node.execute_command("CLUSTER", "SLOTS")
+        return next(name for name in FOUNDERS if port not in self._cluster_ports(name))
+
     def await_slot_maps(self):
         """Wait until the slot map of each running node names exactly the running nodes."""
         ports = {port for name in self._running for port in self._cluster_ports(name)}
