@@ -34,8 +34,8 @@ lint:
 types:
     {{python}} -m mypy
 
-# Tests that open sockets or start processes.
-outside := "tests/bench tests/cli tests/gateway tests/harness tests/processes tests/server tests/soak tests/client/io"
+# Tests that open sockets or start processes. The gateway's come last, because their shared nodes run until the end.
+outside := "tests/bench tests/cli tests/harness tests/processes tests/server tests/soak tests/client/io tests/gateway"
 
 # Run the quick tests, or pass the arguments to pytest.
 test *arguments:
