@@ -10,6 +10,8 @@ in that time is not redirected again until the map changes.
 go-redis does not reload its map when it cannot reach a node. After each change of the map, its connections therefore
 get one ``MOVED``, even to the same node. Other clients would raise that as an error.
 
+Lettuce queues calls for a returned node until its next attempt to reconnect. It is not sent there before that attempt.
+
 Cluster clients also repeat a command after ``TRYAGAIN`` and ``CLUSTERDOWN``, and redis-py does so behind the rest of
 its pipeline. Where that could change the order of a write and another command, the error is a plain ``ERR`` instead.
 """
@@ -33,6 +35,9 @@ from dynacache.wire.messages import FRAME_LIMIT_BYTES
 HOLD_S: Final = 0.05
 INTERVAL_S: Final = 0.2
 """The least time between two redirections for one client host."""
+
+LETTUCE_BACKOFF_MS: Final = 31_000
+"""By default, Lettuce waits for up to 30 s between two attempts to reconnect."""
 
 _READ_LIMIT_BYTES: Final = 2_048
 """Longer input is served, because looking for a lone read would parse it twice."""
@@ -133,8 +138,18 @@ class ClusterSession(Session):
         if key is None or (slot_map := self._slot_map()) is None:
             return None
         slot = slot_of(key)
-        is_wanted = self.must_reload or slot_map.primary_of(slot) != slot_map.own
+        is_wanted = self.must_reload or self._is_better_elsewhere(slot_map, slot)
         return slot if is_wanted and self.limit.take(self.client, now_s) else None
+
+    def _is_better_elsewhere(self, slot_map: SlotMap, slot: int) -> bool:
+        primary = slot_map.primary_of(slot)
+        if primary == slot_map.own:
+            return False
+        is_lettuce = self.client.labels.get("lib-name", "").startswith("Lettuce")
+        if not is_lettuce or not slot_map.own_partitions:
+            return True
+        changed_ms = slot_map.epochs[primary]
+        return self.client.shared.host.wall_ms() >= changed_ms + LETTUCE_BACKOFF_MS
 
     def _release(self) -> _HeldRead:
         held = self._held

@@ -4,7 +4,7 @@ import pytest
 
 from dynacache.cluster.placement.partitions import SLOT_COUNT, slot_of
 from dynacache.errors import NotEnoughReplicas, Overloaded
-from dynacache.redis.cluster_session import HOLD_S, INTERVAL_S, ClusterSession, RedirectLimit
+from dynacache.redis.cluster_session import HOLD_S, INTERVAL_S, LETTUCE_BACKOFF_MS, ClusterSession, RedirectLimit
 from dynacache.redis.slot_map import Primary, assign_slots
 from dynacache.wire.messages import ERROR
 from dynacache.wire.requests import RID_AT
@@ -24,9 +24,11 @@ class TwoNodes(Local):
         super().__init__()
         self.owners = ["a", "b"]
         self.limit = RedirectLimit()
+        self.changed_ms = self.wall_ms()
 
     def slot_map(self):
-        return assign_slots(A, range(2), lambda partition: [self.owners[partition]], ADDRESSES, {})
+        slot_map = assign_slots(A, range(2), lambda partition: [self.owners[partition]], ADDRESSES, {})
+        return slot_map.after(None, self.changed_ms)
 
     def connect(self, host="10.0.1.1"):
         client = self.open().client
@@ -148,6 +150,17 @@ def test_only_go_redis_is_redirected_to_the_same_node_once_after_a_change(node, 
     assert node.ask(session, f"GET {HERE}") == reply
     node.turn(INTERVAL_S)
     assert node.ask(session, f"GET {HERE}") == NIL
+
+
+@pytest.mark.parametrize(
+    ("owners", "age_ms", "reply"), [("ab", 0, NIL), ("ab", LETTUCE_BACKOFF_MS, MOVED), ("bb", 0, MOVED)]
+)
+def test_lettuce_has_time_to_reconnect_unless_this_node_leaves(node, owners, age_ms, reply):
+    node.owners = owners
+    node.changed_ms -= age_ms
+    session = node.connect()
+    node.ask(session, "CLIENT SETINFO LIB-NAME Lettuce")
+    assert node.ask(session, f"GET {THERE}") == reply
 
 
 def test_only_database_0_can_be_named(node):

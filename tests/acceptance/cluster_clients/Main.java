@@ -9,6 +9,8 @@ import io.lettuce.core.cluster.ClusterClientOptions;
 import io.lettuce.core.cluster.ClusterTopologyRefreshOptions;
 import io.lettuce.core.cluster.RedisClusterClient;
 import io.lettuce.core.cluster.api.async.RedisClusterAsyncCommands;
+import io.lettuce.core.resource.ClientResources;
+import io.lettuce.core.resource.Delay;
 import java.io.File;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -26,11 +28,12 @@ public class Main {
     var refresh = ClusterTopologyRefreshOptions.builder()
         .enableAllAdaptiveRefreshTriggers()
         .enablePeriodicRefresh(Duration.ofSeconds(5));
-    var client = RedisClusterClient.create(uri);
+    var resources = ClientResources.builder().reconnectDelay(Delay.constant(Duration.ofMillis(500))).build();
+    var client = RedisClusterClient.create(resources, uri);
     client.setOptions(ClusterClientOptions.builder()
         .topologyRefreshOptions(refresh.build())
         .timeoutOptions(TimeoutOptions.enabled(Duration.ofSeconds(3)))
-        .sslOptions(SslOptions.builder().trustManager(new File(caFile)).build())
+        .sslOptions(SslOptions.builder().trustManager(new File(caFile)).handshakeTimeout(Duration.ofSeconds(60)).build())
         .build());
     return client.connect().async();
   }

@@ -9,7 +9,7 @@ import time
 
 from tests.acceptance.cluster_clients.drivers import CallFailed
 
-_PAUSE_S = 0.1
+_PAUSE_S = 0.17
 _COUNTERS = 8
 
 

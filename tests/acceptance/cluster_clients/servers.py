@@ -27,8 +27,9 @@ _SETTINGS = (
     "repair.exchange_interval_s=2",
     "repair.confirm_s=0.3",
     "repair.young_ms=500",
+    "network.hello_timeout_s=60",
 )
-"""They shorten the join, and the time that a restarted node needs to catch up."""
+"""They shorten the join, and the time that a restarted node needs to catch up. Java's first handshake is slow."""
 
 
 @contextlib.contextmanager
