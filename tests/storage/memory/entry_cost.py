@@ -44,9 +44,9 @@ class MemoryFigures:
 
 
 def resident_bytes() -> int:
-    """Return the resident memory of this process."""
-    pages = int(Path("/proc/self/statm").read_text().split()[1])
-    return pages * os.sysconf("SC_PAGE_SIZE")
+    """Return the resident memory of this process, without libraries, whose pages are read in at varying times."""
+    _, pages, file_pages, *_ = map(int, Path("/proc/self/statm").read_text().split())
+    return (pages - file_pages) * os.sysconf("SC_PAGE_SIZE")
 
 
 def measure_memory(
