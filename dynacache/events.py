@@ -46,6 +46,8 @@ class RoutingPolicy:
     """The client may send a write again after a timeout, so its operation ids must be remembered."""
     lacks_slots: bool = False
     """The client routes for itself, but not by hash slot. Requests in a slotted namespace go to the first owner."""
+    orders_slots: bool = False
+    """Its writes to one hash slot are applied in order (``coordinator.dispatch.slot_order``)."""
 
 
 NATIVE_ROUTING: Final = RoutingPolicy()

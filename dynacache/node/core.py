@@ -19,6 +19,7 @@ from typing import Final, assert_never
 from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.cluster.placement.table import MemberTable
 from dynacache.config import Config
+from dynacache.coordinator.dispatch.slot_order import SlotOrder
 from dynacache.coordinator.request.forward import LOOPBACK, forward_reply, in_frames
 from dynacache.coordinator.transaction.acknowledgements import ITSELF
 from dynacache.events import (
@@ -90,6 +91,7 @@ class Node(NodeParts):
         self.direct_writes = DirectWrites(
             self.direct, self.dispatcher.fast_path, self.peer_messages.replica, self.peer_messages.record_filter
         )
+        self._slot_order = SlotOrder(self.dispatcher)
         self._peers: dict[ConnectionId, Peer] = {}
         self._sync_times = self.anti_entropy.context.sync
         self._started = False
@@ -104,6 +106,7 @@ class Node(NodeParts):
             self.local.long_clocks,
             self.key_order.lanes,
             self.key_order.sets,
+            self._slot_order.queues,
             self.read_batcher.batches,
             self.forwarder.batches,
             self.forwarder.loopback,
@@ -202,6 +205,8 @@ class Node(NodeParts):
             has_waiting = may_advance or forwarder.loopback or LOOPBACK in effects.sends
             if has_waiting and turn.attempt(self.dispatcher.advance):
                 continue
+            if self._slot_order.queues and turn.attempt(self._slot_order.advance):
+                continue
             if self.jobs.waiting and self.jobs.resume_waiting():
                 continue
             if not turn.endings:
@@ -264,6 +269,8 @@ class Node(NodeParts):
         if item.role == Role.CLIENT:
             self.members.clients.add(item.connection)
             self.router.connected(item.connection, item.routing)
+            if item.routing.orders_slots:
+                self._slot_order.connected(item.connection)
             if item.covers is not None:
                 self.members.limited[item.connection] = item.covers
             self.turn.effects.send(item.connection, self.members.topology_message(item.covers))
@@ -287,6 +294,7 @@ class Node(NodeParts):
         self.members.clients.discard(item.connection)
         self.members.limited.pop(item.connection, None)
         self.router.disconnected(item.connection)
+        self._slot_order.disconnected(item.connection)
         self.push.disconnected(item.connection)
         self.key_order.disconnected(-item.connection if item.connection in self._peers else item.connection)
         if self._peers.pop(item.connection, None) or not item.connection:
@@ -307,7 +315,10 @@ class Node(NodeParts):
             if message[0] == REPORT:
                 messages = self._answer_reports(connection, messages)
                 break
-        self.dispatcher.serve(connection, messages)
+        if connection in self._slot_order.latest_writes:
+            self._slot_order.serve(connection, messages)
+        else:
+            self.dispatcher.serve(connection, messages)
 
     def _answer_reports(self, connection: ConnectionId, messages: list[Message]) -> list[Message]:
         """Answer the requests for reports, and return the others."""

@@ -49,9 +49,9 @@ class Pins:
     _period_hashes: BitMap = attrs.field(factory=BitMap, init=False)
     _period_end_s: float = attrs.field(default=0.0, init=False)
 
-    def policy(self) -> RoutingPolicy:
+    def policy(self, *, is_cluster: bool = False) -> RoutingPolicy:
         """Return the routing policy of a Redis connection. A session never sends a ``SET`` twice."""
-        return RoutingPolicy(pins=self, retries_writes=False)
+        return RoutingPolicy(pins=self, retries_writes=False, orders_slots=is_cluster)
 
     def has_any(self, keys: Sequence[bytes] = ()) -> bool:
         """Return False if none of ``keys`` is pinned, or without them, no key at all."""

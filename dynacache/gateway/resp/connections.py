@@ -91,7 +91,8 @@ class RespListener:
         client = Client(self.shared, connection.number, format_address(*connection.address))
         client.is_authenticated = self.shared.host.is_open()
         self.connections[connection.number] = connect(connection, client)
-        transport.open_dialect(connection, self.shared.pins.policy(), is_stranger=not client.is_authenticated)
+        routing = self.shared.pins.policy(is_cluster=client.is_cluster)
+        transport.open_dialect(connection, routing, is_stranger=not client.is_authenticated)
         if transport.capacity.take_slot(transport.capacity.clients, connection) is not None:
             transport.refuse(connection, Overloaded("max number of clients reached"))
 
