@@ -145,6 +145,8 @@ class DataLoop:
     """When the next turn is due even if nothing arrives."""
     backlog_until_s: float = attrs.field(default=0.0, init=False)
     """See `BACKLOG_S`."""
+    has_served: bool = attrs.field(default=False, init=False)
+    """The compiled loop has served a socket in its latest call, so it lingers again, as after a turn."""
     pauses: PauseWatch = attrs.field(factory=PauseWatch, init=False)
 
     _answered: int = attrs.field(default=0, init=False)
@@ -233,6 +235,7 @@ class DataLoop:
         """Hand the loop to another core, and report to it every connection that is open."""
         self.core, self.pauses = core, PauseWatch()  # loading a data directory is no pause
         self.direct = None
+        self.has_served = False
         self._poll = self.transport.poller.poll
         if core.direct is not None:
             core.direct.wake = self._require_turn
@@ -281,7 +284,12 @@ class DataLoop:
                         if patience_s > linger_s:
                             patience_s = linger_s
                         events = self._poll(EVENT_LIMIT, 0.0 if inputs or patience_s < 0.0 else patience_s)
-                        if not events and not inputs and (now_s := monotonic_now()) < self.due_s:
+                        if (
+                            not events
+                            and not inputs
+                            and (now_s := monotonic_now()) < self.due_s
+                            and not self.has_served
+                        ):
                             wait_s = min(self.due_s, self._finish_by_s) - now_s
                             self._sleep.deadline = trio.current_time() + wait_s
                             await wait_readable(descriptor)
