@@ -15,7 +15,7 @@ make_base_tree() {
         bookworm "$work/tree" "${mirror:?apt knows no mirror of Debian 12; run apt-get update}" >/dev/null
     rm -rf "$work"/tree/var/{cache/apt/archives/*.deb,lib/apt/lists/*_*} "$work"/tree/usr/share/{doc,man,locale}/*
     echo 'deb [trusted=yes] file:/packages/debs ./' >"$work/tree/etc/apt/sources.list"
-    printf '[global]\nno_index = true\nfind_links = /packages/wheels\n' >"$work/tree/etc/pip.conf"
+    printf '[global]\nno-index = true\nfind-links = /packages/wheels\n' >"$work/tree/etc/pip.conf"
 }
 
 download_debian_packages() (

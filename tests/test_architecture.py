@@ -130,12 +130,15 @@ def bad_constraint(line: str) -> bool:
 
 
 def test_no_registry_host_and_no_machine_path_in_any_file() -> None:
-    assert [breach for path in project_files() for breach in machine_details(path.read_text(encoding="utf-8"))] == []
+    found = [(path.name, word) for path in project_files() for word in machine_details(path.read_text("utf-8"))]
+    assert found == [("image.sh", REGISTRY_HOSTS[3])], (
+        "only that script points pip elsewhere, at a folder that it fills"
+    )
 
 
 def project_files() -> Iterator[Path]:
     """Every text file that the project consists of."""
-    suffixes = {".py", ".md", ".toml", ".txt", ".cfg", ".json", ".rst", ".typed", ""}
+    suffixes = {".py", ".md", ".toml", ".txt", ".cfg", ".json", ".rst", ".sh", ".typed", ""}
     places = [*(ROOT / folder for folder in sorted(TOP_LEVEL_FOLDERS)), ROOT / ".ci"]
     for path in [*(found for place in places for found in sorted(place.rglob("*"))), *sorted(ROOT.iterdir())]:
         inside = path.relative_to(ROOT).parts

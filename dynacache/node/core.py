@@ -205,7 +205,8 @@ class Node(NodeParts):
             has_waiting = may_advance or forwarder.loopback or LOOPBACK in effects.sends
             if has_waiting and turn.attempt(self.dispatcher.advance):
                 continue
-            if self._slot_order.queues and turn.attempt(self._slot_order.advance):
+            has_queues = bool(self._slot_order.queues)
+            if has_queues and turn.attempt(self._slot_order.advance):
                 continue
             if self.jobs.waiting and self.jobs.resume_waiting():
                 continue

@@ -4,7 +4,10 @@ import pytest
 
 from dynacache.config import Config, StorageSettings
 from dynacache.errors import DataDirectoryRefused
+from dynacache.namespaces.names import qualify
 from dynacache.persistence.records import RecordLoader
+from dynacache.wire.messages import COMMAND
+from tests.persistence.lone import Lone, disk_of
 from tests.persistence.restarts import dropped, restarted, written
 from tests.storage.system import System
 
@@ -37,3 +40,20 @@ def test_an_exhausted_heap_is_named(stopped, monkeypatch):
     monkeypatch.setattr(RecordLoader, "load", lambda self, content: bytes(1 << 62))
     with pytest.raises(DataDirectoryRefused, match="does not fit in the memory"):
         restarted(stopped.disk)
+
+
+def test_a_noeviction_namespace_that_filled_its_share_is_loaded_in_any_order():
+    lone = Lone(disk_of({}), "everysec")
+    options = {"eviction": "noeviction", "memory_share": 0.001}
+    lone.turn((COMMAND, 1, "namespace_set", {"name": "jobs", "options": options}))
+    keys = [qualify("jobs", b"%d" % number) for number in range(120)]
+    for key in keys:
+        lone.set(key, bytes(3_000))
+    assert 2 < len(lone.records()) < len(keys)
+    lone.write()
+    lone.set(keys[0], bytes(3_000))  # so the log has this key before the deletes that make room for its growth
+    lone.delete(keys[1])
+    lone.delete(keys[2])
+    lone.set(keys[0], bytes(8_000))
+    lone.stop()
+    assert Lone(lone.disk, now_s=200.0).records() == lone.records()

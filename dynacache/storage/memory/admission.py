@@ -41,6 +41,8 @@ class Admission:
     _budget: Budget
     _evictor: Evictor
     refused: int = 0
+    keeps_shares: bool = attrs.field(default=True, init=False)
+    """Turned off to load an entry that cannot be evicted. Its share had room when it was written."""
     lend: Callable[[int], None] = lambda size_bytes: None
     """Called with the size of a large write that does not fit. It may raise the limit."""
     view_bytes: int = 0
@@ -79,7 +81,7 @@ class Admission:
         if len(record) > store.settings.largest_value_bytes:
             self._check_size(record)
         groups = store.groups
-        if groups.routed and growth > 0:
+        if groups.routed and growth > 0 and self.keeps_shares:
             self._keep_share(shard, key, growth)
         if growth > 0:
             self._make_room(growth, key, groups.policy_of(key))
