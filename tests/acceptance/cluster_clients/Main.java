@@ -48,11 +48,10 @@ public class Main {
     };
   }
 
-  // Lettuce has no transactions in cluster mode, so they run as pipelines.
+  // Lettuce has no transactions in cluster mode, and routes each command by itself. So they run one by one.
   static Object run(RedisClusterAsyncCommands<String, String> cluster, Request request) throws Exception {
-    var futures = request.commands().stream().map(words -> send(cluster, words)).toList();
     var replies = new ArrayList<Object>();
-    for (var future : futures) replies.add(future.get());
+    for (var words : request.commands()) replies.add(send(cluster, words).get());
     return request.operation().equals("call") ? replies.get(0) : replies;
   }
 

@@ -61,15 +61,16 @@ class Load:
         value = f"value:{{{self.library}:{number}}}"
         items = f"items:{{{self.library}:{number}}}"
         writes = [words for text in "123" for words in (["SET", value, text], ["RPUSH", items, text])]
-        if self._send("pipeline" if number % 3 else "multi", ["GET", value], *writes):
+        is_pipeline = number % 3 and self.library != "glide"  # while a node is away, it scatters one over the others
+        if self._send("pipeline" if is_pipeline else "multi", ["GET", value], *writes):
             self._values[value] = "3"
             self._lists.append(items)
 
     def check(self, cache):
         """Read every acknowledged write with the Python client."""
-        assert cache.get_many(list(self._values), level="all") == {
-            key: value.encode() for key, value in self._values.items()
-        }
+        found = cache.get_many(list(self._values), level="all")
+        wrong = {key: found.get(key) for key, value in self._values.items() if found.get(key) != value.encode()}
+        assert not wrong, wrong
         for key, count in self._counts.items():
             assert cache.get(key, level="all") >= count, key
         pipeline = cache.pipeline()
