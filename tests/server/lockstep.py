@@ -35,6 +35,7 @@ class Lockstep:
     now: Instant
     on_nodes: Callable[[bool], None] = lambda _: None
     """Called with True before a node's turn and with False after it."""
+    _thread: int = attrs.field(factory=threading.get_ident)
 
     def pump(self) -> None:
         for server in self.servers:
@@ -52,7 +53,8 @@ class Lockstep:
         return self.now
 
     def poller(self):
-        return _Poller(self, _real_poll())
+        """Other threads of the process, such as those that earlier tests have left, must not take turns."""
+        return _Poller(self, _real_poll()) if threading.get_ident() == self._thread else _real_poll()
 
 
 class _Poller:

@@ -71,7 +71,7 @@ class Processes:
         self.may_exit = False
         self.peak_share = 0.0
         """The most memory that a worker has used, as a share of its limit. It stays 0 for the previous release."""
-        self._is_current = is_current
+        self.is_current = is_current
         self._log = LogTail(supervisor.log)
         self._worker_pids = []
 
@@ -90,7 +90,7 @@ class Processes:
         problems = [log_problem(line) for line in lines]
         if not self.supervisor.running and not self.may_exit:
             problems.append(f"exited with {self.supervisor.process.returncode}: {self.supervisor.said()}")
-        if self.supervisor.running and self._is_current:
+        if self.supervisor.running and self.is_current:
             limit_bytes = (MEMORY_LIMIT_BYTES - peak_bytes(self.supervisor.pid)) / WORKERS_PER_MACHINE
             self.peak_share = max([self.peak_share, *(peak_bytes(pid) / limit_bytes for pid in self._worker_pids)])
             problems.append(memory_problem(self.peak_share))
