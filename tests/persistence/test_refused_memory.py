@@ -42,18 +42,20 @@ def test_an_exhausted_heap_is_named(stopped, monkeypatch):
         restarted(stopped.disk)
 
 
-def test_a_noeviction_namespace_that_filled_its_share_is_loaded_in_any_order():
-    lone = Lone(disk_of({}), "everysec")
-    options = {"eviction": "noeviction", "memory_share": 0.001}
+@pytest.mark.parametrize("share", [0.2, 0.0])
+def test_a_full_noeviction_namespace_is_loaded_whatever_the_order_of_its_changes(share):
+    config = Config(storage=StorageSettings(limit_bytes=2 << 20))
+    lone = Lone(disk_of({}), "everysec", config=config)
+    options = {"eviction": "noeviction", "memory_share": share}
     lone.turn((COMMAND, 1, "namespace_set", {"name": "jobs", "options": options}))
     keys = [qualify("jobs", b"%d" % number) for number in range(120)]
     for key in keys:
-        lone.set(key, bytes(3_000))
+        lone.set(key, bytes(20_000))
     assert 2 < len(lone.records()) < len(keys)
     lone.write()
-    lone.set(keys[0], bytes(3_000))  # so the log has this key before the deletes that make room for its growth
+    lone.set(keys[0], bytes(20_000))  # so the log has this key before the deletes that make room for its growth
     lone.delete(keys[1])
     lone.delete(keys[2])
-    lone.set(keys[0], bytes(8_000))
+    lone.set(keys[0], bytes(55_000))
     lone.stop()
-    assert Lone(lone.disk, now_s=200.0).records() == lone.records()
+    assert Lone(lone.disk, now_s=200.0, config=config).records() == lone.records()
