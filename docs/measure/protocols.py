@@ -8,6 +8,8 @@ import contextlib
 import http.client
 import json
 import random
+import select
+import socket
 import statistics
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -140,6 +142,8 @@ def _http(cluster: LocalCluster, keys: _Keys, stack: contextlib.ExitStack) -> _C
 
     def succeeds(method: str, path: str, body: bytes | None = None) -> bool:
         connection = random.choice(connections)
+        if connection.sock is not None and _was_closed(connection.sock):
+            connection.close()  # the request opens it again
         connection.request(method, path, body)
         response = connection.getresponse()
         response.read()
@@ -150,6 +154,12 @@ def _http(cluster: LocalCluster, keys: _Keys, stack: contextlib.ExitStack) -> _C
         return succeeds("POST", "/api/v1/cache", json.dumps(entry).encode())
 
     return _Calls({"HTTP `GET`": lambda: succeeds("GET", f"/api/v1/cache/{keys.value()}")}, {"HTTP `POST`": post})
+
+
+def _was_closed(idle: socket.socket) -> bool:
+    """Return whether the node has closed the connection, as it does while the other protocols take their turns."""
+    readable, _, _ = select.select([idle], [], [], 0)
+    return bool(readable)
 
 
 def _costs(cluster: LocalCluster, calls: dict[str, _Call], options: BenchOptions) -> dict[str, float]:
