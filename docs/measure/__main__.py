@@ -243,7 +243,8 @@ def failover(run: Run) -> _Tables:
         result = measure_failover(options, [Dynacache]) if run.is_alone else measure_failover(options)
         rows += result.record["failover"]
     table = markdown(["Fault", "System", *FIGURES.values()], summarise_runs(rows))
-    yield "failover", f"{table}\n\nMedians of {plural(runs, 'run')}, with their range."
+    method = "Results of one run." if runs == 1 else f"Medians of {runs} runs, with their range."
+    yield "failover", f"{table}\n\n{method}"
 
 
 def overload(run: Run) -> _Tables:
