@@ -52,7 +52,7 @@ def build_name() -> str:
 
 
 def slow_build_warning() -> str | None:
-    """Return a warning if nodes will run as pure Python although nobody has asked for that."""
+    """Return a warning if nodes will run as pure Python without being configured to."""
     if requested_mode() is not Mode.OPTIONAL or _installed_binaries():
         return None
     return (
