@@ -390,7 +390,7 @@ class PersistentNode:
         figures = self._figures
         self._written = writing.position
         figures.log_bytes = log_bytes
-        figures.written_bytes += sum(len(frame.rows) + frame.records_bytes for frame in batch.frames)
+        figures.written_bytes += sum(frame.rows_bytes + frame.records_bytes for frame in batch.frames)
         released = [self._end_snapshot(now_s)] if batch.ends_snapshot else []
         self.is_starting &= batch.start is not Start.RESUME
         if batch.sync:
@@ -424,7 +424,8 @@ class PersistentNode:
         """Turn the pending changes into a frame."""
         if self._framed != self._records.position:
             self._framed = self._records.position
-            rows = encode_rows(self.node.turn.clock.last, self._state.take())
+            has_large_hint = self._state.has_large_hint
+            rows = encode_rows(self.node.turn.clock.last, self._state.take(), has_large_hint=has_large_hint)
             self._next.frames.append(self._records.take(Kind.CHANGES, rows))
 
     # Snapshots
@@ -459,7 +460,7 @@ class PersistentNode:
                 self._next.ends_snapshot = True
                 return
             self._snapshot_bytes += self._records.position - before
-            if self._next.frames and self._next.frames[-1].continued:  # one copy of a large record at a time
+            if self._next.frames and self._next.frames[-1].has_large_record:  # one such copy at a time
                 return
 
     def _end_snapshot(self, now_s: float) -> Effects:

@@ -7,12 +7,14 @@ import enum
 import json
 import re
 import struct
+from collections.abc import Sequence
 from typing import Final
 from zlib import crc32
 
 import attrs
 
 from dynacache.errors import DataDirectoryRefused
+from dynacache.wire.pieces import Buffer
 
 FORMAT: Final = 1
 MANIFEST: Final = "manifest.json"
@@ -42,23 +44,35 @@ class Frame:
     """The unit of atomicity. ``rows`` is the node's state and ``records`` the store's, both encoded."""
 
     kind: Kind
-    rows: bytes | memoryview = b""
-    records: bytes | memoryview = b""
-    continued: tuple[bytes | memoryview, ...] = ()
-    """Further pieces of ``records``, so that large ones are written without a copy. Empty in a frame that was read."""
+    rows: Buffer = b""
+    records: Buffer = b""
+    more_rows: Sequence[Buffer] = ()
+    more_records: Sequence[Buffer] = ()
+    """Further pieces of each section, so that large records are written without a copy. Reading leaves them empty."""
+
+    @property
+    def rows_bytes(self) -> int:
+        """The size of the node's section."""
+        return len(self.rows) + sum(map(len, self.more_rows))
 
     @property
     def records_bytes(self) -> int:
         """The size of the store's section."""
-        return len(self.records) + sum(map(len, self.continued))
+        return len(self.records) + sum(map(len, self.more_records))
 
-    def encode(self, segment: int, offset: int) -> list[bytes | memoryview]:
+    @property
+    def has_large_record(self) -> bool:
+        """Whether it keeps a large record or hint in memory until it is written."""
+        return bool(self.more_rows or self.more_records)
+
+    def encode(self, segment: int, offset: int) -> list[Buffer]:
         """Return the pieces of the frame as it is stored at this position."""
-        checksum = crc32(self.records, crc32(self.rows))
-        for piece in self.continued:
+        pieces = [self.rows, *self.more_rows, self.records, *self.more_records]
+        checksum = 0
+        for piece in pieces:
             checksum = crc32(piece, checksum)
-        fields = _FIELDS.pack(MAGIC, self.kind, len(self.rows), self.records_bytes, checksum)
-        return [fields + _header_checksum(fields, segment, offset), self.rows, self.records, *self.continued]
+        fields = _FIELDS.pack(MAGIC, self.kind, self.rows_bytes, self.records_bytes, checksum)
+        return [fields + _header_checksum(fields, segment, offset), *pieces]
 
 
 @attrs.frozen

@@ -1,11 +1,12 @@
 """Rows: everything in the log but the store's records. A row sets or removes one key of a named table."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import msgpack
 
 from dynacache.wire.codec import pack_in_place
+from dynacache.wire.pieces import Buffer, pack_in_pieces
 
 Rows = dict[tuple[str, bytes], Any]
 """Values by table and key. None removes the key."""
@@ -17,9 +18,10 @@ SNAPSHOT_ROW: Final = b"snapshot"
 """The partition that the snapshot in a segment has reached. The segment holds all partitions before it."""
 
 
-def encode_rows(clock: int, rows: Mapping[tuple[str, bytes], Any]) -> memoryview:
-    """Return the first section of a frame. It may hold large hints, so it is not copied out of its buffer."""
-    return pack_in_place([clock, [(table, key, value) for (table, key), value in rows.items()]])
+def encode_rows(clock: int, rows: Mapping[tuple[str, bytes], Any], *, has_large_hint: bool) -> Sequence[Buffer]:
+    """Return the pieces of a frame's first section."""
+    section = [clock, [(table, key, value) for (table, key), value in rows.items()]]
+    return pack_in_pieces(section).buffers if has_large_hint else [pack_in_place(section)]
 
 
 def decode_rows(content: bytes | memoryview) -> tuple[int, list[tuple[str, bytes, Any]]]:

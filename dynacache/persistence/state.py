@@ -25,6 +25,7 @@ from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.records import packed
 from dynacache.wire.marker_names import MARKER_PREFIX
 from dynacache.wire.messages import PROTOCOL_VERSION_MAX
+from dynacache.wire.pieces import LARGE_BYTES
 
 __all__ = ["StateChanges", "StateLoader", "durable_tables", "known_cluster"]
 
@@ -70,6 +71,8 @@ class StateChanges:
     """Namespaces of which the log lacks changes."""
     required: int = 0
     """The position of the last change that must be synced before anyone hears of it, whatever the policy."""
+    has_large_hint: bool = False
+    """One of the collected rows has a record that should not be copied."""
     _rows: Rows = attrs.field(factory=dict)
     _logged: dict[bytes, object] = attrs.field(factory=dict)
     _table: MemberTable | None = None
@@ -131,12 +134,13 @@ class StateChanges:
     def clear(self) -> None:
         """Forget the collected rows."""
         self._rows = {}
+        self.has_large_hint = False
 
     def take(self) -> Rows:
         """Return the rows of a frame, and start anew. State that may safely lag behind is compared only here."""
         node = self.node
         rows = self._rows
-        self._rows = {}
+        self.clear()
         log = node.marker_log
         watermarks = node.engine.ghosts.watermarks.highest
         is_distrusting = node.engine.invalidation.distrusted or node.hints.unchecked is not None
@@ -198,6 +202,7 @@ class StateChanges:
         elif namespace_of(key) not in self.records.skipped:
             row = [hint.partition, packed.wire(hint.record), hint.stored_ms, None if hint.by_key else hint.counted]
             self._add(_HINTS, name, row, len(name) + len(hint.record))
+            self.has_large_hint |= len(hint.record) > LARGE_BYTES
 
     def _add(self, table: str, key: bytes, value: object, size_bytes: int = 0) -> None:
         self._rows[table, key] = value

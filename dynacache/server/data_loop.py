@@ -57,7 +57,9 @@ from dynacache.server.poller import READABLE, UNREAD, WRITABLE
 from dynacache.server.transport import Transport
 from dynacache.types import Instant, Role
 from dynacache.wire.codec import KEPT_BYTES, Encoder, frame_of_packed, pack_in_place, pack_message, pieces_of_packed
-from dynacache.wire.messages import GET
+from dynacache.wire.messages import GET, WRITE
+from dynacache.wire.pieces import LARGE_BYTES, Buffer, Pieces, pack_in_pieces
+from dynacache.wire.positions import WRITE_PAYLOAD_AT
 
 _BULK: Final = Role.BULK
 """Looking up an enum member is too slow for the hot path."""
@@ -551,7 +553,7 @@ class DataLoop:
                     connection.dialect.reply(messages)
                     continue
                 if connection.role is _BULK:  # its messages may be large, so they are not copied into a frame
-                    self._send_chunks(connection, [], list(map(pack_in_place, messages)))
+                    self._send_chunks(connection, [], list(map(_pack, messages)))
                     continue
                 try:
                     frame = self._encoder.frame(messages)
@@ -567,15 +569,16 @@ class DataLoop:
     def _send_shared(self, effects: Effects) -> None:
         """Encode each shared message once. A connection's own messages precede them in its frame."""
         transport = self.transport
-        chunks_of: dict[ConnectionId, list[bytes | memoryview]] = {}
+        chunks_of: dict[ConnectionId, list[memoryview | Pieces]] = {}
         for numbers, message in effects.shared:
             try:
-                packed = pack_in_place(message)
+                packed = _pack(message)
             except Exception as error:
                 for number in filter(transport.by_number.__contains__, numbers):
                     transport.abort(transport.by_number[number], error)
                 continue
-            if len(effects.shared) == 1 and len(packed) <= KEPT_BYTES and effects.sends.keys().isdisjoint(numbers):
+            is_alone = len(effects.shared) == 1 and effects.sends.keys().isdisjoint(numbers)
+            if is_alone and type(packed) is memoryview and len(packed) <= KEPT_BYTES:
                 self._send_frame(numbers, packed)
                 return
             for number in numbers:
@@ -600,12 +603,11 @@ class DataLoop:
                 except Exception as error:
                     transport.abort(connection, error)
 
-    def _send_chunks(self, connection: Connection, own: list[Message], shared: list[bytes | memoryview]) -> None:
+    def _send_chunks(self, connection: Connection, own: list[Message], shared: list[memoryview | Pieces]) -> None:
         transport = self.transport
-        chunks = [*map(pack_message, own), *shared]
-        are_small = max(map(len, shared)) <= KEPT_BYTES
+        chunks: list[Buffer | Pieces] = [*map(pack_message, own), *shared]
         try:
-            pieces = [frame_of_packed(chunks, len(chunks))] if are_small else pieces_of_packed(chunks)
+            pieces = pieces_of_packed(chunks)
         except ValueError as error:
             transport.close(connection, ProtocolError(str(error)))
             return
@@ -642,3 +644,10 @@ class DataLoop:
         if self.gossip is not None:
             self.gossip.close()
         self.transport.close_everything()
+
+
+def _pack(message: Message) -> memoryview | Pieces:
+    """Encode a message. Replicas, fallback nodes and a hint's target all get a large record from where it is."""
+    if message[0] == WRITE and max(map(len, message[WRITE_PAYLOAD_AT]), default=0) > LARGE_BYTES:
+        return pack_in_pieces(message)
+    return pack_in_place(message)

@@ -19,6 +19,7 @@ import msgpack
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import ProtocolError
 from dynacache.wire.messages import FRAME_LIMIT_BYTES, MESSAGE_LIMIT_COUNT
+from dynacache.wire.pieces import Buffer, Pieces
 from dynacache.wire.sizing import Sizer
 
 LENGTH_BYTES: Final = 4
@@ -124,23 +125,32 @@ def frame_of_packed(chunks: Sequence[bytes | memoryview], count: int) -> bytes:
         if length <= FRAME_LIMIT_BYTES:
             return b"".join((_pack_length(length), header, *chunks))
     if count == 1:
-        raise ValueError(f"message is too large: {len(chunks[0])} bytes, the limit is {FRAME_LIMIT_BYTES}")
+        raise _too_large(len(chunks[0]))
     half = count // 2
     return frame_of_packed(chunks[:half], half) + frame_of_packed(chunks[half:], count - half)
 
 
-def pieces_of_packed(chunks: Sequence[bytes | memoryview]) -> list[bytes | memoryview]:
+def pieces_of_packed(chunks: Sequence[Buffer | Pieces]) -> list[Buffer]:
     """Like `frame_of_packed`, in pieces to be sent in order. A large message gets its own frame and is not copied."""
-    pieces: list[bytes | memoryview] = []
-    start = 0
-    for at, chunk in enumerate(chunks):
-        if _JOINED_BYTES < len(chunk) < FRAME_LIMIT_BYTES:
-            before = frame_of_packed(chunks[start:at], at - start) if start < at else b""
-            pieces += (before + _pack_length(1 + len(chunk)) + _SMALL_HEADERS[1], chunk)
-            start = at + 1
-    if start < len(chunks):
-        pieces.append(frame_of_packed(chunks[start:], len(chunks) - start))
+    pieces: list[Buffer] = []
+    small: list[Buffer] = []
+    for chunk in chunks:
+        if not isinstance(chunk, Pieces) and len(chunk) <= _JOINED_BYTES:
+            small.append(chunk)
+            continue
+        if len(chunk) >= FRAME_LIMIT_BYTES:
+            raise _too_large(len(chunk))
+        before = frame_of_packed(small, len(small)) if small else b""
+        pieces.append(before + _pack_length(1 + len(chunk)) + _SMALL_HEADERS[1])
+        pieces += chunk.buffers if isinstance(chunk, Pieces) else [chunk]
+        small = []
+    if small:
+        pieces.append(frame_of_packed(small, len(small)))
     return pieces
+
+
+def _too_large(size_bytes: int) -> ValueError:
+    return ValueError(f"message is too large: {size_bytes} bytes, the limit is {FRAME_LIMIT_BYTES}")
 
 
 def messages_of_body(body: bytes | memoryview, limit_count: int = MESSAGE_LIMIT_COUNT) -> list[Message]:

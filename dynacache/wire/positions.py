@@ -59,6 +59,9 @@ DIGEST_AT: Final = position(peers.Write, "digest")
 # READ
 READ_PAYLOAD_AT: Final = position(peers.Read, "payload")
 
+# WRITE
+WRITE_PAYLOAD_AT: Final = position(peers.Write, "payload")
+
 # WRITE_ACK
 ACK_EXCEPTIONS_AT: Final = position(peers.WriteAck, "exceptions")
 ACK_CONFLICTS_AT: Final = position(peers.WriteAck, "conflicts")

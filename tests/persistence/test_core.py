@@ -8,6 +8,7 @@ from dynacache.config.memory import MemoryConfig
 from dynacache.errors import DataDirectoryRefused, Unconfirmed
 from dynacache.events import Close
 from dynacache.persistence.core import HELD_LIMIT, STALL_S, WINDOW_S
+from dynacache.persistence.reader import scan
 from dynacache.storage.memory.governor import FIRST_SHARE
 from dynacache.wire import messages as wire
 from tests.persistence.lone import CLIENT, Lone, disk_of
@@ -173,6 +174,19 @@ def test_loading_leaves_room_for_the_copies_of_a_large_value(eviction):
         assert 1_200_000 < again.node.engine.budget.used_bytes <= peak_bytes - 4 * 200_000
     else:
         assert again.records() == lone.records()
+
+
+def test_a_large_hint_is_logged_without_a_copy():
+    lone = Lone(disk_of({}))
+    lone.set(b"large", bytes(1_000_000))
+    lone.flush()
+    record = lone.records()[b"large"]
+    assert lone.node.hints.add("n2", 0, b"large", record, lone.node.turn.now_ms, counted=True)
+    batch = lone.core.take_batch(lone.now_s)
+    assert any(piece is record for frame in batch.frames for piece in frame.encode(0, 0))
+    lone.write(batch)
+    lone.stop()
+    assert record in scan(lone.disk, "n1").tables["hints"][b"n2\0large"]
 
 
 def test_a_loaded_record_does_not_continue_its_actor():

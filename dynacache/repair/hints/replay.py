@@ -10,7 +10,7 @@ hint counted toward a write quorum and never reached enough owners. It is logged
 partition first.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from typing import Any, Final
 
@@ -84,6 +84,8 @@ class HintReplay:
     in_flight: InFlight
     settings: HintConfig
     hints: HintStore
+    has_room_to_send: Callable[[int], bool]
+    """Claims the working memory for sending records of this size, and returns whether it is free."""
     next_tick_s: float = 0.0
     is_durable: bool = False
     """Hints survive a restart, so a stopping node keeps those that it cannot hand over."""
@@ -116,7 +118,8 @@ class HintReplay:
         self._has_worked = False
         self._check()
         for target in self.hints.targets():
-            if self.cluster.links.usable(target) and self._due_s(target) <= turn.now_s:
+            is_due = self.cluster.links.usable(target) and self._due_s(target) <= turn.now_s
+            if is_due and target not in self._busy and self._has_room():
                 self._deliver(target)
         before_end_ms = int(self.settings.lifetime_ms * _OFFERED_SHARE)
         for target, key, hint in self.hints.ending(turn.now_ms, before_end_ms, _OFFERS_PER_TICK):
@@ -212,6 +215,11 @@ class HintReplay:
     def _due_s(self, target: NodeId) -> float:
         settled_s = self.cluster.links.link(target).connected_at_s + self.settings.settle_s
         return max(settled_s, self._not_before_s.get(target, 0.0))
+
+    def _has_room(self) -> bool:
+        """Return whether another batch fits in memory. A large hint is often due before the store has shrunk for it."""
+        sent_bytes = sum(len(record) for delivery in self._busy.values() for _, record in delivery.hints)
+        return self.has_room_to_send(sent_bytes + self.hints.largest_bytes())
 
     def _deliver(self, target: NodeId) -> None:
         if target in self._busy:

@@ -224,6 +224,7 @@ class HintStore:
         hint = self.get(target, key)
         if hint is None or (hint.record and hint.record != record):
             return False
+        del hint  # its record may be large, and the removal copies it again
         self.remove(target, key)
         return True
 

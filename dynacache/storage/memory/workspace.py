@@ -53,7 +53,7 @@ class Use(Enum):
     REPLIES = auto()
     """Large values that other nodes read here."""
     TRANSFER = auto()
-    """A large record that this node sends in a state transfer."""
+    """A large record that this node sends in a state transfer, or as a hint."""
 
 
 class _Claim(NamedTuple):
@@ -218,7 +218,7 @@ class Workspace:
         return math.inf  # key locks order the transactions
 
     def has_room_to_send(self, size_bytes: int) -> bool:
-        """Claim memory for the copies of a record in a state transfer, and return whether the room has been made."""
+        """Claim memory for the copies of a transferred record or a hint, and return whether the room has been made."""
         return self.claim(Use.TRANSFER, _SENT_COPIES * size_bytes)
 
     def claim(self, use: Use, size_bytes: int, connection: ConnectionId | None = None) -> bool:

@@ -40,6 +40,23 @@ def test_hints_wait_until_the_target_has_settled() -> None:
     assert all(cluster.record("n3", b"key %d" % index) for index in range(count))
 
 
+def test_a_large_hint_waits_for_its_working_memory():
+    cluster, _ = _with_hints(count=1)
+    node = cluster.nodes["n1"]
+    cluster.ask("n1", set_message(b"key 0", bytes(1_000_000), level=Level.QUORUM, timeout_ms=100), 0.15)
+    ((target, key, hint),) = node.hints.items()
+    node.hints.add(target, hint.partition, key, hint.record, node.turn.now_ms, counted=True)
+    claims = []
+    node.replay.has_room_to_send = claims.append
+    cluster.heal()
+    cluster.run(7.0)
+    assert node.hints.counts() == {"n3": 1}
+    assert min(claims) > 1_000_000
+    node.replay.has_room_to_send = node.workspace.has_room_to_send
+    cluster.run(1.0)
+    assert cluster.record("n3", key).endswith(bytes(1_000_000))
+
+
 def test_an_owners_hint_holds_only_the_key_and_delivers_the_current_record():
     cluster, _ = _with_hints(count=1)
     node = cluster.nodes["n1"]
