@@ -61,7 +61,7 @@ class Cluster:
         self.peak_share = 0.0
         """The most memory that a worker of the current code has used, as a share of its limit."""
         self.set_counts = Counter()
-        """The `sets_of` the machines that have stopped, without those of the first fill and of spikes."""
+        """The `sets_of` the machines that have stopped, since the upgrade and without those of spikes."""
         self.watchers = []
         """More functions that `watch` calls."""
         self._group = group
@@ -197,6 +197,10 @@ class Cluster:
             all=sum(self.metric(worker, "requests_total", operation="set") or 0 for worker in workers),
             direct=sum(self.metric(worker, "direct_sets_total") or 0 for worker in workers),
         )
+
+    def start_counting_sets(self):
+        self.set_counts.clear()
+        self.set_counts.subtract(self.sets_of())
 
     def is_ready(self, worker):
         return self._get(worker, "/readyz") is not None

@@ -53,7 +53,8 @@ def figures(soak, findings):
     yield f"most memory of a worker: {soak.cluster.peak_share:.1%} of its limit"
     sets = soak.cluster.set_counts
     if not soak.cluster.machines:  # a machine's sets are counted when it stops
-        yield f"direct writes: {sets['direct'] / max(1, sets['all']):.0%} of {sets['all']:,.0f} sets, without spikes"
+        share = sets["direct"] / max(1, sets["all"])
+        yield f"direct writes: {share:.0%} of {sets['all']:,.0f} sets after the upgrade, without spikes"
     yield "allowed by the manual:"
     allowed = Counter((each.text, _period(timeline, each.call)) for each in findings if each.allowed)
     for (text, period), count in sorted(allowed.items()):

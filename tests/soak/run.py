@@ -87,13 +87,13 @@ class Soak:
     def run(self, previous_release, seconds):
         """The load lasts `seconds`, or as long as the upgrade and the faults of every run take."""
         self._set_up(previous_release)
-        self.cluster.set_counts.subtract(self.cluster.sets_of())
         end = self.history.now() + seconds
         try:
             self._start_load()
             for machine in self._random.sample(MACHINES, len(MACHINES)):
                 self._inject(faults.UPGRADE, machine)
             self._await_recovery()
+            self.cluster.start_counting_sets()  # the previous release has no direct write
             self._start_cluster_load()
             self._inject_faults(end)
             self.cluster.wait(end - self.history.now())
