@@ -91,6 +91,7 @@ class Node(NodeParts):
         self.direct_writes = DirectWrites(
             self.direct, self.dispatcher.fast_path, self.peer_messages.replica, self.peer_messages.record_filter
         )
+        self.peer_messages.write_directly = self.direct_writes.take_forwarded_in_turn
         self._slot_order = SlotOrder(self.dispatcher)
         self._peers: dict[ConnectionId, Peer] = {}
         self._sync_times = self.anti_entropy.context.sync

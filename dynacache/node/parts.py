@@ -306,7 +306,9 @@ class NodeParts:
         config = self.config
         settings = config.coordination
         sync = self.catalogue_sync
-        self.replay = HintReplay(turn, cluster, local, self.in_flight, config.hints, self.hints, self.workspace.has_room_to_send)
+        self.replay = HintReplay(
+            turn, cluster, local, self.in_flight, config.hints, self.hints, self.workspace.has_room_to_send
+        )
         self.shutdown = Shutdown(
             turn,
             self.in_flight,

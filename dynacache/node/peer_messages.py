@@ -121,6 +121,8 @@ class PeerMessages:
     around_write: Callable[[Message], AbstractContextManager[None]] | None = None
     """Encloses the replica's handling of each WRITE."""
     pacer: ReadPacer | None = None
+    write_directly: Callable[[ConnectionId, list[Message]], bool] = lambda connection, requests: False
+    """Serves forwarded requests if all are plain sets, and returns whether it has."""
 
     def __attrs_post_init__(self) -> None:
         self.handlers = {
@@ -223,6 +225,8 @@ class PeerMessages:
                 if len(replies) == len(requests):
                     return
                 requests = requests[len(replies) :]
+            if not age_ms and self.write_directly(connection, requests):
+                return
             if self.pacer is not None:
                 requests = self.pacer.hold_forwarded(connection, requests, hops, clock)
             repeat_s = self.dispatcher.lateness.repeat_time_s(clock)

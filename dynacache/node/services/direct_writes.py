@@ -125,6 +125,12 @@ class DirectWrites:
         self._register_flights(last_id)
         return True
 
+    def take_forwarded_in_turn(self, connection: ConnectionId, requests: list[Any]) -> bool:
+        """As `take_in_turn`, for the requests of a peer's ``FORWARD`` that is too young to be late."""
+        if not self.serves_turns or not _are_sets(requests) or self._reads.is_pacing(connection):
+            return False
+        return self.take_in_turn(-connection, requests)
+
     def _add_sets(
         self,
         connection: ConnectionId,

@@ -7,6 +7,7 @@ from dynacache.events import Effects
 from dynacache.persistence.core import PersistentNode
 from dynacache.server.pacing import DIRECT_CREDIT
 from dynacache.versioning.layout import decode
+from dynacache.wire.messages import FORWARD
 from tests.fake_cluster import CLIENT, FakeCluster
 
 
@@ -14,7 +15,7 @@ from tests.fake_cluster import CLIENT, FakeCluster
 class DirectCluster(FakeCluster):
     is_direct: bool = True
     admits_late: bool = False
-    """Clients' requests reach a turn first, as they do after a wait in admission control."""
+    """Requests reach a turn first, as they do on a busy node."""
     logs: dict = attrs.field(factory=dict)
     disk_error: OSError | None = None
 
@@ -49,7 +50,8 @@ class DirectCluster(FakeCluster):
         if name not in self.nodes:
             return
         self.nodes[name].direct_writes.serves_turns = self.is_direct and self.admits_late
-        if self.is_direct and received and not (self.admits_late and received[0][0] == CLIENT):
+        has_requests = any(connection == CLIENT or messages[0][0] == FORWARD for connection, messages in received)
+        if self.is_direct and received and not (self.admits_late and has_requests):
             ((connection, messages),) = received
             left = self.offer(name, connection, messages)
             received = [(connection, left)] if left else []

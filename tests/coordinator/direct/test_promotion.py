@@ -17,8 +17,8 @@ from dynacache.versioning.records import packed
 from dynacache.wire.messages import COMMAND, GET, SET, WRITE_MANY
 from tests.coordinator.direct.rig import DirectCluster
 
-SEEDS = range(12)
-FORWARDED_SEEDS = SEEDS[6:9]
+SEEDS = range(15)
+FORWARDED_SEEDS = [*SEEDS[6:9], *SEEDS[12:]]
 ADMITTED_LATE_SEEDS = SEEDS[9:]
 STEPS_S = (0.0, 0.0015, 0.0025)
 """When a fault comes: while the writes travel, while the acknowledgements do, and after those."""
