@@ -238,6 +238,9 @@ def _lmove(
         return each([_length(source), _length(target)]).then(_source_length)
 
     def move() -> Script[bytes | None]:
+        if source == target and (yield _length(source)) == 1:  # a pop would delete the key with its TTL
+            only = yield native.call(source, "list.get", 0)
+            return None if only is None else element_bytes(only)
         elements = yield native.call(source, f"list.pop_{source_side}", 1)
         if elements:
             yield from hand_over(

@@ -19,6 +19,7 @@ SET a 1; DEL a a none; DEL a; SET b 1; UNLINK b; SET c 1; GETDEL c; SET d 1; EXP
 RPUSH e 1 2 3; LPOP e; LPOP e; LPOP e; LPOP e; HSET f a 1; HDEL f a; SADD g 1; SPOP g; ZADD h 1 a; ZREM h a
 MULTI; SET {i}1 1; SET {i}2 1; DEL {i}1 {i}2; EXEC; SET j 1; EVAL return(redis.call('DEL',KEYS[1])) 1 j
 SET k 1; SET k 2; SET l 1; PEXPIRE l 1; HSET m a 1 b 2; PEXPIRE m 50; INCR n; PEXPIRE n 50
+RPUSH r 1; EXPIRE r 900; RPOPLPUSH r r; LMOVE r r LEFT LEFT; BLMOVE r r LEFT RIGHT 1; EXPIRE r 900 XX; LRANGE r 0 -1
 SET o 1 EX 900; DEL o; SELECT 3; SET p 1; DEL p; SET q 1; PEXPIRE q 1; SELECT 0
 """
 
