@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from dynacache.persistence.snapshot import snapshot_slices
+from dynacache.server.transport import Transport
 from dynacache.storage.memory.workspace import Use, Workspace
 from dynacache.versioning.records import packed
 from tests.persistence.lone import Lone, disk_of, files_of
@@ -38,11 +39,11 @@ def test_a_logged_write_makes_one_record_and_an_overwrite_three():
             lone.set(b"k", LARGE)
 
 
-def test_a_logged_hint_is_copied_once():
+def test_a_logged_hint_is_not_copied():
     lone = Lone(disk_of({}))
     record = packed.wire(value(SIZE))
     node = lone.core.node
-    with at_most(copies=2):  # The encoder's buffer is twice as large as the part that it touches.
+    with at_most(copies=0):
         assert node.hints.add("other", 0, b"k", record, node.turn.now_ms, counted=True)
         lone.set(b"small", b"v")
     assert sum(estimate() for estimate in node.memory.estimates) // SIZE == 2, "as a hint, and on its way to the disk"
@@ -87,6 +88,17 @@ def test_a_record_is_sent_and_merged_with_one_copy():
         assert packed.merge(held, sent) == newer
     with at_most(copies=0):
         assert packed.merge(newer, sent) is newer
+
+
+def test_replicas_are_sent_the_record_itself(monkeypatch):
+    sent = []
+    send = Transport.send
+    monkeypatch.setattr(Transport, "send", lambda self, link, data: sent.append(data) or send(self, link, data))
+    with lockstep() as (_, cache):
+        cache.set("large", LARGE, level="all")
+    first, second = [data for data in sent if len(data) > SIZE]
+    assert first is second
+    assert packed.is_well_formed(first)
 
 
 def test_the_overwrite_of_a_shared_record_supersedes_it():
