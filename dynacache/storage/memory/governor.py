@@ -27,8 +27,8 @@ SETTLE_S: Final = 2.0
 FIRST_SHARE: Final = 0.9
 """The share of the free memory that the store has until the first measurement."""
 
-_LEAST_SHARE: Final = 0.25
-"""A store with less of the limit than this is a mistake in the limit."""
+_LEAST_SHARE: Final = 0.2
+"""A limit that leaves the store a smaller share is refused. The smallest limit of earlier releases must still pass."""
 
 _SLIGHT_SHARE: Final = 0.005
 """While the excess is within this share of the limit, only its growth is subtracted. Scattered victims free no segment,

@@ -66,6 +66,12 @@ def test_a_limit_below_the_process_size_is_refused_with_the_minimum() -> None:
     assert first_limit(MemoryConfig(limit_bytes=least), BASE) > 0
 
 
+def test_the_smallest_limit_of_release_0_6_has_room_for_the_compiled_store():
+    limit_bytes = 96 * MIB
+    largest_accepted_bytes = int(limit_bytes * (0.98 - 0.25 / 0.9))
+    assert first_limit(MemoryConfig(limit_bytes=limit_bytes), largest_accepted_bytes + 4 * MIB) > 19 * MIB
+
+
 def test_a_full_store_grows_until_resident_memory_reaches_the_target() -> None:
     heap = heap_of(waste=1.0)
     most = heap.run(60)
