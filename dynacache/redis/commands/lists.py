@@ -222,6 +222,17 @@ def _source_length(lengths: list[int | CommandError]) -> int:
     return source
 
 
+def _rotate_only_element(client: Caller, key: bytes) -> Script[bytes | None]:
+    """Leave the element in place, because a pop would delete the key with its TTL."""
+    element = yield native.call(key, "list.get", 0)
+    if element is None:
+        return None
+    is_in_transaction = not isinstance(client, Client)
+    if is_in_transaction:  # WATCH must see a write. Elsewhere, that could replace another client's element.
+        yield native.call(key, "list.set", 0, element)
+    return element_bytes(element)
+
+
 @command("BLMOVE", 6, BLOCKS, keys=TWO_KEYS, note=f"{_MOVE_NOTE} {POLLED}")
 @command("LMOVE", 5, POPS, keys=TWO_KEYS, note=_MOVE_NOTE)
 def _lmove(
@@ -238,9 +249,8 @@ def _lmove(
         return each([_length(source), _length(target)]).then(_source_length)
 
     def move() -> Script[bytes | None]:
-        if source == target and (yield _length(source)) == 1:  # a pop would delete the key with its TTL
-            only = yield native.call(source, "list.get", 0)
-            return None if only is None else element_bytes(only)
+        if source == target and (yield _length(source)) == 1:
+            return (yield from _rotate_only_element(client, source))
         elements = yield native.call(source, f"list.pop_{source_side}", 1)
         if elements:
             yield from hand_over(
