@@ -11,7 +11,7 @@ from typing import Final
 import attrs
 import msgpack
 
-LARGE_BYTES: Final = 256 * 1024
+LARGE_BYTES: Final = 512 * 1024
 """A longer byte string is a piece of its own."""
 
 _BIN_32: Final = 0xC6
