@@ -5,13 +5,13 @@ and the next line counts them. Cache keys may be secret, so fields named like a 
 """
 
 import hashlib
+import json
 import queue
 import sys
 import threading
 from typing import Any, Final, TextIO
 
 import attrs
-import structlog
 
 from dynacache.entropy import instant_now
 from dynacache.events import Note
@@ -60,37 +60,33 @@ class LogWriter:
         self._thread.join(CLOSE_TIMEOUT_S)
 
     def _work(self) -> None:
-        logger = structlog.wrap_logger(
-            structlog.WriteLogger(self.stream),
-            processors=[_without_keys, structlog.processors.JSONRenderer(default=str)],
-            wrapper_class=structlog.BoundLogger,
-        ).bind()  # otherwise each line makes a logger, which is a reference cycle
         while (item := self._queue.get()) is not None:
             wall_ms, note = item
             try:
-                self._log_dropped(logger, wall_ms)
-                _log(logger, wall_ms, note, self.context)
+                self._log_dropped(wall_ms)
+                self._log(wall_ms, note)
             except (OSError, ValueError):
                 # The stream is closed, so the error cannot be reported.
                 self.dropped += 1
 
-    def _log_dropped(self, logger: Any, wall_ms: int) -> None:
+    def _log_dropped(self, wall_ms: int) -> None:
         dropped = self.dropped
         if dropped > self._dropped_logged:
             lost = dropped - self._dropped_logged
-            _log(logger, wall_ms, Note("log.dropped", {"count": lost}, "warning"), self.context)
+            self._log(wall_ms, Note("log.dropped", {"count": lost}, "warning"))
             self._dropped_logged = dropped
 
+    def _log(self, wall_ms: int, note: Note) -> None:
+        level = note.level if note.level in LEVELS else "info"
+        fields = {"time_ms": wall_ms, "level": level, **self.context}
+        fields.update(sorted(note.fields.items()))
+        fields["event"] = note.event
+        for name in _KEY_FIELDS & fields.keys():
+            fields[name] = _hashed(fields[name])
+        self.stream.write(json.dumps(fields, default=str) + "\n")
+        self.stream.flush()
 
-def _log(logger: Any, wall_ms: int, note: Note, context: dict[str, Any]) -> None:
-    name = note.level if note.level in LEVELS else "info"
-    fields = {"time_ms": wall_ms, "level": name} | context | {key: note.fields[key] for key in sorted(note.fields)}
-    fields.pop("event", None)
-    getattr(logger, name)(note.event, **fields)
 
-
-def _without_keys(_: Any, __: str, fields: Any) -> Any:
-    for name in _KEY_FIELDS & fields.keys():
-        digest = hashlib.blake2b(repr(fields[name]).encode(), digest_size=8).hexdigest()
-        fields[name] = f"hash:{digest}"
-    return fields
+def _hashed(key: object) -> str:
+    digest = hashlib.blake2b(repr(key).encode(), digest_size=8).hexdigest()
+    return f"hash:{digest}"

@@ -3,6 +3,8 @@
 import io
 import json
 import os
+import subprocess
+import sys
 import time
 
 import pytest
@@ -89,3 +91,8 @@ def test_a_closed_pipe_is_survived() -> None:
     assert log.dropped >= 1
     with pytest.raises(BrokenPipeError):
         stream.close()
+
+
+def test_a_node_spends_no_memory_on_terminal_output_or_asyncio():
+    code = "import sys, dynacache.cli.node; print(*{'asyncio', 'pygments', 'rich'} & sys.modules.keys())"
+    assert subprocess.check_output([sys.executable, "-c", code], text=True).split() == []
