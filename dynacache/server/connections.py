@@ -78,7 +78,7 @@ class Connection:
     address: Address = ("", 0)
     """The remote address."""
     tls: TlsSession | None = None
-    """If set, `feed` decrypts, and `output` holds ciphertext."""
+    """If set, `feed` decrypts, and the first buffer of `output` is ciphertext. The others are still plaintext."""
     traffic: Traffic = attrs.field(factory=Traffic)
 
     admitted: Callable[[], None] = attrs.field(default=_ignore, init=False)

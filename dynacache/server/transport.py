@@ -7,6 +7,9 @@ the mark. The core gets `Connected` after the handshake, and then `Disconnected`
 Closing a socket with unread input sends a reset, which would destroy the error message. A refused connection therefore
 sends its output, shuts down its own direction, and discards input until the other side closes or `LINGER_S` has passed.
 
+With TLS, output is encrypted a part at a time, when the socket has taken all before it. So the links that wait with the
+same large record share its memory.
+
 A bug in the work for one connection closes that connection (`abort`).
 """
 
@@ -55,6 +58,7 @@ INTERNAL_ERROR: Final = "internal error, see the node's log"
 PEER_LIMIT_FACTOR: Final = 4
 _DISCARD_LIMIT_BYTES: Final = 1024 * 1024
 """How much a refused, unauthenticated connection may still send before it is dropped."""
+_TLS_PART_BYTES: Final = 128 * 1024
 
 
 @attrs.define(eq=False)
@@ -263,7 +267,10 @@ class Transport:
         """Send as much as the socket takes, and queue the rest."""
         if connection.closing_s is not None:
             return
-        if connection.tls is not None:
+        if connection.tls is not None and not connection.output_bytes:
+            if len(data) > _TLS_PART_BYTES:
+                self._send_in_parts(connection, memoryview(data))
+                return
             try:
                 data = connection.tls.encrypt(data)
             except TlsFailed:
@@ -293,6 +300,12 @@ class Transport:
         connection.output_bytes += len(rest)
         self.watch(connection)
 
+    def _send_in_parts(self, connection: Connection, data: memoryview) -> None:
+        while data and connection.number in self.by_number:
+            size = len(data) if connection.output_bytes else _TLS_PART_BYTES
+            self.send(connection, data[:size])
+            data = data[size:]
+
     def flush(self, connection: Connection) -> None:
         """Send queued output to a socket that has room again."""
         output = connection.output
@@ -312,9 +325,28 @@ class Transport:
                 output[0] = memoryview(piece)[sent:]
                 break
             output.popleft()
+            if connection.tls is not None:
+                try:
+                    _encrypt_next(connection, connection.tls)
+                except TlsFailed:
+                    self.lose(connection)
+                    return
         self.watch(connection)
         if connection.closing_s is not None and not output:
             self._end_output(connection)
+
+    def end_tls(self, connection: Connection, tls: TlsSession) -> None:
+        """Announce the end of the encrypted data, behind the queued output. `close` must follow."""
+        output = connection.output
+        try:
+            for index in range(1, len(output)):
+                output[index] = tls.encrypt(output[index])
+        except TlsFailed:
+            self.lose(connection)
+            return
+        connection.output_bytes = sum(map(len, output))
+        connection.tls = None
+        self.send(connection, tls.goodbye())
 
     def watch(self, connection: Connection) -> None:
         """Apply backpressure and update the watched events for a connection's queued output."""
@@ -504,6 +536,21 @@ class Transport:
         for connection in list(self.by_number.values()):
             self.lose(connection)
         self.poller.close()
+
+
+def _encrypt_next(connection: Connection, tls: TlsSession) -> None:
+    """Encrypt the first part of output that is all plaintext. Raises TlsFailed."""
+    output = connection.output
+    while output:
+        plain = memoryview(output.popleft())
+        if len(plain) > _TLS_PART_BYTES:
+            output.appendleft(plain[_TLS_PART_BYTES:])
+            plain = plain[:_TLS_PART_BYTES]
+        encrypted = tls.encrypt(plain)
+        connection.output_bytes += len(encrypted) - len(plain)
+        if encrypted:
+            output.appendleft(encrypted)
+            return
 
 
 def _peer_address(socket: Socket) -> Address:
