@@ -141,10 +141,13 @@ class Node(NodeParts):
             self.lag.refresh()
             self.direct.links_epoch = self.links.epoch
         peers = self._peers
+        direct_writes = self.direct_writes
         turn.received = received
         for connection, messages in received:
             try:
                 if connection in peers:
+                    if direct_writes.is_gathering:
+                        direct_writes.send_gathered()
                     self.peer_messages.serve(connection, peers[connection], messages, now)
                 else:
                     self._serve_client(connection, messages)
@@ -152,6 +155,8 @@ class Node(NodeParts):
                 turn.report_bug(error)
                 effects.others.append(Close(connection, "an internal error"))
         turn.received = ()
+        if direct_writes.is_gathering:
+            turn.attempt(direct_writes.send_gathered)
         if self.in_flight.pending:
             self.in_flight.fire_timers(now_s)
         if inputs or now_s >= turn.due_s:
@@ -313,8 +318,11 @@ class Node(NodeParts):
         if connection in self.forwarder.relayed:
             self.forwarder.relayed[connection].promoted()
         self.sampling.sample(messages)
-        if self.direct_writes.serves_turns and self.direct_writes.take_in_turn(connection, messages):
-            return
+        direct_writes = self.direct_writes
+        if direct_writes.serves_turns:
+            if direct_writes.take_in_turn(connection, messages):
+                return
+            direct_writes.send_gathered()
         for message in messages:
             if message[0] == REPORT:
                 messages = self._answer_reports(connection, messages)

@@ -131,7 +131,7 @@ def test_a_plain_set_needs_no_turn_and_gets_the_general_response(nodes, is_first
     assert general[1].pop("etag") != direct[1].pop("etag") == headers["etag"]
     assert general == direct
     expected = nodes.counted(caller.ask_python, new)
-    expected[0, "direct_sets"] = 1
+    assert expected[0, "direct_sets"] == 1
     assert nodes.counted(caller.ask, new) == expected
 
 
@@ -204,12 +204,12 @@ def test_a_set_whose_flight_is_promoted_reports_its_version(nodes, key):
     assert written["etag"] == read["etag"]
 
 
-@pytest.mark.parametrize(("query", "size"), [("?level=all", 9), ("", 20_000)])
-def test_a_set_that_the_direct_write_declines_is_written_once(nodes, key, query, size):
+@pytest.mark.parametrize(("query", "size", "direct"), [("?level=all", 9, 0), ("", 20_000, 1), ("", 40_000, 0)])
+def test_a_set_that_needs_a_turn_is_written_once(nodes, key, query, size, direct):
     caller = Caller(nodes)
     for letter in (b"x", b"y"):
         counts = nodes.counted(caller.ask, caller.set(key + query, letter * size))
-        assert [counts[0, name] for name in (200, "set", "writes", "direct_sets")] == [1, 1, 1, 0]
+        assert [counts[0, name] for name in (200, "set", "writes", "direct_sets")] == [1, 1, 1, direct]
         assert letter * size in caller.ask(caller.get(key))
 
 

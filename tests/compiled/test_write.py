@@ -77,7 +77,7 @@ def test_sets_beyond_the_credit_are_left_to_admission_control(writer):
         assert writer.is_direct(writer.set())
 
 
-def test_paced_sets_of_a_native_client_are_direct_and_return_their_credit(writer):
+def test_paced_sets_are_direct_and_return_their_credit(writer):
     loop, connection = writer.loop, writer.caller
     before = loop.core.counters.direct_sets
     with patch.object(loop.admission, "direct_credit", 0):
@@ -85,7 +85,7 @@ def test_paced_sets_of_a_native_client_are_direct_and_return_their_credit(writer
     assert loop.admission.pacing.unanswered
     writer.let_peers_answer()
     assert connection.finish(connection.poll()) == writer.done
-    assert loop.core.counters.direct_sets - before == (not connection.is_redis)
+    assert loop.core.counters.direct_sets - before == 1
     assert not loop.admission.pacing.unanswered
 
 

@@ -52,7 +52,7 @@ cdef class Runs:
     cdef list _routes
     cdef bytes _head
     cdef double _age_ms
-    cdef bint wants_time, _is_ordered
+    cdef bint wants_time, _is_ordered, _may_retry
     cdef int64_t _shift, _age_limit_ms, _value_limit_bytes
 
     cdef list runs_of(self, connection, list messages, covers, double now_s)

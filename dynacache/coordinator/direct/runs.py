@@ -156,6 +156,7 @@ class Runs:
         self._covers: Callable[[bytes], bool] | None = None
         self._policy: RoutingPolicy | None = None
         self._is_ordered = False
+        self._may_retry = True
         self._age_ms = 0.0  # by its latest STAMP
         self.renew()
 
@@ -172,13 +173,14 @@ class Runs:
         self, connection: ConnectionId, messages: list[Any], covers: Callable[[bytes], bool] | None, now_s: float
     ) -> list[Run] | None:
         """Return the runs of unchecked messages, or None if any needs a turn. ``covers`` is a limited token's."""
-        if connection in self._key_order.lanes:
+        if connection in self._key_order.lanes:  # which it also has while its writes wait in ``slot_order``
             return None
         self.wants_time = False
         self._age_ms = 0.0
         self._covers = covers
         self._policy = self._policies.get(connection)
         self._is_ordered = self._policy is not None and self._policy.pins is not None
+        self._may_retry = self._policy is None or self._policy.retries_writes
         if self._policy is not None and not self._fast_path.router.may_divert(self._policy):
             self._policy = None
         runs = [Run(connection)]
@@ -362,6 +364,9 @@ class Runs:
             return True
         if type(operation_id) is not bytes or len(operation_id) > OPERATION_ID_LIMIT_BYTES:
             return False
+        if not self._may_retry:
+            item.operation_id = None  # so that it is not remembered
+            return True
         return not self._operations.recall(operation_id, item.key)
 
     def _admit_fill(self, run: Run, item: Item, message: Any) -> bool:

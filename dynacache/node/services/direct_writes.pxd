@@ -4,18 +4,18 @@ from libc.stdint cimport int64_t
 from dynacache.coordinator.direct.flights cimport Flights, is_plain_acknowledgement, plain_acknowledgement
 from dynacache.coordinator.direct.runs cimport Run, Runs
 
-cdef Py_ssize_t _FORWARD_LENGTH, _WRITE_LENGTH
+cdef Py_ssize_t _FORWARD_LENGTH, _RUN_COST_LIMIT, _WRITE_LENGTH
 
 @cython.final
 cdef class DirectWrites:
     cdef readonly Flights flights
     cdef readonly object effects
-    cdef readonly bint needs_turn
+    cdef readonly bint needs_turn, is_gathering
     cdef public object log
     cdef public bint serves_turns
     cdef object _reads, _turn, _clock, _key_order, _cluster, _writer, _local, _in_flight, _replica, _record_filter
     cdef object _turn_number, _last_id_before, _counters, _make_reserve, _merge, _partition_of
-    cdef object _router, _hints, _max_skew_ms, _max_age_ms, _digest, _shift
+    cdef object _hints, _max_skew_ms, _max_age_ms, _digest, _shift
     cdef dict _lanes, _endings, _sends
     cdef tuple _other_work
     cdef Runs _runs
@@ -24,6 +24,8 @@ cdef class DirectWrites:
 
     cpdef int64_t take_sets(self, connection, list messages, covers, int64_t room, double now_s, wall_ms) except -1
     cpdef bint take_in_turn(self, connection, list messages) except -1
+    cdef bint _begin_gathering(self) except -1
+    cpdef send_gathered(self)
     @cython.locals(run=Run, cost=int64_t)
     cdef int64_t _add_sets(self, connection, list messages, covers, int64_t room, double now_s) except -1
     cpdef Py_ssize_t take_from_peer(self, connection, peer, list messages, double now_s, wall_ms) except -1
@@ -34,7 +36,7 @@ cdef class DirectWrites:
     cdef bint _begin(self, double now_s, wall_ms) except -1
     cdef _begin_call(self, double now_s)
     cdef double _takes_writes_until_s(self, double now_s) except? -1
-    cdef _register_flights(self, last_id_before)
+    cdef _register_flights(self)
     cpdef end_round(self)
     cpdef dict take_sends(self)
     cdef bint _has_other_work(self) except -1

@@ -10,7 +10,8 @@ Once something is left for a turn, ``needs_turn`` is set. Nothing more is taken 
 ``effects``. The caller must not use this while inputs or earlier messages of the same connection wait for a turn.
 
 Sets that reach a turn all the same, such as those that admission control has kept waiting, become flights there
-(`take_in_turn`). Otherwise a write would cost twice as much just when the node is overloaded.
+(`take_in_turn`). Otherwise a write would cost twice as much just when the node is overloaded. Consecutive inputs of a
+turn share a flight. It is sent before the turn serves anything else, so that replicas get all writes in order.
 """
 
 import math
@@ -21,10 +22,11 @@ from typing import Any, Final
 from dynacache import features
 from dynacache.coordinator.direct.flights import Flights, is_plain_acknowledgement, plain_acknowledgement
 from dynacache.coordinator.direct.promotion import PendingFlight
-from dynacache.coordinator.direct.runs import Runs
+from dynacache.coordinator.direct.runs import COST_UNIT_BYTES, Runs
 from dynacache.coordinator.dispatch.fast_path import FastPath
 from dynacache.coordinator.request.forward import forward_reply, in_frames
 from dynacache.coordinator.request.lateness import AGE_SLACK_MS
+from dynacache.coordinator.write.group import GROUP_LIMIT_BYTES
 from dynacache.coordinator.write.replica import Replica
 from dynacache.events import ConnectionId, Effects, Message
 from dynacache.node.catalogue.record_filter import RecordFilter
@@ -47,6 +49,8 @@ _WRITE_LENGTH: Final = position(Write, "must_win") + 1
 _FORWARD_LENGTH: Final = position(Forward, "requests") + 1
 _KINDS: Final = frozenset({SET, WRITE_MANY, STAMP})
 _ANY_COST: Final = 1 << 31
+_RUN_COST_LIMIT: Final = GROUP_LIMIT_BYTES // COST_UNIT_BYTES
+"""A run travels in one message, so a larger one needs the groups of a turn."""
 _VERSIONS: Final = features.FIRST_OWNER_WRITES & features.BULK_WRITES
 
 
@@ -60,6 +64,8 @@ class DirectWrites:
     """With a data directory, ``PersistentNode`` must set it."""
     serves_turns: bool
     """Turns call `take_in_turn`. The compiled loop sets it."""
+    is_gathering: bool
+    """The current turn must call `send_gathered` before it does anything but `take_in_turn`."""
 
     def __init__(self, reads: DirectReads, fast_path: FastPath, replica: Replica, record_filter: RecordFilter) -> None:
         self._reads = reads
@@ -79,7 +85,7 @@ class DirectWrites:
         self.needs_turn = False
         self.log = None
         self.serves_turns = False
-        self._router = fast_path.router
+        self.is_gathering = False
         self._lanes = reads.key_order.lanes
         self._endings = reads.turn.endings
         self._counters = reads.turn.counters
@@ -108,9 +114,14 @@ class DirectWrites:
         return cost
 
     def take_in_turn(self, connection: ConnectionId, messages: list[Any]) -> bool:
-        """Serve all of a native client's admitted messages as part of the current turn and return True, or none."""
-        if messages[-1][0] not in _KINDS or self._router.routes_for(connection):
+        """Serve all of a client's admitted messages as part of the current turn and return True, or none."""
+        if messages[0][0] not in _KINDS or messages[-1][0] not in _KINDS:
             return False
+        if not self.is_gathering and not self._begin_gathering():
+            return False
+        return self._add_sets(connection, messages, None, _ANY_COST, self._turn.now_s) > 0
+
+    def _begin_gathering(self) -> bool:
         now_s = self._turn.now_s
         may_overtake = self._writer.groups or self._turn.effects.shared  # a flight's messages are sent before those
         if may_overtake or not self._reads.is_serving() or now_s >= self._takes_writes_until_s(now_s):
@@ -118,18 +129,24 @@ class DirectWrites:
         self._cluster.routes.refresh()
         self._renew()
         self._turn_number = -1  # the rest of this turn may change more
-        last_id = self._in_flight.last_id
-        if not self._add_sets(connection, messages, None, _ANY_COST, now_s):
-            return False
-        self.flights.depart()
-        self._register_flights(last_id)
+        self._last_id_before = self._in_flight.last_id
+        self.is_gathering = True
         return True
+
+    def send_gathered(self) -> None:
+        """Send the sets that `take_in_turn` has stored, if there are any."""
+        if self.is_gathering:
+            self.is_gathering = False
+            self.flights.depart()
+            self._register_flights()
 
     def take_forwarded_in_turn(self, connection: ConnectionId, requests: list[Any]) -> bool:
         """As `take_in_turn`, for the requests of a peer's ``FORWARD`` that is too young to be late."""
         if not self.serves_turns or not _are_sets(requests) or self._reads.is_pacing(connection):
             return False
-        return self.take_in_turn(-connection, requests)
+        is_served = self.take_in_turn(-connection, requests)
+        self.send_gathered()
+        return is_served
 
     def _add_sets(
         self,
@@ -144,6 +161,8 @@ class DirectWrites:
             return 0
         cost = 0
         for run in runs:
+            if run.cost > _RUN_COST_LIMIT:
+                return 0
             cost += run.cost
         if not 0 < cost <= room:
             return 0
@@ -315,7 +334,7 @@ class DirectWrites:
             return math.inf
         self.end_round()
         self._is_in_call = self._is_current = False
-        self._register_flights(self._last_id_before)
+        self._register_flights()
         if self.log is not None:
             self.log.note_writes(self._began_s)
         if self.effects.sends:
@@ -324,10 +343,10 @@ class DirectWrites:
         self._reads.until_s = min(self._reads.until_s, due_s)
         return due_s
 
-    def _register_flights(self, last_id_before: int) -> None:
-        """Let turns find the flights that have departed since, and are still under way."""
+    def _register_flights(self) -> None:
+        """Let turns find the flights that have departed since ``_last_id_before``, and are still under way."""
         slow_ms = self._in_flight.settings.replica_timeout_ms
-        for request_id in range(last_id_before + 1, self._in_flight.last_id + 1):
+        for request_id in range(self._last_id_before + 1, self._in_flight.last_id + 1):
             flight = self.flights.by_id.get(request_id)
             if flight is not None:
                 pending = PendingFlight(flight, self.flights, self._writer.outbox)

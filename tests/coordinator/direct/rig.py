@@ -3,12 +3,21 @@
 import attrs
 
 from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.events import Effects
+from dynacache.events import HTTP_ROUTING, NATIVE_ROUTING, Connected, Effects
 from dynacache.persistence.core import PersistentNode
+from dynacache.redis.pins import Pins
 from dynacache.server.pacing import DIRECT_CREDIT
+from dynacache.types import Role
 from dynacache.versioning.layout import decode
 from dynacache.wire.messages import FORWARD
 from tests.fake_cluster import CLIENT, FakeCluster
+
+POLICIES = {
+    "native": lambda: NATIVE_ROUTING,
+    "http": lambda: HTTP_ROUTING,
+    "redis": lambda: Pins().policy(),
+    "redis cluster": lambda: Pins().policy(is_cluster=True),
+}
 
 
 @attrs.define(eq=False)
@@ -18,6 +27,9 @@ class DirectCluster(FakeCluster):
     """Requests reach a turn first, as they do on a busy node."""
     logs: dict = attrs.field(factory=dict)
     disk_error: OSError | None = None
+
+    def connect(self, name, protocol, connection=CLIENT):
+        self.tell(name, Connected(connection, Role.CLIENT, None, False, None, POLICIES[protocol]()))
 
     def add_disk(self, name):
         self.logs[name] = core = PersistentNode(self.nodes[name])

@@ -17,9 +17,10 @@ from dynacache.versioning.records import packed
 from dynacache.wire.messages import COMMAND, GET, SET, WRITE_MANY
 from tests.coordinator.direct.rig import DirectCluster
 
-SEEDS = range(15)
-FORWARDED_SEEDS = [*SEEDS[6:9], *SEEDS[12:]]
+SEEDS = range(18)
+FORWARDED_SEEDS = [*SEEDS[6:9], *SEEDS[12:15]]
 ADMITTED_LATE_SEEDS = SEEDS[9:]
+PROTOCOLS_BY_SEED = {15: "redis", 16: "http", 17: "redis cluster"}
 STEPS_S = (0.0, 0.0015, 0.0025)
 """When a fault comes: while the writes travel, while the acknowledgements do, and after those."""
 
@@ -151,7 +152,10 @@ def history(fault, seed, *, is_direct):
     cluster.admits_late = seed in ADMITTED_LATE_SEEDS
     node = cluster.nodes["n1"]
     is_forwarded = seed in FORWARDED_SEEDS
-    namespace, is_many = random.choice(["", "app"]), seed % 2 == 0 and not is_forwarded
+    protocol = PROTOCOLS_BY_SEED.get(seed, "native")
+    cluster.connect("n1", protocol)
+    namespace = random.choice(["", "app"])
+    is_many = seed % 2 == 0 and protocol == "native" and not is_forwarded
     cluster.ask("n1", [COMMAND, "namespace_set", {"name": "app", "options": {"default_ttl_ms": 90_000}}], 1.0003)
     owners = {key: cluster.owners(key) for key in (qualify(namespace, b"k%d" % number) for number in range(30))}
     own_keys = [key for key in owners if "n1" in owners[key][: 1 if is_many or is_forwarded else 3]]
@@ -164,7 +168,10 @@ def history(fault, seed, *, is_direct):
     for seconds in (0.03, 0.3, 0.3, 1.8):
         cluster.run(seconds)
         standby = {name: set(each.cluster.routes.standby) for name, each in cluster.nodes.items()}
-        yield {rid: list(each) for rid, each in cluster.replies.items()}, cluster.versions(keys), standby
+        replies = {rid: list(each) for rid, each in cluster.replies.items()}
+        if protocol.startswith("redis") and len(replies) <= len(keys):
+            replies = "incomplete"  # a flight answers the sets of a Redis pipeline together
+        yield replies, cluster.versions(keys), standby
     flights = node.direct_writes.flights
     if not (is_forwarded and fault is ring_change):  # those are sent again, when their owners may be changing
         assert node.counters.direct_sets == is_direct * len(keys)

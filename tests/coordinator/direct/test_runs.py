@@ -15,7 +15,7 @@ from dynacache.versioning.records import packed
 from dynacache.wire import messages as wire
 from dynacache.wire.messages import COMMAND, DONE, ERROR, GET, SET, STAMP, WRITE_MANY
 from dynacache.wire.metadata import META_FILL_TOKEN
-from tests.coordinator.direct.rig import DirectCluster
+from tests.coordinator.direct.rig import POLICIES, DirectCluster
 from tests.fake_cluster import CLIENT
 from tests.node.read_cases import load
 
@@ -66,9 +66,11 @@ def draw_write(random, cluster, keys):
     return request
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_any_writes_have_the_results_of_a_turn(seed):
+@pytest.mark.parametrize(("seed", "protocol"), list(enumerate(["native"] * 3 + [*POLICIES])))
+def test_any_writes_have_the_results_of_a_turn(seed, protocol):
     clusters = [new_cluster(size=3 + seed % 2, is_direct=each, admits_late=seed > 2) for each in (True, False)]
+    for cluster in clusters:
+        cluster.connect("n1", protocol)
     node = clusters[0].nodes["n1"]
     keys = [qualify(namespace, name) for namespace in ["", "", "new", *NAMESPACES] for name in NAMES]
     stored = [with_factor(key, layout) if (layout := node.namespaces.of(key).layout) else key for key in keys]
