@@ -2,7 +2,7 @@
 
 ``Node.handle`` takes everything that arrived in one iteration of the event loop and returns the effects to perform.
 It sets the time, handles inputs, then messages, then timers, and finally sends the groups and batches that the turn
-filled. Many requests thus share one decode, one tally and one send.
+filled. Many requests thus share one decode and one send.
 
 A turn pays only for what happened. It skips the timers until ``Turn.due_s``, and its end unless some part has collected
 work. So one that carries a replica's write or an acknowledgement only sets the time and serves the message.

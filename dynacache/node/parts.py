@@ -611,7 +611,6 @@ class NodeParts:
         return max(self.engine.store.log.largest_bytes(), self.hints.largest_bytes()) if self.members.peers else 0
 
     def _after_bug(self) -> None:
-        self.writer.outbox.leaders.clear()  # their group may never be sent
         self.orphans.watch()
 
     def _abort_requests(self, is_suspect: Callable[[bytes, bytes], bool]) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 from dynacache.coordinator.push.key_events import KeyEvents, Subscription
 from dynacache.coordinator.push.subscriptions import Batch
 from dynacache.coordinator.write.sliding_ttl import SlidingTtls, sliding_ttl_of
-from dynacache.coordinator.write.writer import Writer
+from dynacache.coordinator.write.writer import PlainSet, Writer
 from dynacache.namespaces.names import qualify
 from dynacache.storage.cleanup import Cleanup
 from dynacache.storage.invalidation import Invalidation
@@ -57,12 +57,12 @@ def _nothing(original: Callable[..., Any]) -> Callable[..., int]:
 
 
 def _untagged(original: Callable[..., None]) -> Callable[..., None]:
-    def write(self: Writer, connection: int, sets: Any, *given: Any) -> None:
-        for rid, key, partition, route, flags, payload, *rest in sets:
-            value = flags, payload
-            if flags & TAGGED and not flags & SLIDING and self.local.store.peek(partition, key) is not None:
-                value = flags & ~TAGGED, payload[value_start(flags, payload, 0) :]
-            original(self, connection, [(rid, key, partition, route, *value, *rest)], *given)
+    def write(self: Writer, connection: int, plain: PlainSet, *given: Any) -> None:
+        rid, key, partition, route, flags, payload, *rest = plain
+        value = flags, payload
+        if flags & TAGGED and not flags & SLIDING and self.local.store.peek(partition, key) is not None:
+            value = flags & ~TAGGED, payload[value_start(flags, payload, 0) :]
+        original(self, connection, (rid, key, partition, route, *value, *rest), *given)
 
     return write
 

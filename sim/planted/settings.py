@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from dynacache.coordinator.read.operation import ReadOperation
-from dynacache.coordinator.write.writer import Writer
+from dynacache.coordinator.write.writer import PlainSet, Writer
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.storage import engine
 from dynacache.versioning.kernel import FILL, Version
@@ -51,8 +51,9 @@ def _without_levels(original: Callable[..., None]) -> Callable[..., None]:
 
 
 def _unmarked(original: Callable[..., None]) -> Callable[..., None]:
-    def write(self: Writer, connection: int, sets: Any, *given: Any) -> None:
-        original(self, connection, [(*each[:4], each[4] & ~packed.COMPRESSED, *each[5:]) for each in sets], *given)
+    def write(self: Writer, connection: int, plain: PlainSet, *given: Any) -> None:
+        rid, key, partition, route, flags, *rest = plain
+        original(self, connection, (rid, key, partition, route, flags & ~packed.COMPRESSED, *rest), *given)
 
     return write
 

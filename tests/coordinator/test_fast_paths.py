@@ -142,7 +142,7 @@ def _without_times(reply):
 @pytest.mark.slow
 def test_the_fast_path_answers_as_the_general_one() -> None:
     short = [history_of_batches(seed) for seed in range(4)]
-    with patch.object(FastPath, "get", return_value=False), patch.object(FastPath, "set", return_value=0):
+    with patch.object(FastPath, "get", return_value=False), patch.object(FastPath, "set", return_value=False):
         assert [history_of_batches(seed) for seed in range(4)] == short
 
 
@@ -161,7 +161,7 @@ def history_of_ttls(options):
 def test_each_set_of_a_run_has_its_own_ttl(options) -> None:
     replies, records = history_of_ttls(options)
     assert len({packed.HEADER.unpack_from(record)[6] for record in records if record}) == 3
-    with patch.object(FastPath, "set", return_value=0):
+    with patch.object(FastPath, "set", return_value=False):
         assert history_of_ttls(options) == (replies, records)
 
 

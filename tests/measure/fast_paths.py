@@ -35,11 +35,6 @@ KEYS = [b"key:%d" % number for number in range(100)]
 SHARED_KEYS = [b"shared:%d" % number for number in range(16)]
 
 
-class NeverStores(dict):
-    def __setitem__(self, key, value):
-        pass
-
-
 class NodeTime:
     def __init__(self):
         self.seconds = 0.0
@@ -81,7 +76,6 @@ def cases(cluster, cache, http, redis):
     http_get = partial(exchange, cluster, http, request("GET /api/v1/cache/text"), b"HTTP/1.1 200", 1)
     set_many = partial(cache.set_many, dict.fromkeys(KEYS, VALUE))
     no_direct = [(DirectReads, "read", lambda *_: None), (LocalReader, "get", lambda *_: None)]
-    no_leaders = [(server.node.writer.outbox, "leaders", NeverStores()) for server in cluster.servers]
 
     def through_two_nodes():
         cache.delete_many(SHARED_KEYS)
@@ -99,9 +93,7 @@ def cases(cluster, cache, http, redis):
         "direct read of a Redis pipeline": (redis_gets, no_direct),
         "direct read of a hash": (session.get_all, no_direct),
         "plain quorum get": (partial(cache.get, "text", level="quorum"), [(FastPath, "get", lambda *_: False)]),
-        "plain set": (set_many, [(FastPath, "set", lambda *_: 0)]),
-        "runs of sets": (set_many, [(FastPath, "_add_alike", lambda *_: None)]),
-        "shared tally": (set_many, no_leaders),
+        "plain set": (partial(set_many, level="one"), [(FastPath, "set", lambda *_: False)]),
         "overwrites": (set_many, [(server.node.engine, "overwrites", NoOverwrites()) for server in cluster.servers]),
         "dominance": (through_two_nodes, [(packed, "dominating", lambda *_: None)]),
         "successors": (partial(cache.increment, "count"), [(engine, "successor", lambda *_: None)]),

@@ -72,7 +72,7 @@ def _held(server):
         "lanes": [key for lanes in node.key_order.lanes.values() for key in lanes],
         "queued bytes": node.key_order.queued_bytes,
         "held keys": node.local.key_locks.is_active,
-        "unsent writes": len(node.writer.groups) + len(node.writer.outbox.leaders),
+        "unsent writes": len(node.writer.groups),
         "memory tickets": sum(map(len, node.workspace.queue.values())),
         "proposals": len(node.strong.service.proposer._lanes),
         "reservations": sum(pool.used_bytes + len(pool.waiting) for pool in pools),

@@ -10,7 +10,6 @@ id. An exception that is a bug is logged, and answered as an unknown outcome.
 import math
 from collections.abc import Callable, Mapping
 from functools import partial
-from itertools import islice
 from typing import Final
 
 import attrs
@@ -147,10 +146,9 @@ class Dispatcher:
         counters = turn.counters
         fast_path = self.fast_path
         key_locks = self.local.key_locks
-        remaining = enumerate(messages)
         has_fast_path = state.serves and not key_locks.is_active
         sets = self.key_order.sets
-        for at, message in remaining:
+        for at, message in enumerate(messages):
             kind = message[0]
             if sets and kind != SET:
                 self.key_order.await_sets(connection)
@@ -165,10 +163,7 @@ class Dispatcher:
                     counters.writes += 1
                     if connection in lanes and self._waits(connection, message, hops):
                         continue
-                    if has_fast_path and (count := fast_path.set(connection, messages, at, hops)):
-                        if count > 1:
-                            counters.writes += count - 1
-                            next(islice(remaining, count - 2, None))  # skip the others that it has served
+                    if has_fast_path and fast_path.set(connection, message, hops):
                         continue
                     if connection in sets:
                         self.key_order.await_sets(connection)
@@ -262,9 +257,9 @@ class Dispatcher:
             return False
         if kind == GET:
             return self.fast_path.get(connection, message, hops)
-        count = self.fast_path.set(connection, [message], 0, hops)
+        is_served = self.fast_path.set(connection, message, hops)
         self.key_order.await_sets(connection)
-        return count > 0
+        return is_served
 
     def _forward(self, connection: ConnectionId, message: Message, key: bytes, timeout_ms: int, hops: int) -> None:
         """Forward a request under ``key``, which has its namespace's layout."""

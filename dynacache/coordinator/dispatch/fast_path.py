@@ -2,8 +2,7 @@
 
 Clients repeat the same few combinations of options. Each goes through the general parser once, and its ``Plan`` is
 kept. Only the fields that differ from request to request are checked here, and any doubt leaves the request to the
-general path, which names the error. Consecutive sets whose options differ at most in the TTL are written together.
-A loader's fill is a plain set too, if ``plain_fills`` admits it.
+general path, which names the error. A loader's fill is a plain set too, if ``plain_fills`` admits it.
 
 The small reads that a peer has forwarded are offered here before the dispatcher sees them (`answer_forwarded`).
 """
@@ -26,7 +25,7 @@ from dynacache.coordinator.request.namespaces import RequestParser
 from dynacache.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS, Request
 from dynacache.coordinator.request.routing import Router
 from dynacache.coordinator.write.group import BULK_BYTES
-from dynacache.coordinator.write.writer import PlainSet, Writer
+from dynacache.coordinator.write.writer import Writer
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import NAME_AT, NAME_LENGTH_AT
@@ -157,16 +156,15 @@ class FastPath:
             self.key_order.begin(connection, rid, (message[KEY_AT],), READING)
         return True
 
-    def set(self, connection: ConnectionId, messages: list[Message], at: int, hops: int) -> int:
-        """Serve the SET at a position and similar ones behind it. Return their number, or 0 if it is not plain."""
-        message = messages[at]
+    def set(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+        """Serve a SET on a node that takes requests. Return False, with nothing done, unless it is plain."""
         fields: Any = message
         tags = fill = None
         cluster = self.cluster
         order = self.key_order
         if len(message) != _TAGS:
             if len(message) > _TAGS + 1 and len(message) != FILL_LENGTH:
-                return 0
+                return False
             *fields, tags = tuple(message[: _TAGS + 1]) + _SET_DEFAULTS[len(message) :]
         _, rid, key, flags, payload, its_level, its_ms, ttl_ms, request_flags, condition, context, write_id = fields
         if (
@@ -177,7 +175,7 @@ class FastPath:
             or (ttl_ms and not NEVER_MS <= ttl_ms <= TTL_LIMIT_MS)
             or not (write_id is None or (type(write_id) is bytes and len(write_id) <= OPERATION_ID_LIMIT_BYTES))
         ):
-            return 0
+            return False
         if key[0]:
             head = b""
             namespace = self.namespaces.default or DEFAULTS
@@ -185,26 +183,26 @@ class FastPath:
         else:
             head, namespace, partition, key = self._locate(key, hops)
             if namespace.colocated and self.router.forwards_colocated_write(partition, hops):
-                return 0
+                return False
         options = (head, flags, its_level, its_ms, request_flags, condition, context)
         try:
             plan = self._sets.get(options)
         except TypeError:
-            return 0
+            return False
         if plan is None or plan.namespace is not namespace:
             plan = self._plan(options, message[:_TAGS], namespace, hops)
         if ttl_ms < 0 or namespace is not DEFAULTS:
             ttl_ms = namespace.lifetime_ms(ttl_ms)
         if not plan.is_plain or (flags & SLIDING and not ttl_ms):
-            return 0
+            return False
         level = plan.level
         route = cluster.routes.table[partition] or cluster.routes.route(partition)
         policy = self.router.policies.get(connection)
         if not route.coordinates and len(message) != FILL_LENGTH:
             self.forward(connection, message, key, plan.timeout_ms, hops)
-            return 1
+            return True
         if policy and self.router.diverts_set(policy, message[KEY_AT], partition, hops, level):
-            return 0  # it must wait for the sets that this node has begun, because they may be repeated
+            return False  # it must wait for the sets that this node has begun, because they may be repeated
         if tags is not None and tags not in ([], ()):
             flags = flags | TAGGED
             payload = pack_tags(tags) + payload
@@ -213,75 +211,17 @@ class FastPath:
         if len(message) == FILL_LENGTH:
             fill = None if connection in order.sets else self.fills.admit(message, key, partition, route, level)
             if fill is None:
-                return 0
+                return False
             flags |= FILL
-        sets: list[PlainSet] = [(rid, key, partition, route, flags, payload, ttl_ms, write_id)]
-        if at + 1 < len(messages) and messages[at + 1][0] == SET and not (namespace.layout or namespace.sliding):
-            self._add_alike(connection, messages, at, hops, head, sets)
-        may_repeat = not policy or policy.retries_writes
-        self.writer.set(connection, sets, level, plan.timeout_ms, plan.wants_metadata, may_repeat, fill)
+        if policy and not policy.retries_writes:
+            write_id = None
+        plain = (rid, key, partition, route, flags, payload, ttl_ms, write_id)
+        self.writer.set(connection, plain, level, plan.timeout_ms, plan.wants_metadata, fill)
         if len(payload) > _LARGE_BYTES:  # later requests could overtake it on the other connection
             order.begin(connection, rid, (message[KEY_AT],), WRITING)
-        elif level == _QUORUM and (awaited := {each[0]: each[1] for each in sets if each[3].first != cluster.node_id}):
-            order.sets.setdefault(connection, {}).update({rid: message[KEY_AT]} if namespace.layout else awaited)
-        return len(sets)
-
-    def _add_alike(
-        self, connection: ConnectionId, messages: list[Message], at: int, hops: int, head: bytes, sets: list[PlainSet]
-    ) -> None:
-        """Add the sets behind position ``at`` that share its namespace and options, and need nothing but the writer."""
-        if connection in self.key_order.lanes or not fast_paths.enabled:
-            return
-        first = messages[at]
-        shift = self.cluster.partition_shift
-        routes = self.cluster.routes
-        if len(first) != _TAGS or first[3] & SLIDING or len(first[4]) > _LARGE_BYTES:
-            return
-        _, _, _, flags, _, level, timeout_ms, ttl_ms, request_flags, condition, context, _ = first
-        limit_bytes = min(_LARGE_BYTES, self.writer.turn.value_limit_bytes)
-        namespace = self.namespaces.of(first[2])
-        lifetime_ms = namespace.lifetime_ms(ttl_ms)
-        head_bytes = len(head)
-        policy = self.router.policy_of(connection)
-        may_divert = self.router.may_divert(policy)
-        for index in range(at + 1, len(messages)):
-            message = messages[index]
-            if len(message) != _TAGS:
-                return
-            (
-                kind,
-                rid,
-                key,
-                its_flags,
-                payload,
-                its_level,
-                its_ms,
-                its_ttl,
-                its_options,
-                its_if,
-                its_context,
-                write_id,
-            ) = message
-            if (
-                not (kind == SET and its_flags is flags and its_level is level and its_ms == timeout_ms)
-                or not (its_options is request_flags and its_if is condition and its_context is context)
-                or not (type(rid) is int and type(key) is bytes and type(payload) is bytes and type(write_id) is bytes)
-                or len(payload) > limit_bytes
-                or len(write_id) > OPERATION_ID_LIMIT_BYTES
-                or len(key) > USER_KEY_LIMIT_BYTES
-                or not (len(key) > head_bytes and key.startswith(head) if head_bytes else key and key[0])
-            ):
-                return
-            if type(its_ttl) is not int or its_ttl != ttl_ms:
-                if type(its_ttl) is not int or not NEVER_MS <= its_ttl <= TTL_LIMIT_MS:
-                    return
-                ttl_ms = its_ttl
-                lifetime_ms = namespace.lifetime_ms(ttl_ms)
-            partition = partition_of_key(key, shift) if head_bytes else key_hash(key) >> shift
-            route = routes.table[partition] or routes.route(partition)
-            if not route.coordinates or (may_divert and self.router.diverts(policy, key, partition, hops)):
-                return
-            sets.append((rid, key, partition, route, flags, payload, lifetime_ms, write_id))
+        elif level == _QUORUM and route.first != cluster.node_id:
+            order.sets.setdefault(connection, {})[rid] = message[KEY_AT]
+        return True
 
     def plan_of_set(self, message: Message) -> tuple[Plan, bytes]:
         """Return the plan for a client's SET without tags, and its key as it is stored. Raises ``DynacacheError``."""

@@ -1,7 +1,4 @@
-"""One write on its way to the replicas: a record, or the records of an atomic batch.
-
-Later writes of the turn with the same quorum *follow* it and share its tally, until a replica treats them differently.
-"""
+"""One write on its way to the replicas: a record, or the records of an atomic batch."""
 
 from typing import Final
 
@@ -21,6 +18,7 @@ from dynacache.events import ConnectionId, Message
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
 from dynacache.wire.peers import BELOW_WATERMARK, TAKEN_UNCOUNTED, TAKEN_UNSYNCED
+from dynacache.wire.requests import RID_AT
 
 Answer = tuple[ConnectionId, Message]
 """A client's connection, and the reply that it gets if the write succeeds."""
@@ -43,8 +41,6 @@ class Write:
     """Key, record, key, record, ..."""
     answer: Answer | None
     """What to send when the level is reached; None once the client needs nothing more from this write."""
-    followers: list[tuple[int, Answer]]
-    """The partition and answer of each follower. Their records are at the end of ``payload``."""
     requirements: Requirements
     covered: int
     """The bits of the owners that have acknowledged, or for which a fallback node has."""
@@ -62,7 +58,6 @@ class Write:
         self.partition = partition
         self.payload = payload
         self.answer = answer
-        self.followers = []
         self.requirements = quorum.requirements
         self.covered = quorum.own_bit
         self.outstanding = len(quorum.others)
@@ -73,22 +68,6 @@ class Write:
     def records(self) -> list[tuple[bytes, bytes]]:
         """Return the payload as (key, record) pairs."""
         return list(zip(self.payload[::2], self.payload[1::2], strict=True))
-
-    def split(self) -> list["Write"]:
-        """Return this write and its followers, each with its own tally from now on."""
-        writes = [self]
-        payload = self.payload
-        for index, (partition, answer) in enumerate(self.followers, 1):
-            write = Write(self.quorum, partition, payload[2 * index : 2 * index + 2], answer)
-            write.requirements = self.requirements
-            write.covered = self.covered
-            write.outstanding = self.outstanding
-            write.answer = None if self.answer is None else answer
-            writes.append(write)
-        if self.followers:
-            self.followers = []
-            self.payload = payload[:2]
-        return writes
 
     def conclude(self, turn: Turn) -> None:
         """Answer the client if the level is reached, or can no longer be."""
@@ -102,24 +81,17 @@ class Write:
         connection, reply = self.answer
         self.answer = None
         turn.effects.send(connection, reply)
-        sends = turn.effects.sends
-        for _, (connection, reply) in self.followers:
-            if connection in sends:
-                sends[connection].append(reply)
-            else:
-                sends[connection] = [reply]
 
     def fail(self, turn: Turn) -> None:
-        """Report an unknown outcome to the clients that still wait."""
+        """Report an unknown outcome, if the client still waits."""
         if self.answer is None:
             return
-        answers = [self.answer, *(answer for _, answer in self.followers)]
+        connection, reply = self.answer
         self.answer = None
         error = self._error()
         if isinstance(error, TimedOut):
-            turn.counters.timeouts += len(answers)
-        for connection, (_, rid, *_) in answers:
-            turn.fail(connection, rid, error)
+            turn.counters.timeouts += 1
+        turn.fail(connection, reply[RID_AT], error)
 
     def stop_awaiting(self, node_id: NodeId) -> bool:
         """Accept a quorum without ``node_id`` if it is the awaited first owner. Return whether it was."""

@@ -137,7 +137,7 @@ def test_abandoned_writes_have_an_unknown_outcome_including_this_turns() -> None
     writer.turn.effects = effects = Effects()
     partition = key_hash(b"gathered") >> writer.cluster.partition_shift
     route = writer.cluster.routes.route(partition)
-    writer.set(1, [(99, b"gathered", partition, route, RAW, b"value", 0, b"other")], Level.ALL, 30_000)
+    writer.set(1, (99, b"gathered", partition, route, RAW, b"value", 0, b"other"), Level.ALL, 30_000)
     writer.give_up()
     ended = [message for sent in effects.sends.values() for message in sent if message[0] == ERROR]
     assert [message[2] for message in ended] == [TimedOut.code] * 2
