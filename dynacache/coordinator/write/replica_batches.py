@@ -149,13 +149,18 @@ class ReplicaBatch:
                 copy = self._copies.get(key)
                 if copy is None:
                     payload += key, record
-                elif copy.base is not None and copy.base == self._local_record(key):
+                elif self._may_replace(key, copy):
                     local.store.put(self.partition, key, record, Cause.MERGE)
                     local.hints.refresh(key, packed.strip_local(record), local.turn.now_ms)
                 else:
                     payload += key, packed.wire(record)
             refused = merge(payload) or []
         return [[self._first_index_by_key[payload[2 * position]], code] for position, code in refused]
+
+    def _may_replace(self, key: bytes, copy: _WorkingCopy) -> bool:
+        """Return whether the store holds exactly the copy's base. Only a merge reports an expiry or invalidation."""
+        stored = self.local.store.peek(self.partition, key)
+        return stored is not None and stored == copy.base == self.local.valid(key, stored)
 
 
 def _applied(held: bytes | None, record: bytes) -> bytes | None:
