@@ -335,8 +335,8 @@ class Transport:
         if connection.closing_s is not None and not output:
             self._end_output(connection)
 
-    def end_tls(self, connection: Connection, tls: TlsSession) -> None:
-        """Announce the end of the encrypted data, behind the queued output. `close` must follow."""
+    def _end_tls(self, connection: Connection, tls: TlsSession) -> None:
+        """Announce the end of the encrypted data, behind the queued output."""
         output = connection.output
         try:
             for index in range(1, len(output)):
@@ -408,6 +408,9 @@ class Transport:
 
     def close(self, connection: Connection, error: DynacacheError | None = None) -> None:
         """Close once the output is sent. Further input is discarded."""
+        tls = connection.tls
+        if tls is not None and tls.is_established and connection.dialect is not None and connection.open:
+            self._end_tls(connection, tls)
         if connection.closing_s is None and connection.number in self.by_number:
             connection.closing_s = monotonic_now()
             connection.open = False

@@ -3,6 +3,7 @@
 import ssl
 import tracemalloc
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -76,18 +77,18 @@ def test_a_large_record_is_not_copied(link):
     assert peak_bytes < len(LARGE) / 4
 
 
-@pytest.mark.parametrize("ends_tls", [False, True])
+@pytest.mark.parametrize("has_dialect", [False, True])
 @pytest.mark.parametrize("has_reader_ended", [False, True])
-def test_waiting_output_is_sent_before_the_connection_closes(link, ends_tls, has_reader_ended):
+def test_waiting_output_is_sent_before_the_connection_closes(link, has_dialect, has_reader_ended):
     link.send(LARGE)
     link.send(b"end")
     if has_reader_ended:
         link.connection.tls.decrypt(link.reader.goodbye())
-    if ends_tls:
-        link.transport.end_tls(link.connection, link.connection.tls)
+    if has_dialect:
+        link.connection.dialect = Mock()
     link.transport.close(link.connection)
     assert link.read_all() == LARGE + b"end"
-    assert link.reader.is_closed == ends_tls
+    assert link.reader.is_closed == has_dialect
 
 
 def test_a_failed_session_sends_its_alert_instead_of_the_waiting_output(link):

@@ -368,8 +368,6 @@ class HttpConnection:
     def close(self) -> None:
         """Close the connection. Input is still discarded for a while, because a reset could destroy the output."""
         connection = self.connection
-        if (tls := connection.tls) is not None and tls.is_established and connection.open:
-            self._transport.end_tls(connection, tls)
         self._transport.close(connection)
         if connection.number in self._transport.by_number:
             self._transport.watch(connection)
