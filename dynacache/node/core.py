@@ -147,7 +147,7 @@ class Node(NodeParts):
             try:
                 if connection in peers:
                     if direct_writes.is_gathering:
-                        direct_writes.send_gathered()
+                        turn.attempt(direct_writes.send_gathered)
                     self.peer_messages.serve(connection, peers[connection], messages, now)
                 else:
                     self._serve_client(connection, messages)
@@ -319,10 +319,10 @@ class Node(NodeParts):
             self.forwarder.relayed[connection].promoted()
         self.sampling.sample(messages)
         direct_writes = self.direct_writes
-        if direct_writes.serves_turns:
-            if direct_writes.take_in_turn(connection, messages):
-                return
-            direct_writes.send_gathered()
+        if direct_writes.serves_turns and direct_writes.take_in_turn(connection, messages):
+            return
+        if direct_writes.is_gathering:
+            self.turn.attempt(direct_writes.send_gathered)
         for message in messages:
             if message[0] == REPORT:
                 messages = self._answer_reports(connection, messages)

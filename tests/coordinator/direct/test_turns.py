@@ -1,11 +1,15 @@
 """Sets that reach a turn share a flight, and keep their order with the turn's other writes."""
 
+from unittest.mock import patch
+
 import pytest
 
 from dynacache.coordinator.direct.runs import VALUE_LIMIT_BYTES
 from dynacache.coordinator.write.group import GROUP_LIMIT_BYTES
 from dynacache.namespaces.names import qualify, user_key
-from dynacache.wire.messages import COMMAND, DELETE, DONE, FORWARD, INCREMENT, SET, WRITE
+from dynacache.runtime.in_flight import InFlight
+from dynacache.runtime.turn import Turn
+from dynacache.wire.messages import COMMAND, DELETE, DONE, FORWARD, INCREMENT, PING, PONG, SET, WRITE
 from dynacache.wire.peers import Write
 from dynacache.wire.rows import position
 from tests.coordinator.direct.rig import POLICIES, DirectCluster
@@ -87,3 +91,13 @@ def test_a_set_does_not_overtake_the_waiting_writes_of_its_slot(cluster):
     cluster._turn(name, [(CLIENT, [plain(902, keys[2])])], ())
     cluster.run(0.1)
     assert stored == list(map(user_key, keys))
+
+
+def test_a_bug_in_sending_a_flight_spares_the_next_connection(cluster):
+    other = CLIENT + 1
+    cluster.connect("n1", "native", other)
+    received = [(CLIENT, [plain(900, b"k")]), (other, [[PING, 1]])]
+    with patch.object(InFlight, "adopt", side_effect=RuntimeError), patch.object(Turn, "report_bug") as report_bug:
+        effects = cluster.nodes["n1"].handle(cluster.instant("n1"), received)
+    assert report_bug.call_count == 1
+    assert effects.sends[other] == [(PONG, 1)]
