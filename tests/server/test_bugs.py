@@ -46,7 +46,7 @@ FOR_CLIENTS = {
 """What is called below one of these is the work for clients."""
 NOT_FOR_ONE = {
     "DataLoop._send_own", "DataLoop._send_shared", "Turn.run_endings", "Timeline.due", "Admission._has_turn",
-    "prepare_stream", "Turn.attempt", "Transport.attempt", "Transport.welcome", "Interpreter._host",
+    "prepare_stream", "Turn.attempt", "Transport.attempt", "Transport.welcome", "Interpreter._call_host",
     "Interpreter._tick", "Task.resume", "Node._wrap_forward_replies", "DataLoop._send_frame",
 }  # fmt: skip
 """The loops over all connections, and the guards themselves. What they call is included."""
@@ -309,6 +309,7 @@ def test_a_write_whose_message_to_the_replicas_raises_is_uncertain(rig, monkeypa
     case, key = CASES[name], next(rig.keys[0]) + "poison"
     rig.calm()
     case.prepare(rig.links[0], key)
+    monkeypatch.setattr(rig.cluster.servers[0].node.direct_writes, "serves_turns", False)  # a flight has no group
     poison(monkeypatch, WriteGroup, "start", lambda group: [each[0].payload for each in group.gathered.values()])
     with connect(rig.cluster, case.protocol) as wire:
         assert wire.ask(case.request(key)) == UNCERTAIN
