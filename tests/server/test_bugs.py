@@ -8,12 +8,14 @@ import dis
 import inspect
 import os
 import sys
+import threading
 from collections import Counter
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from random import Random
 
 import pytest
+import trio
 
 import dynacache
 from dynacache.config.coordination import CoordinationConfig
@@ -252,6 +254,27 @@ def test_an_exception_in_any_call_ends_only_its_request(rig, patient_rig, name):
         if raised == SAMPLES:
             break
     assert raised
+
+
+def test_an_exception_while_a_stream_is_cancelled_spares_the_node(rig, monkeypatch):
+    waiting = threading.Event()
+
+    async def raise_when_cancelled(*_):
+        waiting.set()
+        try:
+            await trio.sleep_forever()
+        finally:
+            raise Injected
+
+    monkeypatch.setattr("dynacache.gateway.http.api.channels._next", raise_when_cancelled)
+    case, key = CASES["HTTP stream"], next(rig.keys[0])
+    rig.calm()
+    bugs = rig.cluster.bugs()
+    with connect(rig.cluster, case.protocol) as wire:
+        wire.send(case.request(key))
+        assert waiting.wait(30)
+    until(lambda: rig.cluster.bugs() > bugs, 30, "the bug is counted")
+    rig.assert_is_served(case, key)
 
 
 def poison(monkeypatch, owner, name, subject):

@@ -639,11 +639,14 @@ class HttpConnection:
     async def _run_task(self, work: Coroutine[Any, Any, Any], scope: trio.CancelScope) -> None:
         result = None
         error = None
-        with scope:
-            try:
-                result = await work
-            except Exception as failure:
-                error = failure
+        try:
+            with scope:
+                try:
+                    result = await work
+                except Exception as failure:
+                    error = failure
+        except ExceptionGroup as bugs:  # they were grouped with the cancellation, which the scope has now taken out
+            self._transport.abort(self.connection, bugs)
         if self.connection.open:
             self._transport.attempt(self.connection, self._task_done, result, error)
         drop_frames(error)
