@@ -8,7 +8,7 @@ from typing import Final
 
 Feature = frozenset[int]
 
-NEWEST_VERSION: Final = 7
+NEWEST_VERSION: Final = 8
 
 
 def _since(version: int) -> Feature:
