@@ -81,7 +81,8 @@ class Trouble:
         self._cut_pairs(pairs, duration_s)
 
     def _split(self, side: list[str], duration_s: float) -> None:
-        others = [name for name in self.machines if name not in side]
+        clients = self.clients if any(name in side for name in self.clients) else ()
+        others = [name for name in (*self.machines, *clients) if name not in side]
         pairs = [(here, there) for here in side for there in others]
         self._cut_pairs(pairs + [(there, here) for here, there in pairs], duration_s)
 

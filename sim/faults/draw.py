@@ -72,6 +72,7 @@ def draw(options: Options, draws: Draws) -> tuple[Fault, ...]:
     faults = _gathered(options, draws, faults)
     faults = [_at_once(draws, number, fault, faults) for number, fault in enumerate(faults)]
     faults += _rival_leaves(options, draws, faults)
+    faults = [_with_clients(options, draws.stream("sides", number), fault) for number, fault in enumerate(faults)]
     early = sorted(_AT_STARTUP.intersection(options.fault_kinds))
     if options.startup_faults and early:
         kinds = [draws.stream("startup fault", number).choice(early) for number in range(2)]
@@ -129,6 +130,14 @@ def _rival_leaves(options: Options, draws: Draws, faults: list[Fault]) -> list[F
     rival = stream.choice([name for name in node_names(options) if name != first.arguments["node"]])
     apart = Fault(first.at_s, "split", {"side": [rival], "duration_s": 1.0})
     return [apart, attrs.evolve(first, arguments=first.arguments | {"node": rival})]
+
+
+def _with_clients(options: Options, stream: Stream, fault: Fault) -> Fault:
+    """Put clients on both sides of half of the splits. In the others, every client reaches every node."""
+    if fault.kind != "split" or options.clients < 2 or not stream.chance(0.5):
+        return fault
+    side = fault.arguments["side"] + _some(stream, client_names(options))
+    return attrs.evolve(fault, arguments=fault.arguments | {"side": side})
 
 
 def _beside(options: Options, stream: Stream, fault: Fault, anchor: Fault) -> Fault:

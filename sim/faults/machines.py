@@ -11,7 +11,7 @@ import attrs
 from ..options import Options
 from ..scenario.draws import Draws
 from ..scenario.machines import workers_beside, zone_of
-from .draw import node_names, victims_of
+from .draw import client_names, node_names, victims_of
 from .schedule import Fault
 
 _WHOLE_MACHINE_SHARE: Final = 0.7
@@ -31,7 +31,8 @@ def widened(options: Options, draws: Draws, faults: Iterable[Fault]) -> list[Fau
 def _of_machines(options: Options, fault: Fault) -> list[Fault]:
     arguments = fault.arguments
     if fault.kind == "split":
-        side = sorted({worker for node in arguments["side"] for worker in workers_beside(options, node)})
+        nodes = [name for name in arguments["side"] if name not in client_names(options)]
+        side = sorted({*arguments["side"], *(worker for node in nodes for worker in workers_beside(options, node))})
         return [attrs.evolve(fault, arguments=arguments | {"side": side})]
     if fault.kind in _OF_MACHINES:
         workers = workers_beside(options, arguments["node"])

@@ -43,6 +43,13 @@ def test_a_split_leaves_clients_alone(world: World) -> None:
     assert ("n3", "n1") in world.network.cuts
 
 
+def test_a_split_that_names_a_client_puts_the_others_on_the_other_side(world: World) -> None:
+    world.trouble.clients = ("client0", "client1")
+    _apply(world, "split", side=["n1", "client0"], duration_s=1.0)
+    assert {("client0", "n2"), ("client1", "n1"), ("n1", "client1")} <= set(world.network.cuts)
+    assert not {("client0", "n1"), ("client1", "n2")} & set(world.network.cuts)
+
+
 @pytest.mark.parametrize("name", ["loss", "duplicate", "reorder", "corrupt"])
 def test_rates_add_up(world: World, name: str) -> None:
     _apply(world, name, rate=0.1, duration_s=1.0)

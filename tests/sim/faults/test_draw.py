@@ -57,15 +57,22 @@ def test_memory_losses_coincide_with_other_faults() -> None:
     crashes = [fault for fault in faults if fault.kind == "crash"]
     splits = [fault for fault in faults if fault.kind == "split"]
 
-    def beside(crash: Fault, side: list[str] | None) -> bool:
+    def beside(crash: Fault, side: list[str]) -> bool:
         return any(
             split.at_s <= crash.at_s <= split.at_s + split.arguments["duration_s"] + 5.0
-            and split.arguments["side"] == (side or split.arguments["side"])
+            and [name for name in split.arguments["side"] if name in node_names(OPTIONS)] == side
             for split in splits
         )
 
     assert sum(beside(crash, [victim]) for crash in crashes) > 0.2 * len(crashes)
     assert any(beside(crash, [other]) for crash in crashes for other in node_names(OPTIONS) if other != victim)
+
+
+def test_half_of_the_splits_have_clients_on_both_sides() -> None:
+    sides = [fault.arguments["side"] for fault in draw(attrs.evolve(OPTIONS, fault_kinds=("split",)), Draws(1))]
+    counts = [len(set(side) & set(client_names(OPTIONS))) for side in sides]
+    assert set(counts) == {0, 1}
+    assert 0.4 < sum(counts) / len(counts) < 0.6
 
 
 def test_no_split_is_added_where_splits_are_not_wanted() -> None:
