@@ -48,7 +48,7 @@ RANKS: dict[str, float] = {
     **dict.fromkeys(("repair.hints", "cluster.rebalance", "strong"), 5.5),
     "redis": 5.8,
     **dict.fromkeys(("node", "cluster"), 6),
-    "persistence": 6.5,
+    **dict.fromkeys(("persistence", "admission"), 6.5),
     "entropy": 7,
     "security.tls": 7.1,
     "compiled": 7.2,

@@ -24,6 +24,7 @@ from typing import Final, Protocol
 import attrs
 import trio
 
+from dynacache.admission.core import Admission
 from dynacache.config import NetworkConfig
 from dynacache.entropy import instant_now, monotonic_now, wall_ns_now
 from dynacache.errors import DynacacheError, ProtocolError
@@ -46,7 +47,6 @@ from dynacache.extensions.loading import is_compiled
 from dynacache.node.services.direct_reads import MANY_ROOM_BYTES, READ_KINDS, ROOM_BYTES, DirectReads
 from dynacache.observability.requests import RequestMeter
 from dynacache.server.accepting import Listeners
-from dynacache.server.admission import Admission
 from dynacache.server.connections import Connection
 from dynacache.server.dialects import ANSWERED, DialectListener
 from dynacache.server.gossip import GossipSocket
@@ -447,7 +447,7 @@ class DataLoop:
                             continue
                     if self.meter is not None:
                         self.meter.arrived(connection.number, messages, now_s)
-                    messages = self.admission.offer(connection, messages, count)
+                    messages = self.admission.offer(connection, messages, count, now_s)
                 if messages:
                     received.append((connection.number, messages))
             except Exception as error:
@@ -534,7 +534,7 @@ class DataLoop:
 
     def _serve_writable(self, connection: Connection, received: list[Received]) -> None:
         self.transport.flush(connection)
-        if messages := self.admission.writable(connection):
+        if messages := self.admission.writable(connection, self._now.monotonic_s):
             received.append((connection.number, messages))
 
     def _send_own(self, sends: dict[ConnectionId, list[Message]]) -> None:

@@ -16,12 +16,12 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
+from dynacache.admission.reply_sizes import ReplySizes
 from dynacache.coordinator.dispatch.dispatcher import Dispatcher
 from dynacache.coordinator.dispatch.fast_path import SMALL_RECORD_BYTES
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.costs import VALUE_COPIES
 from dynacache.runtime.turn import Turn
-from dynacache.server.reply_sizes import ReplySizes
 from dynacache.storage.memory.workspace import Use, Workspace
 from dynacache.wire.messages import GET
 from dynacache.wire.requests import KEY_AT, keys_of

@@ -22,6 +22,7 @@ import attrs
 import trio
 
 from dynacache import features
+from dynacache.admission.reply_sizes import ReplySizes
 from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Bootstrap
 from dynacache.cluster.bootstrap.outcome import Failed, Founded, Joined
 from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
@@ -68,7 +69,6 @@ from dynacache.server.monitor import Monitor
 from dynacache.server.peer_links import PeerLinks
 from dynacache.server.peer_reads import PeerReads
 from dynacache.server.reloading import Reloader
-from dynacache.server.reply_sizes import ReplySizes
 from dynacache.server.transport import Transport
 from dynacache.types import NodeId, Role
 from dynacache.wire.handshake import Initiator

@@ -22,6 +22,7 @@ from typing import Any, Final, TypeVar
 
 import attrs
 
+from dynacache.admission.ports import STALL_S
 from dynacache.config import NetworkConfig
 from dynacache.entropy import monotonic_now
 from dynacache.errors import AuthenticationFailed, DynacacheError, Overloaded, ProtocolError, TlsFailed, UncertainError
@@ -52,8 +53,6 @@ from dynacache.wire.messages import FRAME_LIMIT_BYTES
 
 T = TypeVar("T")
 
-STALL_S: Final = 1.0
-"""Seconds without progress after which a connection counts as stalled."""
 INTERNAL_ERROR: Final = "internal error, see the node's log"
 PEER_LIMIT_FACTOR: Final = 4
 _DISCARD_LIMIT_BYTES: Final = 1024 * 1024
@@ -347,6 +346,11 @@ class Transport:
         connection.output_bytes = sum(map(len, output))
         connection.tls = None
         self.send(connection, tls.goodbye())
+
+    def progressed(self, connection: Connection) -> None:
+        """Record that a connection has made progress, and `watch` it."""
+        connection.progress_s = monotonic_now()
+        self.watch(connection)
 
     def watch(self, connection: Connection) -> None:
         """Apply backpressure and update the watched events for a connection's queued output."""

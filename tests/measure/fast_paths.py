@@ -12,6 +12,7 @@ from unittest.mock import patch
 import pytest
 
 from dynacache import fast_paths
+from dynacache.admission.reply_sizes import ReplySizes
 from dynacache.bench.load.resp import encode_command
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.dispatch.fast_path import FastPath
@@ -20,7 +21,6 @@ from dynacache.coordinator.transaction.coalescing import Coalescer
 from dynacache.gateway.http.shortcuts import Shortcuts
 from dynacache.node.services.direct_reads import DirectReads
 from dynacache.redis.inline import InlineCommands
-from dynacache.server.reply_sizes import ReplySizes
 from dynacache.storage import engine
 from dynacache.versioning.records import packed
 from tests.gateway.exchanges import request

@@ -6,12 +6,13 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 import trio
 
+from dynacache.admission.core import Admission
+from dynacache.admission.ports import STALL_S
+from dynacache.admission.reply_sizes import ReplySizes
 from dynacache.config import NetworkConfig
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.node import Node
-from dynacache.server.admission import Admission
-from dynacache.server.reply_sizes import ReplySizes
-from dynacache.server.transport import STALL_S, Transport
+from dynacache.server.transport import Transport
 from dynacache.storage.memory.workspace import Workspace
 from dynacache.types import Level
 from dynacache.wire.codec import frame_of_messages
@@ -222,7 +223,7 @@ async def test_a_built_reply_waits_until_the_one_before_it_has_been_sent():
 
         for connection in (first, second):
             assert not is_admitted(connection)
-            admission.offer(connection, [], 0)
+            admission.offer(connection, [], 0, 0.0)
         for connection in (first, second):
             woken.clear()
             admission.resume(0.0)

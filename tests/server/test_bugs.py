@@ -18,6 +18,7 @@ import pytest
 import trio
 
 import dynacache
+from dynacache.admission.core import Admission
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.read.operation import ReadOperation
 from dynacache.coordinator.transaction.operations import Operations
@@ -26,7 +27,6 @@ from dynacache.coordinator.write.replica import Replica
 from dynacache.extensions.modules import TYPED_MODULES
 from dynacache.node.health.orphans import Orphans
 from dynacache.redis.session import Session
-from dynacache.server.admission import Admission
 from dynacache.strong.operations import KeyOperation
 from dynacache.wire.messages import PING
 from tests.gateway.exchanges import exchange, request

@@ -13,12 +13,12 @@ import trio
 
 import dynacache
 from dynacache import entropy
+from dynacache.admission import core as admission
 from dynacache.client import backpressure
 from dynacache.client.io.host import THIS_MACHINE
 from dynacache.client.io.monitor import Monitor
 from dynacache.config import ClusterConfig, Config, NetworkConfig
 from dynacache.node import Node
-from dynacache.server import admission
 from dynacache.server.data_loop import EVENT_LIMIT, DataLoop
 from dynacache.server.logs import LogWriter
 from dynacache.server.server import serve

@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynacache.admission.reply_sizes import ReplySizes
 from dynacache.server.peer_reads import LINK_PATIENCE_S, MEMORY_PATIENCE_S, PeerReads
-from dynacache.server.reply_sizes import ReplySizes
 from dynacache.storage.memory.workspace import Use, Workspace
 from dynacache.types import Level
 from dynacache.wire.messages import DONE, FORWARD_REPLY, GET, SET, VALUE

@@ -5,10 +5,10 @@ import sys
 
 import pytest
 
+from dynacache.admission.core import Admission
 from dynacache.config import NetworkConfig
 from dynacache.entropy import monotonic_now
 from dynacache.events import NATIVE_ROUTING
-from dynacache.server.admission import Admission
 from dynacache.server.transport import Transport
 from tests.server.pairs import never, quiet
 
@@ -29,7 +29,7 @@ def test_a_reader_is_disconnected_only_when_it_stops(limit, monkeypatch):
     transport.send(reader, bytes(4 * BUDGET))
     admission.sent(reader, [], 0)
     admission.admit_reply(waiter, BUDGET // 10, lambda: None)
-    admission.offer(waiter, [], 0)
+    admission.offer(waiter, [], 0, now_s)
     if limit == "closing":
         transport.close(reader)
     check = admission.resume if limit == "buffers" else transport.sweep

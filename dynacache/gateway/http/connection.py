@@ -9,6 +9,7 @@ from typing import Any, Final, Protocol
 import trio
 
 from dynacache import fast_paths
+from dynacache.admission.core import SMALL_BYTES
 from dynacache.client.calls import Call
 from dynacache.coordinator.request.key_order import size_of
 from dynacache.entropy import monotonic_now
@@ -24,7 +25,6 @@ from dynacache.gateway.http.problems import Problem, drop_frames, problem_of
 from dynacache.gateway.http.shortcuts import Started, usual_response
 from dynacache.gateway.http.steps import Room, Steps
 from dynacache.security.tls.session import HANDSHAKE_BYTE
-from dynacache.server.admission import SMALL_BYTES
 from dynacache.server.connections import Connection
 from dynacache.server.tls_stream import HANDSHAKE_LIMIT_BYTES
 from dynacache.wire.messages import MISS
@@ -197,7 +197,7 @@ class HttpConnection:
         requests = self._advance(now_s)
         if meter is not None and requests:
             meter.arrived(connection.number, requests, now_s)
-        return self._admission.offer(connection, requests, 0) if connection.open else []
+        return self._admission.offer(connection, requests, 0, now_s) if connection.open else []
 
     def delayed(self, requests: list[Message], now_s: float) -> None:
         """Do nothing, because no state of this connection expires while its requests wait."""

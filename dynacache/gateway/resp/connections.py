@@ -158,7 +158,9 @@ class RespConnection:
         requests = self._take_requests()
         if loop.meter is not None:
             loop.meter.arrived(connection.number, requests, now_s)
-        return loop.admission.offer(connection, requests, 0) if connection.number in self.owner.connections else []
+        if connection.number not in self.owner.connections:
+            return []
+        return loop.admission.offer(connection, requests, 0, now_s)
 
     def delayed(self, requests: list[Message], now_s: float) -> None:
         """Renew the pins of writes, which began when their commands were parsed."""

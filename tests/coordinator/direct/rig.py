@@ -2,11 +2,11 @@
 
 import attrs
 
+from dynacache.admission.pacing import DIRECT_CREDIT
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.events import HTTP_ROUTING, NATIVE_ROUTING, Connected, Effects
 from dynacache.persistence.core import PersistentNode
 from dynacache.redis.pins import Pins
-from dynacache.server.pacing import DIRECT_CREDIT
 from dynacache.types import Role
 from dynacache.versioning.layout import decode
 from dynacache.wire.messages import FORWARD

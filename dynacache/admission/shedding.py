@@ -11,9 +11,9 @@ write has no timeout, and only waits. A costly read is treated like a write.
 import math
 from typing import Final, NamedTuple
 
+from dynacache.admission.request_costs import cost_of
 from dynacache.coordinator.request.lateness import AGE_SLACK_MS, age_of_stamp_ms
 from dynacache.events import Message
-from dynacache.server.request_costs import cost_of
 from dynacache.wire.busy import is_removal
 from dynacache.wire.messages import SET, STAMP
 from dynacache.wire.requests import field_of, keys_of

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynacache.server.pacing import CHECK_INTERVAL_S, CREDIT_LIMIT, LEAST_CREDIT, QUEUE_S, STUCK_S, TURN_COST, Pacing
-from dynacache.server.request_costs import COSTS, cost_of
-from dynacache.server.shedding import Waited, shed
+from dynacache.admission.pacing import CHECK_INTERVAL_S, CREDIT_LIMIT, LEAST_CREDIT, QUEUE_S, STUCK_S, TURN_COST, Pacing
+from dynacache.admission.request_costs import COSTS, cost_of
+from dynacache.admission.shedding import Waited, shed
 from dynacache.types import Level
 from dynacache.wire.messages import DELETE, DONE, FLAG_METADATA, GET, INCREMENT, SET, STAMP
 from dynacache.wire.requests import REQUESTS

@@ -16,7 +16,7 @@ forwarded. Sets beyond it come here like any others, and may still be written di
 
 A write that stays unanswered for long is waiting for a stalled peer or a locked key, and stops counting.
 
-There is no I/O and no clock here. ``admission`` holds the backlogs.
+``core`` holds the backlogs.
 """
 
 import math
@@ -27,9 +27,9 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from dynacache.admission.ports import Connection
+from dynacache.admission.request_costs import cost_of, key_count, leading_costs
 from dynacache.events import ConnectionId, Message
-from dynacache.server.connections import Connection
-from dynacache.server.request_costs import cost_of, key_count, leading_costs
 from dynacache.wire.messages import GET_HITS, STAMP
 from dynacache.wire.requests import RID_AT, only_reads
 

@@ -9,7 +9,7 @@ Writes must first get their turn (``pacing``), and are refused if that takes too
 Reservations come from separate pools, so that one kind of traffic cannot starve another. A pool admits while it is
 below its size, so even the largest value gets its turn. Clients that hold an exhausted pool without making progress
 are disconnected. Peers are always read, because their messages complete the requests that hold the reservations. Only
-their large reads wait (``peer_reads``).
+their large reads wait (``server.peer_reads``).
 
 The size of a value on another node is guessed from the connection's earlier replies. If that guess is small, one such
 get at a time passes at once too.
@@ -27,16 +27,14 @@ from typing import Final
 
 import attrs
 
+from dynacache.admission.pacing import CHECK_INTERVAL_S, DIRECT_CREDIT, Pacing
+from dynacache.admission.ports import STALL_S, Connection, Transport
+from dynacache.admission.reply_sizes import MESSAGE_BYTES, Estimate, ReplySizes
+from dynacache.admission.request_costs import cost_of, key_count
+from dynacache.admission.shedding import UNDATED_PATIENCE_MS, Waited, shed
 from dynacache.coordinator.direct.runs import COST_UNIT_BYTES
-from dynacache.entropy import monotonic_now
 from dynacache.events import ConnectionId, Message, Note, Received
 from dynacache.runtime.costs import ARRIVING_REQUEST_COPIES, PEER_MESSAGE_COPIES
-from dynacache.server.connections import Connection
-from dynacache.server.pacing import CHECK_INTERVAL_S, DIRECT_CREDIT, Pacing
-from dynacache.server.reply_sizes import MESSAGE_BYTES, Estimate, ReplySizes
-from dynacache.server.request_costs import cost_of, key_count
-from dynacache.server.shedding import UNDATED_PATIENCE_MS, Waited, shed
-from dynacache.server.transport import STALL_S, Transport
 from dynacache.storage.memory.workspace import Use, Workspace
 from dynacache.wire.busy import busy_refusal
 from dynacache.wire.messages import ERROR, GET, STAMP, TIME, VALUE
@@ -200,7 +198,7 @@ class Admission:
         may_upload = uploader is not None and uploader.connection is connection and not uploader.lacks_room
         return SMALL_BYTES if may_upload else _SHORT_READ_BYTES
 
-    def offer(self, connection: Connection, messages: list[Message], read_bytes: int) -> list[Message]:
+    def offer(self, connection: Connection, messages: list[Message], read_bytes: int, now_s: float) -> list[Message]:
         """Take the messages that a read from a client completed; return those to serve now."""
         reader = connection.reader
         if connection.number not in self.flows and not reader.pending_bytes and not self._holds_all:
@@ -224,12 +222,12 @@ class Admission:
         if messages:
             flow.request_bytes = max(0, flow.partial_bytes + read_bytes - reader.pending_bytes) // len(messages)
             if not flow.backlog:
-                flow.queued_s = monotonic_now()
+                flow.queued_s = now_s
             flow.backlog += messages
         flow.partial_bytes = reader.pending_bytes
         if flow.partial_bytes > SMALL_BYTES and self._workspace is not None:
             flow.lacks_room = not self._claim(flow, ARRIVING_REQUEST_COPIES * reader.arriving_bytes)
-        return self._admit(flow)
+        return self._admit(flow, now_s)
 
     def learn(self, connection: Connection, replies: list[Message]) -> None:
         """Correct the guess of a connection in `unreserved`, if ``replies`` answer its get. Send them afterwards."""
@@ -277,10 +275,10 @@ class Admission:
             flow.held_bytes = size_bytes
             self._update(flow)
 
-    def writable(self, connection: Connection) -> list[Message]:
+    def writable(self, connection: Connection, now_s: float) -> list[Message]:
         """Return the next slice of a connection whose socket has room again."""
         flow = self.flows.get(connection.number)
-        return [] if flow is None else self._admit(flow)
+        return [] if flow is None else self._admit(flow, now_s)
 
     def sent(self, connection: Connection, replies: list[Message], frame_bytes: int) -> None:
         """Release the reservations of requests that were answered, and charge what the socket did not take."""
@@ -318,7 +316,7 @@ class Admission:
                 flow = next(iter(pool.waiting))
                 del pool.waiting[flow]
                 flow.queue = None
-                if messages := self.transport.attempt(flow.connection, self._admit, flow, pool):
+                if messages := self.transport.attempt(flow.connection, self._admit, flow, now_s, pool):
                     flow.connection.admitted_s = now_s
                     received.append((flow.connection.number, messages))
         return received
@@ -352,12 +350,12 @@ class Admission:
             pool.wanted_bytes = 0
         return pool.used_bytes < self._pool_bytes and not pool.wanted_bytes
 
-    def _admit(self, flow: _Flow, granted: _Pool | None = None) -> list[Message]:
+    def _admit(self, flow: _Flow, now_s: float, granted: _Pool | None = None) -> list[Message]:
         """Return the next slice, or queue the flow for its pool. ``granted`` is the pool whose turn it has."""
         messages = []
         if self._is_ready(flow) and not flow.connection.output_bytes:
             if flow.backlog and not flow.paced_count:
-                self._pace(flow, has_turn=False)
+                self._pace(flow, now_s, has_turn=False)
             if flow.paced_count:
                 messages = self._admit_requests(flow, granted)
             elif flow.reply is not None and not flow.backlog:
@@ -377,8 +375,8 @@ class Admission:
         """Return the next slice of a connection whose writes have waited for their turn."""
         connection = flow.connection
         if self._is_ready(flow) and not connection.output_bytes:
-            self._pace(flow, has_turn=True)
-        messages = self._admit(flow)
+            self._pace(flow, now_s, has_turn=True)
+        messages = self._admit(flow, now_s)
         connection.admitted_s = now_s
         waited_s = max(0.0, now_s - flow.queued_s)
         self.pacing.note_wait(messages, waited_s)
@@ -386,9 +384,8 @@ class Admission:
             connection.dialect.delayed(messages, now_s)
         return messages
 
-    def _pace(self, flow: _Flow, *, has_turn: bool) -> None:
+    def _pace(self, flow: _Flow, now_s: float, *, has_turn: bool) -> None:
         """Give the head of a backlog its turn, or else queue the connection for one."""
-        now_s = monotonic_now()
         if has_turn or now_s < self.pacing.saturated_until_s:
             self._shed(flow, now_s)
         if flow.backlog:
@@ -501,10 +498,9 @@ class Admission:
                 self._uploader = flow
             else:
                 flow.wait_for(self._input, goes_first=False)
-        connection.progress_s = monotonic_now()
         connection.paused = flow.has_waiting() or flow.queue is not None
         connection.wants_room = self._is_ready(flow)
-        self.transport.watch(connection)
+        self.transport.progressed(connection)
         holds_nothing = not flow.charged_bytes and not input_bytes and flow.reply is None
         if holds_nothing:
             self._forget(connection)
