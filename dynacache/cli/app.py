@@ -21,7 +21,10 @@ _COMMANDS = "dynacache.cli.commands"
 _SECTIONS: dict[str, dict[str, Any]] = {
     "Server": {
         "serve": serve.serve,
-        "demo": ("dynacache.cli.demo.run:demo", "Run a local cluster under load, kill a node, and verify every write."),
+        "demo": (
+            "dynacache.cli.demo.commands:app",
+            "Run a local cluster through a node failure, or break one by hand.",
+        ),
     },
     "Keys and values": {
         "get": keys.get,

@@ -41,7 +41,7 @@ def test_nothing_fails_and_nothing_is_lost(tmp_path: Path, tmp_path_factory: pyt
     for name in ("failed", "unknown", "lost_acknowledged_writes", "evicted", "wrong_values", "foreign_values"):
         assert figures[name] == 0, (name, shown)
     assert figures["availability"] == 1.0
-    assert figures["killed_at_s"] < figures["restarted_at_s"]
+    assert figures["killed_at_s"] < figures["restarted_at_s"] < figures["rejoined_at_s"]
     assert figures["acknowledged_writes"] >= figures["keys_read_back"] > 0
     assert 0 < figures["hit_ratio"] < 1
     assert 0 < figures["p50_ms"] <= figures["p99_ms"]

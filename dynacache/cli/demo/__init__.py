@@ -1,1 +1,1 @@
-"""`dynacache demo`: a local cluster under load, with a node failure and a check of every acknowledged write."""
+"""`dynacache demo`: a scripted node failure under load, and a local cluster to break by hand."""

@@ -1,9 +1,12 @@
 """Run the demo: start a cluster, load it, kill and restart a node, then read every acknowledged write back at quorum.
 
+A node that the user kills takes the place of the scripted one, because the guarantees cover one failure at a time.
+
 The exit code is 0 only if no request failed, no acknowledged write was lost and no read returned a wrong value.
 """
 
 import json
+import signal
 import sys
 import time
 from collections.abc import Mapping
@@ -20,7 +23,7 @@ from dynacache.errors import InvalidOption
 from dynacache.extensions.loading import slow_build_warning
 from dynacache.harness.checker import acknowledged_keys, check_writes
 from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import ProcessGroup, StartFailed, terminate_as_exit
+from dynacache.harness.processes import ProcessGroup, StartFailed, terminate_as_exit, wait_until
 from dynacache.harness.read_back import read_back
 from dynacache.harness.resources import resident_bytes
 from dynacache.harness.traces import read_trace
@@ -31,6 +34,9 @@ _TRACE_LIMIT = 1_000_000
 _RATE = 1500.0
 _DEFAULTS = DemoOptions()
 _TRACE_RATE_LIMIT = 2000.0
+_REJOIN_TIMEOUT_S = 120.0
+_STOPPED_BY_USER = (0, -signal.SIGKILL, -signal.SIGTERM, -signal.SIGINT)
+"""Any other exit code is a crash."""
 
 
 def demo(*, options: DemoOptions = _DEFAULTS) -> int:
@@ -94,16 +100,15 @@ class _Demo:
     shape: Shape
     cluster: LocalCluster
     screen: Screen
-    killed: int = attrs.field(init=False)
     events: dict[str, float] = attrs.field(factory=dict)
     statistics: dict[int, Mapping[str, Any]] = attrs.field(factory=dict)
     earlier: tuple[float, Counts] = attrs.field(factory=lambda: (0.0, Counts()))
     evicted_by_killed: int = 0
-    down: bool = False
+    down: set[int] = attrs.field(factory=set)
+    """The positions of the nodes that wait for their restart."""
     scaling: Scaling | None = None
 
     def __attrs_post_init__(self) -> None:
-        self.killed = self.options.nodes // 2
         if self.options.scale:
             self.scaling = Scaling(self.cluster, self.screen.say, self.options.seconds, self.events)
 
@@ -116,11 +121,11 @@ class _Demo:
         self.screen.say(f"Redis protocol: redis-cli -p {self.cluster.resp_ports[0]}")
         client = self.cluster.connect()
         try:
-            return self._load_and_judge(client)
+            return self._load_and_check(client)
         finally:
             client.close()
 
-    def _load_and_judge(self, client: Client) -> dict[str, Any]:
+    def _load_and_check(self, client: Client) -> dict[str, Any]:
         workload = Workload(self.shape, client)
         began = time.monotonic()
         workload.start()
@@ -132,6 +137,7 @@ class _Demo:
         crashes = [worker.crash for worker in workload.workers if worker.crash]
         if not ended:
             crashes.append("a worker did not finish its last request in time")
+        self._await_rejoin(began)
         self._note_statistics()
         positions = acknowledged_keys(workload.journals)
         self.screen.say(f"reading back {len(positions):,} keys with acknowledged writes at quorum")
@@ -146,13 +152,14 @@ class _Demo:
         seconds = self.options.seconds
         scaling = self.scaling
         while (elapsed := time.monotonic() - began) < seconds or (scaling is not None and not scaling.is_over):
-            if scaling is not None:
+            self._check_nodes(elapsed)
+            if self.down:
+                if elapsed >= seconds * 2 / 3:
+                    self._restart(elapsed)
+            elif scaling is not None:
                 scaling.step(elapsed)
             elif "killed_at_s" not in self.events and elapsed >= seconds / 3:
                 self._kill(elapsed)
-            elif "killed_at_s" in self.events and "restarted_at_s" not in self.events and elapsed >= seconds * 2 / 3:
-                self._restart(elapsed)
-            self._check_nodes()
             self._note_statistics()
             self.screen.update(self._snapshot(workload, time.monotonic() - began))
             now = time.monotonic() - began
@@ -161,28 +168,56 @@ class _Demo:
         return elapsed
 
     def _kill(self, elapsed: float) -> None:
-        self.screen.say(f"SIGKILL to node {self.cluster.addresses[self.killed]}")
+        position = self.options.nodes // 2
+        self.screen.say(f"SIGKILL to node {self.cluster.addresses[position]}")
         self._note_statistics()
-        self.cluster.kill(self.killed)
-        self.evicted_by_killed = int(self.statistics.pop(self.killed, {}).get("storage_evicted", 0))
-        self.down = True
-        self.events["killed_at_s"] = round(elapsed, 3)
+        self.cluster.kill(position)
+        self._note_down(position, elapsed)
+
+    def _note_down(self, position: int, elapsed: float) -> None:
+        self.evicted_by_killed += int(self.statistics.pop(position, {}).get("storage_evicted", 0))
+        self.down.add(position)
+        self.events.setdefault("killed_at_s", round(elapsed, 3))
 
     def _restart(self, elapsed: float) -> None:
-        self.screen.say(f"restarting {self.cluster.addresses[self.killed]} with no data")
-        self.cluster.restart(self.killed)
-        self.down = False
-        self.events["restarted_at_s"] = round(elapsed, 3)
+        for position in sorted(self.down):
+            self.screen.say(f"restarting {self.cluster.addresses[position]} with no data")
+            self.cluster.restart(position)
+            self.events["restarted_at_s"] = round(elapsed, 3)
+        self.down.clear()
 
-    def _check_nodes(self) -> None:
+    def _check_nodes(self, elapsed: float) -> None:
         for position, child in enumerate(self.cluster.children):
+            if child.running or position in self.down:
+                continue
+            code = child.process.returncode
             leaves = self.scaling is not None and self.scaling.is_leaving and position == self.scaling.position
-            if not child.running and not leaves and not (self.down and position == self.killed):
-                raise StartFailed(f"{child.name} exited with code {child.process.returncode}: {child.said()}")
+            if leaves and code == 0:
+                continue
+            if code not in _STOPPED_BY_USER:
+                raise StartFailed(f"{child.name} exited with code {code}: {child.said()}")
+            self.screen.say(f"node {self.cluster.addresses[position]} was stopped from outside; the others go on")
+            self._note_down(position, elapsed)
+        if len(self.down) == self.cluster.count:
+            raise StartFailed("all nodes were stopped")
+
+    def _await_rejoin(self, began: float) -> None:
+        def have_rejoined() -> bool:
+            elapsed = time.monotonic() - began
+            self._check_nodes(elapsed)
+            self._restart(elapsed)
+            reports = (self.cluster.report(position, "ready") for position in range(self.cluster.count))
+            return all(report.get("ready") and not report["warming_partitions"] for report in reports)
+
+        if not have_rejoined():
+            self.screen.say("waiting until every node has rejoined and has its data")
+            wait_until(have_rejoined, "a node did not rejoin", _REJOIN_TIMEOUT_S)
+        if "restarted_at_s" in self.events:
+            self.events["rejoined_at_s"] = round(time.monotonic() - began, 3)
 
     def _note_statistics(self) -> None:
         for position in range(self.cluster.count):
-            if not (self.down and position == self.killed) and (report := self.cluster.report(position, "statistics")):
+            if position not in self.down and (report := self.cluster.report(position, "statistics")):
                 self.statistics[position] = {**report, **self.cluster.report(position, "ready")}
 
     def _snapshot(self, workload: Workload, elapsed: float) -> Snapshot:
@@ -190,12 +225,10 @@ class _Demo:
         earlier_s, earlier = self.earlier
         self.earlier = elapsed, counts
         recent = counts.latencies.since(earlier.latencies)
-        phase = "one node killed" if self.down else "restarted" if "restarted_at_s" in self.events else "all nodes up"
-        phase = phase if self.scaling is None else self.scaling.phase
         return Snapshot(
             elapsed_s=elapsed,
             seconds=self.options.seconds,
-            phase=phase,
+            phase=self._phase(),
             requests=counts.requests,
             requests_per_s=(counts.requests - earlier.requests) / max(1e-9, elapsed - earlier_s),
             p50_ms=recent.percentile_ms(0.5),
@@ -206,12 +239,19 @@ class _Demo:
             nodes=tuple(self._node_rows()),
         )
 
+    def _phase(self) -> str:
+        if self.down:
+            return "one node killed" if len(self.down) == 1 else f"{len(self.down)} nodes killed"
+        if self.scaling is not None:
+            return self.scaling.phase
+        return "restarted" if "restarted_at_s" in self.events else "all nodes up"
+
     def _node_rows(self) -> list[NodeRow]:
-        observer = self.cluster.report(0 if self.killed else 1, "status")
+        observer = self.cluster.report(min(set(range(self.cluster.count)) - self.down), "status")
         liveness = {member["address"]: member["state"] for member in observer.get("members", ())}
         rows = []
         for position, address in enumerate(self.cluster.addresses):
-            killed = self.down and position == self.killed
+            killed = position in self.down
             report = {} if killed else self.statistics.get(position, {})
             state = liveness.get(address, "unknown")
             rows.append(

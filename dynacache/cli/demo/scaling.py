@@ -45,7 +45,7 @@ class Scaling:
         elif self.is_leaving:
             self._poll_leave(elapsed, self.position)
         elif "joined_at_s" in self.events:
-            if elapsed >= self.seconds * 2 / 3:
+            if elapsed >= self.seconds * 2 / 3 and self.cluster.report(self.position, "change"):
                 self._ask_to_leave(elapsed, self.position)
         else:
             self._poll_join(elapsed, self.position)

@@ -3,6 +3,7 @@
 import json
 import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import attrs
@@ -71,7 +72,7 @@ def played(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 @pytest.fixture
 def cluster_client(fake_client: FakeClient) -> FakeClient:
     fake_client.reports |= {"status": {"members": []}, "statistics": {"storage_evicted": 2, "hints": {"a": 1}}}
-    fake_client.reports["ready"] = {"ready": True, "warming_partitions": 4}
+    fake_client.reports["ready"] = {"ready": True, "warming_partitions": 0}
     return fake_client
 
 
@@ -119,6 +120,38 @@ def test_a_node_that_ends_by_itself_ends_the_demo(
     monkeypatch.setattr(LocalCluster, "wait_until_agreed", check)
     assert director.demo(options=options(tmp_path)) == 1
     assert "exit code 10: taken" in capsys.readouterr().err
+
+
+def exit_at_start(monkeypatch, code):
+    def wait(cluster):
+        cluster.children[0].running = False
+        cluster.children[0].process = SimpleNamespace(returncode=code)
+        return 0.1
+
+    monkeypatch.setattr(LocalCluster, "wait_until_agreed", wait)
+
+
+@pytest.mark.parametrize("code", [0, -9])
+def test_a_node_that_the_user_kills_replaces_the_scripted_one(played, cluster_client, tmp_path, monkeypatch, code):
+    exit_at_start(monkeypatch, code)
+    assert director.demo(options=options(tmp_path)) == 0
+    assert played == ["start", "restart 0"]
+
+
+@pytest.mark.parametrize("code", [1, -11])
+def test_a_crash_is_not_taken_for_the_user(played, cluster_client, tmp_path, monkeypatch, capsys, code):
+    exit_at_start(monkeypatch, code)
+    assert director.demo(options=options(tmp_path)) == 1
+    assert f"exited with code {code}: last words" in capsys.readouterr().err
+
+
+def test_there_is_no_verdict_before_the_node_has_rejoined(played, cluster_client, tmp_path, monkeypatch, capsys):
+    cluster_client.reports["ready"] = {"ready": True, "warming_partitions": 4}
+    monkeypatch.setattr(director, "_REJOIN_TIMEOUT_S", 0)
+    assert director.demo(options=options(tmp_path)) == 1
+    printed = capsys.readouterr()
+    assert "did not rejoin" in printed.err
+    assert "VERDICT" not in printed.out
 
 
 def test_figures_that_could_not_be_written_are_refused_before_anything_starts(tmp_path: Path) -> None:

@@ -1,0 +1,204 @@
+"""`dynacache demo`, and its commands for a cluster that stays up."""
+
+import contextlib
+import functools
+import signal
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from typing import Annotated, Final, ParamSpec
+
+import attrs
+from cyclopts import App, Parameter
+
+from dynacache.cli.demo.cluster import NODES_LIMIT, DemoCluster, end_nodes, names_of, remove_cluster
+from dynacache.cli.demo.node import HOST, REDIS_OFFSET, DemoNode
+from dynacache.cli.demo.run import demo
+from dynacache.cli.demo.state import locked, state_folder
+from dynacache.cli.options import OutputOption, check_minimum, check_ranges
+from dynacache.cli.output import Result, Table, escape_controls, format_cell, show
+from dynacache.extensions.loading import slow_build_warning
+from dynacache.harness.processes import StartFailed, terminate_as_exit, wait_until
+from dynacache.parsing import parse_size
+
+_Arguments = ParamSpec("_Arguments")
+_Name = Annotated[str, Parameter(help="Names of nodes, such as n2.")]
+_PAUSE_TIMEOUT_S: Final = 10.0
+
+app = App(name="demo")
+app.default(demo)
+
+
+@Parameter(name="*")
+@attrs.frozen
+class UpOptions:
+    """The options of `dynacache demo up`."""
+
+    nodes: int = 3
+    """Number of nodes."""
+    port: int = 7400
+    """Port of n1. The others follow it. Each node serves HTTP 100 above its port, and the Redis protocol 200 above."""
+    memory: str = "256MiB"
+    """Memory limit of each node."""
+
+    def __attrs_post_init__(self) -> None:
+        parse_size(self.memory, "--memory")
+        check_ranges(self, nodes=(1, NODES_LIMIT), port=(1024, 65_536 - REDIS_OFFSET - NODES_LIMIT))
+
+
+_UP_DEFAULTS: Final = UpOptions()
+
+
+def _command(function: Callable[_Arguments, None]) -> Callable[_Arguments, int]:
+    @functools.wraps(function)
+    def run(*arguments: _Arguments.args, **options: _Arguments.kwargs) -> int:
+        try:
+            with terminate_as_exit():
+                function(*arguments, **options)
+        except StartFailed as error:
+            print(f"dynacache demo: {escape_controls(str(error))}", file=sys.stderr)
+            return 1
+        return 0
+
+    app.command(run, sort_key=len(list(app)))
+    return run
+
+
+@_command
+def up(*, options: UpOptions = _UP_DEFAULTS, output: OutputOption = "table") -> None:
+    """Start a cluster in the background, with no load, and print its addresses once it is ready."""
+    if warning := slow_build_warning():
+        print(f"dynacache demo: warning: {warning}", file=sys.stderr)
+    cluster = DemoCluster(state_folder(), options.port, options.nodes, options.memory)
+    with locked(cluster.folder):
+        cluster.create()
+    notes = (
+        "Try:",
+        f"  export DYNACACHE_SERVER={','.join(node.address for node in cluster.nodes)}",
+        "  dynacache set greeting hello",
+        *(["  dynacache demo kill n2"] if cluster.count >= 3 else []),
+        "  dynacache get greeting",
+        "  dynacache demo down",
+    )
+    show(attrs.evolve(_describe(cluster.nodes), notes=notes), output)
+
+
+@_command
+def status(*, output: OutputOption = "table") -> None:
+    """Show the state and the addresses of each node."""
+    show(_describe(_cluster().nodes), output)
+
+
+@_command
+def kill(*nodes: _Name) -> None:
+    """Crash nodes with SIGKILL."""
+    with _running(nodes) as chosen:
+        end_nodes(chosen, signal.SIGKILL)
+    print(f"killed {names_of(chosen)}")
+
+
+@_command
+def stop(*nodes: _Name) -> None:
+    """Shut nodes down with SIGTERM, as for a planned restart, and wait until they have exited."""
+    with _running(nodes) as chosen:
+        end_nodes(chosen, signal.SIGTERM)
+    print(f"stopped {names_of(chosen)}")
+
+
+@_command
+def start(*nodes: _Name) -> None:
+    """Start nodes again, and wait until they serve. They are empty, and copy their data from the others."""
+    with locked(state_folder()):
+        cluster = _cluster()
+        chosen = cluster.named(nodes)
+        for node in chosen:
+            if node.is_paused():
+                raise StartFailed(f"{node.name} is paused; run `dynacache demo resume {node.name}`")
+            if node.pid():
+                raise StartFailed(f"{node.name} is already running")
+        cluster.start(chosen)
+    print(f"started {names_of(chosen)}")
+
+
+@_command
+def pause(*nodes: _Name) -> None:
+    """Freeze nodes with SIGSTOP. Their connections stay open, and they do not answer."""
+    with _running(nodes) as chosen:
+        for node in chosen:
+            node.send(signal.SIGSTOP)
+            wait_until(node.is_paused, f"{node.name} did not pause", _PAUSE_TIMEOUT_S)
+    print(f"paused {names_of(chosen)}")
+
+
+@_command
+def resume(*nodes: _Name) -> None:
+    """Let paused nodes continue."""
+    with _running(nodes) as chosen:
+        for node in chosen:
+            node.send(signal.SIGCONT)
+    print(f"resumed {names_of(chosen)}")
+
+
+@_command
+def add(*, output: OutputOption = "table") -> None:
+    """Start one more node, and wait until it serves. It then joins the ring, and takes its share of the keys."""
+    with locked(state_folder()):
+        node = _cluster().add()
+    show(_describe([node]), output)
+
+
+@_command
+def logs(*nodes: _Name, lines: Annotated[int, Parameter(name=["--lines", "-n"])] = 50) -> None:
+    """Print the end of the logs of some nodes, or of all.
+
+    Parameters
+    ----------
+    lines
+        Number of lines for each node.
+    """
+    check_minimum("--lines", lines, 1)
+    cluster = _cluster()
+    for node in cluster.named(nodes) if nodes else cluster.nodes:
+        print(escape_controls("\n".join([f"==> {node.log} <==", *node.log_lines()[-lines:]])))
+
+
+@_command
+def down() -> None:
+    """Stop all nodes, and delete their data and logs."""
+    folder = state_folder()
+    with locked(folder):
+        stopped = remove_cluster(folder)
+    print(f"stopped {names_of(stopped)}" if stopped else "no demo node was running")
+
+
+def _cluster() -> DemoCluster:
+    cluster = DemoCluster.find(state_folder())
+    if cluster is None:
+        raise StartFailed("there is no demo cluster; start one with `dynacache demo up`")
+    return cluster
+
+
+@contextlib.contextmanager
+def _running(names: Sequence[str]) -> Iterator[list[DemoNode]]:
+    with locked(state_folder()):
+        chosen = _cluster().named(names)
+        for node in chosen:
+            if not node.pid():
+                raise StartFailed(f"{node.name} is down; `dynacache demo start {node.name}` starts it")
+        yield chosen
+
+
+def _describe(nodes: Sequence[DemoNode]) -> Result:
+    records = [
+        {
+            "node": node.name,
+            "state": node.state(),
+            "address": node.address,
+            "http": f"http://{HOST}:{node.http_port}/",
+            "redis": f"redis://{HOST}:{node.redis_port}",
+            "pid": node.pid(),
+        }
+        for node in nodes
+    ]
+    columns = ("node", "state", "address", "HTTP and dashboard", "Redis", "pid")
+    rows = tuple(tuple(map(format_cell, record.values())) for record in records)
+    return Result({"nodes": records}, tables=(Table("", columns, rows),))

@@ -1,0 +1,73 @@
+"""The commands of the demo cluster, where they need no node."""
+
+import json
+import socket
+import stat
+import subprocess
+
+import pytest
+
+from dynacache.cli.demo.state import state_folder
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    return state_folder()
+
+
+@pytest.fixture
+def before_reboot(folder):
+    (folder / "cluster.json").write_text(json.dumps({"first_port": 7400, "count": 3, "memory": "256MiB"}))
+
+
+@pytest.mark.parametrize("words", ["status", "kill n1", "start n1", "add", "logs"])
+def test_without_a_cluster_the_error_names_up(command, words):
+    ran = command(f"demo {words}")
+    assert ran.code == 1
+    assert "demo up" in ran.err
+
+
+def test_a_process_that_has_reused_a_nodes_id_is_not_signaled(command, folder, before_reboot):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as stranger:
+        (folder / "n2.pid").write_text(str(stranger.pid))
+        for verb in ("kill", "stop", "pause", "resume"):
+            assert "n2 is down" in command(f"demo {verb} n2").err
+        assert [node["state"] for node in json.loads(command("demo status --output json").out)["nodes"]] == ["down"] * 3
+        assert command("demo down").code == 0
+        assert stranger.communicate(b"alive", timeout=60)[0] == b"alive"
+    assert not list(folder.iterdir())
+
+
+@pytest.mark.parametrize("words", ["kill", "kill n4", "logs ../n1"])
+def test_an_unknown_node_gets_the_valid_names(command, before_reboot, words):
+    ran = command(f"demo {words}")
+    assert ran.code == 2
+    assert "n1, n2, n3" in ran.err
+
+
+def test_a_busy_port_leaves_nothing_behind(command, folder):
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        ran = command(f"demo up --port {port}")
+    assert ran.code != 0
+    assert str(port) in ran.err
+    assert not list(folder.iterdir())
+
+
+def test_a_folder_that_others_can_write_to_is_refused(command, folder):
+    assert stat.S_IMODE(folder.stat().st_mode) == 0o700
+    folder.chmod(0o777)
+    assert "only you can write" in command("demo down").err
+
+
+def test_down_clears_a_damaged_file(command, folder):
+    (folder / "cluster.json").write_text("[")
+    assert "demo down" in command("demo status").err
+    assert command("demo down").code == 0
+    assert not list(folder.iterdir())
+
+
+def test_logs_do_not_control_the_terminal(command, folder, before_reboot):
+    (folder / "n1.log").write_bytes(b"old\nnew \x1b[2J\n")
+    assert command("demo logs N1 -n 1").out.splitlines()[1:] == ["new \\x1b[2J"]
