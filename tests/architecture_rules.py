@@ -120,6 +120,8 @@ USES_ASYNCIO = {
     "dynacache.client.io.asynchronous.cancellation",  # anyio does not shield from Task.cancel
     "dynacache.client.io.asynchronous.waiting",  # a future costs a third as much as anyio's event
     "dynacache.bench.application",  # these measure the client on asyncio
+    "dynacache.bench.aged.load",
+    "dynacache.bench.aged.run",
     "dynacache.bench.near_cache",
     "dynacache.bench.overload.load",
     "dynacache.bench.overload.senders",

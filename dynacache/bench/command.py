@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from dynacache.bench import anti_entropy, soak, trials
+from dynacache.bench.aged.run import measure_aged
 from dynacache.bench.application import measure_application
 from dynacache.bench.capacity import measure_capacity
 from dynacache.bench.churn import measure_churn
@@ -41,6 +42,7 @@ BENCHMARKS: dict[str, Callable[[BenchOptions], Result]] = {
     "monitoring": measure_monitoring,
     "capacity": measure_capacity,
     "application": measure_application,
+    "aged": measure_aged,
     "strong": measure_strong,
     "near_cache": measure_near_cache,
     "replay": measure_replay,

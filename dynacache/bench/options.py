@@ -71,8 +71,12 @@ class BenchOptions:
     tag invalidations and collection writes. Runs for --seconds (600) at --rate (2,000), with one node down for 30 % of
     the time.
     """
+    aged: _Benchmark = False
+    """Latency, hit ratio and CPU time of nodes of --limit that have long been full, under skewed cache-aside requests
+    at --rate (1,000) for --seconds (20). Includes nodes with free memory, and Redis if installed.
+    """
     limit: str = "512MiB"
-    """Memory limit of each node for --churn, --soak-memory and --shift-sizes."""
+    """Memory limit of each node for --aged, --churn, --soak-memory and --shift-sizes."""
     invalidate: _Benchmark = False
     """Reply time of a tag invalidation, and pauses while --entries tagged entries are swept."""
     monitoring: _Benchmark = False

@@ -1,0 +1,1 @@
+"""`dynacache bench --aged`: a cache that has long been full."""
