@@ -158,6 +158,8 @@ class Options:
     """Whether nodes restart gracefully in turn, while clients pop their queues (``planned_restarts``)."""
     single_faults: tuple[str, ...] = attrs.field(default=(), kw_only=True)
     """The kinds of fault that happen one at a time, while clients use the affected keys (``single_faults``)."""
+    turnover: str = attrs.field(default="", kw_only=True)
+    """The kind of fault that keeps one node away while the other stores turn over several times (``turnover``)."""
     scripts: bool = attrs.field(default=False, kw_only=True)
     """Whether Lua scripts compute their keys in the first namespace, which must be colocated (``scripts``)."""
     late_writes: bool = attrs.field(default=False, kw_only=True)

@@ -40,6 +40,7 @@ from . import (
     i28_scripts,
     i29_one_decider,
     i30_late_writes,
+    i31_turnover,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -77,6 +78,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I28": i28_scripts.check,
     "I29": i29_one_decider.check,
     "I30": i30_late_writes.check,
+    "I31": i31_turnover.check,
 }
 """Invariant to its checker."""
 

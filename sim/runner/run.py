@@ -47,6 +47,7 @@ from ..workload import (
     touch_races,
     transactions,
     ttls_in_faults,
+    turnover,
 )
 from ..workload.batches import draw as draw_batches
 from ..workload.batches import keys_touched
@@ -134,6 +135,7 @@ def scenario_of(options: Options) -> Scenario:
         http.draw,
         scripts.draw,
         single_faults.draw,
+        turnover.draw,
         late_writes.draw,
     )
     operations = [each for part in parts for each in part(options, draws)]
@@ -149,6 +151,7 @@ def scenario_of(options: Options) -> Scenario:
     faults = machines.widened(options, draws, (each for part in schedules for each in part(options, draws)))
     faults += machines.outage(options, draws)
     faults += single_faults.faults(options, draws)
+    faults += turnover.faults(options, draws)
     faults += late_writes.faults(options, draws)
     faults.sort(key=lambda each: each.at_s)
     schedule = renewed_ttls.with_partition(options, draws, faults)

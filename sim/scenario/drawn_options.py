@@ -17,13 +17,14 @@ from dynacache.types import Level
 from dynacache.wire.messages import PROTOCOL_VERSION_MAX
 
 from ..options import OLDEST_VERSION, TRANSACTIONS_VERSION, Options
-from ..workload import late_writes, single_faults
+from ..workload import late_writes, single_faults, turnover
 from .draws import Draws, Stream
 
 _ABSENCE_SHARE: Final = 0.04
 _HOT_KEYS_SHARE: Final = 0.03
 _RESTARTS_SHARE: Final = 0.03
 _SINGLE_FAULTS_ONE_IN: Final = 5
+_TURNOVER_ONE_IN: Final = 23
 _REDIS_SHARE: Final = 0.05
 _PAUSE_RACES_SHARE: Final = 0.4
 _SCRIPTS_SHARE: Final = 0.02
@@ -57,6 +58,8 @@ def draw(seed: int, **fixed: Any) -> Options:
     drawn: dict[str, Any] = {"seed": seed}
     if fixed.get("single_faults", not fixed and seed % _SINGLE_FAULTS_ONE_IN == 0):
         drawn |= _single_faults(draws, fixed.get("single_faults"))
+    elif fixed.get("turnover", not fixed and seed % _TURNOVER_ONE_IN == 0):
+        drawn |= turnover.drawn_options(draws)
     elif fixed.get("scripts", not fixed and _stream(draws, "lua scripts").chance(_SCRIPTS_SHARE)):
         drawn |= _scripts(draws)
     elif fixed.get("late_writes", not fixed and _stream(draws, "late writes").chance(_LATE_WRITES_SHARE)):
