@@ -14,7 +14,7 @@ import attrs
 
 from dynacache import features
 from dynacache.coordinator.dispatch.dispatcher import Dispatcher
-from dynacache.coordinator.request.lateness import TOO_LATE
+from dynacache.coordinator.request.lateness import AGE_SLACK_S, TOO_LATE
 from dynacache.coordinator.write.replica import Replica
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import DynacacheError, NotReady, ProtocolError
@@ -212,8 +212,9 @@ class PeerMessages:
         _, clock, digest, hops, requests, *_ = message
         _require_messages(requests)
         self.turn.clock.observe(clock, self.turn.wall_ms)
-        age_ms = self.dispatcher.lateness.age_of_forward_ms(clock)
-        if age_ms and self.dispatcher.lateness.is_forward_late(age_ms, requests):
+        origin = self.dispatcher.lateness.origin_of_forward(clock)
+        is_delayed = self.turn.now_s - origin.sent_s > AGE_SLACK_S
+        if is_delayed and self.dispatcher.lateness.is_forward_late(origin, requests):
             self._refuse_late(connection, requests)
         elif digest != self.cluster.digest:
             for request in requests:
@@ -225,12 +226,11 @@ class PeerMessages:
                 if len(replies) == len(requests):
                     return
                 requests = requests[len(replies) :]
-            if not age_ms and self.write_directly(connection, requests):
+            if not is_delayed and self.write_directly(connection, requests):
                 return
             if self.pacer is not None:
                 requests = self.pacer.hold_forwarded(connection, requests, hops, clock)
-            repeat_s = self.dispatcher.lateness.repeat_time_s(clock)
-            self.dispatcher.serve_delayed(-connection, requests, hops, age_ms, repeat_s)  # a negative id: forwarded
+            self.dispatcher.serve_from(origin, -connection, requests, hops)  # a negative id: forwarded
 
     def _refuse_late(self, connection: ConnectionId, requests: list[Message]) -> None:
         """Refuse forwarded requests that their clients have given up on. They could undo newer writes."""

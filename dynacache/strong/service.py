@@ -98,7 +98,12 @@ class Service:
             operation = KeyOperation(self.group, connection, request.rid, request, namespace)
         else:
             operation = ProgramOperation(self.group, connection, request.rid, program, namespace, self._parse)
-        self.proposer.submit(pack_cursor(partition, key), operation, is_read, request.timeout_ms)
+        left_ms = self._left_ms(message, request.timeout_ms)
+        self.proposer.submit(pack_cursor(partition, key), operation, is_read, left_ms)
+
+    def _left_ms(self, message: Message, timeout_ms: int) -> float:
+        """Return the part of a timeout that lies before the request's deadline."""
+        return min(timeout_ms, (self.forwarder.lateness.deadline_s(message) - self.group.turn.now_s) * 1000)
 
     def _parse(self, message: Message) -> Request:
         kind = message[0]
@@ -123,7 +128,8 @@ class Service:
         self.group.wake()
         lease_ms = ttl_ms and ttl_ms + settings.max_clock_skew_ms
         operation = LockOperation(self.group, connection, message[1], owner, lease_ms, is_renewal, only_asks)
-        self.proposer.submit(LOCK_FORM + pack_cursor(partition, key)[1:], operation, False, timeout_ms)
+        left_ms = self._left_ms(message, timeout_ms)
+        self.proposer.submit(LOCK_FORM + pack_cursor(partition, key)[1:], operation, False, left_ms)
 
     def scan(self, connection: ConnectionId, message: Message) -> None:
         """Serve ``SCAN`` for a strong namespace."""

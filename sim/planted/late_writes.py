@@ -1,9 +1,11 @@
 """Planted bugs in the refusal of late writes."""
 
 import math
+from collections.abc import Callable
 
 from dynacache.coordinator.request import parse
 from dynacache.coordinator.request.lateness import Lateness
+from dynacache.coordinator.transaction.transaction import Transaction
 from dynacache.wire.messages import WRITE_MANY
 
 from ..runner.run import Scenario
@@ -27,6 +29,19 @@ def _deletes_in_a_double_stall() -> Scenario:
     return _races_in(Stall("n1", 1.0, 2.4, first_s=0.72), "DEL", "DEL", "DEL")
 
 
+def _updates_in_a_double_stall() -> Scenario:
+    """Each stall is shorter than the timeout."""
+    return _races_in(Stall("n1", 1.0, 2.2, first_s=0.8), "increment", "push", "batch", "program")
+
+
+def _without_deadline(original: Callable[..., None]) -> Callable[..., None]:
+    def run(self: Transaction, just_read: bytes = b"") -> None:
+        self.deadline_s = math.inf
+        original(self, just_read)
+
+    return run
+
+
 def _without_bulk_writes(original: dict[int, int]) -> dict[int, int]:
     return {kind: at for kind, at in original.items() if kind != WRITE_MANY}
 
@@ -45,7 +60,13 @@ BUGS = (
     Bug(
         "a forwarded delete outlasts its repeat", "I30",
         "a node finishes a forwarded delete after the forwarder has repeated it at another owner",
-        (Patch(Lateness, "repeat_time_s", lambda original: lambda *_: math.inf),),
+        (Patch(Lateness, "_patience_of_forwarder_ms", lambda original: lambda *_: math.inf),),
         _deletes_in_a_double_stall, _has_races,
+    ),
+    Bug(
+        "an update forgets its deadline", "I30",
+        "a delayed update gets its whole timeout again for its quorum read",
+        (Patch(Transaction, "run", _without_deadline),),
+        _updates_in_a_double_stall, _has_races,
     ),
 )  # fmt: skip

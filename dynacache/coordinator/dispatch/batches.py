@@ -98,7 +98,9 @@ class Batcher:
         if seen is not None:
             follow(context.turn, seen)
         context.turn.counters.writes += len(requests) - sum(map(is_read, requests))
-        Batch(context, connection, rid, partition, requests, seen is not None).run()
+        batch = Batch(context, connection, rid, partition, requests, seen is not None)
+        batch.deadline_s = self.forwarder.lateness.deadline_s(message)
+        batch.run()
 
     def _serve_program(self, connection: ConnectionId, message: Message, hops: int, follows: bool) -> None:
         context = self.context
@@ -134,7 +136,10 @@ class Batcher:
             Sliced(context, connection, rid, partition, program, parse_step).run()
             return
         context.key_order.begin(connection, rid, keys_of(message), WRITING)
-        Contending(context, connection, rid, partition, program, parse_step, self.forwarder).run()
+        contending = Contending(context, connection, rid, partition, program, parse_step, self.forwarder)
+        contending.deadline_s = self.forwarder.lateness.deadline_s(message)
+        contending.is_patient = not field_of(message, "timeout_ms")
+        contending.run()
 
     def _parse_item(self, message: Message, hops: int) -> Request:
         """Parse one request of a batch."""

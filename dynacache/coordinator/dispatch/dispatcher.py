@@ -7,7 +7,6 @@ Every message gets exactly one reply. A malformed one gets an error, or closes t
 id. An exception that is a bug is logged, and answered as an unknown outcome.
 """
 
-import math
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
@@ -32,8 +31,9 @@ from dynacache.coordinator.read.reply import FLAG_NO_TIME, reply_to_read
 from dynacache.coordinator.read.sessions import FLAG_MARK, follow, level_for
 from dynacache.coordinator.request.forward import LOOPBACK, Forwarder, keep_waiting
 from dynacache.coordinator.request.key_order import FORWARDED, READING, WRITING, KeyOrder, Queued
-from dynacache.coordinator.request.lateness import AGE_SLACK_MS, Lateness
+from dynacache.coordinator.request.lateness import AGE_SLACK_S, Lateness
 from dynacache.coordinator.request.namespaces import RequestParser
+from dynacache.coordinator.request.origin import Origin, Sender
 from dynacache.coordinator.request.parse import (
     Request,
 )
@@ -108,7 +108,7 @@ class Dispatcher:
 
     def __attrs_post_init__(self) -> None:
         self.parser = RequestParser(self.turn, self.cluster, self.settings, self.namespaces)
-        self.lateness = Lateness(self.turn, self.cluster, self.settings)
+        self.lateness = self.forwarder.lateness
         self.batcher = Batcher(
             context=self.updater.context,
             programs=self.updater.programs,
@@ -148,6 +148,7 @@ class Dispatcher:
         key_locks = self.local.key_locks
         has_fast_path = state.serves and not key_locks.is_active
         sets = self.key_order.sets
+        outer_origin = self.key_order.origin
         for at, message in enumerate(messages):
             kind = message[0]
             if sets and kind != SET:
@@ -170,11 +171,11 @@ class Dispatcher:
                         if self._waits(connection, message, hops):
                             continue
                 elif kind == STAMP:
-                    age_ms = self.lateness.read_stamp(connection, message)
-                    if age_ms > AGE_SLACK_MS:
-                        for run_age_ms, run in self.lateness.refuse_late(connection, age_ms, messages[at + 1 :]):
-                            self.serve_delayed(connection, run, hops, run_age_ms)
-                        return
+                    origin = self.key_order.origin = self.lateness.read_stamp(connection, message)
+                    if turn.now_s - origin.sent_s > AGE_SLACK_S:
+                        for run_origin, run in self.lateness.refuse_late(connection, origin, messages[at + 1 :]):
+                            self.serve_from(run_origin, connection, run, hops)
+                        break
                     continue
                 else:
                     may_wait = connection in lanes or (gathered and kind in ACCUMULATING)
@@ -186,18 +187,15 @@ class Dispatcher:
             except Exception as error:
                 turn.fail_after(error, connection, message[RID_AT], kind=str(kind))
             has_fast_path = state.serves and not key_locks.is_active
+        self.key_order.origin = outer_origin
 
-    def serve_delayed(
-        self, connection: ConnectionId, messages: list[Message], hops: int, age_ms: int, repeat_s: float = math.inf
-    ) -> None:
-        """Serve requests that have used ``age_ms`` of their timeouts on the way here. See `KeyOrder.repeat_s`."""
-        self.key_order.age_ms = age_ms
-        self.key_order.repeat_s = repeat_s
+    def serve_from(self, origin: Origin, connection: ConnectionId, messages: list[Message], hops: int) -> None:
+        """Serve requests whose deadlines follow from ``origin``."""
+        self.key_order.origin = origin
         try:
             self.serve(connection, messages, hops)
         finally:
-            self.key_order.age_ms = 0
-            self.key_order.repeat_s = math.inf
+            self.key_order.origin = None
 
     def _waits(self, connection: ConnectionId, message: Message, hops: int) -> bool:
         """Join a request to earlier ones on its key, or queue it behind them. Return False if it may run now."""
@@ -229,7 +227,8 @@ class Dispatcher:
         if forwarder.loopback:
             messages = forwarder.loopback.copy()
             forwarder.loopback.clear()
-            self.serve(LOOPBACK, messages, self.settings.forward_hops)
+            origin = Origin(Sender.ITSELF, self.turn.now_s, self.turn.now_s)
+            self.serve_from(origin, LOOPBACK, messages, self.settings.forward_hops)
             return True
         if LOOPBACK in self.turn.effects.sends and not progressed:
             forwarder.take_replies(LOOPBACK, self.turn.effects.sends.pop(LOOPBACK))
@@ -239,16 +238,13 @@ class Dispatcher:
     def _serve_queued(self, connection: ConnectionId, queued: Queued, follows: bool) -> None:
         """Serve a request that has waited for earlier ones on its key."""
         try:
-            self.key_order.age_ms = self.lateness.check_queued(queued)
-            if not queued.met_locks:  # otherwise its forwarder keeps waiting
-                self.key_order.repeat_s = queued.repeat_s
+            self.key_order.origin = self.lateness.check_queued(queued)
             if follows or not self._try_fast_path(connection, queued.message, queued.hops):
                 self._serve_general(connection, queued.message, queued.hops, follows)
         except Exception as error:
             self.turn.fail_after(error, connection, queued.rid, kind=str(queued.message[0]))
         finally:
-            self.key_order.age_ms = 0
-            self.key_order.repeat_s = math.inf
+            self.key_order.origin = None
 
     def _try_fast_path(self, connection: ConnectionId, message: Message, hops: int) -> bool:
         """Serve one request if it is a plain get or set, and return whether it was."""

@@ -27,7 +27,15 @@ from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.request.key_order import FORWARDED, KeyOrder, size_of
 from dynacache.coordinator.request.key_order import LOOPBACK as LOOPBACK
-from dynacache.coordinator.request.lateness import TOO_LATE, is_overwrite, is_update, repeat_after_ms
+from dynacache.coordinator.request.lateness import (
+    AGE_SLACK_MS,
+    TOO_LATE,
+    Lateness,
+    is_overwrite,
+    is_timed_write,
+    repeat_after_ms,
+)
+from dynacache.coordinator.request.origin import Origin
 from dynacache.coordinator.request.parse import timeout_of_write_ms
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import ClockUnsafe, ConnectionLost, NotEnoughReplicas, NotReady, TimedOut, error_from_code
@@ -58,6 +66,8 @@ from dynacache.wire.requests import (
 _REFUSALS: Final = (ClockUnsafe.code, NotReady.code, NotEnoughReplicas.code)
 """Errors which say that the request was not run, for a reason that another owner may not have."""
 _RESEND_LIMIT: Final = 3
+_NEGLIGIBLE_MS: Final = 10
+"""A write that is no older keeps its timeout. Only writes with equal timeouts are combined."""
 _GRACE_MS: Final = 200
 """How long after the request's own timeout the serving node's answer is awaited at least."""
 
@@ -103,7 +113,7 @@ class Forwarded(Pending):
 
     def has_deadline(self) -> bool:
         """Return whether its sender gives up or retries after the timeout. A Redis client just waits."""
-        return bool(timeout_of_write_ms(self.message) or (self.hops and _is_timed_write(self.message)))
+        return bool(timeout_of_write_ms(self.message) or (self.hops and is_timed_write(self.message)))
 
     def shorten(self, timeout_ms: int) -> None:
         """Give the next attempt less time."""
@@ -112,6 +122,16 @@ class Forwarded(Pending):
         if len(self.message) <= at:
             self.message[KEY_AT:] = fields_of(self.message)[: at + 1 - KEY_AT]
         self.message[at] = timeout_ms
+
+    def renew(self) -> bool:
+        """Begin another attempt, which keeps any deadline. Return False if that has passed."""
+        if self.has_deadline():
+            remaining_ms = self.remaining_ms()
+            if remaining_ms <= 0:
+                return False
+            self.shorten(remaining_ms)
+        self.began_s = self.forwarder.turn.now_s
+        return True
 
     def lost(self, connection: ConnectionId) -> bool:
         """Try the next node if repeating the request is harmless."""
@@ -130,6 +150,11 @@ class Forwarded(Pending):
         if self.is_held:
             self.is_held = False
             self.forwarder.in_flight.extend(self.request_id, self, self.forwarder.settings.longest_timeout_ms)
+            return
+        waited_ms = self.timeout_ms - self.remaining_ms()
+        left_ms = _wait_ms(self.timeout_ms) - waited_ms
+        if self._resends and left_ms > _NEGLIGIBLE_MS:  # the timer was that of an earlier attempt
+            self.forwarder.in_flight.extend(self.request_id, self, left_ms)
             return
         links = self.forwarder.cluster.links
         if link := links.by_connection.get(self.connection):
@@ -169,6 +194,10 @@ class Forwarder:
     _is_checking: bool = False
     _withheld: dict[Link, dict[int, None]] = attrs.field(factory=dict)
     """The ids of the unsent requests for each doubtful peer."""
+    lateness: Lateness = attrs.field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.lateness = Lateness(self.turn, self.cluster, self.settings, self.key_order)
 
     def forward(
         self, client: ConnectionId, message: Message, timeout_ms: int, hops: int, slow_ms: int | None = None
@@ -181,11 +210,23 @@ class Forwarder:
             raise NotReady(f"forwarded {hops} times without reaching an owner; the cluster topology is changing")
         forwarded = Forwarded(self, client, message[RID_AT], list(message), hops, timeout_ms, self.turn.now_s, slow_ms)
         forwarded.is_read = message[0] == GET or self._is_read(message)
-        if self.key_order.age_ms and _is_timed_write(message) and forwarded.has_deadline():
-            shortest_ms = min(timeout_ms, self.settings.replica_timeout_ms)  # it must have time to finish
-            forwarded.shorten(max(timeout_ms - self.key_order.age_ms, shortest_ms))
+        if self.key_order.origin is not None:
+            self._pass_on_deadline(forwarded, self.key_order.origin)
         self._send(forwarded)
         return forwarded
+
+    def _pass_on_deadline(self, forwarded: Forwarded, origin: Origin) -> None:
+        """Shorten the timeout of a delayed write to what is left of it, but leave it the time to finish."""
+        now_s = self.turn.now_s
+        age_ms = (now_s - origin.sent_s) * 1000
+        if age_ms <= _NEGLIGIBLE_MS or not is_timed_write(forwarded.message):
+            return
+        if age_ms <= AGE_SLACK_MS and not timeout_of_write_ms(forwarded.message):
+            return  # with a timeout, it could not wait for a large transaction
+        left_ms = (self.lateness.deadline_s(forwarded.message, origin) - now_s) * 1000
+        timeout_ms = max(left_ms, self.settings.replica_timeout_ms)
+        if timeout_ms < forwarded.timeout_ms:
+            forwarded.shorten(int(timeout_ms))
 
     def follow(self, first: Forwarded, client: ConnectionId, message: list[Any]) -> None:
         """Send a write where another one with the same owners and timeout has gone in this turn."""
@@ -202,8 +243,10 @@ class Forwarder:
             tried=[connection],
             is_read=first.is_read,
         )
+        if self.key_order.origin is not None:
+            self._pass_on_deadline(forwarded, self.key_order.origin)
         self.turn.counters.forwarded += 1
-        forwarded.request_id = self.in_flight.add(forwarded, _wait_ms(first.timeout_ms))
+        forwarded.request_id = self.in_flight.add(forwarded, _wait_ms(forwarded.timeout_ms))
         self._queue(forwarded)
 
     def adopt(self, forwarded: Forwarded, sent_key: bytes) -> None:
@@ -296,17 +339,13 @@ class Forwarder:
 
     def _retry_after_refusal(self, forwarded: Forwarded, refusal: Message) -> bool:
         """Send a refused request to the next node, unless its time is up. Return whether it was sent."""
-        remaining_ms = forwarded.remaining_ms()
-        if forwarded.has_deadline():
-            if remaining_ms <= 0:
-                return False
-            forwarded.shorten(remaining_ms)
-        elif remaining_ms <= 0 and refusal[ERROR_CODE_AT] == NotEnoughReplicas.code:  # the next node would wait as long
+        if forwarded.remaining_ms() <= 0 and refusal[ERROR_CODE_AT] == NotEnoughReplicas.code:
+            return False  # the next node would wait as long
+        if not forwarded.renew():
             return False
         if refusal[ERROR_TEXT_AT] == TOO_LATE and not forwarded.was_late:
             forwarded.was_late = True
             forwarded.tried.remove(forwarded.connection)  # that node runs again, and may still be the coordinator
-        forwarded.began_s = self.turn.now_s
         return self.try_next_node(forwarded)
 
     def repeats_later(self, forwarded: Forwarded) -> bool:
@@ -320,7 +359,7 @@ class Forwarder:
         """Send a request to the next node after a connection loss, unless that could apply it twice."""
         message = forwarded.message
         has_id = message[0] in OPERATION_ID_AT and field_of(message, "operation_id") is not None
-        repeatable = forwarded.is_read or has_id
+        repeatable = forwarded.is_read or (has_id and forwarded.renew())
         if not repeatable or not self.key_order.may_repeat(forwarded.client, forwarded.rid):
             lost = ConnectionLost("the connection to the key's coordinator closed; the write may have been applied")
             self.turn.fail(forwarded.client, forwarded.rid, lost)
@@ -343,9 +382,9 @@ class Forwarder:
         return True
 
     def resend(self, forwarded: Forwarded) -> bool:
-        """Resend a request that was refused unread, keeping its deadline. Return False if no node is left."""
+        """Resend a request that was refused unread, keeping its deadline. Return False if it cannot be sent."""
         choices = self._choices(forwarded.message, forwarded.hops)
-        if not choices:
+        if not choices or not (forwarded.is_read or forwarded.renew()):
             return False
         if forwarded.connection not in choices:
             forwarded.connection = choices[0]
@@ -479,10 +518,6 @@ class Forwarder:
 def _wait_ms(timeout_ms: int) -> int:
     """Return how long to wait for the answer to a request with this timeout."""
     return max(with_margin_ms(timeout_ms), timeout_ms + _GRACE_MS)
-
-
-def _is_timed_write(message: Message) -> bool:
-    return is_overwrite(message) or is_update(message)
 
 
 def _is_refusal(reply: Message) -> bool:

@@ -14,7 +14,6 @@ Plain sets need no lanes among themselves, but their first owner may repeat them
 request waits until they are answered. Reads never run side by side: the later one could get the older answer.
 """
 
-import math
 from collections import Counter, deque
 from collections.abc import Callable
 from typing import Any, Final
@@ -22,6 +21,7 @@ from typing import Any, Final
 import attrs
 
 from dynacache.coordinator.local.key_locks import KeyLocks
+from dynacache.coordinator.request.origin import Origin, Sender
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
@@ -65,11 +65,7 @@ class Queued:
     is_read: bool
     size_bytes: int
     turn: int
-    arrived_s: float
-    age_ms: int
-    """How old it was on arrival."""
-    repeat_s: float
-    """See `KeyOrder.repeat_s`."""
+    origin: Origin
     met_locks: bool
     """It arrived while some keys were locked, or has waited for one."""
 
@@ -125,10 +121,8 @@ class KeyOrder:
     """The keys of the unanswered plain sets that their first owner may repeat, by request id."""
     queued_bytes: int = 0
     turn: int = 0
-    age_ms: int = 0
-    """Set while delayed requests are dispatched: how much of their timeouts they have used."""
-    repeat_s: float = math.inf
-    """Set while forwarded requests are dispatched: when their forwarder may repeat an overwrite (``lateness``)."""
+    origin: Origin | None = None
+    """Set while dated requests are dispatched. Any others count as sent just now."""
     shared_read: SharedRead | None = None
     """Set while a read starts that has other reads next to it in its lane."""
     _running: dict[ConnectionId, dict[int, tuple[bytes, ...]]] = attrs.field(factory=dict)
@@ -202,9 +196,7 @@ class KeyOrder:
             is_read=is_read,
             size_bytes=size,
             turn=self.turn,
-            arrived_s=now_s,
-            age_ms=self.age_ms,
-            repeat_s=self.repeat_s,
+            origin=self.origin or Origin(Sender.CLIENT, now_s, now_s),
             met_locks=self.key_locks.has_transactions,
         )
         self.lanes[connection] = lanes

@@ -1,9 +1,9 @@
 """Refuses requests that have waited for too long. A late set could undo a newer one, and a late pop loses its job.
 
-A write is late once its timeout has passed. Its caller then retries an *overwrite* elsewhere. An *update* depends on
-the current value, so its caller waits a little longer and gives up (``wire.deadlines``). All the waits of an update, on
-any node, count toward one timeout. Any request is late after ``max_message_age_ms``. An overwrite that reads other
-replicas first is checked again after that read (``transaction.updater``).
+A write has one *deadline*, which follows from its `Origin` and its timeout. It is checked on arrival, after a wait for
+its key and before the commit (``transaction``), and a forwarder passes on what is left of it. After the deadline, the
+caller retries an *overwrite* elsewhere. An *update* depends on the current value, so its caller waits a little longer
+and gives up (``wire.deadlines``). No request starts after ``max_message_age_ms``.
 
 This covers every write of the request table, except ``PUBLISH`` and ``COMMAND``, which have no timeout.
 
@@ -11,16 +11,18 @@ An overwrite from a Redis client has no timeout either. If it is forwarded, its 
 `repeat_after_ms`. It is late one clock skew earlier, so that it cannot run after that repeat.
 
 A client dates its requests with a ``STAMP``, which is its estimate of this node's time. A ``FORWARD`` has the sender's
-hybrid clock.
+hybrid clock. Redis and HTTP requests are dated when they are dispatched.
 """
 
+import math
 from typing import Final
 
 import attrs
 
 from dynacache import features
 from dynacache.config.coordination import CoordinationConfig
-from dynacache.coordinator.request.key_order import Queued
+from dynacache.coordinator.request.key_order import KeyOrder, Queued
+from dynacache.coordinator.request.origin import Origin, Sender
 from dynacache.coordinator.request.parse import WRITE_TIMEOUT_AT, request_id_of, timeout_of_write_ms
 from dynacache.errors import NotReady, Overloaded
 from dynacache.events import ConnectionId, Message
@@ -28,16 +30,17 @@ from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.turn import Turn
 from dynacache.types import Level
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.wire.messages import BATCH, DELETE, SET, STAMP, TIME, TRANSACT
+from dynacache.wire.deadlines import with_margin_ms
+from dynacache.wire.messages import DELETE, SET, STAMP, TIME, TRANSACT
 from dynacache.wire.positions import STAMP_SENT_AT, STAMP_WANTS_TIME_AT
 from dynacache.wire.requests import DEPENDENT_FLAGS, REQUESTS, field_of, only_reads
 
 AGE_SLACK_MS: Final = 250
 """A request this young is never late, because a client only estimates this node's time."""
+AGE_SLACK_S: Final = AGE_SLACK_MS / 1000
 
 TOO_LATE: Final = "the request arrived too late and was not run"
 
-_TRANSACTIONS: Final = (BATCH, TRANSACT)
 _WRITES: Final = frozenset(kind for kind in WRITE_TIMEOUT_AT if REQUESTS[kind].writes)
 
 
@@ -56,18 +59,15 @@ def is_update(message: Message) -> bool:
     return message[0] in _WRITES and not (only_reads(message) or is_overwrite(message))
 
 
+def is_timed_write(message: Message) -> bool:
+    """Return whether a request is an overwrite or an update."""
+    return is_overwrite(message) or is_update(message)
+
+
 def age_of_stamp_ms(stamp: Message, now_ms: int) -> int:
     """Return how long ago an unchecked ``STAMP`` was sent, or 0 if it does not say."""
     sent_ms = stamp[STAMP_SENT_AT] if len(stamp) > STAMP_SENT_AT else None
     return now_ms - sent_ms if type(sent_ms) is int else 0
-
-
-def time_left_ms(timeout_ms: int, age_ms: int) -> int:
-    """Return for how long a write may still wait before its caller may have retried it.
-
-    An age up to ``AGE_SLACK_MS`` is reported as 0, so the write counts as at least that old.
-    """
-    return max(timeout_ms - max(age_ms, AGE_SLACK_MS), min(timeout_ms, AGE_SLACK_MS) - age_ms, 1)
 
 
 def repeat_after_ms(settings: CoordinationConfig) -> int:
@@ -81,42 +81,58 @@ def _is_repeated_by_forwarder(message: Message) -> bool:
 
 @attrs.frozen
 class Lateness:
-    """Checks the age of requests."""
+    """Dates requests, and computes their deadlines on this node's monotonic clock."""
 
     turn: Turn
     cluster: ClusterView
     settings: CoordinationConfig
-    _repeat_age_ms: int = attrs.field(init=False)
-    """The age of a ``FORWARD``, by this node's clock, from which its sender may have repeated an overwrite."""
+    key_order: KeyOrder
 
-    @_repeat_age_ms.default
-    def _default_repeat_age_ms(self) -> int:
-        return repeat_after_ms(self.settings) - self.settings.max_clock_skew_ms
-
-    def read_stamp(self, connection: ConnectionId, stamp: Message) -> int:
-        """Return the age in ms of the requests after a stamp, or 0 if it is unknown. Send the time if asked."""
-        now_ms = int(self.turn.now_s * 1000)
+    def read_stamp(self, connection: ConnectionId, stamp: Message) -> Origin:
+        """Return the origin of the requests after a stamp. Send the time if asked."""
+        now_s = self.turn.now_s
+        now_ms = int(now_s * 1000)
         if len(stamp) > STAMP_WANTS_TIME_AT and stamp[STAMP_WANTS_TIME_AT]:
             self.turn.effects.send(connection, (TIME, 0, now_ms))
-        return age_of_stamp_ms(stamp, now_ms)
+        return Origin(Sender.CLIENT, now_s - age_of_stamp_ms(stamp, now_ms) / 1000, now_s)
+
+    def origin_of_forward(self, sent_clock: int) -> Origin:
+        """Return the origin of the requests in a ``FORWARD``."""
+        now_s = self.turn.now_s
+        age_ms = (self.turn.clock.last - sent_clock) >> COUNTER_BITS
+        return Origin(Sender.PEER, now_s - age_ms / 1000, now_s)
+
+    def deadline_s(self, message: Message, origin: Origin | None = None) -> float:
+        """Return until when an unchecked write may be stored. Without ``origin``, it is being dispatched."""
+        now_s = self.turn.now_s
+        sender, sent_s, arrived_s = origin or self.key_order.origin or (Sender.CLIENT, now_s, now_s)
+        timeout_ms: float = timeout_of_write_ms(message)
+        if timeout_ms <= 0:
+            if sender is Sender.CLIENT:
+                return math.inf
+            timeout_ms = self._patience_of_forwarder_ms(message, sender)
+        skew_ms = self.settings.max_clock_skew_ms if sender is Sender.PEER else 0
+        from_sending_s = sent_s + max(timeout_ms, AGE_SLACK_MS + skew_ms) / 1000
+        from_arrival_s = arrived_s + max(timeout_ms, AGE_SLACK_MS) / 1000
+        return min(from_sending_s, from_arrival_s)
 
     def refuse_late(
-        self, connection: ConnectionId, age_ms: int, messages: list[Message]
-    ) -> list[tuple[int, list[Message]]]:
-        """Refuse the late ones among the requests after an old stamp. Return the others in runs, each with its age.
+        self, connection: ConnectionId, origin: Origin, messages: list[Message]
+    ) -> list[tuple[Origin, list[Message]]]:
+        """Refuse the late ones among the requests after an old stamp. Return the others in runs, each with its origin.
 
         The client is sent this node's time, in case its estimate was wrong.
         """
         turn = self.turn
         in_time: list[Message] = []
-        runs = [(age_ms, in_time)]
+        runs = [(origin, in_time)]
         refused = 0
         for message in messages:
             if message and message[0] == STAMP:
-                age_ms = self.read_stamp(connection, message)
+                origin = self.read_stamp(connection, message)
                 in_time = []
-                runs.append((max(age_ms, 0), in_time))
-            elif age_ms <= self._age_limit_ms(timeout_of_write_ms(message)):
+                runs.append((origin, in_time))
+            elif not self._is_late(message, origin):
                 in_time.append(message)
             else:
                 refused += 1
@@ -128,47 +144,40 @@ class Lateness:
             turn.effects.send(connection, (TIME, 0, int(turn.now_s * 1000)))
         return runs
 
-    def age_of_forward_ms(self, sent_clock: int) -> int:
-        """Return the age of a ``FORWARD``, or 0 if clock skew could explain it."""
-        age_ms = (self.turn.clock.last >> COUNTER_BITS) - (sent_clock >> COUNTER_BITS)
-        is_old = age_ms > self.settings.max_clock_skew_ms + AGE_SLACK_MS or age_ms > self.settings.max_message_age_ms
-        return age_ms if is_old else 0
-
-    def repeat_time_s(self, sent_clock: int) -> float:
-        """Return the earliest time at which the sender of a ``FORWARD`` may repeat an overwrite elsewhere."""
-        age_ms = (self.turn.clock.last - sent_clock) >> COUNTER_BITS
-        return self.turn.now_s + (self._repeat_age_ms - age_ms) / 1000
-
-    def is_forward_late(self, age_ms: int, requests: list[Message]) -> bool:
+    def is_forward_late(self, origin: Origin, requests: list[Message]) -> bool:
         """Return whether to refuse the requests of a ``FORWARD``. Refusing them together keeps their order."""
-        if age_ms > self._repeat_age_ms and any(map(_is_repeated_by_forwarder, requests)):
-            return True
-        checks_updates = self.cluster.version in features.START_DEADLINES
-        writes = [each for each in requests if is_overwrite(each) or (checks_updates and is_update(each))]
-        timeouts_ms = [timeout_of_write_ms(each) or self.settings.write_timeout_ms for each in writes]
-        return age_ms > min([self.settings.max_message_age_ms, *timeouts_ms])
+        writes = filter(is_timed_write, requests)
+        return self._is_too_old(origin) or any(self._is_late(each, origin) for each in writes)
 
-    def check_queued(self, queued: Queued) -> int:
-        """Return how many ms of its timeout a queued request has used. Raise an error if it is late.
+    def check_queued(self, queued: Queued) -> Origin | None:
+        """Return the origin with which a queued request starts. Raise an error if it is late.
 
-        Behind a large transaction, another transaction or a request without a timeout never is.
+        Behind a large transaction, a request without a timeout starts afresh, because any forwarder keeps waiting.
         """
         message = queued.message
-        timeout_ms = timeout_of_write_ms(message)
-        if queued.met_locks and (message[0] in _TRANSACTIONS or not timeout_ms):
-            return 0
-        if self.turn.now_s > queued.repeat_s and _is_repeated_by_forwarder(message):
+        origin = queued.origin
+        if queued.met_locks and not timeout_of_write_ms(message):
+            return None
+        if self.turn.now_s - origin.sent_s <= AGE_SLACK_S or not self._is_late(message, origin):
+            return origin
+        if origin.sender is Sender.PEER and _is_repeated_by_forwarder(message):
             raise NotReady(TOO_LATE)  # if its forwarder still waits, it sends the request again
-        age_ms = queued.age_ms + int((self.turn.now_s - queued.arrived_s) * 1000)
-        if age_ms <= AGE_SLACK_MS:
-            return 0
-        if queued.hops and is_update(message) and self.cluster.version in features.START_DEADLINES:
-            timeout_ms = timeout_ms or self.settings.write_timeout_ms
-        if age_ms > self._age_limit_ms(timeout_ms):
-            raise Overloaded("the request timed out behind earlier requests on its key and was not run")
-        return age_ms
+        if queued.met_locks and self.turn.now_s <= self.deadline_s(message, origin):
+            return origin
+        raise Overloaded("the request timed out behind earlier requests on its key and was not run")
 
-    def _age_limit_ms(self, timeout_ms: int) -> int:
-        if timeout_ms <= 0:
-            return self.settings.max_message_age_ms
-        return min(max(timeout_ms, AGE_SLACK_MS), self.settings.max_message_age_ms)
+    def _is_late(self, message: Message, origin: Origin) -> bool:
+        return self._is_too_old(origin) or self.turn.now_s > self.deadline_s(message, origin)
+
+    def _is_too_old(self, origin: Origin) -> bool:
+        return self.turn.now_s > origin.sent_s + self.settings.max_message_age_ms / 1000
+
+    def _patience_of_forwarder_ms(self, message: Message, sender: Sender) -> float:
+        """Return the timeout of a forwarded request that has none of its own."""
+        settings = self.settings
+        if not is_overwrite(message):
+            is_timed = is_update(message) and self.cluster.version in features.START_DEADLINES
+            return settings.write_timeout_ms if is_timed else math.inf
+        if sender is Sender.PEER:
+            return repeat_after_ms(settings) - settings.max_clock_skew_ms
+        return with_margin_ms(settings.write_timeout_ms)

@@ -55,6 +55,7 @@ class CheckedWrite:
     requests: Callable[[], Sequence[tuple[ConnectionId, Request]]]
     answer: Callable[[Message], bool]
     """Sends the original replies, given the outcome."""
+    deadline_s: float
     metadata: Sequence[object] = ()
     """The optional last field of the only reply."""
     correction: "_Correction | None" = None
@@ -90,6 +91,7 @@ class _Correction(Transaction):
         self.connections, self.requests = zip(*checked.requests(), strict=True)
         first = self.requests[0]
         super().__init__(context, self.connections[0], first.rid, first.key, partition, Level.QUORUM, timeout_ms)
+        self.deadline_s = checked.deadline_s
         self.checked = checked
         self.written = decode(checked.after)
         self.own_writer = writer_of(newest_dot(self.written))

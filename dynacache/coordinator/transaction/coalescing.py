@@ -20,7 +20,8 @@ from dynacache.cluster.placement.partitions import key_hash
 from dynacache.coordinator.request.forward import Forwarded, Forwarder
 from dynacache.coordinator.request.key_order import FORWARDED, WRITING
 from dynacache.coordinator.request.namespaces import RequestParser
-from dynacache.coordinator.request.parse import Request
+from dynacache.coordinator.request.origin import Origin
+from dynacache.coordinator.request.parse import Request, timeout_of_write_ms
 from dynacache.coordinator.request.routing import Router
 from dynacache.coordinator.transaction.acknowledgements import ITSELF
 from dynacache.coordinator.transaction.checked_writes import CheckedWrite
@@ -50,6 +51,8 @@ from dynacache.wire.requests import ACCUMULATING, KEY_AT, RID_AT, field_of, keys
 
 _LIMIT_COUNT: Final = 1_024
 """Writes of one transaction."""
+_DEADLINE_SHARE: Final = 0.25
+"""A write joins others only if their deadlines differ by at most this part of the timeout."""
 _SLICED_NAMES: Final = ("list.remove", "list.trim", "sorted_set.remove_range", "sorted_set.remove_by_score")
 _SLICED: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _SLICED_NAMES)
 """Operations that may take several turns."""
@@ -91,6 +94,10 @@ class _KeyWrites:
     runs: list[_Run]
     lane_rids: dict[ConnectionId, int]
     """The id of the request that occupies each connection's lane."""
+    origin: Origin | None
+    """That of the latest write."""
+    deadline_s: float
+    """The earliest of their deadlines."""
     count: int = 1
 
 
@@ -104,7 +111,7 @@ class Coalescer:
     parser: RequestParser
     gathered: dict[bytes, _KeyWrites | Forwarded] = attrs.field(factory=dict)
     """By the key as it was sent. For a key with another coordinator, the first write that was forwarded."""
-    _routed: dict[Route, _Run | Forwarded] = attrs.field(factory=dict, init=False)
+    _routed: dict[Route, _KeyWrites | Forwarded] = attrs.field(factory=dict, init=False)
     """This turn's latest write of each route that would have been gathered, or forwarded, whatever its key."""
 
     def start(self, connection: ConnectionId, message: Message, request: Request, partition: int) -> None:
@@ -112,11 +119,12 @@ class Coalescer:
         key = message[KEY_AT]
         context = self.updater.context
         order = context.key_order
+        deadline_s = self.forwarder.lateness.deadline_s(message)
         received = context.turn.received
         last_messages = received[-1][1] if received else ()
         is_last = last_messages and last_messages[-1] is message
         if is_last and connection not in order.lanes:
-            single = Single(self.updater, connection, request, partition)
+            single = Single(self.updater, connection, request, partition, deadline_s)
             single.run()
             if not single.has_passed:
                 order.begin(connection, request.rid, (key,), WRITING)
@@ -124,14 +132,14 @@ class Coalescer:
         order.begin(connection, request.rid, (key,), WRITING)
         may_gather = _may_wait(request) and key not in self.gathered and not order.lanes[connection][key].queue
         if not may_gather or request.operation == TOUCH:  # a touch only joins other writes
-            Single(self.updater, connection, request, partition).run()
+            Single(self.updater, connection, request, partition, deadline_s).run()
             return
         context.turn.at_end(self.flush)
         run = _Run.of(connection, message, request)
-        self.gathered[key] = _KeyWrites(partition, [run], {connection: request.rid})
+        writes = self.gathered[key] = _KeyWrites(partition, [run], {connection: request.rid}, order.origin, deadline_s)
         route = context.cluster.routes.route(partition)
         if key[0] and route.first == context.cluster.node_id:
-            self._routed[route] = run
+            self._routed[route] = writes
 
     def note_forward(self, key: bytes, forwarded: Forwarded) -> None:
         """Let this turn's similar writes follow a forwarded one without being checked and routed here."""
@@ -202,19 +210,21 @@ class Coalescer:
         cluster = context.cluster
         partition = key_hash(key) >> cluster.partition_shift
         first = self._routed.get(cluster.routes.route(partition))
-        if not isinstance(first, _Run):
+        if not isinstance(first, _KeyWrites):
             return first is not None and self._follow(first, key, connection, message, hops)
         lanes = order.lanes.get(connection)
         if lanes is None or key in lanes or len(key) > USER_KEY_LIMIT_BYTES or cluster.state.is_stopping:
             return False
-        if not can_combine(message, first.message):
+        similar = first.runs[0]
+        if not can_combine(message, similar.message):
             return False
         rid = message[RID_AT]
         operand = operand_of(message)
-        run = _Run(message, with_operand(first.request, rid, key, operand), [(connection, rid)], [operand])
+        run = _Run(message, with_operand(similar.request, rid, key, operand), [(connection, rid)], [operand])
         context.turn.counters.writes += 1
         order.begin(connection, rid, (key,), WRITING)
-        self.gathered[key] = _KeyWrites(partition, [run], {connection: rid})
+        deadline_s = first.deadline_s if order.origin is first.origin else self.forwarder.lateness.deadline_s(message)
+        self.gathered[key] = _KeyWrites(partition, [run], {connection: rid}, order.origin, deadline_s)
         return True
 
     def _follow(self, first: Forwarded, full_key: bytes, connection: ConnectionId, message: Message, hops: int) -> bool:
@@ -261,6 +271,8 @@ class Coalescer:
         # An owner that is not the first takes some writes and forwards others.
         if writes.count == 1 and self.router.has_earlier_owner(writes.partition, 0):
             return False
+        if context.key_order.origin is not writes.origin and not self._share_deadline(writes, message):
+            return False
         run = writes.runs[-1]
         if message[0] != TOUCH and can_combine(message, run.message):
             run.operands.append(operand_of(message))
@@ -280,11 +292,24 @@ class Coalescer:
             context.key_order.begin(connection, rid, (key,), WRITING)
         return True
 
+    def _share_deadline(self, writes: _KeyWrites, message: Message) -> bool:
+        """Let gathered writes keep the deadline of one with another origin too. Return False if it is too different."""
+        timeout_ms = writes.runs[0].request.timeout_ms
+        if (timeout_of_write_ms(message) or self.parser.settings.write_timeout_ms) != timeout_ms:
+            return False
+        earlier_s, later_s = sorted((writes.deadline_s, self.forwarder.lateness.deadline_s(message)))
+        later_s = min(later_s, self.parser.turn.now_s + timeout_ms / 1000)
+        if later_s - earlier_s > _DEADLINE_SHARE * timeout_ms / 1000:
+            return False
+        writes.origin = self.forwarder.key_order.origin
+        writes.deadline_s = earlier_s
+        return True
+
     def _run(self, writes: _KeyWrites) -> None:
         if writes.count == 1:
             run = writes.runs[0]
             connection, _ = run.senders[0]
-            Single(self.updater, connection, run.request, writes.partition).run()
+            Single(self.updater, connection, run.request, writes.partition, writes.deadline_s).run()
         else:
             _Coalesced(self.updater, writes).run()
 
@@ -307,6 +332,7 @@ class _Coalesced(Combining):
         super().__init__(updater.context, connection, rid, first.key, writes.partition, first.level, first.timeout_ms)
         self.updater = updater
         self.writes = writes
+        self.deadline_s = writes.deadline_s
 
     def shares_read(self, update: Update) -> bool:
         """The writes may have arrived on other connections, after the first one's pipeline had read the key."""
@@ -328,7 +354,8 @@ class _Coalesced(Combining):
         if self.needs_ttl_check():
             after = self.copies[self.key].stored
             assert after is not None
-            answer = CheckedWrite(context.local.store.peek(self.partition, self.key), after, self._requests, answer)
+            before = context.local.store.peek(self.partition, self.key)
+            answer = CheckedWrite(before, after, self._requests, answer, self.deadline_s)
         try:
             payload = self.store()
         except DynacacheError:
@@ -379,7 +406,7 @@ class _Coalesced(Combining):
             for index in reversed(range(len(run.senders))):
                 connection, rid = run.senders[index]
                 self.context.key_order.begin(connection, rid, (run.message[KEY_AT],), WRITING)
-                single = Single(self.updater, connection, run.request_at(index), self.partition)
+                single = Single(self.updater, connection, run.request_at(index), self.partition, self.deadline_s)
                 single.then = run_next
                 run_next = single.run
         assert run_next is not None

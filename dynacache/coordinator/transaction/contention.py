@@ -8,6 +8,7 @@ Reservations hold back only this coordinator's writes. In a colocated namespace 
 Reservations only ensure progress. The program is isolated because its last attempt runs and commits in one turn.
 """
 
+import math
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -35,6 +36,8 @@ _TIMED_OUT: Final = "the transaction timed out behind others and was not run"
 class Contending(Interpreted):
     """A program that runs without reservations for as long as that works."""
 
+    is_patient = False
+    """Its client has no timeout, so it has no deadline once its forwarder has been told to keep waiting."""
     _has_queued = False
     _is_reserving = False
     _is_finished = False
@@ -139,7 +142,7 @@ class Contending(Interpreted):
             if self.is_overdue():
                 self.reads = {}
             self.rounds = 0
-            self.until_s = turn.now_s + self.timeout_ms / 1000
+            self.until_s = min(turn.now_s + self.timeout_ms / 1000, self.deadline_s)
             self.program.fixed = FixedInputs(turn.now_ms, seed=context.operations.random.getrandbits(64))
             self._is_reserving = True
             self.run()
@@ -151,6 +154,8 @@ class Contending(Interpreted):
         context = self.context
         until_s = context.turn.now_s + context.in_flight.settings.longest_timeout_ms / 1000 / 2
         keep_waiting(context.turn, self.connection, self.rid)
+        if self.is_patient and context.turn.now_s <= self.deadline_s:
+            self.deadline_s = math.inf
         while context.local.key_locks.queue[0] is not self:
             yield Pause(deadline=Deadline(until_s, Overloaded, _TIMED_OUT))
         yield Pause()  # the writes that have waited for the previous program go first

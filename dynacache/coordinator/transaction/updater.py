@@ -10,12 +10,11 @@ import attrs
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.read.leases import Leases
 from dynacache.coordinator.read.operation import FLAG_LATE_ANSWERS, ReadCallback, ReadOperation, ReadResult
-from dynacache.coordinator.request.lateness import time_left_ms
 from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction.acknowledgements import ITSELF
 from dynacache.coordinator.transaction.checked_writes import CheckedWrite, note_report
 from dynacache.coordinator.transaction.programs import Programs
-from dynacache.coordinator.transaction.read_policy import may_be_blind, overwrites
+from dynacache.coordinator.transaction.read_policy import overwrites
 from dynacache.coordinator.transaction.sliced_calls import SlicedCall
 from dynacache.coordinator.transaction.transaction import Read, Transaction, TransactionContext
 from dynacache.coordinator.transaction.update import OperationResult, Update
@@ -48,18 +47,17 @@ class Updater:
 class Single(Transaction):
     """One write, whose reply or error is the transaction's."""
 
-    __slots__ = ("due_s", "failed_read", "has_passed", "is_forwarded", "request", "sliced", "then", "updater")
+    __slots__ = ("failed_read", "has_passed", "request", "sliced", "then", "updater")
 
     may_skip_ttl_reads = True
-    due_s: float
-    """When the caller may retry it. Set when it starts a read."""
-    is_forwarded: bool
-    """Likewise."""
 
-    def __init__(self, updater: Updater, connection: ConnectionId, request: Request, partition: int) -> None:
+    def __init__(
+        self, updater: Updater, connection: ConnectionId, request: Request, partition: int, deadline_s: float = math.inf
+    ) -> None:
         Transaction.__init__(
             self, updater.context, connection, request.rid, request.key, partition, request.level, request.timeout_ms
         )
+        self.deadline_s = deadline_s
         self.updater = updater
         self.request = request
         self.failed_read: ReadOperation | None = None
@@ -118,6 +116,7 @@ class Single(Transaction):
             after=update.stored,
             requests=lambda: [(self.connection, self.request)],
             answer=partial(self._answer, reply),
+            deadline_s=self.deadline_s,
             metadata=reply[RESULT_AT + 1 :],
         )
         return ITSELF, (DONE, self.context.acknowledgements.expect(checked), True)
@@ -128,35 +127,18 @@ class Single(Transaction):
         return True
 
     def start_read(self, key: bytes, marks: bool, timeout_ms: int, callback: ReadCallback) -> None:
-        """Read the key within the time that the caller has left, if it would then retry the write elsewhere.
-
-        A delete reads for half of that time, so that it can still go ahead without an answer. Its result then comes
-        from the late answers, which each replica sends before it acknowledges the delete.
-        """
-        order = self.context.key_order
-        now_s = self.context.turn.now_s
-        self.due_s = math.inf
-        self.is_forwarded = order.repeat_s < math.inf
-        may_be_retried = self.request.operation_id is not None or self.is_forwarded
-        if may_be_retried and overwrites(self.request):
-            timeout_ms = min(timeout_ms, time_left_ms(self.timeout_ms, order.age_ms))
-            if self.is_forwarded and self.timeout_ms == self.context.in_flight.settings.write_timeout_ms:
-                timeout_ms = min(timeout_ms, max(1, int((order.repeat_s - now_s) * 1000)))
-            self.due_s = now_s + timeout_ms / 1000
-            if self.request.operation == DELETE and may_be_blind(self.request, None, confirms=False):
-                timeout_ms = (timeout_ms + 1) // 2
-                self.reads[key].flags |= FLAG_LATE_ANSWERS
+        """Read the key. A delete takes its result from late answers too, which precede its acknowledgements."""
+        if self.request.operation == DELETE and self.reads[key].is_optional:
+            self.reads[key].flags |= FLAG_LATE_ANSWERS
         Transaction.start_read(self, key, marks, timeout_ms, callback)
 
     def note_read(self, read: Read, operation: ReadOperation, outcome: ReadResult) -> None:
-        """Keep the outcome of a read. After a retry, this attempt could undo the writes that have followed it."""
+        """Keep the outcome of a read. A forwarder repeats an overwrite as soon as its connection has closed."""
         Transaction.note_read(self, read, operation, outcome)
         if read.error is not None:
             self.failed_read = operation
-        if self.due_s < math.inf:
-            # A forwarder repeats the write as soon as its connection has closed.
-            is_abandoned = self.is_forwarded and not self.context.key_order.is_running(self.connection, self.rid)
-            read.is_late = is_abandoned or self.context.turn.now_s >= self.due_s
+        if self.is_forwarded and overwrites(self.request):
+            read.is_late |= not self.context.key_order.is_running(self.connection, self.rid)
 
     def fail(self, error: DynacacheError) -> None:
         self.failed_read = None

@@ -139,3 +139,61 @@ def test_a_quiet_coordinator_of_forwarded_requests_counts_as_stalled_only_once_i
     assert forwarder.has_stalled_peer() != is_asked
     cluster.run(0.7)
     assert forwarder.has_stalled_peer()
+
+
+def stall_during_read(cluster, name, messages, stall_s):
+    """Let a node begin its reads, and take their answers after a pause."""
+    cluster._turn(name, [(CLIENT, messages)], [])
+    cluster.paused.add(name)
+    cluster.run(stall_s)
+    cluster.paused.clear()
+    cluster.run(2)
+
+
+def stamp_of(cluster, age_ms):
+    return [STAMP, 0, int(cluster.now_s * 1000) - age_ms]
+
+
+@pytest.mark.parametrize("form", ["single", "combined", "batch", "level one"])
+@pytest.mark.parametrize(
+    ("timeout_ms", "age_ms", "stall_s", "runs"),
+    [(1_500, 800, 0.9, False), (1_500, 800, 0.4, True), (400, 200, 0.3, False), (400, 0, 0.3, True)],
+)
+def test_the_delays_on_the_way_and_in_a_read_add_up(form, timeout_ms, age_ms, stall_s, runs):
+    writes = {
+        "single": [[INCREMENT, 99, KEY, 2, 0, timeout_ms]],
+        "combined": [[INCREMENT, rid, KEY, 1, 0, timeout_ms] for rid in (98, 99)],
+        "batch": [[BATCH, 99, [[INCREMENT, KEY, 2]], 0, timeout_ms]],
+        "level one": [[INCREMENT, 99, KEY, 2, int(Level.ONE), timeout_ms]],
+    }
+    cluster = FakeCluster(3)
+    stall_during_read(cluster, cluster.owners(KEY)[0], [stamp_of(cluster, age_ms), *writes[form]], stall_s)
+    assert (cluster.replies[99][0][0] != ERROR) == runs
+    assert count(cluster) == 2 * runs
+
+
+def test_an_old_write_does_not_make_a_new_one_late():
+    cluster = FakeCluster(3)
+    old = [stamp_of(cluster, 1_400), [INCREMENT, 98, KEY, 1, 0, 1_500]]
+    new = [stamp_of(cluster, 0), [INCREMENT, 99, KEY, 10, 0, 1_500]]
+    stall_during_read(cluster, cluster.owners(KEY)[0], old + new, 0.3)
+    assert count(cluster) == 10
+
+
+def test_a_write_that_can_do_without_its_read_goes_ahead_before_its_deadline():
+    cluster = FakeCluster(3)
+    first, *others = cluster.owners(KEY)
+    cluster.paused.update(others)
+    send_delayed(cluster, first, 300, [INCREMENT, 99, KEY, 1, int(Level.ONE), 800])
+    cluster.run(0.5)
+    assert cluster.replies[99][0].value == 1
+
+
+def test_a_set_is_not_repeated_after_its_deadline_when_a_link_closes():
+    cluster, first, outsider = with_paused_coordinator()
+    kind, _, *fields = build(SET, key=KEY, payload_flags=1, payload=b"7", timeout_ms=300, operation_id=b"id")
+    cluster.ask(outsider, [kind, *fields], 0.4)
+    cluster.kill(first)
+    cluster.run(1)
+    assert last_reply(cluster)[0] == ERROR
+    assert cluster.ask(outsider, [INCREMENT, KEY, 0], 1).value == 0
