@@ -12,6 +12,7 @@ RELEASES = {
     "0.4.0": "4fc986b7",
     "0.5.0": "09baca47",
     "0.6.0": "a6ad2711",
+    "0.7.0": "25aef1d0",
 }
 PREVIOUS = list(RELEASES)[-1]
 

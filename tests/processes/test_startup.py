@@ -63,7 +63,7 @@ def test_a_wrong_or_missing_secret(nodes: Nodes) -> None:
 
 @pytest.fixture
 def later_version() -> Iterator[int]:
-    """The port of a peer that speaks versions 8 to 9 only."""
+    """The port of a peer that speaks versions 98 to 99 only."""
 
     def serve() -> None:
         while True:
@@ -74,7 +74,7 @@ def later_version() -> Iterator[int]:
             with stream:
                 hello = FrameReader().feed(stream.recv(4096))[0]
                 try:
-                    Acceptor(b"c" * 16, "later", None, bytes(32), 8, 9).receive(hello)
+                    Acceptor(b"c" * 16, "later", None, bytes(32), 98, 99).receive(hello)
                 except VersionMismatch as error:
                     stream.sendall(frame_of_messages([refusal_of(error)]))
 
@@ -91,7 +91,7 @@ def later_version() -> Iterator[int]:
 def test_a_peer_of_a_version_out_of_range(nodes: Nodes, later_version: int) -> None:
     code, said = ended(nodes.start(free_ports(1)[0], "--seed", f"{HOST}:{later_version}"))
     assert code == 15
-    assert "8 to 9" in said
+    assert "98 to 99" in said
 
 
 def cluster_of(process: Process) -> str | None:

@@ -75,10 +75,10 @@ async def test_a_wrong_secret_fails_the_start_at_once() -> None:
 
 
 async def test_no_common_version_fails_the_start_at_once() -> None:
-    outcome = await refused(Wish("a", founders=1), Wish("b", versions=(8, 9)))
+    outcome = await refused(Wish("a", founders=1), Wish("b", versions=(98, 99)))
     assert isinstance(outcome, Failed)
     assert isinstance(outcome.error, VersionMismatch)
-    assert "8 to 9" in str(outcome.error)
+    assert "98 to 99" in str(outcome.error)
 
 
 async def test_another_cluster_fails_the_start_at_once() -> None:

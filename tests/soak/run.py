@@ -93,7 +93,7 @@ class Soak:
             for machine in self._random.sample(MACHINES, len(MACHINES)):
                 self._inject(faults.UPGRADE, machine)
             self._await_recovery()
-            self.cluster.start_counting_sets()  # the previous release has no direct write
+            self.cluster.start_counting_sets()  # the share of direct sets is that of this release
             self._start_cluster_load()
             self._inject_faults(end)
             self.cluster.wait(end - self.history.now())

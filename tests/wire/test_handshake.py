@@ -49,8 +49,8 @@ def test_two_peers(secret: str | None, role: Role) -> None:
     greet(first, second)
     assert first.done
     assert second.done
-    assert (first.peer_node_id, first.peer_cluster_id, first.version) == ("b", CLUSTER, 7)
-    assert (second.peer_node_id, second.peer_cluster_id, second.version, second.role) == ("a", CLUSTER, 7, role)
+    assert (first.peer_node_id, first.peer_cluster_id, first.version) == ("b", CLUSTER, 8)
+    assert (second.peer_node_id, second.peer_cluster_id, second.version, second.role) == ("a", CLUSTER, 8, role)
 
 
 def test_a_client_has_no_name_and_need_not_know_the_cluster() -> None:
@@ -93,7 +93,7 @@ def test_a_tampered_welcome_is_refused(position: int) -> None:
 
 @pytest.mark.parametrize(
     ("position", "value"),
-    [(2, 0), (3, 9), (4, int(Role.BULK)), (5, b""), (6, "eve"), (7, b"3" * 32)],
+    [(2, 0), (3, 99), (4, int(Role.BULK)), (5, b""), (6, "eve"), (7, b"3" * 32)],
     ids=["version_min", "version_max", "role", "cluster", "node", "nonce"],
 )
 def test_a_tampered_hello_is_refused(position: int, value: object) -> None:
@@ -168,8 +168,8 @@ def test_the_highest_common_version_is_chosen(bounds: list[int]) -> None:
 
 
 def test_a_version_that_was_not_offered_is_refused() -> None:
-    with pytest.raises(VersionMismatch, match="chose protocol version 8"):
-        initiator(secret=None).receive([WELCOME, 8, CLUSTER, "b", b"2" * 32, b""])
+    with pytest.raises(VersionMismatch, match="chose protocol version 99"):
+        initiator(secret=None).receive([WELCOME, 99, CLUSTER, "b", b"2" * 32, b""])
 
 
 @pytest.mark.parametrize("error", [AuthenticationFailed("no"), VersionMismatch("1 to 2"), SeedsUnreachable("gone")])
