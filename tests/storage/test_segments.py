@@ -14,6 +14,7 @@ from dynacache.config.storage import EVICTION_POLICIES
 from dynacache.errors import OutOfMemory
 from dynacache.storage import sorted_keys
 from dynacache.storage.eviction.groups import GroupSettings
+from dynacache.storage.segments import segment_bytes_for
 from tests.builds import in_pure_build
 from tests.storage.builders import START_MS, Mirror, engine_of, key_of, table_of, tombstone, value
 from tests.storage.engine_model import AgainstModel
@@ -42,6 +43,17 @@ def test_sealed_segments_keep_no_unused_address_space(can_resize, monkeypatch):
         head_and_spares_bytes = len(queue.head.data) + 2 * segment_bytes
         assert system.mapped_bytes <= sum(map(len, sealed)) + head_and_spares_bytes
     assert dict(table.items(0)) == model
+
+
+def test_segment_sizes_do_not_depend_on_the_page_size(monkeypatch):
+    def sizes(page_bytes):
+        monkeypatch.setattr(mmap, "PAGESIZE", page_bytes)
+        table, queue = table_of(1, 65_536)
+        for number in range(20):
+            table.insert(0, key_of(number), value(1_500 * number), queue)
+        return segment_bytes_for(160_000), [len(segment.data) for segment in queue.segments]
+
+    assert sizes(4_096) == sizes(16_384)
 
 
 @pytest.mark.slow
