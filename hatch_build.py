@@ -1,5 +1,7 @@
 """Adds the compiled modules to a wheel, or builds them in the checkout for an editable install."""
 
+import importlib
+import os
 import sys
 import tempfile
 from pathlib import Path
@@ -12,6 +14,11 @@ sys.path.insert(0, str(Path(__file__).parent))
 from dynacache.extensions.building import build
 from dynacache.extensions.loading import BuildError, Mode, requested_mode
 from dynacache.extensions.modules import BINARIES, ROOT
+
+# Hatchling hides its metadata hooks when it sees this variable of pip's, because a build hook could add dependencies.
+# Ours adds none, and without those hooks pip compiles a whole wheel just to read the metadata.
+os.environ.pop("PIP_BUILD_TRACKER", None)
+backend = importlib.import_module("hatchling.build")
 
 
 class CompileHook(BuildHookInterface):

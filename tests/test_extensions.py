@@ -85,6 +85,15 @@ def test_an_outdated_binary_never_runs(checkout, name):
     assert "older than their source" in run(checkout, IMPORT, "1").stderr
 
 
+@pytest.mark.parametrize("kind", ["wheel", "editable"])
+def test_pip_reads_the_metadata_without_compiling(checkout, kind):
+    code = f"from hatch_build import backend; backend.prepare_metadata_for_build_{kind}('.')"
+    done = run(checkout, ("-c", code), "1", CC="/nonexistent", PIP_BUILD_TRACKER=str(checkout))
+    assert done.returncode == 0, done.stderr
+    (metadata,) = checkout.glob("*.dist-info/METADATA")
+    assert "Requires-Dist: msgpack" in metadata.read_text()
+
+
 def test_every_cimport_has_a_form_that_the_build_follows():
     files = [*map(source_path, module_names()), *ROOT.glob("dynacache/**/*.pxd")]
     lines = [line for path in files for line in path.read_text().splitlines() if re.search(r"cimport|^include ", line)]

@@ -3,6 +3,7 @@
 The wheel is built for real and run from another folder, with nothing of this checkout on the path.
 """
 
+import compileall
 import os
 import zipfile
 from importlib.metadata import version
@@ -51,6 +52,17 @@ def test_the_wheel_runs_a_seed_from_another_folder(installed: Path, tmp_path: Pa
     here = ran_elsewhere(ROOT, tmp_path, "-m", "dynacache", *RUN_ONE)
     assert ran.stdout == here.stdout
     assert ran.stdout.splitlines()[-1].endswith(" held")
+
+
+def test_the_client_works_from_a_bundle_with_only_bytecode(wheel: zipfile.ZipFile, tmp_path: Path) -> None:
+    wheel.extractall(tmp_path)
+    (tmp_path / "dynacache/extensions/_build").mkdir()  # as in a compiled wheel
+    compileall.compile_dir(tmp_path, quiet=1, legacy=True)
+    for name in modules(tmp_path):
+        (tmp_path / name).unlink()
+    code = "import dynacache; print(dynacache.__file__, dynacache.Client('memory://').increment('count'))"
+    ran = ran_elsewhere(tmp_path, tmp_path, "-c", code)
+    assert ran.stdout == f"{tmp_path}/dynacache/__init__.pyc 1\n", ran.stderr
 
 
 def test_a_module_named_sim_is_not_in_the_way(tmp_path: Path) -> None:

@@ -1,12 +1,12 @@
 """Brings a folder of binaries up to date. It needs Cython, and none of dynacache's dependencies."""
 
-import os
 import shutil
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from dynacache.extensions.compiler import check_compiler, compile_module, translate
+from dynacache.extensions.cores import compiler_count
 from dynacache.extensions.modules import BINARIES, binary_paths, source_path
 
 
@@ -26,7 +26,7 @@ def build(folder: Path = BINARIES, *, sanitized: bool = False, force: bool = Fal
                 shutil.rmtree(other, ignore_errors=True)
 
     longest_first = sorted(outdated, key=lambda name: source_path(name).stat().st_size, reverse=True)
-    with tempfile.TemporaryDirectory() as scratch, ThreadPoolExecutor(os.cpu_count()) as pool:
+    with tempfile.TemporaryDirectory() as scratch, ThreadPoolExecutor(compiler_count()) as pool:
         jobs = [pool.submit(replace, name, translate(name, Path(scratch))) for name in longest_first]
     for job in jobs:
         job.result()

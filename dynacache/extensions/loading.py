@@ -11,6 +11,7 @@ import functools
 import os
 import sys
 import warnings
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -92,9 +93,10 @@ def _installed_binaries() -> dict[str, Path]:
     mode = requested_mode()
     if mode is Mode.OFF or (mode is Mode.OPTIONAL and not BINARIES.is_dir()):
         return {}
-    paths = binary_paths(sanitized=mode is Mode.SANITIZED)
-    if all(path.exists() for path in paths.values()):
-        return paths
+    with suppress(FileNotFoundError):  # A bundle may have only bytecode, and no source to check the binaries against.
+        paths = binary_paths(sanitized=mode is Mode.SANITIZED)
+        if all(path.exists() for path in paths.values()):
+            return paths
     if mode is Mode.OPTIONAL:
         return {}
     raise BuildError(
