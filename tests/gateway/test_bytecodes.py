@@ -18,8 +18,8 @@ from tests.server import lockstep
 from tests.server.bytecodes import SLACK, by_build, count_bytecodes
 
 REQUESTS = {  # the bytecodes of all three nodes together, on Python 3.11
-    "set": (by_build(8_120, 9_852), request("POST /api/v1/cache", {"key": "key", "value": "v" * 512, "ttl": 900})),
-    "get": (2_013, request("GET /api/v1/cache/key")),
+    "set": (by_build(2_080, 9_852), request("POST /api/v1/cache", {"key": "key", "value": "v" * 512, "ttl": 900})),
+    "get": (by_build(90, 2_013), request("GET /api/v1/cache/key")),
 }
 
 
@@ -34,6 +34,7 @@ def test_requests_stay_within_their_budgets():
         socket.create_connection(cluster.servers[0].services[0].address, 30) as connection,
     ):
         lockstep.prepare(cluster)
+        cluster.use_compiled_loops()
         for name, (budget, sent) in REQUESTS.items():
             counts = []
             for _ in range(8):
@@ -61,14 +62,15 @@ def test_reads_go_to_the_first_owner():
 
 
 FORWARDED = {  # the bytecodes of the node that is asked and of the owner together
-    "http": (6_019, "v" * 512, lambda key: request(f"GET /api/v1/cache/{key}"), b"HTTP/1.1 200"),
-    "redis": (5_516, b"v" * 512, lambda key: encode_command(b"GET", key.encode()), b"$512"),
+    "http": (by_build(432, 6_019), "v" * 512, lambda key: request(f"GET /api/v1/cache/{key}"), b"HTTP/1.1 200"),
+    "redis": (by_build(259, 5_516), b"v" * 512, lambda key: encode_command(b"GET", key.encode()), b"$512"),
 }
 
 
 def test_forwarded_reads_stay_within_their_budgets():
     with patch.object(lockstep, "serve", serve_all_protocols), lockstep.lockstep(4) as (cluster, cache):
         lockstep.prepare(cluster)
+        cluster.use_compiled_loops()
         node = cluster.servers[0].node
         routes, shift = node.cluster.routes, node.cluster.partition_shift
         keys = (f"key:{number}" for number in range(100))
@@ -90,13 +92,13 @@ def test_forwarded_reads_stay_within_their_budgets():
 
 
 PIPELINE_KEYS = 48
-PIPELINES = {  # the bytecodes of all three nodes for each command
-    "SET value:{} text": by_build(984, 2_619),
-    "SET expiring:{} text EX 600": by_build(1_070, 2_721),
-    "GET expiring:{}": by_build(111, 407),
+PIPELINES = {  # the bytecodes of all three nodes for each command, and at least 50 for its share of a turn
+    "SET value:{} text": by_build(50, 2_619),
+    "SET expiring:{} text EX 600": by_build(50, 2_721),
+    "GET expiring:{}": by_build(50, 407),
     "INCR count:{}": by_build(4_855, 6_525),
     "HSET hash:{} field text": by_build(5_286, 12_368),
-    "GET value:{}": by_build(111, 407),  # while the keys above are pinned
+    "GET value:{}": by_build(50, 407),  # while the keys above are pinned
 }
 
 
@@ -117,6 +119,7 @@ def test_redis_pipelines_over_many_keys_stay_within_their_budgets():
         socket.create_connection(cluster.servers[0].services[0].address) as connection,
     ):
         lockstep.prepare(cluster)
+        cluster.use_compiled_loops()
         for command, budget in PIPELINES.items():
             data = b"".join(encode_command(*command.format(key).encode().split()) for key in range(PIPELINE_KEYS))
             lines = PIPELINE_KEYS * (2 if command.startswith("GET") else 1)

@@ -8,8 +8,8 @@ SLACK = 1.15
 
 
 def by_build(compiled, pure):
-    """Return this build's budget for an operation that runs much compiled code."""
-    return compiled if is_compiled() else pure
+    """Return this build's budget. A build without the compiled loop, as on macOS, has that of pure Python."""
+    return compiled if is_compiled("dynacache.compiled.loop") else pure
 
 
 def count_bytecodes(cluster, operation):

@@ -20,9 +20,11 @@ from dynacache import Client
 from dynacache.client.io.monitor import Monitor
 from dynacache.config import ClusterConfig, Config, NetworkConfig
 from dynacache.entropy import instant_now
+from dynacache.extensions.loading import is_compiled
 from dynacache.harness.processes import free_ports
 from dynacache.server import data_loop
 from dynacache.server.logs import LogWriter
+from dynacache.server.poller import READABLE, UNREAD
 from dynacache.server.server import Server, serve
 from dynacache.types import Instant
 
@@ -35,14 +37,35 @@ class Lockstep:
     now: Instant
     on_nodes: Callable[[bool], None] = lambda _: None
     """Called with True before a node's turn and with False after it."""
+    compiled_loops: list = attrs.field(factory=list)
+    """One for each server, after `use_compiled_loops`."""
     _thread: int = attrs.field(factory=threading.get_ident)
 
+    def use_compiled_loops(self) -> None:
+        """From now on, serve the sockets through the compiled loop if this build has it, as a running node does."""
+        if is_compiled("dynacache.compiled.loop"):
+            from dynacache.compiled.loop import ReadLoop
+
+            clocks = (lambda: self.now.monotonic_s, lambda: self.now.wall_ms * 10**6)
+            self.compiled_loops = [ReadLoop(server.loop, READABLE, UNREAD, *clocks) for server in self.servers]
+
     def pump(self) -> None:
+        if self.compiled_loops:
+            self._pump_compiled()
+            return
         for server in self.servers:
             if events := server.loop.transport.poller.poll(data_loop.EVENT_LIMIT):
                 self.on_nodes(True)
                 server.loop.turn(events)
                 self.on_nodes(False)
+
+    def _pump_compiled(self) -> None:
+        self.on_nodes(True)
+        for server, compiled in zip(self.servers, self.compiled_loops, strict=True):
+            events = compiled.poll(data_loop.EVENT_LIMIT)
+            if events or server.loop.transport.inputs or self.now.monotonic_s >= server.loop.due_s:
+                server.loop.turn(events)
+        self.on_nodes(False)
 
     def settle(self) -> None:
         """Deliver what is still under way after the client has its reply."""
