@@ -1,4 +1,4 @@
-# Recipes for people and for CI. CI runs `just check check-slow`, with 25 simulator seeds, and `just soak 3m`.
+# Recipes for people and for CI. docs/contributing.md says which of them CI runs.
 # A `just` installed in a virtual environment (from PyPI as rust-just) uses the Python beside it.
 
 just := quote(just_executable())
@@ -119,7 +119,7 @@ fuzz seconds="20":
 docs-and-fuzz: docs fuzz
 
 # Format, lint, types and the quick tests. Needs only Python.
-check: (each "fmt-check lint types test")
+check: (each "fmt-check lint types") test
 
 # Run all of these recipes, even if one fails.
 [private]

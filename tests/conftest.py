@@ -7,6 +7,7 @@ reason in pytest's summary, or fails where `DYNACACHE_TEST_REQUIRE` names it, as
 
 import gc
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -16,13 +17,14 @@ from hypothesis import HealthCheck, settings
 from dynacache.extensions import loading
 from dynacache.harness import processes
 
-pytest_plugins = ["pytester", "tests.cpu_times"]
+pytest_plugins = ["pytester", "tests.cpu_times", "tests.early_failures", "tests.sample"]
 
 settings.register_profile("default", deadline=None, derandomize=True, max_examples=100, print_blob=True)
 settings.register_profile(
     "explore", deadline=None, max_examples=2000, print_blob=True, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.register_profile("background", settings.get_profile("default"), suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("sample", settings.get_profile("background"), max_examples=25)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
 
 # The developer's own settings must not reach the commands and nodes under test.
@@ -45,6 +47,19 @@ _CORE_FOLDERS = tuple(
     for name in ("cluster", "coordinator", "datatypes", "node", "redis", "repair", "sim", "storage", "versioning")
 )
 _REAL_TIME_MODULES = {"socket", "subprocess", "threading", "time"}
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Spare each worker the import of files in which the Justfile's marker expressions can select nothing."""
+    if not collection_path.match("test_*.py"):
+        return None
+    source = collection_path.read_bytes()
+    match config.option.markexpr:
+        case "slow" | "slow and virtual_time" | "slow and not virtual_time" if b"mark.slow" not in source:
+            return True
+        case "not slow" if re.search(rb"^pytestmark = .*mark\.slow", source, re.MULTILINE):
+            return True
+    return None
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:

@@ -14,7 +14,7 @@ RELEASES = {
     "0.6.0": "a6ad2711",
     "0.7.0": "25aef1d0",
 }
-PREVIOUS = list(RELEASES)[-1]
+OLDEST, *_, PREVIOUS = RELEASES
 
 
 class NotInHistory(Exception):

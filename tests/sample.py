@@ -1,0 +1,88 @@
+"""Selects the sample of the slow and acceptance tests that CI runs for each change, if DYNACACHE_TEST_SAMPLE is 1.
+
+Quick tests are never left out. `.ci/run --all` and a plain `pytest` run everything.
+"""
+
+import math
+import os
+from collections import defaultdict
+from random import Random
+
+import pytest
+
+from tests.acceptance.releases import OLDEST, PREVIOUS
+
+BEFORE_A_RELEASE = (
+    # The project's own tools.
+    "tests/bench/",
+    "tests/processes/test_bench.py",
+    "tests/sim/planted/test_command.py",
+    "tests/sim/planted/test_hunting.py",
+    "tests/sim/planted/test_catalogue.py::test_a_",
+    "tests/sim/ring/",
+    "tests/sim/runner/",
+    "tests/sim/studies/",
+    "tests/test_changed.py",
+    "tests/test_extensions.py",
+    # Programs that take long to build or start.
+    "tests/acceptance/test_cluster_clients.py",
+    "tests/gateway/resp/test_tracking_clients.py::test_libraries_",
+    "tests/gateway/test_clients.py::test_go",
+    "tests/gateway/test_dashboard.py",
+    "tests/gateway/test_prometheus.py::test_prometheus_",
+    # Whole clusters under load. The soak, the demo and the rolling upgrades stand for them.
+    "tests/acceptance/test_upgrade.py::test_data_directories_",
+    "tests/acceptance/test_web_servers.py",
+    "tests/processes/test_demo.py",
+    "tests/processes/test_deployment.py",
+    "tests/processes/test_network_namespaces.py",
+    "tests/processes/test_runbook.py",
+    "tests/processes/test_trials.py",
+)
+"""The sample has none of the slow tests whose ids begin like this."""
+
+EVERY_CASE = (
+    "tests/acceptance/test_stored_data.py",
+    "tests/sim/runner/test_regressions.py",
+    "tests/test_examples.py",
+    "tests/test_pure_build.py",
+)
+"""The sample has all of these, even inside a folder above."""
+
+
+def sample_of(cases):
+    """Return the cases of one slow test that belong to the sample. They are the same in every run."""
+    name = _test_of(cases[0])
+    if name.startswith(EVERY_CASE):
+        return cases
+    if name.startswith(BEFORE_A_RELEASE):
+        return []
+    if _parameter(cases[0], "released"):
+        return [case for case in cases if _parameter(case, "released") in (OLDEST, PREVIOUS)] or cases
+    if hasattr(_parameter(cases[0], "bug"), "invariant"):
+        return list({_parameter(case, "bug").invariant: case for case in cases}.values())
+    # Every fourth case would always have the same value of a parameter that has two.
+    return Random(name).sample(cases, math.ceil(len(cases) / 4))
+
+
+def _test_of(item):
+    return item.nodeid.partition("[")[0]
+
+
+def _parameter(item, name):
+    return item.callspec.params.get(name) if hasattr(item, "callspec") else None
+
+
+@pytest.hookimpl(tryfirst=True)  # before other filters, so that they do not change the sample
+def pytest_collection_modifyitems(config, items):
+    if os.environ.get("DYNACACHE_TEST_SAMPLE") != "1":
+        return
+    by_test = defaultdict(list)
+    for item in items:
+        if item.get_closest_marker("slow") or item.nodeid.startswith("tests/acceptance/"):
+            by_test[_test_of(item)].append(item)
+    left_out = set()
+    for cases in by_test.values():
+        left_out |= set(cases) - set(sample_of(cases))
+    config.hook.pytest_deselected(items=list(left_out))
+    items[:] = [item for item in items if item not in left_out]
