@@ -43,7 +43,6 @@ class Write:
 
     def __init__(self, loop: object, monotonic: object) -> None:
         self.direct = loop.core.direct_writes
-        self.direct.serves_turns = True
         self._sets = SetReader()
         self._loop = loop
         self._admission = loop.admission

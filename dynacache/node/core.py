@@ -320,7 +320,7 @@ class Node(NodeParts):
             self.forwarder.relayed[connection].promoted()
         self.sampling.sample(messages)
         direct_writes = self.direct_writes
-        if direct_writes.serves_turns and direct_writes.take_in_turn(connection, messages):
+        if direct_writes.take_in_turn(connection, messages):
             return
         if direct_writes.is_gathering:
             self.turn.attempt(direct_writes.send_gathered)

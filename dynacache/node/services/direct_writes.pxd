@@ -12,7 +12,6 @@ cdef class DirectWrites:
     cdef readonly object effects
     cdef readonly bint needs_turn, is_gathering
     cdef public object log
-    cdef public bint serves_turns
     cdef object _reads, _turn, _clock, _key_order, _cluster, _writer, _local, _in_flight, _replica, _record_filter
     cdef object _turn_number, _last_id_before, _counters, _make_reserve, _merge, _partition_of
     cdef object _hints, _max_skew_ms, _max_age_ms, _digest, _shift

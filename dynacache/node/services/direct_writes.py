@@ -1,6 +1,6 @@
 """The direct write: serves plain sets, also forwarded ones, their replication and its acknowledgements between turns.
 
-It works on messages and a time, like a turn, and has no I/O. Its caller is the compiled loop:
+It works on messages and a time, like a turn, and has no I/O. Its callers are the compiled loop and the simulator:
 
 1. `take_sets` and `take_from_peer` serve what they can. A turn must serve the rest.
 2. `take_sends` returns the messages to send. The caller gives back any that it cannot send by itself (`leave`).
@@ -9,9 +9,9 @@ It works on messages and a time, like a turn, and has no I/O. Its caller is the 
 Once something is left for a turn, ``needs_turn`` is set. Nothing more is taken then, and that turn continues with
 ``effects``. The caller must not use this while inputs or earlier messages of the same connection wait for a turn.
 
-Sets that reach a turn all the same, such as those that admission control has kept waiting, become flights there
-(`take_in_turn`). Otherwise a write would cost twice as much just when the node is overloaded. Consecutive inputs of a
-turn share a flight. It is sent before the turn serves anything else, so that replicas get all writes in order.
+Sets that reach a turn become flights there (`take_in_turn`): those that admission control has kept waiting, and all of
+them in a build without that loop. Consecutive inputs of a turn share a flight. It is sent before the turn serves
+anything else, so that replicas get all writes in order.
 """
 
 import math
@@ -62,8 +62,6 @@ class DirectWrites:
     needs_turn: bool
     log: WriteLog | None
     """With a data directory, ``PersistentNode`` must set it."""
-    serves_turns: bool
-    """Turns call `take_in_turn`. The compiled loop sets it."""
     is_gathering: bool
     """The current turn must call `send_gathered` before it does anything but `take_in_turn`."""
 
@@ -84,7 +82,6 @@ class DirectWrites:
         self.effects = Effects()
         self.needs_turn = False
         self.log = None
-        self.serves_turns = False
         self.is_gathering = False
         self._lanes = reads.key_order.lanes
         self._endings = reads.turn.endings
@@ -142,7 +139,7 @@ class DirectWrites:
 
     def take_forwarded_in_turn(self, connection: ConnectionId, requests: list[Any]) -> bool:
         """As `take_in_turn`, for the requests of a peer's ``FORWARD`` that is too young to be late."""
-        if not self.serves_turns or not _are_sets(requests) or self._reads.is_pacing(connection):
+        if not _are_sets(requests) or self._reads.is_pacing(connection):
             return False
         is_served = self.take_in_turn(-connection, requests)
         self.send_gathered()

@@ -136,7 +136,6 @@ def test_a_set_that_has_waited_is_direct_within_its_timeout(cluster, age_ms, is_
 def test_a_flight_does_not_overtake_the_earlier_writes_of_its_turn(cluster):
     node, key = cluster.nodes["n1"], key_of(cluster)
     cluster.ask("n1", plain(key))
-    node.direct_writes.serves_turns = True
     delete, write = [wire.DELETE, 900, key], [SET, 901, *plain(key)[1:]]
     for batches, count in [([[delete], [write]], 0), ([[write], [delete]], 1)]:
         before = node.counters.direct_sets
@@ -144,7 +143,6 @@ def test_a_flight_does_not_overtake_the_earlier_writes_of_its_turn(cluster):
         assert node.counters.direct_sets - before == count
         cluster.run(0.1)
         cluster.ask("n1", plain(key))
-        node.direct_writes.serves_turns = True
 
 
 def test_a_pin_applies_only_to_its_key(cluster):
