@@ -4,19 +4,19 @@ from dynacache.compiled.lookup cimport Lookup, Permit
 from dynacache.compiled.read cimport Read
 from dynacache.compiled.relay cimport Relay
 from dynacache.compiled.write cimport Write
+from dynacache.node.services.relayed_reads cimport RelayedReads
 
 @cython.final
 cdef class Forwards:
     cdef Read _read
     cdef Lookup _lookup
     cdef Relay _relay
+    cdef RelayedReads _reads
     cdef Write _write
     cdef Permit _permit
-    cdef object _loop, _direct, _turn, _local, _encoder
+    cdef object _turn, _local, _encoder
 
     cdef bint take(self, object peer, list message, double now_s, long long wall_ms) except -1
-    cdef int _observe(self, object clock, long long wall_ms) except -1
-    cdef bint _may_answer(self, object peer, object clock, object digest) except -1
     cdef int _answer_leading(self, object peer, list requests) except -1
     cdef list _hit(self, list request)
     cdef object _other(self, object number, list request)

@@ -1,5 +1,5 @@
 # cython: binding=False, auto_pickle=False, cdivision=True
-"""Forwards the lone get of a Redis or HTTP client to a healthy owner, and passes its reply on, without a turn.
+"""Connects relayed gets (``node.services.relayed_reads``) to the Redis and HTTP clients of the compiled loop.
 
 The client's dialect, admission control and the metrics see the request as they would in a turn. So a turn can take over
 at any point (``coordinator.request.relayed``), and does for any reply but a miss or a small, plain value.
@@ -14,12 +14,11 @@ from cython.cimports.dynacache.compiled.read import RemoteGet
 from cython.cimports.dynacache.compiled.write import Write
 
 from dynacache.coordinator.dispatch.fast_path import SMALL_RECORD_BYTES
-from dynacache.coordinator.request.relayed import Relayed
 from dynacache.node.services.direct_reads import MANY_ROOM_BYTES, ROOM_BYTES
 from dynacache.redis.mapping import value_bytes
 from dynacache.redis.replies import ENCODED_NULL
 from dynacache.wire.codec import Encoder
-from dynacache.wire.messages import FORWARD, GET, MISS, PAYLOAD_MSGPACK, PAYLOAD_RAW, VALUE
+from dynacache.wire.messages import GET, MISS, PAYLOAD_MSGPACK, PAYLOAD_RAW, VALUE
 from dynacache.wire.positions import VALUE_FLAGS_AT, VALUE_PAYLOAD_AT
 from dynacache.wire.requests import RID_AT
 
@@ -60,21 +59,17 @@ def _redis_reply(session: object, reply: list, output: Output) -> bytes:
 
 
 class Relay:
-    """The relayed gets of a ``DataLoop`` and its present core. ``by_client`` has those that are not promoted."""
+    """The relayed gets of a ``DataLoop`` and its present core."""
 
     def __init__(self, loop: object, write: Write, monotonic: object) -> None:
         self._loop = loop
         self._write = write
         self._monotonic = monotonic
-        self._direct = loop.core.direct
-        self._cluster = self._direct.local.cluster
-        self._forwarder = self._direct.local.router.forwarder
-        self._in_flight = self._forwarder.in_flight
-        self.by_client = self._forwarder.relayed
+        self.reads = loop.core.relayed_reads
+        self._local = loop.core.direct.local
         self._by_number = loop.transport.by_number
         self._flows = loop.admission.flows
         self._unreserved = loop.admission.unreserved
-        self._unsent = {}
         self._encoder = Encoder()
         self._http_hit = HttpHit()
         self._output = Output(_OUTPUT_BYTES)
@@ -84,8 +79,8 @@ class Relay:
     def start(self, permit: Permit, client: object, get: RemoteGet, now_s: double) -> bint:
         """Take a get, which `end_round` sends, and return True. Or do nothing."""
         number = permit.number
-        peer = self._peer_for(permit, get, now_s)
-        if peer is None or not self._is_admitted(client, get):
+        peer = self._by_number.get(self.reads.peer_for(permit.routing, get.sent_key, get.partition, now_s))
+        if peer is None or not peer.open or peer.output_bytes or not self._is_admitted(client, get):
             return False
         message: list = [GET, 0, get.sent_key, *get.options]
         if permit.http is None:
@@ -98,37 +93,9 @@ class Relay:
             permit.http.await_reply(get.shortcut.head, (get.shortcut, get.path_key, message), now_s)
         self._unreserved[number] = message[RID_AT]
 
-        relayed = Relayed()
-        relayed.forwarder = self._forwarder
-        relayed.request_id = self._in_flight.last_id = request_id = self._in_flight.last_id + 1
-        relayed.client = number
-        relayed.peer = peer.number
-        relayed.message = message
-        relayed.stored_key = get.stored_key
-        relayed.began_s = now_s
-        self._in_flight.pending[request_id] = self.by_client[number] = relayed
-        self._unsent.setdefault(peer, []).append((GET, request_id, get.stored_key, *get.options))
-        self._count(number, message, now_s)
+        self.reads.start(number, peer.number, message, get.stored_key, now_s)
+        self._meter(number, message, now_s)
         return True
-
-    def _peer_for(self, permit: Permit, get: RemoteGet, now_s: double) -> object:
-        """Return the connection that is the forwarder's first choice, or None unless all is well with it."""
-        links = self._cluster.links
-        route = self._cluster.routes.table[get.partition]
-        if route is None or permit.routing is None or links.has_relays or not self._forwarder.settings.forward_hops:
-            return None
-        if route.coordinates and not (route.complete and permit.routing.uses_first_owner):
-            return None
-        pins = permit.routing.pins
-        if pins is not None and now_s < pins.last_until_s:
-            pins.now_s = now_s
-            if pins.has(get.sent_key):
-                return None
-        link = links.by_node.get(route.first)
-        if link is None or link.health.is_late or not link.health.rules.coordinates:
-            return None
-        peer = self._by_number.get(link.connection)
-        return peer if peer is not None and peer.open and not peer.output_bytes else None
 
     def _is_admitted(self, client: object, get: RemoteGet) -> bint:
         """As ``Admission.offer``: no reservation is needed if recent replies were small, or the local record is."""
@@ -136,24 +103,13 @@ class Relay:
             return False
         if 0 < client.guess_bytes < _ROOM_BYTES:
             return True
-        if not self._cluster.routes.table[get.partition].complete:
+        if not self._local.cluster.routes.table[get.partition].complete:
             return False
-        record = self._direct.local.store.peek(get.partition, get.stored_key)
+        record = self._local.store.peek(get.partition, get.stored_key)
         return record is None or len(record) < _ROOM_BYTES
 
-    def _count(self, number: object, message: list, now_s: double) -> cython.int:
-        """Count a get. The samplers are called only if they would take it."""
-        direct = self._direct
-        counters = direct.turn.counters
-        counters.reads += 1
-        counters.forwarded += 1
-        hot_keys = direct.sampling.hot_keys
-        if hot_keys.countdown > 1:
-            hot_keys.countdown -= 1
-        else:
-            direct.sampling.sample([message])
-            if direct.members.topology_changed:  # the topology lists hot keys
-                self._loop.due_s = min(self._loop.due_s, now_s)
+    def _meter(self, number: object, message: list, now_s: double) -> cython.int:
+        """As ``RequestMeter.arrived``, which is called only if it would follow the get."""
         meter = self._loop.meter
         if meter is not None and meter.countdown > 1:
             meter.countdown -= 1
@@ -162,32 +118,29 @@ class Relay:
             meter.arrived(number, [message], now_s)
 
     def end_round(self) -> cython.int:
-        """Send one ``FORWARD`` to each peer. The loss of a connection promotes its gets."""
-        while self._unsent:
-            peer, requests = self._unsent.popitem()
-            message = (FORWARD, self._direct.turn.clock.last, self._cluster.digest, 1, requests)
-            if peer.open:
+        """Send the gets of a round of events."""
+        sends: dict = self.reads.take_sends()
+        if sends is None:
+            return 0
+        for number, message in sends.items():
+            peer = self._by_number.get(number)
+            if peer is not None and peer.open:
                 self._write.send(peer, self._encoder.frame([message]))
 
     def end_call(self) -> cython.int:
-        """Have the forwarder check on the gets that are still unanswered."""
+        """Have a turn check on the gets that are still unanswered."""
         self.end_round()
-        if self.by_client:
-            self._forwarder.check_soon()
-            self._loop.due_s = min(self._loop.due_s, self._direct.turn.alarm_s)
+        if self.reads.by_client:
+            self._loop.due_s = min(self._loop.due_s, self.reads.end_call())
 
     # Replies
 
-    def finish_all(self, peer: object, replies: list) -> cython.int:
+    def finish_all(self, replies: list) -> cython.int:
         """Pass on the usual replies to relayed gets, and remove them from ``replies``."""
-        link = self._cluster.links.by_connection.get(peer.number)
-        if link is None or link.health.is_late:  # an answer changes its health
-            return 0
-        pending: dict = self._in_flight.pending
         others: list = []
         for reply in replies:
-            relayed = pending.get(reply[RID_AT])
-            if type(relayed) is not Relayed or not self._finish(relayed, list(reply)):
+            relayed = self.reads.answered_by(reply)
+            if relayed is None or not self._finish(relayed, list(reply)):
                 others.append(reply)
         replies[:] = others
 
@@ -208,8 +161,7 @@ class Relay:
             data = self._http_response(client.http, reply, relayed.began_s)
         if data is None:
             return False
-        del self._in_flight.pending[relayed.request_id]
-        del self.by_client[number]
+        self.reads.finish(relayed)
         if size_bytes <= _SMALL_BYTES == client.guess_bytes:
             del self._unreserved[number]
         else:

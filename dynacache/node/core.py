@@ -44,7 +44,9 @@ from dynacache.node.parts import NodeParts
 from dynacache.node.peer_messages import Peer
 from dynacache.node.services.direct_reads import DirectReads
 from dynacache.node.services.direct_writes import DirectWrites
+from dynacache.node.services.relayed_reads import RelayedReads
 from dynacache.persistence.tables import DurableTables
+from dynacache.runtime.in_flight import Promotion
 from dynacache.types import Instant, NodeId, Role
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.wire.messages import REPORT
@@ -92,6 +94,7 @@ class Node(NodeParts):
             self.direct, self.dispatcher.fast_path, self.peer_messages.replica, self.peer_messages.record_filter
         )
         self.peer_messages.write_directly = self.direct_writes.take_forwarded_in_turn
+        self.relayed_reads = RelayedReads(self.direct)
         self._slot_order = SlotOrder(self.dispatcher)
         self._peers: dict[ConnectionId, Peer] = {}
         self._sync_times = self.anti_entropy.context.sync
@@ -298,7 +301,7 @@ class Node(NodeParts):
 
     def _disconnected(self, item: Disconnected) -> None:
         if item.connection in self.forwarder.relayed:
-            self.forwarder.relayed[item.connection].promoted()
+            self.forwarder.relayed[item.connection].promoted(Promotion.LOST_CLIENT)
         self.members.clients.discard(item.connection)
         self.members.limited.pop(item.connection, None)
         self.router.disconnected(item.connection)
@@ -317,7 +320,7 @@ class Node(NodeParts):
 
     def _serve_client(self, connection: ConnectionId, messages: list[Message]) -> None:
         if connection in self.forwarder.relayed:
-            self.forwarder.relayed[connection].promoted()
+            self.forwarder.relayed[connection].promoted(Promotion.NEXT_REQUEST)
         self.sampling.sample(messages)
         direct_writes = self.direct_writes
         if direct_writes.take_in_turn(connection, messages):

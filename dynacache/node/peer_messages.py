@@ -29,7 +29,7 @@ from dynacache.node.health.quarantine import Quarantine
 from dynacache.node.peers.members import Members
 from dynacache.node.services.background import Background
 from dynacache.runtime.cluster_view import ClusterView
-from dynacache.runtime.in_flight import InFlight
+from dynacache.runtime.in_flight import InFlight, Promotion
 from dynacache.runtime.turn import Turn
 from dynacache.types import Instant, NodeId, Role
 from dynacache.wire.messages import (
@@ -257,7 +257,7 @@ class PeerMessages:
         request = self.in_flight.pending.get(request_id)
         if request is None:
             return
-        request = request.promoted()
+        request = request.promoted(Promotion.STALE_TABLE)
         was_resent = request.refused(connection)
         if was_resent:
             return

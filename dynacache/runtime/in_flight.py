@@ -1,5 +1,6 @@
 """Requests that wait for other nodes or for a later turn, and their deadlines."""
 
+import enum
 from collections.abc import Callable
 
 import attrs
@@ -9,6 +10,21 @@ from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.timeline import Timeline, timeout_class_ms
 from dynacache.runtime.turn import Turn
+
+
+class Promotion(enum.Enum):
+    """Why a flight or a relayed get becomes an ordinary request."""
+
+    REPLY = "a reply"
+    LOST_LINK = "a lost link"
+    SLOW_PEER = "a slow peer"
+    TIMEOUT = "its timeout"
+    STALE_TABLE = "another member table"
+    MISSED_INVALIDATION = "a missed invalidation"
+    REVIEW = "a review of all requests"
+    """By a handover, a failed disk, a wrong clock, or the forwarder's check for silent peers."""
+    NEXT_REQUEST = "its client's next request"
+    LOST_CLIENT = "the loss of its client"
 
 
 class Pending:
@@ -37,7 +53,7 @@ class Pending:
     def overdue(self) -> None:
         """Finish, because the deadline has passed."""
 
-    def promoted(self) -> "Pending":
+    def promoted(self, cause: Promotion) -> "Pending":
         """Return the request that handles unusual events. One that began without a turn puts another in its place."""
         return self
 
@@ -53,6 +69,7 @@ class InFlight:
     attention: Timeline = attrs.field(factory=Timeline)
     """When to call ``slow``."""
     last_id: int = 0
+    on_promotion: Callable[[Pending, Promotion], None] = lambda request, cause: None
 
     def add(self, request: Pending, timeout_ms: int, slow_ms: int | None = None) -> int:
         """Register a request and return its id. The timeout is rounded up to a timeout class."""

@@ -18,6 +18,7 @@ from dynacache.events import Effects, Input, Note, Received
 from dynacache.node import Node
 from dynacache.node.services.direct_reads import DirectReads
 from dynacache.node.services.direct_writes import DirectWrites
+from dynacache.node.services.relayed_reads import RelayedReads
 from dynacache.persistence.core import PersistentNode
 from dynacache.persistence.loading import refusing_malformed
 from dynacache.persistence.reader import Stored, scan
@@ -173,6 +174,11 @@ class Disk:
     def direct_writes(self) -> DirectWrites:
         """The node's direct write."""
         return self._core.node.direct_writes
+
+    @property
+    def relayed_reads(self) -> RelayedReads:
+        """The node's relayed gets."""
+        return self._core.node.relayed_reads
 
     @property
     def direct(self) -> DirectReads:

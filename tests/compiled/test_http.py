@@ -8,6 +8,7 @@ from urllib.parse import urlencode
 
 import pytest
 
+from dynacache.runtime.in_flight import Promotion
 from dynacache.security.tls.identity import NodeTls
 from tests.compiled.gateways import Caller, gateways
 from tests.compiled.http_cases import CLIENTS, draw_get, write_all
@@ -199,7 +200,7 @@ def test_a_set_whose_flight_is_promoted_reports_its_version(nodes, key):
     caller.send(caller.set(key, b"new"))
     nodes.step(nodes.server)
     (request_id,) = nodes.server.node.direct_writes.flights.by_id
-    nodes.server.node.in_flight.pending[request_id].promoted()
+    nodes.server.node.in_flight.pending[request_id].promoted(Promotion.REVIEW)
     (_, written, _), (_, read, _) = responses_in(caller.receive() + caller.ask(caller.get(key)), ["GET"] * 2)
     assert written["etag"] == read["etag"]
 

@@ -14,7 +14,7 @@ from dynacache.coordinator.request.key_order import LOOPBACK
 from dynacache.coordinator.write.group import WRITE_BYTES, GroupOptions, Outbox, WriteGroup
 from dynacache.coordinator.write.write import Answer, Write
 from dynacache.events import ConnectionId, Message
-from dynacache.runtime.in_flight import Pending
+from dynacache.runtime.in_flight import Pending, Promotion
 from dynacache.types import Level
 
 
@@ -30,35 +30,36 @@ class PendingFlight(Pending):
     def replied(self, connection: ConnectionId, message: Message) -> bool:
         """Count a plain acknowledgement. Exceptions and conflicts need a group."""
         if not is_plain_acknowledgement(message):
-            return self.promoted().replied(connection, message)
+            return self.promoted(Promotion.REPLY).replied(connection, message)
         self.flights.acknowledge(self.flight, connection, self.outbox.turn.now_s)
         return not self.flight.waiting
 
     def lost(self, connection: ConnectionId) -> bool:
         """Ask fallback nodes, or keep hints."""
-        return connection in self.flight.waiting and self.promoted().lost(connection)
+        return connection in self.flight.waiting and self.promoted(Promotion.LOST_LINK).lost(connection)
 
     def slow(self) -> None:
         """Stop waiting for first owners, and ask fallback nodes."""
-        self.promoted().slow()
+        self.promoted(Promotion.SLOW_PEER).slow()
 
     def distrust(self, is_suspect: Callable[[bytes, bytes], bool]) -> None:
         """Give up if a record is suspect."""
-        self.promoted().distrust(is_suspect)
+        self.promoted(Promotion.MISSED_INVALIDATION).distrust(is_suspect)
 
     def overdue(self) -> None:
         """Keep hints, and fail the sets that are still unanswered."""
-        self._as_group().overdue()
+        self._as_group(Promotion.TIMEOUT).overdue()
 
-    def promoted(self) -> WriteGroup:
+    def promoted(self, cause: Promotion) -> WriteGroup:
         """Put a group in this flight's place, and return it. It keeps the flight's timers."""
         if self._group is None:
-            self._group = self.outbox.in_flight.pending[self.flight.request_id] = self._as_group()
+            self._group = self.outbox.in_flight.pending[self.flight.request_id] = self._as_group(cause)
         return self._group
 
-    def _as_group(self) -> WriteGroup:
+    def _as_group(self, cause: Promotion) -> WriteGroup:
         """Return the group that a turn would have made, after the acknowledgements so far."""
         flight = self.flight
+        self.outbox.in_flight.on_promotion(self, cause)
         self.flights.hand_over(flight)
         options = GroupOptions(
             timeout_ms=flight.timeout_ms,

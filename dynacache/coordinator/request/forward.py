@@ -41,7 +41,7 @@ from dynacache.datatypes.listings import Listing
 from dynacache.errors import ClockUnsafe, ConnectionLost, NotEnoughReplicas, NotReady, TimedOut, error_from_code
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.cluster_view import ClusterView
-from dynacache.runtime.in_flight import InFlight, Pending
+from dynacache.runtime.in_flight import InFlight, Pending, Promotion
 from dynacache.runtime.links import Link
 from dynacache.runtime.peer_health import ROUND_S
 from dynacache.runtime.turn import Turn
@@ -292,7 +292,7 @@ class Forwarder:
             if request is None:
                 continue
             if self.relayed:
-                request = request.promoted()
+                request = request.promoted(Promotion.REPLY)
             if reply[0] != PONG:
                 if reply[0] == ERROR and type(request) is Forwarded and _is_refusal(reply):
                     if overtaken is None and not self.key_order.runs_alone(request.client, request.rid):
@@ -334,7 +334,7 @@ class Forwarder:
 
     def _unanswered(self) -> list[Forwarded]:
         for relayed in list(self.relayed.values()):
-            relayed.promoted()
+            relayed.promoted(Promotion.REVIEW)
         return [each for each in self.in_flight.pending.values() if type(each) is Forwarded]
 
     def _retry_after_refusal(self, forwarded: Forwarded, refusal: Message) -> bool:

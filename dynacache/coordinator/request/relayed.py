@@ -1,4 +1,4 @@
-"""Lets turns handle a get that the compiled loop has forwarded (``compiled.relay``).
+"""Lets turns handle a get that was forwarded between turns (``node.services.relayed_reads``).
 
 Whenever a turn has anything to do with it, it is *promoted* to an ordinary ``Forwarded`` with the same id. Order,
 retries and timeouts therefore exist only once. It has no timer of its own: the forwarder's regular check promotes it.
@@ -8,7 +8,7 @@ from typing import Any
 
 from dynacache.coordinator.request.forward import Forwarded, Forwarder
 from dynacache.events import ConnectionId
-from dynacache.runtime.in_flight import Pending
+from dynacache.runtime.in_flight import Pending, Promotion
 from dynacache.wire.requests import field_of
 
 
@@ -28,16 +28,13 @@ class Relayed(Pending):
 
     def lost(self, connection: ConnectionId) -> bool:
         """Ask the next node."""
-        return connection == self.peer and self.promoted().lost(connection)
+        return connection == self.peer and self.promoted(Promotion.LOST_LINK).lost(connection)
 
-    def refused(self, connection: ConnectionId) -> bool:
-        """Resend it with the new member table."""
-        return self.promoted().refused(connection)
-
-    def promoted(self) -> Pending:
+    def promoted(self, cause: Promotion) -> Pending:
         """Put the request that a turn would have made in its place, unless that has been done, and return that."""
         forwarder = self.forwarder
         if forwarder.relayed.pop(self.client, None) is not None:
+            forwarder.in_flight.on_promotion(self, cause)
             kind, rid, sent_key, *options = self.message
             forwarded = Forwarded(
                 forwarder,

@@ -12,7 +12,7 @@ from dynacache.coordinator.direct.promotion import PendingFlight
 from dynacache.coordinator.write.quorum import Quorum
 from dynacache.events import LoopLag
 from dynacache.namespaces.names import qualify
-from dynacache.runtime.in_flight import Pending
+from dynacache.runtime.in_flight import Pending, Promotion
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import COMMAND, GET, SET, WRITE_MANY
 from tests.coordinator.direct.rig import DirectCluster
@@ -200,8 +200,8 @@ def test_a_flight_ends_as_the_writes_of_a_turn_do(fault):
 def test_the_comparison_fails_without_each_promotion(fault, method, monkeypatch):
     real = PendingFlight.promoted
     if method == "promoted":  # only for the callers outside the flight
-        monkeypatch.setattr(PendingFlight, "slow", lambda flight: real(flight).slow())
-        monkeypatch.setattr(PendingFlight, "lost", lambda flight, connection: real(flight).lost(connection))
+        monkeypatch.setattr(PendingFlight, "slow", lambda flight: real(flight, Promotion.SLOW_PEER).slow())
+        monkeypatch.setattr(PendingFlight, "lost", lambda flight, peer: real(flight, Promotion.LOST_LINK).lost(peer))
     if method == "replied":
         monkeypatch.setattr(promotion, "is_plain_acknowledgement", lambda _: True)
     else:

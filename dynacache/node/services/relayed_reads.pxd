@@ -1,0 +1,25 @@
+cimport cython
+
+cdef Py_ssize_t KEY_AT, RID_AT, _FORWARD_LENGTH, _REPLY_LENGTH
+
+@cython.final
+cdef class RelayedReads:
+    cdef readonly dict by_client
+    cdef object _reads, _turn, _local, _cluster, _forwarder, _in_flight
+    cdef dict _unsent
+
+    cpdef peer_for(self, routing, sent_key, Py_ssize_t partition, double now_s)
+    cpdef start(self, client, peer, list message, stored_key, double now_s)
+    cdef _count(self, list message)
+    cpdef dict take_sends(self)
+    cpdef double end_call(self) except? -1
+    cpdef list requests_in(self, list message, long long wall_ms)
+    cpdef bint may_answer(self, peer, list message) except -1
+    cpdef answer(self, peer, list request)
+    cpdef reply_with(self, list requests, list replies)
+    cpdef list replies_in(self, peer, list message, long long wall_ms)
+    cpdef answered_by(self, list reply)
+    cpdef finish(self, relayed)
+    cdef _observe(self, clock, long long wall_ms)
+
+cdef bint _are_messages(items) except -1
