@@ -29,6 +29,7 @@ from .runner.many import Summary, Tally, run_many
 from .runner.run import Result, draw_scenario, run
 from .studies.command import register
 from .studies.speed import register as register_speed
+from .world import paths
 
 Output = Literal["table", "json"]
 _EXIT = {"held": 0, "violated": 1, "unknown": 2}
@@ -159,6 +160,7 @@ def many(
     else:
         _print_counts(tally.coverage if coverage else used(tally.coverage))
         _print_shares(tally.coverage)
+        _say(paths.summary(tally.coverage))
         _say(tally.line)
     missing = unreached(tally.coverage) if require_coverage or (tally.seeds >= SEEDS_ENOUGH and not values) else []
     for name in missing:

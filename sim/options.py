@@ -220,6 +220,10 @@ class Options:
     auto_remove_after_s: float = 0.0
     join_undo_after_s: float = 60.0
     change_interval_s: float = 10.0
+    direct_writes: bool = attrs.field(default=True, kw_only=True)
+    """Whether plain sets take the direct write."""
+    compiled_loop: bool = attrs.field(default=True, kw_only=True)
+    """Whether nodes write and relay between turns, as the compiled build does on Linux. Any build simulates it."""
     healing: bool = True
     """Whether anti-entropy and state transfer run. Never drawn False: it is for bugs that they would hide. Without
     them, only hints and one read of each key repair, and a restarted node stays incomplete.

@@ -323,7 +323,7 @@ class Node(NodeParts):
             self.forwarder.relayed[connection].promoted(Promotion.NEXT_REQUEST)
         self.sampling.sample(messages)
         direct_writes = self.direct_writes
-        if direct_writes.take_in_turn(connection, messages):
+        if messages and direct_writes.take_in_turn(connection, messages):
             return
         if direct_writes.is_gathering:
             self.turn.attempt(direct_writes.send_gathered)

@@ -81,7 +81,7 @@ def _count_the_held(original: Callable[..., None]) -> Callable[..., None]:
 
 def _lost_on_the_way() -> Scenario:
     """A busy coordinator's messages are delayed, and then it loses its memory."""
-    script = Script.of()
+    script = Script.of(direct_writes=False)
     first, *others = script.owners()
     for at_s in (0.3, 0.5, 1.05):  # Only a turn with several writes has held acknowledgements.
         script.fault(at_s - 0.005, "pause", node=first, duration_s=0.05)

@@ -138,7 +138,7 @@ def _greedy() -> Scenario:
 
 def _overwritten() -> Scenario:
     """Tagged values are written again with their tags, and then invalidated."""
-    script = Script.of(exchange_interval_s=1.0)
+    script = Script.of(exchange_interval_s=1.0, direct_writes=False)
     keys = [b"k%d" % number for number in range(6)]
     for at_s in (0.5, 1.0):
         for step, key in enumerate(keys):

@@ -53,7 +53,7 @@ def _acknowledge_unmerged(original: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _then_lost() -> Scenario:
-    script = Script.of()
+    script = Script.of(direct_writes=False)
     script.set(0.5)
     script.fault(2.0, "crash", node=script.owners()[0], down_s=1.0)
     return script.scenario(6.0)

@@ -95,7 +95,7 @@ def _level_unnamed() -> Scenario:
 
 
 def _large() -> Scenario:
-    script = Script.of(compressing=True)
+    script = Script.of(compressing=True, direct_writes=False)
     script.at(0.3, OperationKind.CONFIGURE, key=b"", level=_ALL, settings={"compression": "zstandard"})
     for step in range(4):
         script.at(1.0 + step / 5, OperationKind.SET, size=4_000)

@@ -19,6 +19,8 @@ _PARTS = ("invariant", "found", "fixed_by", "options", "operations", "faults")
 
 _BYTES = frozenset({"tag", "pattern", "prefix", "namespace"})
 """Operation arguments that are bytes, other than values."""
+_FORMER_PATHS = {"direct_writes": False, "compiled_loop": False}
+"""The paths on which a scenario has failed whose file does not name them."""
 
 
 @attrs.frozen
@@ -75,13 +77,13 @@ def loads(text: str) -> Regression:
 
 
 def _options(given: dict[str, Any]) -> Options:
-    """Return the options. Those missing from the file have their defaults."""
+    """Return the options. Those missing from the file have their defaults, apart from the paths."""
     names = [field.name for field in attrs.fields(Options)]
     for name in given:
         if name not in names:
             raise ValueError(f"regression: got option {name!r}, expected some of {', '.join(names)}")
     values: dict[str, Any] = {name: tuple(value) if isinstance(value, list) else value for name, value in given.items()}
-    return Options(**values)
+    return Options(**(_FORMER_PATHS | values))
 
 
 def _operation_row(operation: Operation) -> list[Any]:

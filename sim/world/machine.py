@@ -6,7 +6,9 @@ acts in a later one. Only the disk survives, if the run has disks. An exception 
 ends the run.
 """
 
+import math
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import attrs
@@ -29,19 +31,19 @@ from dynacache.events import (
     StopRequested,
 )
 from dynacache.node import Node
-from dynacache.node.services.direct_reads import READ_KINDS, DirectReads
 from dynacache.types import Instant
-from dynacache.wire.messages import RESULT
 
 from ..scenario.draws import Draws
 from .before_bootstrap import answer_before_bootstrap
+from .between_turns import BetweenTurns
 from .clocks import WallClock
 from .connections import Connection, Connections
-from .direct_loads import read_with_receipts
 from .disks import Disk
 from .heap import Heap
+from .loop_call import NoDirectWrites
 from .network import UNACKNOWLEDGED_LIMIT_S, Address, End, Network
 from .observer import Observer
+from .paths import count_sets
 from .peering import Peering
 from .persistence import Logged, report_restored
 from .ports import HTTP_PORT, REDIS_PORT, Port
@@ -83,8 +85,9 @@ class Machine:
     _logged: Logged | None = None
     _former: Observer | None = None
     """Of the last process that had a disk, until the next has loaded it."""
-    _direct: DirectReads | None = None
-    """Set while data arrives at a node for which nothing else waits."""
+    _between: BetweenTurns | None = None
+    _idle: BetweenTurns | None = None
+    """The same, but only while data arrives at a node for which nothing else waits."""
     _is_tampered: bool = False
     _busy_until_s: float = 0.0
     _turn_due: bool = False
@@ -194,6 +197,7 @@ class Machine:
     def pause(self) -> None:
         """Suspend the process."""
         if not self.paused:
+            self.end_call()
             self.paused = True
             self.recorder.machine(self.name, "paused")
 
@@ -211,6 +215,8 @@ class Machine:
             self._end("stopped")
 
     def _end(self, kind: str) -> Process | None:
+        self.end_call()
+        self._between = None
         process, self.process = self.process, None
         if process is None:
             return None
@@ -266,11 +272,15 @@ class Machine:
         process = self.process
         connections = process.connections
         is_idle = not (self._waiting or self._datagrams or connections.received or connections.inputs or self.turn_s)
-        self._direct = process.node.direct if is_idle and process.node is not None else None
+        between = self._idle = self._between if is_idle else None
         self._take(process, end, data)
-        is_answered = end.state.name == "client" and self._answer_directly(process)
-        self._direct = None
-        if not is_answered:
+        self._idle = None
+        try:
+            is_served = between is not None and between.serve(end.state)
+        except Exception as error:
+            self.failed(self, error)
+            return
+        if not is_served:
             self._turn()
 
     def datagram(self, payload: bytes, address: Address) -> None:
@@ -290,41 +300,34 @@ class Machine:
         if self.process is not None and end.state is not None:
             self.process.connections.blocked(end.state, blocked)
 
-    # Direct reads
+    # Between turns
 
     def _now(self) -> Instant:
         return Instant(self.heap.now_s, self.clock.now_ms(self.heap.now_s))
 
     def _read_directly(self, number: int, request: Message) -> Message | None:
-        reply = None if self._direct is None else self._direct.read(self._now(), number, request)
-        self._count_direct([] if reply is None else [reply])
-        return reply
+        return None if self._idle is None else self._idle.read(number, request)
 
-    def _count_direct(self, replies: list[Message]) -> None:
-        self.recorder.coverage["a direct read"] += len(replies)
-        self.recorder.coverage["a direct read of a collection"] += sum(reply[0] == RESULT for reply in replies)
+    def end_call(self) -> None:
+        """End the open call of the compiled loop, because something else is about to use the node."""
+        if self._between is not None:
+            self._between.end_call()
 
-    def _answer_directly(self, process: Process) -> bool:
-        """Answer the leading reads of the batch that has just arrived. Return whether nothing is left of it."""
-        connections = process.connections
-        if self._direct is None or connections.inputs or len(connections.received) != 1:
-            return False
-        number, messages = connections.received[0]
-        if messages[0][0] not in READ_KINDS:
-            return False
-        try:
-            replies = read_with_receipts(self._direct, self._now(), number, messages)
-        except Exception as error:
-            self.failed(self, error)
-            return True
-        if replies:
-            self._count_direct(replies)
-            rest = messages[len(replies) :]
-            connections.received = [(number, rest)] if rest else []
-            effects = Effects()
-            effects.sends[number] = replies
-            self._perform(process, effects)
-        return not connections.received
+    def _serve_between_turns(self, process: Process, node: Node) -> None:
+        if not self.settings.has_direct_writes:
+            node.direct_writes.log = NoDirectWrites()
+        if self._logged is not None:
+            self._logged.before_batch = self.end_call
+        self._between = BetweenTurns(
+            process,
+            node,
+            self._logged,
+            self.recorder,
+            self.draws.stream("loop", self.name, self.lives),
+            self._now,
+            partial(self._perform, process),
+            partial(self._plan_turn, process),
+        )
 
     # Turns
 
@@ -359,6 +362,7 @@ class Machine:
         process = self.process
         if process is None:
             return
+        self.end_call()
         if self._waiting:
             waiting, self._waiting = self._waiting, []
             for end, data in waiting:
@@ -373,6 +377,8 @@ class Machine:
         if node is None:
             self._turn_before_bootstrap(process, received)
             return
+        for _, messages in received:
+            count_sets(self.recorder.coverage, messages)
         if self._datagrams:
             inputs += self._datagrams
             self._datagrams = []
@@ -395,10 +401,16 @@ class Machine:
         if node.cluster.digest != process.digest:
             process.digest = node.cluster.digest
             self.table_changed(self, node)
+        if process.wake_s <= now_s:
+            process.wake_s = math.inf
+        self._plan_turn(process, node.next_deadline())
+
+    def _plan_turn(self, process: Process, due_s: float) -> None:
+        """Note the core's state and deadline after a turn or a call."""
         if process.observer is not None:
-            process.observer.turned(now_s)
-        process.due_s = due_s = node.next_deadline()
-        if due_s < process.wake_s or process.wake_s <= now_s:
+            process.observer.turned(self.heap.now_s)
+        process.due_s = due_s
+        if due_s < process.wake_s:
             process.wake_s = due_s
             self.heap.at(due_s, self._wake, process, due_s)
 
@@ -409,7 +421,7 @@ class Machine:
         if self.paused or self._busy_until_s > self.heap.now_s:
             self._soon()
             return
-        due_s = process.due_s  # only a turn changes a core, and so its deadline
+        due_s = process.due_s  # only turns and calls change a core, and so its deadline
         if due_s > self.heap.now_s:
             process.wake_s = due_s
             self.heap.at(due_s, self._wake, process, due_s)
@@ -516,6 +528,7 @@ class Machine:
             self.failed(self, error)
             return
         process.begin(node, self.recorder)
+        self._serve_between_turns(process, node)
         if self._former is not None and process.observer is not None and logged is not None:
             report_restored(self._former, process.observer)
             detail = {"is_tampered": self._is_tampered, "owned": tuple(node.anti_entropy.context.owned)}

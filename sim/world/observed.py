@@ -4,6 +4,8 @@ An observed node takes the same steps as any other. Changes are recorded as they
 key twice, and comparing every key after each turn would cost more than the turn.
 """
 
+from functools import partial
+
 from dynacache.node import Node
 from dynacache.repair.hints.store import HintStore
 from dynacache.versioning.layout import KIND_AT
@@ -12,6 +14,7 @@ from dynacache.versioning.records import packed
 from ..recording.history import HINT, StoreCause
 from .observed_engine import observe_engine
 from .observer import Observer
+from .paths import count_promotion
 from .recorder import Recorder
 
 
@@ -26,6 +29,7 @@ def observe(node_id: str, node: Node, recorder: Recorder) -> Observer:
     node.sampling.key_events.on_event = observer.happened
     node.sampling.key_events.on_subscriptions = lambda has_any: observer.happened(has_any, b"")
     node.peer_messages.around_write = observer.writing
+    node.in_flight.on_promotion = partial(count_promotion, recorder.coverage)
     node.local.on_stale_answer = observer.answered_stale
     node.quarantine.watch.on_sample = lambda at_s: recorder.clock_answers.setdefault(node_id, []).append(at_s)
     return observer

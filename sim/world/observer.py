@@ -21,6 +21,7 @@ from ..recording.evidence import BatchTaken, CatalogueEvent, Discarded, KeyHappe
 from ..recording.history import StoreCause, StoreEvent
 from ..recording.states import decode
 from .counts import Counts
+from .paths import DIRECT_SETS
 from .recorder import Recorder
 
 
@@ -43,9 +44,13 @@ class Observer:
     _passed_over: list[str] = attrs.field(factory=list)
     _away: frozenset[str] | None = None
     _turned_s: float = 0.0
+    _direct_sets: int = 0
 
     def turned(self, now_s: float) -> None:
-        """Record whether the node lags, and which peers it avoids, if a turn has changed that."""
+        """Record the node's direct sets, whether it lags and which peers it avoids, after a turn or a call."""
+        if new_sets := self.node.counters.direct_sets - self._direct_sets:
+            self._direct_sets += new_sets
+            self.recorder.coverage[DIRECT_SETS] += new_sets
         cluster = self.node.cluster
         if cluster.is_lagging is not self._is_lagging:
             self._is_lagging = cluster.is_lagging

@@ -19,6 +19,7 @@ def command(machine: Machine, what: Callable[[Node], None]) -> bool:
     process = machine.process
     if process is None or process.node is None or machine.paused or process.node.turn.state.is_ending:
         return False
+    machine.end_call()
     process.node.turn.effects = effects = Effects()
     try:
         what(process.node)

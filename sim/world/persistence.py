@@ -50,9 +50,10 @@ class Logged:
     tables: DurableTables = attrs.field(init=False)
     is_restart: bool = attrs.field(init=False)
     core: PersistentNode = attrs.field(init=False)
+    before_batch: Callable[[], None] = lambda: None
     is_running: bool = False
     promised: tuple[int, float] = (0, -inf)
-    """The global sequence number and the time at the end of the last turn whose messages left on a working disk."""
+    """The global sequence number and time of the last turn or direct write whose messages left on a working disk."""
     _writer: LogWriter = attrs.field(init=False)
     _batch: Batch | None = None
     _outcome: list[OSError | None] = attrs.field(factory=list)
@@ -72,6 +73,7 @@ class Logged:
     def start(self, node: Node) -> list[Effects]:
         """Load the disk into a node and log its start, all at once."""
         self.core, self.is_running = PersistentNode(node), True
+        self.core.wake_writer = self._plan_batch
         effects = [Effects()]
         effects[0].others += self.core.report_damage(self.stored)
         for _ in self.core.start(self.stored if self.is_restart else None):
@@ -91,10 +93,17 @@ class Logged:
         elif (turn.effects.sends or turn.effects.shared) and not turn.state.disk_failed:
             self._turns.append((turn.effects, (self.recorder.sequence, now.monotonic_s)))
         self._leaving(effects)
-        if self._batch is None and (due_s := max(now.monotonic_s, self.core.write_due_s)) < self._wake_s:
+        self._plan_batch()
+        return effects
+
+    def promise(self) -> None:
+        """Note that messages of the direct write are leaving."""
+        self.promised = (self.recorder.sequence, self.heap.now_s)
+
+    def _plan_batch(self) -> None:
+        if self._batch is None and (due_s := max(self.heap.now_s, self.core.write_due_s)) < self._wake_s:
             self._wake_s = due_s
             self.heap.at(due_s, self._begin, due_s)
-        return effects
 
     def _follow_slow_turn(self, received: list[Received], effects: Effects, began: tuple[int, float]) -> None:
         """With a slow disk, only an acknowledgement that counts is a promise. It dates from its write's arrival."""
@@ -144,6 +153,7 @@ class Logged:
     def _begin(self, wake_s: float) -> None:
         if not self.is_running or wake_s != self._wake_s:
             return
+        self.before_batch()
         self._wake_s = inf
         if self._batch is not None or self.core.write_due_s > self.heap.now_s:
             return

@@ -41,6 +41,8 @@ class Settings:
     prepare: Callable[[Node], None] = lambda _: None
     """Called with each node that was made."""
     has_redis: bool = False
+    has_direct_writes: bool = True
+    has_compiled_loop: bool = True
 
 
 @attrs.define(eq=False, repr=False)
@@ -80,7 +82,7 @@ class Process:
     wake_s: float = float("inf")
     """When the core is woken; no later than its deadline."""
     due_s: float = 0.0
-    """The core's deadline after its last turn."""
+    """The core's deadline after its last turn or call."""
     bootstrap_wake_s: float = float("-inf")
     stopping: bool = False
     digest: int = 0

@@ -139,6 +139,8 @@ class World:
                 peer_high_water_bytes=options.peer_high_water_bytes,
                 prepare=self._prepare,
                 has_redis=bool(options.redis_per_s or options.tracked_clients),
+                has_direct_writes=options.direct_writes,
+                has_compiled_loop=options.compiled_loop,
             )
             network = attrs.evolve(node_config.network, secret=secret or "")
             first_worker = self.machines.get(workers_beside(options, name)[0])

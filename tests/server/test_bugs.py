@@ -29,6 +29,7 @@ from dynacache.node.health.orphans import Orphans
 from dynacache.redis.session import Session
 from dynacache.strong.operations import KeyOperation
 from dynacache.wire.messages import PING
+from sim.world.loop_call import NoDirectWrites
 from tests.gateway.exchanges import exchange, request
 from tests.gateway.resp.link import OK, Link, error_of
 from tests.processes.nodes import HOST, until
@@ -332,7 +333,7 @@ def test_a_write_whose_message_to_the_replicas_raises_is_uncertain(rig, monkeypa
     case, key = CASES[name], next(rig.keys[0]) + "poison"
     rig.calm()
     case.prepare(rig.links[0], key)
-    monkeypatch.setattr(rig.cluster.servers[0].node.direct_writes, "serves_turns", False)  # a flight has no group
+    monkeypatch.setattr(rig.cluster.servers[0].node.direct_writes, "log", NoDirectWrites())  # a flight has no group
     poison(monkeypatch, WriteGroup, "start", lambda group: [each[0].payload for each in group.gathered.values()])
     with connect(rig.cluster, case.protocol) as wire:
         assert wire.ask(case.request(key)) == UNCERTAIN

@@ -10,6 +10,7 @@ from dynacache.redis.pins import Pins
 from dynacache.types import Role
 from dynacache.versioning.layout import decode
 from dynacache.wire.messages import FORWARD
+from sim.world.loop_call import LoopCall, NoDirectWrites
 from tests.fake_cluster import CLIENT, FakeCluster
 
 POLICIES = {
@@ -18,6 +19,23 @@ POLICIES = {
     "redis": lambda: Pins().policy(),
     "redis cluster": lambda: Pins().policy(is_cluster=True),
 }
+
+
+@attrs.define
+class Sockets:
+    cluster: FakeCluster
+    name: str
+
+    def is_ready(self, connection):
+        return True
+
+    def send_writes(self, connection, messages):
+        effects = Effects()
+        effects.sends[connection] = messages
+        self.cluster.perform(self.name, effects)
+
+    def send_read(self, connection, message):
+        self.send_writes(connection, [message])
 
 
 @attrs.define(eq=False)
@@ -44,24 +62,20 @@ class DirectCluster(FakeCluster):
 
     def offer(self, name, connection, messages, covers=None, room=DIRECT_CREDIT):
         """Return the messages that the direct write leaves."""
-        node = self.nodes[name]
-        direct, now = node.direct_writes, self.instant(name)
-        times = now.monotonic_s, now.wall_ms
-        if connection == CLIENT:
-            count = direct.take_sets(connection, messages, covers, room, *times) and len(messages)
-        else:
-            count = direct.take_from_peer(connection, self._links[name, connection][0], messages, *times)
-        direct.end_round()
-        effects = Effects()
-        effects.sends.update(direct.take_sends() or {})
-        self.perform(name, effects)
-        direct.end_call()
-        return messages[count:]
+        call = LoopCall(self.nodes[name], Sockets(self, name))
+        now = self.instant(name)
+        if connection != CLIENT:
+            messages = call.take_from_peer(now, connection, self._links[name, connection][0], messages)
+        elif call.take_sets(now, connection, messages, room, covers):
+            messages = []
+        call.end()
+        return messages
 
     def _turn(self, name, received, inputs):
         if name not in self.nodes:
             return
-        self.nodes[name].direct_writes.serves_turns = self.is_direct and self.admits_late
+        if not self.is_direct:
+            self.nodes[name].direct_writes.log = NoDirectWrites()
         has_requests = any(connection == CLIENT or messages[0][0] == FORWARD for connection, messages in received)
         if self.is_direct and received and not (self.admits_late and has_requests):
             ((connection, messages),) = received
