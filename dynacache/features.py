@@ -114,3 +114,6 @@ DUMPS: Final = _since(7)
 """A transaction can have Redis's ``DUMP`` and ``RESTORE``."""
 KEYSPACE_NOTIFICATIONS: Final = _since(7)
 """Nodes publish key events to the subscriptions of Redis clients."""
+
+REPORTED_LAG: Final = _since(8)
+"""The answer to a ping says how busy its sender is, so that a slow link can be told from an overloaded node."""

@@ -416,10 +416,13 @@ class Admission:
             flow = self.flows[number]
             if flow.connection.dialect is not None and now_s - flow.queued_s < UNDATED_PATIENCE_MS / 1000:
                 continue  # there can be thousands of these
+            count = len(flow.backlog)
             self._shed(flow, now_s)
             if not any(map(cost_of, flow.backlog)):
                 self.pacing.leave_queue(number)
                 self._update(flow)
+            elif len(flow.backlog) < count:  # its next write may have another coordinator
+                self.pacing.queue(flow.connection, flow.backlog)
 
     def _admit_requests(self, flow: _Flow, granted: _Pool | None) -> list[Message]:
         reserved_bytes = flow.reserved_bytes()

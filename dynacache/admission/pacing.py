@@ -1,11 +1,8 @@
 """Paces clients' writes, so that too many of them make a node slower and do not bring it down.
 
-A turn starts only `TURN_COST` of writes (``request_costs``), which keeps reads, pings and peers prompt. The other
-writes stay in their connections' backlogs, and those connections take turns. ``shedding`` refuses the writes that wait
-for too long.
-
-The unanswered writes are limited too, by a *credit*: about what the cluster has lately answered in `QUEUE_S`. The
-queues at other nodes therefore take about that long, however costly the writes are and however many nodes forward them.
+A write starts if the turn has room for it, and its coordinator has credit (``lanes``). Otherwise it stays in its
+connection's backlog, with the requests behind it, and the connection queues for that coordinator. The coordinators take
+turns, and so do the connections of each. ``shedding`` refuses the writes that wait for too long.
 
 Costly reads are paced in the same way. Each kind of traffic has a *lane* of its own, with those limits. So reads never
 queue behind writes, and a single write never queues behind bulk loads. Native requests, which cannot wait for long,
@@ -20,36 +17,31 @@ A write that stays unanswered for long is waiting for a stalled peer or a locked
 """
 
 import math
-from collections.abc import Callable, Iterable, Iterator
-from itertools import product, repeat
-from operator import itemgetter
+from collections.abc import Iterable, Iterator
+from itertools import product
 from typing import Final, NamedTuple
 
 import attrs
 
+from dynacache.admission.coordinators import Coordinators, NoCoordinators
+from dynacache.admission.lanes import Credit, Lane
 from dynacache.admission.ports import Connection
-from dynacache.admission.request_costs import cost_of, key_count, leading_costs
+from dynacache.admission.request_costs import cost_of, costs_in, key_count
 from dynacache.events import ConnectionId, Message
-from dynacache.wire.messages import GET_HITS, STAMP
+from dynacache.wire.messages import GET_HITS
 from dynacache.wire.requests import RID_AT, only_reads
 
-TURN_COST: Final = 128
-LEAST_CREDIT: Final = 32
-CREDIT_LIMIT: Final = 512
 DIRECT_CREDIT: Final = 1024
-QUEUE_S: Final = 0.12
 INTERACTIVE_MESSAGES: Final = 5
 """Four writes and their ``STAMP``."""
 INTERACTIVE_COST: Final = 16
 CHECK_INTERVAL_S: Final = 0.05
 """How often waiting connections are checked."""
 STUCK_S: Final = 0.5
-"""A write stops counting after one or two such periods. While a peer is stalled, the period is one check."""
+"""A write stops counting after one or two periods: this and its travel time, or one check while a peer is stalled."""
 
-_LEAST_SHARE: Final = 32
 _SATURATION_GAP_S: Final = 0.05
 """A node counts as saturated for this long after a write has waited, because more may be waiting in the sockets."""
-_RID: Final = itemgetter(RID_AT)
 
 
 @attrs.define
@@ -70,82 +62,47 @@ class _Traffic(NamedTuple):
     is_native: bool
 
 
-@attrs.define(eq=False)
-class _Lane:
-    turn: int = 0
-    """The latest turn that has used it."""
-    turn_cost: float = 0
-    """What that turn has started."""
-    unanswered_cost: float = 0
-    answered_cost: float = 0
-    """What has been answered since ``measured_s``."""
-    measured_s: float = -math.inf
-    earlier_cost: float = TURN_COST
-    """What was answered in `QUEUE_S` before that."""
-    waiting: dict[ConnectionId, None] = attrs.field(factory=dict)
-
-    def room(self, turn: int) -> float:
-        """Return the cost that may start now. It is negative after a large write."""
-        if turn != self.turn:
-            self.turn = turn
-            self.turn_cost = 0
-        credit = min(LEAST_CREDIT + max(self.earlier_cost, self.answered_cost), CREDIT_LIMIT)
-        return min(TURN_COST - self.turn_cost, credit - self.unanswered_cost)
-
-    def measure(self, now_s: float) -> None:
-        """Start a new period. Without any answer, a stalled peer is likelier than a slow one, so the credit stays."""
-        elapsed_s = now_s - self.measured_s
-        if elapsed_s >= QUEUE_S and self.answered_cost:
-            self.earlier_cost = self.answered_cost * QUEUE_S / elapsed_s
-            self.answered_cost = 0
-            self.measured_s = now_s
+def _new_lanes() -> dict[tuple[bool, bool, bool], Lane]:
+    return {_Traffic(*flags): Lane() for flags in product((False, True), repeat=len(_Traffic._fields))}
 
 
-def _new_lanes() -> dict[tuple[bool, bool, bool], _Lane]:
-    return {_Traffic(*flags): _Lane() for flags in product((False, True), repeat=len(_Traffic._fields))}
-
-
-def _first_with_cost(messages: list[Message]) -> Message:
-    """Return it, given that there is one. Usually it is alone, or alone behind its ``STAMP``."""
-    is_alone = len(messages) == 1 + (messages[0][0] == STAMP)
-    return messages[-1] if is_alone else next(filter(cost_of, messages))
-
-
-@attrs.define(eq=False)
-class _Unanswered:
-    """The started writes of one connection."""
-
-    lane: _Lane
-    costs: dict[int, float]
-    """By request id."""
+_Started = tuple[Credit, float, int]
+"""An unanswered write: its credit, its cost, and the credit's period when it started."""
 
 
 @attrs.define(eq=False)
 class Pacing:
     """Decides when the writes of each connection start."""
 
-    has_stalled_peer: Callable[[], bool] = lambda: False
+    coordinators: Coordinators | NoCoordinators = attrs.field(factory=NoCoordinators)
     statistics: PacingStatistics = attrs.field(factory=PacingStatistics, init=False)
-    unanswered: dict[ConnectionId, _Unanswered] = attrs.field(factory=dict, init=False)
-    """Pass the replies of these connections to `answered`."""
-    waiting: dict[ConnectionId, _Lane] = attrs.field(factory=dict, init=False)
+    unanswered: dict[ConnectionId, dict[int, _Started]] = attrs.field(factory=dict, init=False)
+    """By request id. Pass the replies of these connections to `answered`."""
+    waiting: dict[ConnectionId, Credit] = attrs.field(factory=dict, init=False)
     turn: int = attrs.field(default=0, init=False)
     """The loop raises this after it has collected a turn's requests."""
     saturated_until_s: float = attrs.field(default=-math.inf, init=False)
-    _lanes: dict[tuple[bool, bool, bool], _Lane] = attrs.field(factory=_new_lanes, init=False)
-    _old_rids: dict[ConnectionId, list[int]] = attrs.field(factory=dict, init=False)
-    """The writes that were unanswered at ``_period_began_s``."""
-    _period_began_s: float = attrs.field(default=-math.inf, init=False)
+    _lanes: dict[tuple[bool, bool, bool], Lane] = attrs.field(factory=_new_lanes, init=False)
 
     def start_all(self, connection: Connection, messages: list[Message]) -> bool:
         """Start the requests of a connection without a backlog, unless some must wait. Return whether they started."""
-        _, costs = leading_costs(messages, math.inf)
-        if costs:
-            total = sum(costs.values())
-            lane = self._lane_for(connection, _first_with_cost(messages), len(messages), total)
-            if lane.waiting or total > lane.room(self.turn):
+        costs = dict(costs_in(messages))
+        if not costs:
+            return True
+        total = sum(costs.values())
+        lane = self._lane_for(connection, messages[min(costs)], len(messages), total)
+        if total > lane.room(self.turn) or (lane.queues and lane.next_queue()):
+            return False
+        rooms: dict[Credit, float] = {}
+        writes = []
+        for at, cost in costs.items():
+            credit = lane.credits[self.coordinators.of(messages[at])]
+            room = rooms[credit] if credit in rooms else credit.room()
+            if cost > room:
                 return False
-            self._start(connection.number, lane, costs, total)
+            rooms[credit] = room - cost
+            writes.append((messages[at][RID_AT], credit, cost))
+        self._start(connection.number, writes)
         return True
 
     def start_some(self, connection: Connection, backlog: list[Message], *, has_turn: bool) -> int:
@@ -157,26 +114,43 @@ class Pacing:
         if first is None:
             return len(backlog)
         lane = self._lane_of_backlog(connection, backlog, first)
-        room = lane.room(self.turn) if has_turn or not lane.waiting else 0
-        share = max(_LEAST_SHARE, room // (len(lane.waiting) + 1)) if room > 0 else 0
-        count, costs = leading_costs(backlog, share)
-        if costs:
-            self._start(connection.number, lane, costs, sum(costs.values()))
+        turn_share = lane.share(self.turn) if has_turn or not lane.next_queue() else 0
+        shares: dict[Credit, float] = {}
+        writes = []
+        count = len(backlog)
+        for at, cost in costs_in(backlog):
+            credit = lane.credits[self.coordinators.of(backlog[at])]
+            share = shares[credit] if credit in shares else credit.share()
+            if turn_share <= 0 or share <= 0:
+                count = at
+                break
+            turn_share -= cost
+            shares[credit] = share - cost
+            writes.append((backlog[at][RID_AT], credit, cost))
+        if writes:
+            self._start(connection.number, writes)
         elif not count:
             self.queue(connection, backlog)
         return count
 
     def queue(self, connection: Connection, backlog: list[Message]) -> None:
-        """Let a connection wait for its next share. The first request of its backlog has a cost."""
-        lane = self._lane_of_backlog(connection, backlog, backlog[0])
-        lane.waiting[connection.number] = None
-        self.waiting[connection.number] = lane
+        """Let a connection wait for its next share, or keep its place. Its backlog has a request with a cost."""
+        first = next(filter(cost_of, backlog))
+        before = self.waiting.get(connection.number)
+        lane = self._lane_of_backlog(connection, backlog, first) if before is None else before.lane
+        credit = lane.credits[self.coordinators.of(first)]
+        if credit is not before:
+            self.leave_queue(connection.number)
+            credit.waiting[connection.number] = None
+            lane.queues[credit] = None
+            self.waiting[connection.number] = credit
 
     def turns(self) -> Iterator[ConnectionId]:
         """Take waiting connections out of their queues, for as long as there is room."""
         for lane in self._lanes.values():
-            while lane.waiting and lane.room(self.turn) > 0:
-                connection = next(iter(lane.waiting))
+            while lane.queues and lane.room(self.turn) > 0 and (credit := lane.next_queue()):
+                lane.queues[credit] = lane.queues.pop(credit)  # it goes last
+                connection = next(iter(credit.waiting))
                 self.leave_queue(connection)
                 yield connection
 
@@ -186,40 +160,48 @@ class Pacing:
 
     def has_turns(self) -> bool:
         """Return whether a waiting connection could start writes now."""
-        return any(lane.waiting and lane.room(self.turn) > 0 for lane in self._lanes.values())
+        return any(lane.queues and lane.room(self.turn) > 0 and lane.next_queue() for lane in self._lanes.values())
 
     def answered(self, connection: ConnectionId, replies: list[Message]) -> None:
         """Release the credit of the writes that these replies answer."""
-        try:
-            rids = set(map(_RID, replies))
-        except TypeError:  # the error for a malformed request repeats its id
-            rids = {rid for rid in map(_RID, replies) if type(rid) is int}
-        lane = self.unanswered[connection].lane
-        lane.answered_cost += self._release(connection, rids)
+        unanswered = self.unanswered[connection]
+        for reply in replies:
+            rid = reply[RID_AT]
+            if type(rid) is int and rid in unanswered:  # the error for a malformed request repeats its id
+                credit, cost, _ = unanswered.pop(rid)
+                credit.answered_cost += cost
+                credit.release(cost)
+        if not unanswered:
+            del self.unanswered[connection]
 
     def leave_queue(self, connection: ConnectionId) -> None:
         """Stop a connection's wait."""
-        if lane := self.waiting.pop(connection, None):
-            del lane.waiting[connection]
+        if credit := self.waiting.pop(connection, None):
+            del credit.waiting[connection]
+            if not credit.waiting:
+                del credit.lane.queues[credit]
 
     def closed(self, connection: ConnectionId) -> None:
         """Forget a connection."""
         self.leave_queue(connection)
-        if unanswered := self.unanswered.pop(connection, None):
-            unanswered.lane.unanswered_cost -= sum(unanswered.costs.values())
+        for credit, cost, _ in self.unanswered.pop(connection, {}).values():
+            credit.release(cost)
 
     def adjust_credit(self, now_s: float) -> None:
-        """Follow the rate of answers, and stop counting the writes that are stuck. Call it while connections wait."""
+        """Follow distances and the rates of answers, and stop counting stuck writes. Call it while connections wait."""
+        travel_times_s = self.coordinators.travel_times_s()
+        has_stalled_peer = self.coordinators.has_stalled_peer()
         for lane in self._lanes.values():
-            if lane.waiting:
-                lane.measure(now_s)
-        if now_s < self._period_began_s + STUCK_S and not self.has_stalled_peer():
-            return
-        for connection, rids in self._old_rids.items():
-            if connection in self.unanswered:
-                self._release(connection, rids)
-        self._old_rids = {connection: list(each.costs) for connection, each in self.unanswered.items()}
-        self._period_began_s = now_s
+            for node_id, credit in list(lane.credits.items()):
+                credit.travel_s = travel_times_s.get(node_id, 0.0)
+                if lane.queues and (credit.waiting or credit.unanswered_cost):
+                    credit.measure(now_s)
+                if has_stalled_peer or now_s >= credit.period_began_s + STUCK_S + credit.travel_s:
+                    credit.period += 1
+                    credit.period_began_s = now_s
+                if node_id not in travel_times_s and not (credit.waiting or credit.unanswered_cost):
+                    del lane.credits[node_id]
+        self._release_stuck()
 
     def note_saturation(self, now_s: float) -> None:
         """Record that writes are waiting."""
@@ -233,33 +215,32 @@ class Pacing:
         self.statistics.waited_writes += count
         self.statistics.waited_s += count * waited_s
 
-    def _lane_of_backlog(self, connection: Connection, backlog: list[Message], first: Message) -> _Lane:
+    def _lane_of_backlog(self, connection: Connection, backlog: list[Message], first: Message) -> Lane:
         count = len(backlog)
         cost = sum(map(cost_of, backlog)) if count <= INTERACTIVE_MESSAGES else count
         return self._lane_for(connection, first, count, cost)
 
-    def _lane_for(self, connection: Connection, sample: Message, count: int, cost: float) -> _Lane:
+    def _lane_for(self, connection: Connection, sample: Message, count: int, cost: float) -> Lane:
         if connection.number in self.unanswered:
-            cost += len(self.unanswered[connection.number].costs)
+            cost += len(self.unanswered[connection.number])
         is_bulk = count > INTERACTIVE_MESSAGES or cost > INTERACTIVE_COST
         is_read = sample[0] == GET_HITS or only_reads(sample)
         return self._lanes[is_read, is_bulk, connection.dialect is None]
 
-    def _start(self, connection: ConnectionId, lane: _Lane, costs: dict[int, float], total: float) -> None:
-        """Count writes. All those of a connection count in its latest lane."""
-        lane.turn_cost += total
-        if connection in self.unanswered:
-            earlier = self.unanswered[connection]
-            earlier.lane.unanswered_cost -= sum(earlier.costs.values())
-            costs |= earlier.costs
-            total = sum(costs.values())
-        lane.unanswered_cost += total
-        self.unanswered[connection] = _Unanswered(lane, costs)
+    def _start(self, connection: ConnectionId, writes: Iterable[tuple[int, Credit, float]]) -> None:
+        """Count writes, given the request id, the credit and the cost of each."""
+        unanswered = self.unanswered.setdefault(connection, {})
+        for rid, credit, cost in writes:
+            credit.take(cost)
+            if rid in unanswered:  # its reply could not be told from the earlier one
+                credit.release(cost)
+            else:
+                unanswered[rid] = (credit, cost, credit.period)
 
-    def _release(self, connection: ConnectionId, rids: Iterable[int]) -> float:
-        unanswered = self.unanswered[connection]
-        cost = sum(map(unanswered.costs.pop, rids, repeat(0)))
-        unanswered.lane.unanswered_cost -= cost
-        if not unanswered.costs:
-            del self.unanswered[connection]
-        return cost
+    def _release_stuck(self) -> None:
+        for connection, unanswered in list(self.unanswered.items()):
+            for rid in [rid for rid, (credit, _, period) in unanswered.items() if credit.period > period + 1]:
+                credit, cost, _ = unanswered.pop(rid)
+                credit.release(cost)
+            if not unanswered:
+                del self.unanswered[connection]

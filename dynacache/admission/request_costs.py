@@ -1,6 +1,6 @@
 """Estimates the work of unchecked requests, in units of one small set. A plain get costs nothing here."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from dynacache.events import Message
@@ -82,24 +82,19 @@ def cost_of(message: Message) -> int:
     return cost if cost < COST_LIMIT else COST_LIMIT  # noqa: FURB136 - hot path
 
 
-def leading_costs(messages: list[Message], limit: float) -> tuple[int, dict[int, float]]:
-    """Return how many requests come before their total cost has reached a limit, and their costs by request id."""
-    costs: dict[int, float] = {}
+def costs_in(messages: list[Message]) -> Iterator[tuple[int, float]]:
+    """Yield the position and the cost of each request that has one."""
     updated_key = None
-    for count, message in enumerate(messages):
+    for at, message in enumerate(messages):
         cost: float = message[0] in COSTS and cost_of(message)
         if not cost:
             continue
-        if limit <= 0:
-            return count, costs
         if cost == _UPDATE_COST and message[0] in ACCUMULATING:
             key = message[KEY_AT : KEY_AT + 1]
             if key == updated_key:
                 cost = _COMBINED_COST
             updated_key = key
-        costs[message[RID_AT]] = cost
-        limit -= cost
-    return len(messages), costs
+        yield at, cost
 
 
 def key_count(message: Message) -> int:

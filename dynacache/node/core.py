@@ -266,6 +266,7 @@ class Node(NodeParts):
                 self.links.set_blocked(item.connection, isinstance(item, Blocked))
             case LoopLag():
                 self.members.note_loop_lag(item.seconds)
+                self.links.loop_lags.add(item.seconds, self.turn.now_s)
             case MemoryMeasured():
                 self.memory.measured(item)
             case TablesSynced():

@@ -302,8 +302,11 @@ class PeerMessages:
         request = unpack(Clock, message)
         reply = self.quarantine.reply_to(request)
         names = request.late_peers
-        if names and self.cluster.version in features.HIDDEN_PEERS:
+        lag_ms = self.peer_watch.reported_lag_ms()
+        if lag_ms or (names and self.cluster.version in features.HIDDEN_PEERS):
             reply = with_field(Clocked, reply, "reach", self.hidden_peers.reach_of(names))
+        if lag_ms:
+            reply = with_field(Clocked, reply, "lag_ms", lag_ms)
         self.turn.effects.send(connection, reply)
         self.cluster.links.suspect_named(names)
 
@@ -312,6 +315,7 @@ class PeerMessages:
         self.handover.follow(self.cluster.links.link(peer.node_id))
         self.lag.heard_from(peer.node_id)
         reply = unpack(Clocked, message)
+        self.peer_watch.measure_distance(connection, reply)
         self.quarantine.handle_reply(peer.node_id, reply, now)
         if reply.reach is not ABSENT:
             self.hidden_peers.handle_reach(peer.node_id, reply.reach)

@@ -11,6 +11,7 @@ import attrs
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.events import ConnectionId
+from dynacache.runtime.distance import Distance, LoopLags
 from dynacache.runtime.peer_health import PeerHealth, PeerState
 from dynacache.types import MEMBER_ISOLATED, MEMBER_SLOW, NodeId
 
@@ -45,6 +46,7 @@ class Link:
     """When it last answered a ping."""
     relay: NodeId = ""
     """A node that reaches the peer while this one does not (``node.health.hidden_peers``)."""
+    distance: Distance = attrs.field(factory=Distance)
 
     def usable(self) -> bool:
         """Return whether requests may be sent to this peer now."""
@@ -77,6 +79,7 @@ class Links:
     is_isolated: bool = False
     """This node reaches only a minority of the ring."""
     has_relays: bool = False
+    loop_lags: LoopLags = attrs.field(factory=LoopLags)
 
     def link(self, node_id: NodeId) -> Link:
         """Return the peer's link, and create it if necessary."""
@@ -97,6 +100,7 @@ class Links:
         link.blocked = False
         link.down = False
         link.connected_at_s = now_s
+        link.distance.reconnected()
         link.health.answered()
         link.update_health()
         self._changed()

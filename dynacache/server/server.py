@@ -22,6 +22,7 @@ import attrs
 import trio
 
 from dynacache import features
+from dynacache.admission.coordinators import Coordinators
 from dynacache.admission.reply_sizes import ReplySizes
 from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Bootstrap
 from dynacache.cluster.bootstrap.outcome import Failed, Founded, Joined
@@ -358,7 +359,7 @@ class Server:
         )
         admission = self.loop.admission
         admission.attach(sizes, node.workspace)
-        admission.pacing.has_stalled_peer = node.forwarder.has_stalled_peer
+        admission.pacing.coordinators = Coordinators.seen_by(node)
         node.peer_messages.pacer = pacer = PeerReads(
             node.turn, node.dispatcher, node.workspace, sizes, admission.budget_bytes, admission.unsent_bytes
         )

@@ -4,7 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynacache.admission.pacing import CHECK_INTERVAL_S, CREDIT_LIMIT, LEAST_CREDIT, QUEUE_S, STUCK_S, TURN_COST, Pacing
+from dynacache.admission.lanes import CREDIT_LIMIT, LEAST_CREDIT, QUEUE_S, TURN_COST
+from dynacache.admission.pacing import CHECK_INTERVAL_S, STUCK_S, Pacing
 from dynacache.admission.request_costs import COSTS, cost_of
 from dynacache.admission.shedding import Waited, shed
 from dynacache.types import Level
@@ -81,7 +82,7 @@ def test_credit_returns_with_an_answer_or_a_closed_connection(release):
 @pytest.mark.parametrize("is_stalled", [True, False])
 def test_writes_that_wait_for_a_stalled_peer_or_for_long_stop_counting(is_stalled):
     pacing = without_credit()
-    pacing.has_stalled_peer = lambda: is_stalled
+    pacing.coordinators.has_stalled_peer = lambda: is_stalled
     pacing.adjust_credit(0)
     pacing.adjust_credit(CHECK_INTERVAL_S)
     assert pacing.has_turns() == is_stalled

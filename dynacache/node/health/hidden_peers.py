@@ -128,6 +128,7 @@ class HiddenPeers:
         if names := [link.node_id for link in self._in_question()]:
             for link in links:
                 self.turn.effects.send(link.connection, build(Clock, number=0, late_peers=names))
+                link.distance.asked(self.turn.now_s)
 
     def _set_relay(self, link: Link, relay: NodeId) -> None:
         if relay:

@@ -11,6 +11,7 @@ forward a request to the node that the sender has just avoided.
 stop waiting for it.
 """
 
+import math
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -29,7 +30,7 @@ from dynacache.runtime.machines import MachineId
 from dynacache.runtime.peer_health import ROUND_S
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
-from dynacache.wire.peers import Clock
+from dynacache.wire.peers import Clock, Clocked
 from dynacache.wire.rows import build
 
 _PING: Final = build(Clock, number=0)
@@ -85,6 +86,21 @@ class PeerWatch:
         link.answered_s = self.turn.now_s
         link.health.answered()
 
+    def reported_lag_ms(self) -> int:
+        """Return the lag that the answer to a ping reports."""
+        if self.cluster.version not in features.REPORTED_LAG:
+            return 0
+        return round(1000 * self.cluster.links.loop_lags.longest_s(self.turn.now_s))
+
+    def measure_distance(self, connection: ConnectionId, reply: Clocked) -> None:
+        """Time the answer to a ping or a clock request."""
+        links = self.cluster.links
+        link = links.by_connection.get(connection)
+        if link is not None and link.connection == connection:
+            now_s = self.turn.now_s
+            peer_lag_s = max(0, reply.lag_ms) / 1000 if self.cluster.version in features.REPORTED_LAG else math.inf
+            link.distance.answered(now_s, reply.number, peer_lag_s + links.loop_lags.longest_s(now_s))
+
     def tick(self) -> None:
         """Look for late answers and closed connections, at no cost to the requests themselves."""
         for link in self._connected():
@@ -108,6 +124,7 @@ class PeerWatch:
             self._checked_s |= dict.fromkeys(quiet, now_s)
             for link in quiet:
                 self.turn.effects.send(link.connection, _PING)
+                link.distance.asked(self.turn.now_s)
             self.turn.call_at(now_s + _CHECK_TIMEOUT_S, partial(self._suspect_unanswered, quiet, now_s))
 
     def _paths(self) -> list[list[Link]]:
@@ -149,6 +166,7 @@ class PeerWatch:
         for link in links:
             self._pinged.add(link.connection)
             self.turn.effects.send(link.connection, ping)
+            link.distance.asked(self.turn.now_s)
 
     def _run_round(self) -> None:
         connected = self._connected()

@@ -114,6 +114,7 @@ class Quarantine:
         for machine, sequence in requests:
             link = min(workers[machine], key=lambda each: (not each.usable(), each.health.is_late))
             self.turn.effects.send(link.connection, build(Clock, number=sequence))
+            link.distance.asked(self.turn.now_s, sequence)
         return bool(requests)
 
     def next_due_s(self) -> float:
