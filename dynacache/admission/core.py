@@ -11,6 +11,9 @@ below its size, so even the largest value gets its turn. Clients that hold an ex
 are disconnected. Peers are always read, because their messages complete the requests that hold the reservations. Only
 their large reads wait (``server.peer_reads``).
 
+One slow download counts for at most half of its pool, so it cannot keep all other reads waiting. Those still claim
+working memory for all of it.
+
 The size of a value on another node is guessed from the connection's earlier replies. If that guess is small, one such
 get at a time passes at once too.
 
@@ -58,6 +61,16 @@ class _Pool:
     waiting: dict["_Flow", None] = attrs.field(factory=dict)
     wanted_bytes: int = 0
     """The working memory that the first of them waits for."""
+    download: "_Flow | None" = None
+    """The largest of the flows that were waiting for their clients to read at the latest check."""
+
+    def counted_bytes(self, most_for_one_bytes: int) -> int:
+        """Return its use without what one slow download holds beyond a limit."""
+        download = self.download
+        if download is None:
+            return self.used_bytes
+        unsent_bytes = download.charged_bytes - download.reserved_bytes()
+        return self.used_bytes - max(0, unsent_bytes - most_for_one_bytes)
 
 
 @attrs.define(eq=False)
@@ -119,6 +132,8 @@ class _Flow:
     def move_to(self, pool: _Pool) -> None:
         """Charge another pool from now on."""
         self.pool.used_bytes -= self.charged_bytes
+        if self.pool.download is self:
+            self.pool.download = None
         self.pool = pool
         self.charged_bytes = 0
 
@@ -306,6 +321,7 @@ class Admission:
         if now_s >= self._check_s:
             self._check_s = now_s + CHECK_INTERVAL_S
             self._disconnect_stalled(now_s)
+            self.transport.attempt(None, self._find_slow_downloads, now_s)
             self.transport.attempt(None, self._check_waiting_writes, now_s)
         received: list[Received] = []
         if self.pacing.waiting:
@@ -348,7 +364,7 @@ class Admission:
             return False
         if pool.wanted_bytes and (not pool.waiting or self._claim(next(iter(pool.waiting)), pool.wanted_bytes)):
             pool.wanted_bytes = 0
-        return pool.used_bytes < self._pool_bytes and not pool.wanted_bytes
+        return pool.counted_bytes(self._pool_bytes // 2) < self._pool_bytes and not pool.wanted_bytes
 
     def _admit(self, flow: _Flow, now_s: float, granted: _Pool | None = None) -> list[Message]:
         """Return the next slice, or queue the flow for its pool. ``granted`` is the pool whose turn it has."""
@@ -534,6 +550,14 @@ class Admission:
                 del flow.queue.waiting[flow]
             if self._uploader is flow:
                 self._uploader = None
+            if flow.pool.download is flow:
+                flow.pool.download = None
+
+    def _find_slow_downloads(self, now_s: float) -> None:
+        for pool in (self._reads, self._large_reads):
+            if pool.waiting or pool.download is not None:
+                slow = [flow for flow in self.flows.values() if flow.pool is pool and _is_slow_download(flow, now_s)]
+                pool.download = max(slow, key=lambda flow: flow.charged_bytes, default=None)
 
     def _disconnect_stalled(self, now_s: float) -> None:
         """Disconnect the stalled clients of each pool that is needed, if they hold half of it or more."""
@@ -571,6 +595,11 @@ def _correct_guess(connection: Connection, reply_bytes: int) -> None:
     """Raise the guess at once, or lower it by at most half."""
     before = connection.guess_bytes or _FIRST_GUESS_BYTES
     connection.guess_bytes = max(reply_bytes, before // 2, _LEAST_GUESS_BYTES)
+
+
+def _is_slow_download(flow: _Flow, now_s: float) -> bool:
+    connection = flow.connection
+    return connection.output_bytes > 0 and now_s - connection.admitted_s > _NOTICEABLE_WAIT_S
 
 
 def _is_stalled(flow: _Flow, now_s: float) -> bool:
