@@ -37,12 +37,17 @@ class HttpConfig:
     """Maximum HTTP connections. Further ones get status 503 and are closed, but can use probes and monitoring."""
 
     client_timeout_s: float = 10.0
-    """Time allowed for a client to send the headers of its next request, send a body, or read more of a response."""
+    """Time allowed for a client to finish the headers of a request, send a body, or read more of a response."""
+
+    idle_timeout_s: float = 75.0
+    """Close a connection after it has been idle this long. ``http.client_timeout_s`` applies instead if only that is
+    set, or if it is shorter and connections run short.
+    """
 
     def __attrs_post_init__(self) -> None:
         """Check ranges."""
         if self.port is not None and not 0 <= self.port <= 65_535:
             raise InvalidOption(f"http.port: got {self.port}, expected a number between 0 and 65535")
-        for name in ("body_limit_bytes", "connection_limit", "client_timeout_s"):
+        for name in ("body_limit_bytes", "connection_limit", "client_timeout_s", "idle_timeout_s"):
             if not getattr(self, name) > 0:
                 raise InvalidOption(f"http.{name}: got {getattr(self, name)}, expected more than 0")

@@ -101,6 +101,12 @@ class Capacity:
         connection.lacks_slot = False
         return None
 
+    def runs_short(self, slots: Slots) -> bool:
+        """Return whether half of these slots, or of all, are taken. The rest is for a burst of new clients."""
+        count = len(self.clients.holders) + len(self.http.holders)
+        most_count = min(self._affordable_count, self.open_files * 3 // 4)
+        return 2 * len(slots.holders) >= slots.limit or 2 * count >= most_count
+
     def release(self, connection: Connection) -> None:
         """Free the slot of a connection that is closing."""
         self.clients.holders.discard(connection)

@@ -103,7 +103,7 @@ class HttpConnection:
         self._state = _IDLE
         self._progress = 0
         """Grows with every request and every piece of output, which each get their own time limit."""
-        self._seen: tuple[int, int] = 0, _IDLE
+        self._seen: tuple[int, int, bool] = 0, _IDLE, True
         self._seen_s = connection.opened_s
         self._last_id = 0
 
@@ -233,8 +233,9 @@ class HttpConnection:
         connection = self.connection
         config = self._server.config
         state = self._state
-        if self._seen != (self._progress, state) or connection.paused:
-            self._seen = (self._progress, state)
+        awaits_request = self._awaits_request()
+        if self._seen != (self._progress, state, awaits_request) or connection.paused:
+            self._seen = (self._progress, state, awaits_request)
             self._seen_s = now_s
         elif connection.output_bytes:
             self._seen_s = max(self._seen_s, connection.progress_s)
@@ -243,6 +244,8 @@ class HttpConnection:
             limit_s = min(limit_s, _SKIP_S)
         elif self._server.access.tls is not None and not self._progress and self._is_shaking_hands():
             limit_s = config.network.hello_timeout_s
+        elif awaits_request:
+            limit_s = self._idle_limit_s()
         if now_s - self._seen_s <= limit_s:
             return
         if connection.output_bytes:
@@ -254,10 +257,22 @@ class HttpConnection:
         elif state == _SHORT_BODY:
             assert self._request is not None
             self._route(self._request)
-            self._seen = (self._progress, self._state)  # its time limit keeps running
+            self._seen = (self._progress, self._state, False)  # its time limit keeps running
             self._owner.call_soon(self)
         elif state == _BODY:
             self._step(error=Problem(408, "RequestTimeout", f"the request body did not arrive within {limit_s:g} s"))
+
+    def _awaits_request(self) -> bool:
+        """Return whether everything has been answered, and no further request has begun."""
+        is_unused = not self._progress and not self._parser.unproductive_bytes
+        return self.is_idle and (is_unused or self._parser.is_between_requests)
+
+    def _idle_limit_s(self) -> float:
+        http = self._server.config.http
+        capacity = self._transport.capacity
+        if capacity.runs_short(capacity.http):
+            return min(http.idle_timeout_s, http.client_timeout_s)
+        return http.idle_timeout_s
 
     def refusal(self, error: DynacacheError) -> bytes:
         """Return the bytes that explain why the connection is being closed."""

@@ -39,15 +39,16 @@ class Parser:
         self._length = -1
         self._is_first_head = True
         self._follows_cr = False
-        self._unproductive_bytes = 0
+        self.unproductive_bytes = 0
+        """The input since the latest complete head or part of a body."""
         self._request = Request(b"", b"", "", b"", 0, False)
         self._is_resuming = False
         self._llhttp = HttpRequestParser(self)
 
     def feed(self, data: bytes | memoryview) -> None:
         """Parse at most `SLICE_BYTES`. Do not call it after a failure."""
-        self._unproductive_bytes += len(data)
-        if self._unproductive_bytes > HEAD_LIMIT_BYTES:
+        self.unproductive_bytes += len(data)
+        if self.unproductive_bytes > HEAD_LIMIT_BYTES:
             self._feed_across_limit(data)
             return
         if self._is_first_head:
@@ -70,8 +71,8 @@ class Parser:
 
     def _feed_across_limit(self, data: bytes | memoryview) -> None:
         """Parse up to the limit, and go on only if the head has ended by then."""
-        self._unproductive_bytes -= len(data)
-        room = HEAD_LIMIT_BYTES - self._unproductive_bytes
+        self.unproductive_bytes -= len(data)
+        room = HEAD_LIMIT_BYTES - self.unproductive_bytes
         if not room:
             self.failure = 431
             return
@@ -133,7 +134,7 @@ class Parser:
 
     def on_headers_complete(self) -> None:
         """Begin a request."""
-        self._unproductive_bytes = 0
+        self.unproductive_bytes = 0
         self._is_first_head = False
         if self._is_resuming:
             self._is_resuming = False
@@ -147,7 +148,7 @@ class Parser:
     def on_body(self, part: bytes) -> None:
         """Take a part of the body."""
         self._request.body += part
-        self._unproductive_bytes = 0
+        self.unproductive_bytes = 0
 
     def on_message_complete(self) -> None:
         """End a request."""
@@ -155,4 +156,4 @@ class Parser:
         self.is_between_requests = True
         self._target = self._fields = b""
         self._length = -1
-        self._unproductive_bytes = 0
+        self.unproductive_bytes = 0
