@@ -79,7 +79,7 @@ class _PinnedNode(Node):
     def _build_lag_watch(self):
         self.hidden_peers = _BlindHiddenPeers(self.turn, self.cluster, self.members)
         period_s = self.config.membership.probe_period_s
-        self.lag = _BlindLagWatch(self.turn, self.cluster, self.anti_entropy.is_repaired, self.catalogue_sync, period_s)
+        self.lag = _BlindLagWatch(self.turn, self.cluster, self.anti_entropy, self.catalogue_sync, period_s)
 
 
 @attrs.define(eq=False)

@@ -15,7 +15,7 @@ class RepairConfig:
 
     walk_interval_s: float = 600.0
     """Interval between full comparisons, which cover all leaves rather than only those known to have changed. A node
-    with free memory then also retries what it could not repair.
+    with free memory then also retries what it could not repair. Partitions with a watermark are patrolled instead.
     """
 
     confirm_s: float = 1.0
@@ -31,10 +31,12 @@ class RepairConfig:
     """Maximum repair traffic per node, sent and received; at least 65,536."""
 
     pause_load: float = 0.5
-    """Client load (0 to 1) above which repair slows down."""
+    """Share of a core (0 to 1) that the node's other work must use before repair is limited to a tenth of a core.
+    Repair for a lagging or stale node is not limited.
+    """
 
     busy_pause_s: float = 1.0
-    """Pause between repair steps while the load is above ``pause_load``. Repair never stops completely."""
+    """Longest pause between repair steps while the load is above ``pause_load``. Repair never stops completely."""
 
     answer_timeout_ms: int = 10_000
     """How long to wait for a peer before abandoning a comparison."""

@@ -17,7 +17,7 @@ class Environment:
     """Whether an unexpected exception leaves ``Node.handle``, instead of ending only its request."""
     bugs: BugLog = attrs.field(factory=BugLog)
     cpu_s: Callable[[], float] = lambda: 0.0
-    """Returns the CPU time used so far, which limits Lua scripts."""
+    """Returns the CPU time used so far, which limits Lua scripts and anti-entropy."""
     awaited_requests: Callable[[], Iterable[tuple[ConnectionId, int]]] = tuple
     """Returns the connection and id of each request for which a connection waits or holds buffer memory."""
     describe_caller: Callable[[ConnectionId], Mapping[str, str]] = lambda connection: {}

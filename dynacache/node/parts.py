@@ -339,7 +339,10 @@ class NodeParts:
             verify=reconciler.verify,
             has_heard=sync.has_heard,
             is_in_transaction=local.key_locks.is_in_transit,
+            connection_to=lambda node_id: cluster.links.link(node_id).connection,
+            cpu_s=self.environment.cpu_s,
         )
+        self.writer.outbox.missed.doubt = anti_entropy.doubt_watch.missed
         self.transfer = Transfer(
             port,
             config.transfer,
@@ -363,7 +366,7 @@ class NodeParts:
     def _build_lag_watch(self) -> None:
         self.hidden_peers = HiddenPeers(self.turn, self.cluster, self.members)
         period_s = self.config.membership.probe_period_s
-        self.lag = LagWatch(self.turn, self.cluster, self.anti_entropy.is_repaired, self.catalogue_sync, period_s)
+        self.lag = LagWatch(self.turn, self.cluster, self.anti_entropy, self.catalogue_sync, period_s)
 
     def _build_background(self) -> None:
         turn = self.turn

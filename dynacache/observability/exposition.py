@@ -59,6 +59,12 @@ _PLAIN: Final = (
     ("read_repairs_total", "read_repairs", "Replicas that a read brought up to date."),
     ("anti_entropy_exchanges_total", "exchange_exchanges", "Anti-entropy exchanges."),
     ("anti_entropy_failures_total", "exchange_exchanges_failed", "Anti-entropy exchanges that failed."),
+    ("anti_entropy_positions_in_doubt", "exchange_positions_in_doubt", "Writes that a peer may have missed."),
+    (
+        "anti_entropy_oldest_comparison_seconds",
+        "exchange_oldest_comparison_s",
+        "Age of the oldest complete comparison of a partition with another owner.",
+    ),
     ("anti_entropy_records_total", "exchange_records_received", "Records received through anti-entropy."),
     ("transfer_received_bytes_total", "transfer_bytes_in", "Bytes received through state transfer."),
     ("cluster_split", "cluster_split", "Members that answer for another cluster."),

@@ -4,6 +4,8 @@ The owner is marked as lagging and gets a hint, on a fallback node or here. If t
 anti-entropy visits the partition first. See Dynamo, section 4.6, for sloppy quorums and hinted handoff.
 """
 
+from collections.abc import Callable
+
 import attrs
 
 from dynacache.coordinator.local.key_locks import exceeds_hints
@@ -23,9 +25,12 @@ class MissedWrites:
     turn: Turn
     cluster: ClusterView
     local: LocalStore
+    doubt: Callable[[NodeId, list[tuple[bytes, bytes]] | None], None] = lambda owner, records: None
+    """Reports to anti-entropy what an owner has missed."""
 
-    def mark(self, owner: NodeId) -> None:
-        """Record that a write did not reach an owner, and notify it of the first one."""
+    def mark(self, owner: NodeId, write: Write | None = None) -> None:
+        """Record that a write, or any recent one, did not reach an owner, and notify it of the first one."""
+        self.doubt(owner, None if write is None else write.records())
         link = self.cluster.links.link(owner)
         if link.asked_on and not link.missed_ms:
             self.turn.effects.send(link.asked_on, build(LagReply, number=0, is_lagging=True))
@@ -36,7 +41,7 @@ class MissedWrites:
 
         The hint is as old as the write: after a long pause, a tombstone that supersedes it may have been reaped.
         """
-        self.mark(owner)
+        self.mark(owner, write)
         if write.covered & write.quorum.bits[owner]:
             return
         records = write.records()

@@ -8,10 +8,10 @@ been pulled.
 A peer that is alive but unreachable (``hidden_peers``) cannot report anything, so this node lags for as long as that
 lasts. It does so for all keys, because any node can coordinate an invalidation.
 
-A peer may become unreachable before it has confirmed. The other owners have its acknowledged writes, so an anti-entropy
-round with each reachable peer replaces its confirmation. The same holds for a peer that has restarted since it reported
-missed writes, because it has forgotten them. A node that reaches no other machine has none to consult, and stops
-waiting for them until it does.
+A peer may become unreachable before it has confirmed. The other owners have its acknowledged writes, so a complete
+comparison with each reachable peer replaces its confirmation. The same holds for a peer that has restarted since it
+reported missed writes, because it has forgotten them. A node that reaches no other machine has none to consult, and
+stops waiting for them until it does.
 """
 
 import math
@@ -24,6 +24,7 @@ import attrs
 from dynacache import features
 from dynacache.events import ConnectionId, Message
 from dynacache.node.catalogue.sync import CatalogueSync
+from dynacache.repair.anti_entropy.core import AntiEntropy
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.links import Link
 from dynacache.runtime.peer_health import PeerState
@@ -55,11 +56,11 @@ class _AfterPull:
 
 @attrs.define(eq=False)
 class LagWatch:
-    """Maintains ``ClusterView.is_lagging``. ``is_repaired(peer, ms)``: anti-entropy covers the writes until then."""
+    """Maintains ``ClusterView.is_lagging``."""
 
     turn: Turn
     cluster: ClusterView
-    is_repaired: Callable[[NodeId, int], bool]
+    anti_entropy: AntiEntropy
     sync: CatalogueSync
     probe_period_s: float
     _silent_since_s: float = math.inf
@@ -136,7 +137,8 @@ class LagWatch:
     def serve(self, connection: ConnectionId, peer: NodeId, message: Message) -> None:
         """Answer whether a peer lacks writes that this node coordinated."""
         link = self.cluster.links.link(peer)
-        if link.missed_ms and link.health.state is not PeerState.SLOW and self.is_repaired(peer, link.missed_ms):
+        may_catch_up = link.missed_ms and link.health.state is not PeerState.SLOW
+        if may_catch_up and self.anti_entropy.is_repaired(peer, link.missed_ms):
             link.missed_ms = 0
         link.asked_on = max(link.asked_on, connection)  # a request on a replaced connection can arrive late
         number = unpack(Lag, message).number
@@ -213,7 +215,7 @@ class LagWatch:
         """Stop waiting for unreachable peers once anti-entropy with all the others has covered the missed writes."""
         if self._is_alone or (self._unconfirmed <= reachable and not self._has_lost_report):
             return
-        behind = [peer for peer in reachable if not self.is_repaired(peer, self._missed_ms)]
+        behind = [peer for peer in reachable if not self.anti_entropy.is_compared(peer, self._missed_ms)]
         if not behind:
             self._unconfirmed &= reachable
             self._reporters = {peer: generation for peer, generation in self._reporters.items() if peer in reachable}

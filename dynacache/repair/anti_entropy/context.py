@@ -16,10 +16,11 @@ from dynacache.cluster.placement.placement import Placement
 from dynacache.config.repair import RepairConfig
 from dynacache.errors import InvalidRequest
 from dynacache.repair.anti_entropy.differences import Entry
+from dynacache.repair.anti_entropy.doubts import RecentWrites
 from dynacache.repair.anti_entropy.pace import Pace
 from dynacache.repair.anti_entropy.peer import PeerView
 from dynacache.repair.anti_entropy.sync_times import SyncTimes
-from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, Forest
+from dynacache.repair.anti_entropy.tree_nodes import Forest
 from dynacache.repair.ports import RepairPort
 from dynacache.repair.replica_state import is_outdated, pack_state, unpack_last_syncs, unpack_state
 from dynacache.storage.engine import WITNESSED, Engine
@@ -28,8 +29,6 @@ from dynacache.types import NodeId
 from dynacache.versioning.hybrid_clock import timestamp_at
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import KEY_LIMIT_BYTES
-
-_IDS = 1 << PREFIX_BITS
 
 _ABSTENTION_MASK = (1 << 24) - 1
 _ABSTENTION_LIMIT = 1 << 20
@@ -71,6 +70,9 @@ class AntiEntropyCounters:
     pushed_partitions: int = 0
     became_stale: int = 0
     verified: int = 0
+    patrolled_partitions: int = 0
+    outdated_evicted: int = 0
+    """Values that were evicted here because a peer had evicted their successors."""
 
 
 @attrs.frozen
@@ -114,13 +116,15 @@ class AntiEntropyContext:
     peers: dict[NodeId, PeerView] = attrs.field(factory=dict)
     departing: BitMap = attrs.field(factory=BitMap)
     counters: AntiEntropyCounters = attrs.field(factory=AntiEntropyCounters)
+    recent: RecentWrites = attrs.field(factory=RecentWrites)
 
     def follow(self, placement: Placement) -> None:
         """Adopt a new placement. The peers are the nodes that share a partition with this one."""
         me = self.port.node_id
         self.owned = placement.owned_by(me)
         forest = Forest.of(placement)
-        if forest != self.forest:  # new partitions renumber the tree nodes
+        former = dict(self.peers)
+        if forest != self.forest:  # new partitions renumber the tree nodes, but not the ids
             self.forest = forest
             self.peers.clear()
         self.sync.extend(placement.numbers_end, self.port.now_ms)
@@ -136,10 +140,12 @@ class AntiEntropyContext:
             view = self.peers.get(node_id)
             if view is None:
                 view = self.peers[node_id] = PeerView(node_id, self.forest)
+                if node_id in former:
+                    view.doubts = former[node_id].doubts
                 spread_s = self.settings.exchange_interval_s * self.port.random.random()
                 view.due_s = self.port.now_s + spread_s
                 view.walk_due_s = view.reopen_due_s = self.port.now_s + self.settings.walk_interval_s
-            view.share(BitMap(shared[node_id]))
+            view.share(BitMap(shared[node_id]), self.port.now_ms)
 
     @property
     def shared(self) -> BitMap:
@@ -147,9 +153,10 @@ class AntiEntropyContext:
         return BitMap.union(BitMap(), *(view.shared for view in self.peers.values()))
 
     def absorb(self) -> None:
-        """Pass the store's changes on to every peer's dirty marks."""
+        """Pass the store's changes on to the recent writes, and to every peer's dirty marks."""
         changed = self.engine.replica.take_changed()
         if changed:
+            self.recent.add(changed)
             for view in self.peers.values():
                 view.note_changed(changed)
 
@@ -199,11 +206,22 @@ class AntiEntropyContext:
         if dirty:
             dirty &= self.owned
             for partition in dirty & partitions:
-                first = partition << PREFIX_BITS
-                if not any(view.dirty.range_cardinality(first, first + _IDS) for view in self.peers.values()):
+                if not any(self._needs_round(view, partition) for view in self.peers.values()):
                     dirty.discard(partition)
 
+    def _needs_round(self, view: PeerView, partition: int) -> bool:
+        ids = self.forest.ids_of_partition(partition)
+        if partition in view.left_out:
+            return view.doubts.any_between(*ids)
+        return bool(view.dirty.range_cardinality(*ids))
+
     # Watermarks
+
+    def patrolled(self, view: PeerView) -> BitMap:
+        """Return the shared partitions with a watermark on either side, in which a round repairs only doubts."""
+        if self.port.version not in features.WRITES_IN_DOUBT:
+            return BitMap()
+        return (BitMap(self.engine.ghosts.watermarks.highest) & view.shared) | view.watermarked
 
     def other_owners(self, partition: int) -> list[PeerView]:
         """Return the peers that own a partition."""
@@ -307,6 +325,16 @@ class AntiEntropyContext:
             if left is not None:
                 (kept if left == record else changed).add(number)
         return kept, changed
+
+    def evict_outdated(self, partition: int, successors: Mapping[int, int]) -> None:
+        """Evict the values that are older than their successors, given as timestamps by fingerprint."""
+        engine = self.engine
+        evicted = engine.absence.unconfirmed_evicted
+        for fingerprint, key in engine.replica.find_fingerprint(partition, set(successors)).items():
+            record = engine.peek(partition, key)
+            if record is not None and packed.time_of(record) < successors[fingerprint]:
+                engine.absence.evict(partition, key)
+        self.counters.outdated_evicted += engine.absence.unconfirmed_evicted - evicted
 
     def remember(self, partition: int, witness: Sequence[Entry]) -> int:
         """Store a peer's entries as ghosts, and return how many were offered to the store."""

@@ -1,8 +1,8 @@
 """The anti-entropy core, which schedules sessions with peers.
 
 It also hands over partitions that this node no longer owns, marks replicas as stale, and reports which tombstones every
-owner has. A difference between two connected owners is repaired within two intervals. Equal replicas cost one round
-trip per session.
+owner has. A difference between two connected owners is repaired within two intervals, unless it is left to the
+``patrol``. Equal replicas cost one round trip per session.
 
 Peers take turns as initiator. Both learn of equality from either's request, so asking twice as often would find nothing
 more. Each must still ask sometimes, because only the initiator repairs and settles leaves.
@@ -17,8 +17,11 @@ from pyroaring import BitMap
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.ring_rules import witnesses
 from dynacache.config.repair import RepairConfig
+from dynacache.events import ConnectionId
 from dynacache.repair.anti_entropy.context import AntiEntropyContext, Fresh, Reconcile
+from dynacache.repair.anti_entropy.doubt_watch import DoubtWatch
 from dynacache.repair.anti_entropy.pace import Pace
+from dynacache.repair.anti_entropy.patrol import Patrol
 from dynacache.repair.anti_entropy.peer import PeerView
 from dynacache.repair.anti_entropy.responder import Responder
 from dynacache.repair.anti_entropy.rounds import exchange, hand_over, hand_over_batch
@@ -59,9 +62,14 @@ class AntiEntropy:
     has_heard: Callable[[NodeId, int], bool] = lambda node_id, since_ms: True
     is_in_transaction: Callable[[bytes], bool] = lambda key: False
     """See ``AntiEntropyContext`` for these four."""
+    connection_to: Callable[[NodeId], ConnectionId] = lambda node_id: 0
+    cpu_s: Callable[[], float] = lambda: 0.0
+    """Returns the CPU time that the node has used so far."""
     context: AntiEntropyContext = attrs.field(init=False)
     runner: Runner = attrs.field(init=False)
     answers: Responder = attrs.field(init=False)
+    doubt_watch: DoubtWatch = attrs.field(init=False)
+    patrol: Patrol = attrs.field(init=False)
     _handed_over: dict[int, list[NodeId]] = attrs.field(init=False, factory=dict)
     """For each departing partition, the current owners that have received it."""
 
@@ -73,7 +81,7 @@ class AntiEntropy:
         port = self.port
         settings = self.settings
         placement = port.placement
-        pace = Pace(settings.repair_bytes_per_s, settings.pause_load, settings.busy_pause_s)
+        pace = Pace(settings.repair_bytes_per_s, settings.pause_load, settings.busy_pause_s, self.cpu_s)
         sync = SyncTimes.since(port.now_ms, placement.numbers_end, self.grace_ms)
         forest = Forest.of(placement)
         self.context = AntiEntropyContext(
@@ -82,6 +90,8 @@ class AntiEntropy:
         self.context.is_in_transaction = self.is_in_transaction
         self.runner = Runner(self.context)
         self.answers = Responder(self.context)
+        self.doubt_watch = DoubtWatch(self.context, self.connection_to)
+        self.patrol = Patrol(self.context, self.runner)
         self.context.follow(placement)
 
     # The ``Core`` interface
@@ -94,14 +104,15 @@ class AntiEntropy:
         """Continue running sessions, and start those that are due."""
         now_ms = self.port.now_ms
         if now_ms < self._seen_ms - _CLOCK_BACK_MS:
-            self.context.sync.set_back(now_ms)
+            self._set_back(now_ms)
         self._seen_ms = now_ms
         if now_ms >= self.stale_due_ms:
             self.mark_stale()
         if self.engine.stale:
             self._clear_stale_sole_replicas()
-        if not self.context.peers:
-            self.engine.trees.take_changed()  # A new peer compares everything anyway.
+            self.context.pace.hurry(self.port.now_s)
+        self.context.pace.measure_load(self.port.now_s)
+        self.doubt_watch.tick()
         self._expedite_priority()
         self.runner.tick()
         self.answers.tick()
@@ -109,12 +120,18 @@ class AntiEntropy:
             self._find_strays()
         if self.context.departing:
             self._hand_over()
-        if len(self.runner.running) < self.settings.session_limit:
+        if self.runner.has_room:
             self._begin()
+        self.patrol.tick()
+
+    def _set_back(self, now_ms: int) -> None:
+        self.context.sync.set_back(now_ms)
+        for view in self.context.peers.values():
+            view.compared_ms = {partition: min(at_ms, now_ms) for partition, at_ms in view.compared_ms.items()}
 
     def next_due_s(self) -> float:
-        due_s = min(self.runner.next_due_s(), self.answers.next_due_s())
-        if len(self.runner.running) < self.settings.session_limit:
+        due_s = min(self.runner.next_due_s(), self.answers.next_due_s(), self.patrol.next_due_s())
+        if self.runner.has_room:
             due_s = min(due_s, *(view.due_s for view in self._idle_peers()), float("inf"))
         return due_s
 
@@ -141,9 +158,17 @@ class AntiEntropy:
             "pauses": context.pace.pauses,
             "running": len(self.runner.running),
             "settled": sum(view.settled.count for view in context.peers.values()),
+            "positions_in_doubt": sum(len(view.doubts) for view in context.peers.values()),
+            "owed_partitions": sum(len(view.owed & view.left_out) for view in context.peers.values()),
+            "oldest_comparison_s": self._oldest_comparison_ms_ago() / 1000,
+            "cpu_s": context.pace.spent_s,
             "departing_partitions": len(context.departing),
             "stale_partitions": len(self.engine.stale & context.owned),
         }
+
+    def _oldest_comparison_ms_ago(self) -> int:
+        now_ms = self.port.now_ms
+        return now_ms - min([now_ms, *(min(view.compared_ms.values()) for view in self.context.peers.values())])
 
     # Queries and commands
 
@@ -184,6 +209,7 @@ class AntiEntropy:
 
     def synced(self, partition: int, since_ms: int) -> None:
         """Record that state transfer made a replica complete as of a hybrid millisecond, unless it is stale."""
+        self.doubt_watch.transferred(partition)
         if partition not in self.engine.stale:
             self.context.sync.completed(partition, since_ms)
 
@@ -193,15 +219,37 @@ class AntiEntropy:
         return sync.last_syncs_ms.get(partition, sync.times_ms[partition])
 
     def is_repaired(self, peer: NodeId, written_ms: int) -> bool:
-        """Return whether anti-entropy with a peer has covered the writes up to a time; if not, bring it forward."""
+        """Return whether a round has given a peer our writes up to a time; if not, bring one forward."""
         view = self.context.peers.get(peer)
         from_ms = written_ms + self.settings.young_ms
         if view is None or view.repaired_ms > from_ms:
             return True
+        self._expedite(view, from_ms)
+        return False
+
+    def is_compared(self, peer: NodeId, written_ms: int) -> bool:
+        """As ``is_repaired``, with nothing left out. That covers the peer's writes, which we cannot have in doubt."""
+        if not self.is_repaired(peer, written_ms):
+            return False
+        view = self.context.peers.get(peer)
+        if view is None:
+            return True
+        from_ms = written_ms + self.settings.young_ms
+        awaited = BitMap([partition for partition in view.left_out if view.compared_ms[partition] <= from_ms])
+        if not awaited:
+            return True
+        view.owed |= awaited
+        self.context.pace.hurry(self.port.now_s)
+        if awaited.isdisjoint(view.backlog):  # a visit may have failed
+            self._expedite(view, from_ms)
+        return False
+
+    def _expedite(self, view: PeerView, from_ms: int) -> None:
+        """Bring a round forward, once it would start after ``from_ms``."""
         if self.port.now_ms > from_ms:
             pause_s = _FAILED_RETRY_S if view.finished_ms > from_ms else 0.0
             view.due_s = min(view.due_s, self.port.now_s + pause_s)
-        return False
+            self.context.pace.hurry(self.port.now_s)
 
     def is_clean(self, partition: int, prefix: int) -> bool:
         """Return whether every other owner is known to have seen the contents of a prefix's leaf."""
@@ -216,11 +264,16 @@ class AntiEntropy:
         )
 
     def replicated_ms(self, partition: int) -> int:
-        """Return the millisecond before which every other owner has received this replica's deletes."""
+        """Return the millisecond before which every other owner has received this replica's deletes.
+
+        The store asks when ``noeviction`` tombstones need room, so the partition cannot wait for the patrol.
+        """
         if partition in self.engine.warming or partition in self.engine.stale or partition not in self.context.owned:
             return 0
         others = self.context.other_owners(partition)
-        times = [view.replicated_ms if partition in view.replicated else 0 for view in others]
+        for view in others:
+            view.owed.add(partition)
+        times = [view.replicated_ms.get(partition, 0) for view in others]
         return min(times, default=self.port.now_ms + 1)
 
     def repair_now(self, partitions: BitMap | None = None) -> None:
@@ -288,7 +341,7 @@ class AntiEntropy:
             if not port.is_up(node_id):
                 view.due_s = port.now_s + _UNREACHABLE_RETRY_S
                 continue
-            if len(self.runner.running) >= self.settings.session_limit:
+            if not self.runner.has_room:
                 return
             if not self.engine.cleanup.sweep(port.now_ms):
                 return
@@ -353,7 +406,7 @@ class AntiEntropy:
                 if node_id not in done and node_id != port.node_id:
                     missing.setdefault(node_id, []).append(partition)
         for node_id in sorted(missing):
-            if len(self.runner.running) >= self.settings.session_limit:
+            if not self.runner.has_room:
                 return
             if port.is_up(node_id) and not self.runner.is_running(node_id) and self.engine.cleanup.sweep(port.now_ms):
                 self._push(node_id, BitMap(missing[node_id]))

@@ -1,15 +1,19 @@
 """The initiator decides about each differing entry (``differences``), and collects what to send and request.
 
-An entry that is young or about to expire on either side is skipped, and its leaf stays unfinished. A young counter or
+A young entry, or an expiring one that only one side lists, is skipped, and its leaf is unfinished. A young counter or
 collection is repaired all the same, because its latest change need not carry a missed one. A handover only sends: it
 changes nothing here, and does not wait for writes at the receiver. Local ghosts are stored at once, because a lost
 message only leaves a difference for the next session.
+
+The peer evicts a value whose successor we have evicted, because we cannot send that. If we have no ghost either, the
+value is evicted only at a position in doubt, and only if we have forgotten writes as recent as the doubt.
 """
 
 from collections import deque
 
 import attrs
 
+from dynacache import features
 from dynacache.errors import DynacacheError
 from dynacache.repair.anti_entropy.differences import (
     BOTH,
@@ -25,7 +29,7 @@ from dynacache.repair.anti_entropy.differences import (
     pack_entries,
 )
 from dynacache.repair.anti_entropy.session import Session
-from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS
+from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, pack_numbers
 from dynacache.storage.merkle.listing import GHOST, NEAR_MS, REAPED, RESIDENT
 from dynacache.versioning.hybrid_clock import timestamp_at
 from dynacache.versioning.layout import KIND_AT
@@ -58,6 +62,8 @@ class Decisions:
 
     _levels: dict[int, int] = attrs.field(factory=dict)
     _peer_ghosts: dict[int, list[Entry]] = attrs.field(factory=dict)
+    _successors: dict[int, list[int]] = attrs.field(factory=dict)
+    """By partition, a fingerprint and a timestamp in turn. The peer evicts each of these keys if its value is older."""
 
     def decide(self, partition: int, level: int, mine: Side, theirs: Side, their_watermark: int = 0) -> None:
         """Decide about the differing entries of one partition."""
@@ -70,9 +76,13 @@ class Decisions:
         self._levels[partition] = level
         witness: list[Entry] = []
         our_watermark = context.engine.absence.watermark(partition)
+        if their_watermark:
+            session.view.watermarked.add(partition)
         for fingerprint in sorted(mine.keys() | theirs.keys()):
             our, our_key = mine.get(fingerprint, (None, None))
             their, their_key = theirs.get(fingerprint, (None, None))
+            if their and their_key and self._evict_theirs(partition, their_key, our, their):
+                continue
             key = our_key or their_key
             action = decide(our, their, has_room(our_room, key), has_room(self.their_room, key))
             only, watermark = (their, our_watermark) if our is None else (our, 0 if their else their_watermark)
@@ -80,7 +90,6 @@ class Decisions:
             if only and not (our and their) and self._is_stray_ghost(leaf, only, watermark):
                 action = TELL if our else WITNESS
             is_forgotten = only is not None and self._is_below(partition, only, key or b"", watermark)
-            (session.with_forgotten if is_forgotten else session.with_others).add(session.leaf_above(leaf))
             if action == LEAVE:
                 context.counters.forgotten_differences += watermark > 0
                 continue
@@ -101,7 +110,7 @@ class Decisions:
                 sides = [our] if our is not None else []
                 action = SEND if action in (WANT, BOTH) and our_key is not None else action
             is_young = any(entry.time_ms > young_ms for entry in sides)
-            is_expiring = any(0 < entry.expire_s <= soon_s for entry in sides)
+            is_expiring = len(sides) == 1 and 0 < sides[0].expire_s <= soon_s
             if is_young:
                 self.later.add(leaf)
             is_skipped = is_expiring or (is_young and not self._accumulates(partition, our_key, their_key))
@@ -131,10 +140,13 @@ class Decisions:
         self.wanted.append(key)
 
     def orders(self) -> list[list[object]]:
-        """Return and clear the ghosts for the peer to store. The third field is unused since protocol 2."""
+        """Return and clear the ghosts for the peer to store, and the values for it to evict."""
         ghosts = self._peer_ghosts
-        self._peer_ghosts = {}
-        return [[partition, pack_entries(ghosts[partition]), b""] for partition in sorted(ghosts)]
+        successors = self._successors
+        return [
+            [partition, pack_entries(ghosts.pop(partition, [])), pack_numbers("Q", successors.pop(partition, []))]
+            for partition in sorted(ghosts.keys() | successors.keys())
+        ]
 
     def take(self, payload: object) -> None:
         """Merge the peer's records, and queue each result that differs from theirs. A handover ignores them."""
@@ -168,6 +180,42 @@ class Decisions:
         id_ = forest.id_of(key)
         return forest.leaf_of_id(id_, self._levels.get(id_ >> PREFIX_BITS, 0))
 
+    def _evict_theirs(self, partition: int, key: bytes, our: Entry | None, their: Entry) -> bool:
+        """Have the peer evict its value if we have lost a successor of it, and return whether that is so."""
+        context = self.session.context
+        if their.kind != RESIDENT or partition not in self.session.comparable:
+            return False
+        if context.port.version not in features.WRITES_IN_DOUBT or not context.engine.store.may_evict(partition, key):
+            return False
+        time = self._forgotten_time(partition, key) if our is None else self._evicted_time(partition, key, our)
+        if time <= timestamp_at(their.time_ms):
+            return False
+        context.counters.differences += 1
+        self._successors.setdefault(partition, []).extend((their.fingerprint, time))
+        if our is not None and our.kind == GHOST:
+            self._peer_ghosts.setdefault(partition, []).append(our)
+        return True
+
+    def _forgotten_time(self, partition: int, key: bytes) -> int:
+        """Return the newest timestamp of a write to a key that is in doubt and may have been forgotten here, or 0."""
+        engine = self.session.context.engine
+        if not self._is_in_doubt(key) or engine.peek(partition, key) is not None:
+            return 0
+        time = engine.absence.may_have_held_until(partition, key)
+        return time if time >= timestamp_at(self.session.view.doubts.since_ms) else 0
+
+    def _evicted_time(self, partition: int, key: bytes, our: Entry) -> int:
+        """Return a timestamp that our entry supersedes if it was evicted, even since it was listed. Otherwise 0.
+
+        Entries have whole milliseconds. Where a write is in doubt, another version of the same one is outdated too.
+        """
+        if our.kind == REAPED or self.session.context.engine.peek(partition, key) is not None:
+            return 0
+        return timestamp_at(our.time_ms + 1 if self._is_in_doubt(key) else our.time_ms)
+
+    def _is_in_doubt(self, key: bytes) -> bool:
+        return self.session.context.forest.id_of(key) in self.session.view.doubts
+
     def _is_below(self, partition: int, entry: Entry, key: bytes, watermark: int) -> bool:
         """Return whether the side that lacks an entry may have forgotten it, or a newer one."""
         if timestamp_at(entry.time_ms) >= watermark:
@@ -180,8 +228,10 @@ class Decisions:
         It waits for the leaf's second repair, so that a side which only missed the value can get it from a third owner.
         """
         session = self.session
-        is_repeated = session.leaf_above(leaf) in session.view.unsettled and not session.one_way
-        return is_repeated and entry.kind == GHOST and timestamp_at(entry.time_ms) > watermark
+        if session.one_way or entry.kind != GHOST or timestamp_at(entry.time_ms) <= watermark:
+            return False
+        unsettled = session.view.unsettled
+        return session.leaf_above(leaf) in unsettled or session.context.forest.fold(leaf, 0) in unsettled
 
     def _goes_to_last_owner(self, partition: int) -> bool:
         """Return whether we leave a single owner behind. It has nobody to ask about a delete that it missed and we
@@ -195,7 +245,6 @@ class Decisions:
         context = self.session.context
         if our is not None and not context.abstains(self.session.view, partition, our.fingerprint):
             return
-        self.session.with_others.add(self.session.leaf_above(leaf))  # the read may need a second attempt
         if context.verify is not None and context.can_vote(partition):
             context.counters.verified += 1
             if not context.verify(key):

@@ -34,8 +34,11 @@ LEAVES_LIMIT = 256
 LISTED_LIMIT = 512
 """About how many entries are listed in one message, unless a single tree position has more."""
 
-SCAN_LIMIT = 4
+SCAN_LIMIT = 64
 """The maximum number of partitions listed in one message."""
+
+OLD_SCAN_LIMIT = 4
+"""The same before ``features.WRITES_IN_DOUBT``."""
 
 MESSAGE_LIMIT_BYTES = 1024 * 1024
 """The maximum size of the records in one message, unless a single one is larger."""
@@ -102,6 +105,7 @@ def _chunks(session: Session, nodes: Iterable[int]) -> Iterator[list[_Part]]:
     for node in nodes:
         partition, level, leaf = forest.locate(node)
         leaves.setdefault((partition not in dirty, partition, level), []).append(leaf)
+    scan_limit = SCAN_LIMIT if session.context.port.version in features.WRITES_IN_DOUBT else OLD_SCAN_LIMIT
     chunk: list[_Part] = []
     count = listed = 0
     for (_, partition, own_level), own_leaves in sorted(leaves.items()):
@@ -110,7 +114,7 @@ def _chunks(session: Session, nodes: Iterable[int]) -> Iterator[list[_Part]]:
         for index in range(0, len(group), step):
             part = group[index : index + step]
             is_full = count + len(part) > LEAVES_LIMIT or listed + size * len(part) > LISTED_LIMIT
-            if chunk and (len(chunk) >= SCAN_LIMIT or is_full or chunk[-1][0] == partition):
+            if chunk and (len(chunk) >= scan_limit or is_full or chunk[-1][0] == partition):
                 yield chunk
                 chunk = []
                 count = 0

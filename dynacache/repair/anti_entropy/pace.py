@@ -1,12 +1,29 @@
-"""The rate limit of anti-entropy: a token bucket, and a pause while clients keep the node busy.
+"""The rate limits of anti-entropy: one for bytes, and one for CPU time while other work keeps the node busy.
 
-The burst is one second's worth plus one message. Messages are never split, so the bucket can go into debt. A busy node
-still takes one step every ``busy_pause_s``.
+The burst of bytes is one second's worth plus one message. Messages are never split, so the bucket can go into debt.
+
+The load is the share of a core that the node has lately used for anything else. Above ``pause_load``, sessions get
+``BUSY_SHARE`` of a core, and at least one step every ``busy_pause_s``. Repair that a lagging or stale replica waits for
+does not yield, because clients pay for that wait with quorum reads.
 """
+
+import math
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final
 
 import attrs
 
 from dynacache.repair.token_bucket import TokenBucket
+
+BUSY_SHARE: Final = 0.1
+
+_BURST_S: Final = 1.0
+"""The share of so long a time can be saved up. An ordinary round needs less, and never waits."""
+
+_LOAD_WINDOW_S: Final = 1.0
+_HURRY_S: Final = 3.0
+"""A lagging node asks again well within this time."""
 
 
 @attrs.define(eq=False)
@@ -16,31 +33,73 @@ class Pace:
     bytes_per_s: int
     pause_load: float
     busy_pause_s: float
+    cpu_s: Callable[[], float] = lambda: 0.0
+    """Returns the CPU time that the node has used so far."""
+
+    spent_s: float = 0.0
+    """The CPU time of the sessions that this node started."""
+
+    load: float = 0.0
     moved_bytes: int = 0
     pauses: int = 0
     """The number of steps that had to wait."""
 
     _bucket: TokenBucket = attrs.field(init=False)
-    _stepped_s: float = float("-inf")
+    _paid_s: float = -math.inf
+    """When ``BUSY_SHARE`` will have covered the steps so far."""
+
+    _hurried_until_s: float = -math.inf
+    _measured_s: float = -math.inf
+    _other_cpu_s: float = 0.0
 
     def __attrs_post_init__(self) -> None:
         self._bucket = TokenBucket(self.bytes_per_s, burst_s=1.0, least_bytes=0)
 
-    def ready_s(self, now_s: float, load: float) -> float:
-        """Return the earliest time of the next step."""
+    def measure_load(self, now_s: float) -> None:
+        """Update ``load`` if that is due."""
+        elapsed_s = now_s - self._measured_s
+        if elapsed_s >= _LOAD_WINDOW_S:
+            other_cpu_s = self.cpu_s() - self.spent_s
+            self.load = (other_cpu_s - self._other_cpu_s) / elapsed_s
+            self._other_cpu_s = other_cpu_s
+            self._measured_s = now_s
+
+    def hurry(self, now_s: float) -> None:
+        """Do not yield to clients for a few seconds."""
+        self._hurried_until_s = now_s + _HURRY_S
+
+    @contextmanager
+    def working(self, now_s: float) -> Iterator[None]:
+        """Count the CPU time of a session's step."""
+        before_s = self.cpu_s()
+        try:
+            yield
+        finally:
+            cost_s = self.cpu_s() - before_s
+            self.spent_s += cost_s
+            if self._yields(now_s):
+                paid_s = max(self._paid_s, now_s - _BURST_S) + cost_s / BUSY_SHARE
+                self._paid_s = min(paid_s, now_s + self.busy_pause_s)
+
+    def _yields(self, now_s: float) -> bool:
+        return self.load >= self.pause_load and now_s >= self._hurried_until_s
+
+    def bytes_ready_s(self, now_s: float) -> float:
+        """Return when the bytes moved so far are paid for."""
         self._bucket.refill(now_s)
-        ready_s = now_s + self._bucket.wait_s(0)
-        if load >= self.pause_load:
-            ready_s = max(ready_s, self._stepped_s + self.busy_pause_s)
+        return now_s + self._bucket.wait_s(0)
+
+    def ready_s(self, now_s: float) -> float:
+        """Return the earliest time of the next step."""
+        ready_s = self.bytes_ready_s(now_s)
+        if self._yields(now_s):
+            ready_s = max(ready_s, self._paid_s)
         self.pauses += ready_s > now_s
         return ready_s
 
     def room_bytes(self, now_s: float) -> int:
         """Return the bytes available now, or 0 in debt."""
         return self._bucket.available(now_s)
-
-    def stepped(self, now_s: float) -> None:
-        self._stepped_s = now_s
 
     def moved(self, size_bytes: int, now_s: float) -> None:
         """Count bytes sent or received."""

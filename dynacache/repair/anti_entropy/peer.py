@@ -8,6 +8,7 @@ is newly shared, or was incomplete at the peer, is dirty as a whole, which is on
 import attrs
 from pyroaring import BitMap
 
+from dynacache.repair.anti_entropy.doubts import Doubts
 from dynacache.repair.anti_entropy.settled import Settled
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, Forest
 from dynacache.types import NodeId
@@ -39,9 +40,24 @@ class PeerView:
     abstentions: BitMap = attrs.field(factory=BitMap)
     """Hashes of our values that the peer lacked and that were below its watermark."""
 
-    replicated_ms: int = 0
-    replicated: BitMap = attrs.field(factory=BitMap)
-    """The peer has received all deletes in these partitions that we had before ``replicated_ms``."""
+    doubts: Doubts = attrs.field(factory=Doubts)
+    watermarked: BitMap = attrs.field(factory=BitMap)
+    """Partitions in which the peer has reported a watermark."""
+
+    backlog: BitMap = attrs.field(factory=BitMap)
+    """Partitions with unequal roots that the last round left to the patrol, and that it has not visited since."""
+
+    owed: BitMap = attrs.field(factory=BitMap)
+    """Partitions that cannot wait for their turn in the patrol."""
+
+    compared_ms: dict[int, int] = attrs.field(factory=dict)
+    """By shared partition, the start of its last complete comparison, or else when it became shared."""
+
+    left_out: BitMap = attrs.field(factory=BitMap)
+    """The ``backlog`` as the last round set it."""
+
+    replicated_ms: dict[int, int] = attrs.field(factory=dict)
+    """By partition, a time before which the peer has received all our deletes."""
 
     requested: BitMap = attrs.field(factory=BitMap)
     """Partitions that ``repair_now`` asked for."""
@@ -61,7 +77,7 @@ class PeerView:
     """Consecutive sessions in which more records were refused than accepted."""
 
     repaired_ms: int = 0
-    """The start of the last session that visited every difference."""
+    """The start of the last round that visited every difference, or where it left partitions out, every doubt."""
 
     finished_ms: int = 0
     """The end of the last successful session, or 0."""
@@ -71,7 +87,7 @@ class PeerView:
     def __attrs_post_init__(self) -> None:
         self.settled = Settled(self.forest)
 
-    def share(self, shared: BitMap) -> None:
+    def share(self, shared: BitMap, now_ms: int = 0) -> None:
         """Set the shared partitions."""
         gained = shared - self.shared
         lost = self.shared - shared
@@ -80,6 +96,12 @@ class PeerView:
         self.dirty &= self._mask
         self.fresh &= self._mask
         self.requested &= shared
+        self.watermarked &= shared
+        self.backlog &= shared
+        self.left_out &= shared
+        self.owed &= shared
+        self.doubts.keep_only(self._mask)
+        self.compared_ms = {partition: self.compared_ms.get(partition, now_ms) for partition in shared}
         self.mark_dirty(gained)
         self.settled.forget_all(lost)
         self.warming &= shared
@@ -87,8 +109,8 @@ class PeerView:
 
     def mark_dirty(self, partitions: BitMap) -> None:
         """Treat partitions as never compared."""
-        self.replicated -= partitions
         for partition in partitions:
+            self.replicated_ms.pop(partition, None)
             self.dirty.add_range(partition << PREFIX_BITS, partition + 1 << PREFIX_BITS)
         self.fresh |= self.forest.mask(partitions)
         self.settled.forget_all(partitions)
@@ -99,6 +121,15 @@ class PeerView:
         if concerned:
             self.dirty |= concerned
             self.fresh |= concerned
+
+    def doubt(self, written: BitMap, since_ms: int) -> None:
+        """Put the shared ones of these ids in doubt."""
+        self.doubts.add_all(written & self._mask, since_ms)
+
+    def note_compared(self, partitions: BitMap, at_ms: int) -> None:
+        """Record a complete comparison of some shared partitions."""
+        self.compared_ms.update(dict.fromkeys(partitions, at_ms))
+        self.owed -= partitions
 
     def note_state(self, warming: BitMap, stale: BitMap) -> None:
         """Record the peer's replica states. A partition that became complete or incomplete is compared again."""
@@ -139,14 +170,13 @@ class PeerView:
             self._reopen(self.forest.partition(node))
         return digest ^ self.settled.under(node)
 
-    def settle(self, leaf: int, difference: int, *, is_final: bool = False) -> bool:
+    def settle(self, leaf: int, difference: int) -> bool:
         """Settle a leaf if the previous repair left the same difference, and return whether it is settled.
 
-        One repair is not enough: entries that expire within two seconds are in digests but not in listings. It is
-        enough for a difference that ``is_final``, of which a full cache has one in most leaves. Leaves
+        One repair is not enough: entries that expire within two seconds are in digests but not in listings. Leaves
         settled at another tree level are reopened.
         """
-        if difference and self.unsettled.pop(leaf, 0) != difference and not is_final:
+        if difference and self.unsettled.pop(leaf, 0) != difference:
             if len(self.unsettled) >= UNSETTLED_LIMIT:
                 self.unsettled = dict(list(self.unsettled.items())[1::2])
             self.unsettled[leaf] = difference

@@ -144,6 +144,7 @@ class Responder:
             first, end = forest.partitions(node)
             agreed = comparable & BitMap(range(first, end)) if level else comparable & BitMap([first])
             context.sync.synced_all(agreed, at_ms)
+            view.note_compared(agreed, at_ms)
             context.visited(agreed)
             if not level and first in engine.stale and first in view.stale and context.is_informed(view):
                 engine.stale.discard(first)
@@ -172,12 +173,16 @@ class Responder:
         return partition not in engine.stale or partition in view.stale
 
     def _yield_turn(self, view: PeerView) -> None:
-        """Postpone our next session, because peers take turns. A stale replica can only catch up as the initiator."""
+        """Let our next session follow in one interval, because peers take turns.
+
+        Only the initiator catches up a stale replica, repairs its doubts and finds work for its patrol.
+        """
         context = self.context
         context.counters.answered += 1
         if not view.requested and not view.walk and context.engine.stale.isdisjoint(view.shared):
             jitter = 0.9 + 0.2 * context.port.random.random()
-            view.due_s = context.port.now_s + context.settings.exchange_interval_s * jitter * 2**view.refusals
+            turn_s = context.port.now_s + context.settings.exchange_interval_s * jitter * 2**view.refusals
+            view.due_s = min(view.due_s, turn_s) if view.doubts or context.patrolled(view) else turn_s
 
     # ENTRIES
 
@@ -239,7 +244,7 @@ class Responder:
         if not isinstance(wanted, list) or len(wanted) > WANTED_LIMIT or not all(type(key) is bytes for key in wanted):
             raise ValueError(f"records: got {wanted!r:.80}, expected at most {WANTED_LIMIT} keys")
         view = context.peers.get(node_id) or PeerView(node_id, context.forest)
-        self._store_ghosts(view, request.orders)
+        self._follow_orders(view, request.orders)
         budget = Budget(min(MESSAGE_LIMIT_BYTES, context.pace.bytes_per_s))
         outgoing: list[bytes] = []
         exceptions = self._merge(view, payload, budget, outgoing)
@@ -290,14 +295,23 @@ class Responder:
             context.counters.records_sent += 1
         return len(wanted)
 
-    def _store_ghosts(self, view: PeerView, orders: object) -> None:
-        """Store the ghosts that the initiator sends."""
+    def _follow_orders(self, view: PeerView, orders: object) -> None:
+        """Evict the values that the initiator knows to be outdated, and store the ghosts that it sends."""
         if not isinstance(orders, list) or len(orders) > SCAN_LIMIT:
             raise ValueError(f"records: got {orders!r:.80}, expected at most {SCAN_LIMIT} partitions")
-        for partition, entries in [(partition, unpack_entries(ghosts)) for partition, ghosts, _ in orders]:
+        decoded = [(partition, unpack_entries(ghosts), self._successors(each)) for partition, ghosts, each in orders]
+        for partition, entries, successors in decoded:
             self._check_leaves(partition, 0, [])
             if self._may_meet(view, partition):
+                self.context.evict_outdated(partition, successors)
                 self.context.remember(partition, entries)
+
+    def _successors(self, field: object) -> dict[int, int]:
+        """Decode timestamps by fingerprint. Protocol 1 gave the field another meaning."""
+        if self.context.port.version not in features.WATERMARKS:
+            return {}
+        numbers = unpack_numbers("Q", field, MESSAGE_LIMIT_BYTES)
+        return dict(zip(numbers[::2], numbers[1::2], strict=True))
 
     # Sending
 
@@ -308,7 +322,7 @@ class Responder:
             self._send(*self.waiting.popleft())
 
     def next_due_s(self) -> float:
-        return self.context.pace.ready_s(self.context.port.now_s, 0.0) if self.waiting else float("inf")
+        return self.context.pace.bytes_ready_s(self.context.port.now_s) if self.waiting else float("inf")
 
     def _reply(self, connection: ConnectionId, question: Message, answer: Message) -> None:
         context = self.context

@@ -1,5 +1,8 @@
 """The three kinds of anti-entropy: between complete replicas, catching up a stale one, and handing over.
 
+Complete replicas that have forgotten entries always differ. In partitions with a watermark, a round therefore lists
+only the positions that are in doubt (``doubts``), and leaves the rest to the ``patrol``.
+
 A stale replica that meets a complete one first discards its differing entries older than ``STALE_SHARE`` of the grace
 limit. It keeps equal ones, because a full store would decline to take them back. It must be the initiator, because only
 it knows that it has discarded. It becomes complete once all leaves are equal or settled, and its node has the peer's
@@ -9,6 +12,9 @@ Two stale replicas discard nothing, and both become complete when their digests 
 suspended as a whole thus loses nothing. But one that was already stale when the other last synchronized gives way, as
 it would have then.
 """
+
+from collections.abc import Iterator
+from itertools import islice
 
 from pyroaring import BitMap
 
@@ -24,6 +30,9 @@ HAND_OVER_LEAVES = 1 << PREFIX_BITS
 """The maximum number of leaves handed over in one session."""
 
 _HAND_OVER_ROUNDS = 10
+_DOUBTS_BATCH = 1_024
+_POSITION_COST = 4
+"""Listing one position takes as long as listing so many entries in a row."""
 
 
 def exchange(session: Session) -> Steps[None]:
@@ -35,7 +44,9 @@ def exchange(session: Session) -> Steps[None]:
     if view.settled.count and now_s >= view.reopen_due_s and context.engine.admission.admits():
         view.reopen()
         view.reopen_due_s = now_s + context.settings.walk_interval_s
+    view.doubts.take()
     opened = yield from session.open()
+    session.patrolled = context.patrolled(view) & session.comparable
     unfinished = BitMap()
     if not opened.unequal:
         result.is_equal = True
@@ -44,16 +55,52 @@ def exchange(session: Session) -> Steps[None]:
         result.is_explained = result.was_walk
         if frontier:
             unfinished = yield from _repair_below(session, frontier)
+    yield from _repair_doubts(session)
+    _leave_to_patrol(session)
     if not result.more:
-        resolved = session.comparable - unfinished
-        context.sync.synced_all(resolved, session.started_ms)
-        view.requested -= resolved
+        session.record_compared(session.comparable - session.left_out, unfinished)
+        if view.doubts.taken:
+            view.doubts.taken -= context.forest.mask(session.comparable - session.patrolled - unfinished)
         view.repaired_ms = session.started_ms
-        context.visited(resolved)
-        if result.is_explained and not result.refused:
-            view.replicated = session.comparable - context.excluded(view)
-            view.replicated_ms = session.started_ms - context.settings.young_ms
+        context.visited(session.comparable - unfinished)
     yield from _catch_up(session)
+
+
+def _repair_doubts(session: Session) -> Steps[None]:
+    """List and repair the positions in doubt. Digests would not show a write that we have since forgotten."""
+    nodes = _doubted_nodes(session)
+    while batch := list(islice(nodes, _DOUBTS_BATCH)):
+        later = yield from repair_leaves(session, batch)
+        for node in batch:
+            if node not in later:
+                session.view.doubts.taken.remove_range(*session.context.forest.ids(node))
+
+
+def _doubted_nodes(session: Session) -> Iterator[int]:
+    """Yield a tree node for each position in doubt, or whole leaves where that is cheaper."""
+    forest = session.context.forest
+    engine = session.context.engine
+    ids = session.view.doubts.taken
+
+    def level_of(partition: int) -> int:
+        count = ids.range_cardinality(*forest.ids_of_partition(partition))
+        is_dense = _POSITION_COST * count > engine.store.count_of(partition)
+        return engine.trees.level(partition) if is_dense else PREFIX_BITS
+
+    if ids:
+        yield from forest.leaves(ids, session.patrolled, level_of)
+
+
+def _leave_to_patrol(session: Session) -> None:
+    """Partitions that were requested, or will be half stale by the next round, cannot wait for their turn."""
+    context = session.context
+    view = session.view
+    view.left_out = BitMap(session.left_out)
+    view.backlog = BitMap(session.left_out)
+    next_round_ms = context.port.now_ms + int(2000 * context.settings.exchange_interval_s)
+    synced_by_ms = next_round_ms - context.sync.limit_ms // 2
+    view.owed |= BitMap([each for each in view.backlog if context.sync.times_ms[each] < synced_by_ms])
+    view.owed |= view.requested & view.backlog
 
 
 def hand_over(session: Session, partitions: BitMap, done: BitMap) -> Steps[None]:
@@ -108,17 +155,14 @@ def _repair_and_settle(session: Session, nodes: list[int]) -> Steps[BitMap]:
         return BitMap()
     result.is_explained = True
     yield Delay(context.settings.confirm_s)
-    before = yield from session.differing(nodes)
-    nodes = sorted(before)
+    nodes = yield from session.narrow(nodes)
     if not nodes:
         return BitMap()
     counters.leaves_differing += len(nodes)
     later = yield from repair_leaves(session, nodes)
     left = yield from session.differing(nodes)
-    beyond_repair = session.with_forgotten - session.with_others
     for node, difference in left.items():
-        is_final = node in beyond_repair and before.get(node) == difference
-        if session.leaf_above(node) not in later and view.settle(node, difference, is_final=is_final):
+        if session.leaf_above(node) not in later and view.settle(node, difference):
             counters.settled_leaves += 1
         else:
             counters.postponed_leaves += 1
@@ -141,6 +185,7 @@ def _catch_up(session: Session) -> Steps[None]:
     session.outdated = (stale - view.stale) | (stale & ages.outdated_here)
     roots = [forest.node(partition, 0, 0) for partition in stale]
     session.result.more = False
+    session.patrolled = BitMap()
     unfinished = yield from _repair_below(session, roots)
     if session.result.more:
         return

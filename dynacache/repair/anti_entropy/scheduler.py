@@ -99,6 +99,11 @@ class Runner:
         self.running.append(running)
         self.proceed(running, None)
 
+    @property
+    def has_room(self) -> bool:
+        """Whether another session may start."""
+        return len(self.running) < self.context.settings.session_limit
+
     def is_running(self, node_id: NodeId) -> bool:
         return any(each.node_id == node_id for each in self.running)
 
@@ -124,7 +129,8 @@ class Runner:
         if running not in self.running:
             return
         try:
-            step = running.steps.send(answer)
+            with self.context.pace.working(self.context.port.now_s):
+                step = running.steps.send(answer)
         except StopIteration:
             self.end(running, True)
             return
@@ -150,13 +156,12 @@ class Runner:
         context = self.context
         port = context.port
         pace = context.pace
-        ready_s = pace.ready_s(port.now_s, port.load)
+        ready_s = pace.ready_s(port.now_s)
         if ready_s > port.now_s:
             running.held = ask
             running.wake_s = ready_s
             return
         running.held, running.wake_s = None, float("inf")
-        pace.stepped(port.now_s)
         if isinstance(ask, MergeLarge):
             assert context.reconcile is not None
             context.reconcile(running.node_id, ask.keys, partial(self.proceed, running))

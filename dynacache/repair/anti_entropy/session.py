@@ -88,9 +88,11 @@ class Session:
     leaves: frozenset[int] = frozenset()
     """The leaves that are being repaired."""
 
-    with_forgotten: BitMap = attrs.field(factory=BitMap)
-    with_others: BitMap = attrs.field(factory=BitMap)
-    """The leaves that differed by an entry below the other side's watermark, and those that differed otherwise."""
+    patrolled: BitMap = attrs.field(factory=BitMap)
+    """A search stops at the roots of these partitions."""
+
+    left_out: BitMap = attrs.field(factory=BitMap)
+    """Those of them whose roots differed."""
 
     one_way: bool = False
     """This is a handover: we send what the peer lacks and take nothing."""
@@ -105,6 +107,18 @@ class Session:
         """Give up if a replica has become stale since the session opened. Its entries may be deleted elsewhere."""
         if not self.context.engine.stale.isdisjoint(self.comparable):
             raise GaveUp
+
+    def record_compared(self, partitions: BitMap, unfinished: BitMap) -> None:
+        """Record that every difference in some partitions was visited. ``unfinished`` ones need another visit."""
+        context = self.context
+        view = self.view
+        resolved = partitions - unfinished
+        context.sync.synced_all(resolved, self.started_ms)
+        view.requested -= resolved
+        view.note_compared(partitions, self.started_ms)
+        if self.result.is_explained and not self.result.refused:
+            before_ms = self.started_ms - context.settings.young_ms
+            view.replicated_ms.update(dict.fromkeys(partitions - context.excluded(view), before_ms))
 
     # Comparing
 
@@ -141,8 +155,9 @@ class Session:
             self.levels.update(compared.deeper)
             again = {self._folded(node) for node in batch if self._is_deeper(node, compared.deeper)}
             for node, mine, theirs in compared.unequal:
-                below = self._below(node)
-                if below:
+                if self._is_patrolled(node):
+                    self.left_out.add(context.forest.partition(node))
+                elif below := self._below(node):
                     again.update(below)
                 elif mine == theirs:
                     view.settle(node, 0)
@@ -153,13 +168,17 @@ class Session:
             stack.extend(sorted(again, reverse=True))
         return found, stack
 
+    def _is_patrolled(self, node: int) -> bool:
+        forest = self.context.forest
+        return forest.level(node) == 0 and forest.partition(node) in self.patrolled
+
     def frontier(self, theirs: list[int] | None) -> list[int]:
         """Return where to look after the top digests differed: the dirty leaves, or the first step of a walk."""
         context = self.context
         view = self.view
         now_s = context.port.now_s
         walk = view.walk or view.unexplained >= _UNEXPLAINED_LIMIT or now_s >= view.walk_due_s
-        if not walk and theirs is not None:
+        if not (walk or self.patrolled) and theirs is not None:
             leaves = context.forest.leaves(view.dirty, self.comparable, context.engine.trees.level)
             mine = list(islice(leaves, DIRECT_LIMIT + 1))
             if len(mine) <= DIRECT_LIMIT:

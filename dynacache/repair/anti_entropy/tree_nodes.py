@@ -108,6 +108,10 @@ class Forest:
         width = self.partition_depth + PREFIX_BITS + 1 - node.bit_length()
         return (node << width) - self.id_base, (node + 1 << width) - self.id_base
 
+    def ids_of_partition(self, partition: int) -> tuple[int, int]:
+        """Return the range [first, end) of a partition's ids."""
+        return partition << PREFIX_BITS, partition + 1 << PREFIX_BITS
+
     def partitions(self, node: int) -> tuple[int, int]:
         """Return the range [first, end) of a group's partitions."""
         width = self.partition_depth + 1 - node.bit_length()

@@ -17,6 +17,7 @@ from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTa
 from dynacache.config.repair import RepairConfig
 from dynacache.config.storage import StorageSettings
 from dynacache.events import Message
+from dynacache.features import NEWEST_VERSION
 from dynacache.repair.anti_entropy.core import AntiEntropy
 from dynacache.repair.ports import Waiter
 from dynacache.storage.engine import Engine
@@ -50,7 +51,7 @@ class Owner:
     issuer: ActorIssuer
     random: Random
     load: float = 0.0
-    version: int = 3
+    version: int = NEWEST_VERSION
     placement: Placement = attrs.field(init=False)
     anti_entropy: AntiEntropy = attrs.field(init=False)
     notes: list[tuple[str, dict[str, object]]] = attrs.field(factory=list)
