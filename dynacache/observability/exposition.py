@@ -60,6 +60,7 @@ _PLAIN: Final = (
     ("anti_entropy_exchanges_total", "exchange_exchanges", "Anti-entropy exchanges."),
     ("anti_entropy_failures_total", "exchange_exchanges_failed", "Anti-entropy exchanges that failed."),
     ("anti_entropy_positions_in_doubt", "exchange_positions_in_doubt", "Writes that a peer may have missed."),
+    ("anti_entropy_owed_partitions", "exchange_owed_partitions", "Comparisons that cannot wait for the patrol."),
     (
         "anti_entropy_oldest_comparison_seconds",
         "exchange_oldest_comparison_s",

@@ -13,7 +13,7 @@ from dynacache.versioning.records import packed
 from ..recording.evidence import Evidence, NodeSnapshot, Violation
 from ..recording.history import StoreCause
 from ..recording.ledger import dots_of
-from . import i02_settings
+from . import i02_lag, i02_settings
 from .case import Case
 from .exemptions import Exemption, exempt
 from .invalidations import namespace_of
@@ -51,7 +51,7 @@ def check(evidence: Evidence) -> list[Violation]:
                 f"{node_id} {prefix.hex() if prefix else 'nothing'}" for node_id, prefix in compared.items()
             )
             found.append(Violation("I2", key, f"the owners hold different versions: {shown}"))
-    return [*found, *i02_settings.check(evidence)]
+    return [*found, *i02_lag.check(case), *i02_settings.check(evidence)]
 
 
 def _gone(evidence: Evidence, cause: StoreCause) -> dict[tuple[str, bytes], int]:

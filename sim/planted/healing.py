@@ -134,7 +134,25 @@ def _wrong_clock() -> Scenario:
     return script.scenario(12.0)
 
 
+def _overwritten_and_forgotten() -> Scenario:
+    """While an owner is cut off, keys are overwritten, and other writes then push out their values and ghosts."""
+    script = Script.of(storage_limit_bytes=140_000, partition_count=16, ghost_share=0.01, eviction="lru")
+    owners = script.owners()
+    script.fault(10.0, "isolate", node=owners[2], duration_s=14.0)
+    for step, key in enumerate(script.keys_of(owners, 6)):
+        script.set(0.5 + step / 10, key=key, level=4)
+        script.set(16.0 + step / 10, key=key)
+    for step, key in enumerate(script.keys_of(owners, 40, b"page")):
+        script.set(17.0 + step / 20, key=key, size=6_000)
+    return script.scenario(30.0)
+
+
 BUGS = (
+    Bug(
+        "a value outlives its evicted successor", "I2",
+        "an owner that missed a write keeps the older value, because the others have nothing to send",
+        (Patch(AntiEntropyContext, "evict_outdated", _nothing),), _overwritten_and_forgotten,
+    ),
     Bug(
         "a copy that was away too long is trusted", "I3",
         "no replica is ever marked stale, however long it was out of touch",

@@ -55,6 +55,10 @@ class Observer:
         if cluster.is_lagging is not self._is_lagging:
             self._is_lagging = cluster.is_lagging
             self.recorder.lag_changes.append((now_s, self.node_id, cluster.is_lagging))
+            (self.recorder.lagging.add if cluster.is_lagging else self.recorder.lagging.discard)(self.node_id)
+        if self.recorder.lagging:  # A patrol of so small a store would hide what the rounds have missed.
+            patrol = self.node.anti_entropy.patrol
+            patrol.due_s = max(patrol.due_s, self.node.turn.now_s + 1.0)
         self.recorder.avoided += [(peer, self._turned_s, now_s) for peer in self._passed_over]
         self._turned_s = now_s
         if cluster.links.epoch != self._links_epoch:
@@ -119,6 +123,7 @@ class Observer:
         for (place, key), record in self.held.items():
             self._tell(place, key, record, None, cause)
         self.held.clear()
+        self.recorder.lagging.discard(self.node_id)
         self.recorder.reports += self.reports()
 
     def reports(self) -> list[NodeReport]:

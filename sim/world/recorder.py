@@ -60,6 +60,8 @@ class Recorder:
     clock_answers: dict[str, list[float]] = attrs.field(factory=dict)
     """When each node took a peer's time."""
     version_changes: list[VersionChange] = attrs.field(factory=list)
+    lagging: set[str] = attrs.field(factory=set)
+    """The nodes that lag now."""
     lag_changes: list[tuple[float, str, bool]] = attrs.field(factory=list)
     failovers: list[tuple[float, str, frozenset[str]]] = attrs.field(factory=list)
     avoided: list[tuple[str, float, float]] = attrs.field(factory=list)

@@ -2,13 +2,15 @@
 
 A converged cluster has one member table and one catalogue, and no ring change, hint or request in progress. No
 partition is warming, stale or departing, every clock is trusted and every store is swept. The owners' Merkle trees
-are equal, except where a full store explains the difference.
+are equal, except where a full store explains the difference. Behind a watermark they always differ, so there the
+entries are compared, and no write may be in doubt.
 
 The checkers compare records, but evictions and forgotten deletes show only in the trees, and trees that differ
 would keep anti-entropy busy forever.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import combinations, permutations
 
 from pyroaring import BitMap
 
@@ -17,8 +19,10 @@ from dynacache.cluster.placement.ring_rules import TRANSITIONS
 from dynacache.cluster.placement.table import MemberState
 from dynacache.namespaces.names import without_factor
 from dynacache.node import Node
+from dynacache.repair.anti_entropy.differences import Entry
+from dynacache.storage.merkle.listing import RESIDENT, Listing
 from dynacache.storage.records import is_tombstone
-from dynacache.versioning.hybrid_clock import milliseconds
+from dynacache.versioning.hybrid_clock import milliseconds, timestamp_at
 from dynacache.wire.marker_names import MARKER_PREFIX, TAG
 
 from .gauges import inside_of
@@ -59,6 +63,7 @@ def _own(node: Node, waited_for: Mapping[str, tuple[bool, Collection[bytes]]], f
         ),
         "requests under way": len(node.in_flight.pending),
         "invalidated tags to retire": max(0, _retirable_tags(node) - node.config.coordination.tag_epochs_limit),
+        "partitions with writes in doubt": len(_in_doubt(node) - full),
         "failed disk": int(node.turn.state.disk_failed),
         "partitions to be filled": len(engine.warming),
         "stale partitions": len(engine.stale - BitMap(full)),
@@ -79,6 +84,18 @@ def _own(node: Node, waited_for: Mapping[str, tuple[bool, Collection[bytes]]], f
         if entry.state in _CHANGING or entry.removal in (1, 2):
             return f"{entry.node_id} is {entry.state.name.lower()} (removal {entry.removal}); {ring['waiting_for']}"
     return ""
+
+
+def _in_doubt(node: Node) -> set[int]:
+    """Return the partitions that have writes in doubt, and whose trees need not show them."""
+    context = node.anti_entropy.context
+    return {
+        partition
+        for view in context.peers.values()
+        if view.doubts and context.port.is_up(view.node_id)
+        for partition in context.patrolled(view)
+        if view.doubts.any_between(*context.forest.ids_of_partition(partition))
+    }
 
 
 def _waits_for_room(key: bytes, record: bytes, admits: bool, refused: Collection[bytes]) -> bool:
@@ -123,12 +140,48 @@ def differing(nodes: Iterable[Node], full: Collection[int] = ()) -> str:
     for partition, owners in enumerate(placement.owners_by_partition):
         present = [name for name in owners if name in by_name]
         roots = {name: by_name[name].engine.replica.root(partition) for name in present}
-        for name in present[1:]:
-            first = present[0]
+        for first, name in combinations(present, 2):
             known = (first, name, partition) in settled[first] or (name, first, partition) in settled[name]
-            if roots[name] != roots[first] and not known and partition not in full:
+            if roots[name] == roots[first] or partition in full:
+                continue
+            pair = (by_name[first], by_name[name])
+            if any(node.engine.absence.watermark(partition) for node in pair):
+                for ours, theirs in permutations(pair):
+                    if _has_unexplained_entry(ours, theirs, partition, is_settled=known):
+                        return f"the entries of {first} and {name} differ in partition {partition}"
+            elif not known:
                 return f"the trees of {first} and {name} differ in partition {partition}"
     return ""
+
+
+def _has_unexplained_entry(node: Node, other: Node, partition: int, *, is_settled: bool) -> bool:
+    """Return whether a node has an entry that another neither has nor may have forgotten.
+
+    Repair may have settled such a difference, unless it is an evictable value of which the other knows a successor.
+    """
+    others = {entry.fingerprint: entry for entry, _ in _entries(other, partition)}
+    for entry, key in _entries(node, partition):
+        theirs = others.get(entry.fingerprint)
+        is_value = entry.kind == RESIDENT
+        is_evictable = not is_value or node.engine.store.may_evict(partition, key or b"")
+        if theirs is None:
+            is_forgotten = is_evictable and timestamp_at(entry.time_ms) < other.engine.absence.watermark(partition)
+            if entry.is_held and not (is_forgotten or is_settled):
+                return True
+        elif theirs.version_hash != entry.version_hash:
+            is_outdated = is_value and is_evictable and entry.time_ms < theirs.time_ms
+            if is_outdated or (entry.is_held and not is_settled):
+                return True
+    return False
+
+
+def _entries(node: Node, partition: int) -> list[tuple[Entry, bytes | None]]:
+    """Return a replica's entries, each with its key unless it is a ghost."""
+    store = node.engine.store
+    listing = Listing(store.trees, store.index.hash_seed, store.reaper.grace_s, 0, node.turn.now_ms)
+    listing.records(store.versions(partition))
+    listing.ghosts(store.ghosts.between(partition))
+    return [(Entry.of(listed), listed[-1]) for listed in listing.sorted()]
 
 
 def settled_partitions(node: Node) -> set[tuple[str, str, int]]:

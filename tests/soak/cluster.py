@@ -228,6 +228,11 @@ class Cluster:
     def has_delivered_hints(self):
         return all(self.metric(worker, "hints_pending") == 0 for worker in WORKERS)
 
+    def only_patrols(self):
+        """Whether no write is in doubt, and anti-entropy has no work but its patrol."""
+        names = ("anti_entropy_positions_in_doubt", "anti_entropy_owed_partitions", "partitions_stale")
+        return all(self.metric(worker, name) == 0 for worker in WORKERS for name in names)
+
     def fullness(self):
         used = sum(self.metric(worker, "memory_used_bytes") or 0 for worker in WORKERS)
         return used / sum(self.metric(worker, "memory_limit_bytes") or 1 for worker in WORKERS)

@@ -101,6 +101,7 @@ class Soak:
             self.load.stop()
         self._await_recovery()
         self._read_last()
+        self.cluster.wait_until(self.cluster.only_patrols, "nothing is in doubt, and only the patrol runs")
         self._say(
             f"{self.history.now():9.3f}  the last reads are done, and the stores are {self.cluster.fullness():.0%} full"
         )

@@ -300,7 +300,7 @@ def test_entries_behind_a_watermark_are_not_listed_again() -> None:
     assert _values(forgetful, keys) == [None] * len(keys)
 
 
-def test_a_ghost_that_the_peer_has_forgotten_is_settled_by_one_repair() -> None:
+def test_a_ghost_that_the_peer_has_forgotten_is_settled_and_hides_no_later_write() -> None:
     world = World(storage=ROOMY)
     forgetful = world.owners["b"]
     partition = forgetful.partition(b"key")
@@ -308,7 +308,7 @@ def test_a_ghost_that_the_peer_has_forgotten_is_settled_by_one_repair() -> None:
     world.owners["a"].engine.replica.witness_many(partition, [evicted.ghost])
     forgetful.engine.absence.inherit_watermark(partition, forgetful.now_ms << 16)
     world.run(100)
-    assert world.total("settled_leaves") == world.total("leaves_differing") > 0
+    assert all(owner.anti_entropy.statistics()["settled"] == 1 for owner in world.owners.values())
     world.write(b"key", b"missed", "a", ())
     world.run(30)
     assert forgetful.engine.peek(partition, b"key").endswith(b"missed")

@@ -61,12 +61,16 @@ def test_busy_clients_slow_repair_down_and_never_stop_it() -> None:
     world = World(repair=RepairConfig(busy_pause_s=5.0))
     world.run(25)
     for owner in world.owners.values():
-        owner.load = 0.9
+        counters = owner.anti_entropy.context.counters
+        owner.anti_entropy.context.pace.cpu_s = lambda counters=counters: 0.9 * world.now_s + counters.nodes_compared
+    world.run(2)
     for index in range(20):
         world.write(b"key%d" % index, b"value", "a", reaches=())
+    world.owners["a"].anti_entropy.repair_now()
     world.forget_traffic()
-    world.run(10)
-    assert len([kind for kind in world.kinds if kind in (COMPARE, ENTRIES, RECORDS)]) <= 6
+    world.run(12)
+    assert 2 <= len([kind for kind in world.kinds if kind in (COMPARE, ENTRIES, RECORDS)]) <= 6
+    assert not world.equal()
     world.run(120)
     assert world.equal()
 

@@ -50,7 +50,6 @@ class Owner:
     engine: Engine
     issuer: ActorIssuer
     random: Random
-    load: float = 0.0
     version: int = NEWEST_VERSION
     placement: Placement = attrs.field(init=False)
     anti_entropy: AntiEntropy = attrs.field(init=False)

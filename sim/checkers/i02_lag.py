@@ -1,0 +1,85 @@
+"""I2 for one fault: once a node's lag has ended, it holds no value that was overwritten or deleted during the fault.
+
+Eviction of the successor is no excuse. The simulator holds the patrol back while any node lags, as a large store would.
+"""
+
+from collections.abc import Iterator
+
+from dynacache import features
+from dynacache.storage.merkle.listing import NEAR_MS
+from dynacache.storage.primitives import read_times
+from dynacache.versioning.hybrid_clock import milliseconds
+from dynacache.versioning.layout import KIND_AT, VALUE
+
+from ..recording.evidence import Violation
+from ..recording.history import OperationRecord, StoreEvent
+from ..recording.ledger import Mint
+from .case import Case
+from .conditions import RECOVERY_S
+from .exemptions import Exemption, count, exempt
+from .incidents import Incident
+from .ordering import named
+
+_ABSENCES = frozenset({"pause", "isolate", "cut", "split", "stop", "crash"})
+_IN_FLIGHT_S = 1.0
+"""A write that was acknowledged more recently may still be on its way."""
+
+
+def check(case: Case) -> Iterator[Violation]:
+    """Yield a violation for each older value that an owner held at the end of its lag."""
+    for incident in case.order.single_faults.incidents:
+        if incident.faults[0].kind in _ABSENCES:
+            for node_id, at_s in _lag_ends(case, incident).items():
+                yield from _older_values(case, incident, node_id, at_s)
+
+
+def _lag_ends(case: Case, incident: Incident) -> dict[str, float]:
+    """Return when each node that an incident made lag was current again, with any state transfer finished."""
+    last_changes = {
+        node_id: (at_s, is_lagging)
+        for at_s, node_id, is_lagging in case.evidence.lag_changes
+        if node_id in incident.nodes and incident.overlaps(at_s, at_s)
+    }
+    over_s = incident.end_s - RECOVERY_S
+    return {node_id: max(at_s, over_s) for node_id, (at_s, is_lagging) in last_changes.items() if not is_lagging}
+
+
+def _older_values(case: Case, incident: Incident, node_id: str, at_s: float) -> Iterator[Violation]:
+    for write, mints in case.acknowledged():
+        is_during = incident.begin_s <= write.call_s and (write.return_s or at_s) < at_s - _IN_FLIGHT_S
+        if not (mints and is_during) or node_id not in case.owners_at(write.key, write.call_sequence):
+            continue
+        if case.order.single_faults.only_incident(write.call_s, at_s, write.key) is not incident:
+            continue
+        count("a write was checked at the end of a lag")
+        events = [each for each in case.events_of(write.key) if each.node_id == node_id and not each.place]
+        held = next((each for each in reversed(events) if each.at_s <= at_s), None)
+        if held is None or not _is_older(case, held, mints):
+            continue
+        if not exempt("I2", _excuse(case, incident, held, write, at_s)):
+            text = f"{node_id} held a value older than {named(write)} when its lag ended at {at_s:.3f} s"
+            yield Violation("I2", write.key, text, (held.sequence, write.call_sequence))
+
+
+def _is_older(case: Case, held: StoreEvent, mints: list[Mint]) -> bool:
+    """Return whether a store held a single value that precedes a write on every clock."""
+    if held.after is None or held.after[KIND_AT] != VALUE:
+        return False
+    time, _ = read_times(held.after)
+    return all(milliseconds(mint.version.time - time) > 1000 * case.conditions.skew_s for mint in mints)
+
+
+def _excuse(case: Case, incident: Incident, held: StoreEvent, write: OperationRecord, at_s: float) -> Exemption | None:
+    """Return why the node may still hold the value."""
+    assert held.after is not None
+    _, expire_ms = read_times(held.after)
+    if 0 < expire_ms <= held.hybrid_ms + 1000 * (at_s - held.at_s) + NEAR_MS:
+        return Exemption.EXPIRY
+    if case.conditions.lacks(min(features.WRITES_IN_DOUBT), incident.begin_s):
+        return Exemption.OLD_VERSION
+    if case.order.single_faults.machines.get(write.key, 0) < 3:
+        return Exemption.FEW_REPLICAS
+    notes = case.evidence.notes
+    if any(name == "copy.stale" and incident.begin_s <= noted_s <= at_s for noted_s, _, name, _ in notes):
+        return Exemption.STALE_REPLICA
+    return None
