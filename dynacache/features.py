@@ -119,3 +119,5 @@ REPORTED_LAG: Final = _since(8)
 """The answer to a ping says how busy its sender is, so that a slow link can be told from an overloaded node."""
 WRITES_IN_DOUBT: Final = _since(8)
 """Behind a watermark, a round repairs only the writes in doubt, and a peer evicts values whose successors are gone."""
+HORIZONS: Final = _since(8)
+"""A key that is stored anew after an eviction replaces the older records that its coordinator may have forgotten."""

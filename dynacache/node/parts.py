@@ -367,6 +367,7 @@ class NodeParts:
         self.hidden_peers = HiddenPeers(self.turn, self.cluster, self.members)
         period_s = self.config.membership.probe_period_s
         self.lag = LagWatch(self.turn, self.cluster, self.anti_entropy, self.catalogue_sync, period_s)
+        self.local.has_writes_until = self.lag.has_writes_until
 
     def _build_background(self) -> None:
         turn = self.turn

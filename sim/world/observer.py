@@ -14,6 +14,7 @@ from dynacache.node import Node
 from dynacache.runtime.peer_health import PeerState
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.records import packed
+from dynacache.versioning.records.horizons import replaces
 from dynacache.wire.peers import Write
 from dynacache.wire.rows import unpack
 
@@ -86,6 +87,9 @@ class Observer:
             if after == before:
                 return
             held[name] = after
+            if before is not None and cause is StoreCause.MERGE and replaces(after, before):
+                self._tell(place, key, before, None, StoreCause.EVICT)  # a hint or a batch does both in one step
+                before = None
         self._tell(place, key, before, after, cause)
 
     def replaced(self, key: bytes, record: bytes, cause: StoreCause) -> None:

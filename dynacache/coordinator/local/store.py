@@ -21,11 +21,12 @@ from dynacache.storage.primitives import read_expiry
 from dynacache.storage.records import due_of
 from dynacache.types import MissReason
 from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.hybrid_clock import COUNTER_BITS
+from dynacache.versioning.hybrid_clock import COUNTER_BITS, milliseconds, timestamp_at
 from dynacache.versioning.kernel import COLLECTION
 from dynacache.versioning.layout import ENTRY_COUNT_AT, KIND_AT, RECORD_FLAGS_AT, decode
 from dynacache.versioning.pruning import PRUNE_ABOVE_ACTORS
 from dynacache.versioning.records import packed
+from dynacache.versioning.records.horizons import horizon_of, replaces
 from dynacache.versioning.records.ttl_extension import marked, missed_mark
 
 
@@ -46,6 +47,8 @@ class LocalStore:
     """Keys whose vector clocks need pruning, with their partitions."""
     spread: Callable[[int, bytes, bytes], None] = lambda partition, key, record: None
     """Sends a record to the key's other owners in the background."""
+    has_writes_until: Callable[[int], bool] = lambda time_ms: False
+    """Returns whether this node has missed no write up to a hybrid millisecond."""
     on_stale_answer: Callable[[bytes, int], None] | None = None
     """Called with the record and the cutoff timestamp of each answer from a stale replica."""
 
@@ -60,6 +63,19 @@ class LocalStore:
         """Refuse a new version that is invalid already. Protocol 1 dates invalidation markers in the future."""
         if self.store.invalidation.is_invalid_on_write(key, record, self.turn.clock.last):
             raise JustInvalidated("the key has just been invalidated; retry within a second")
+
+    def horizon_for(self, partition: int, key: bytes, time: int, evicted: int = 0) -> int:
+        """Return the horizon of a write to an absent key, or 0 if nothing can have been forgotten.
+
+        ``evicted`` is the newest timestamp that the other replicas of a read may have evicted.
+        """
+        forgotten = self.store.absence.watermark_of(partition, key)
+        if evicted > forgotten and self.store.store.may_evict(partition, key):
+            forgotten = evicted
+        if not forgotten:
+            return 0
+        # A ghost from anti-entropy has only the millisecond. A version within the clock skew may be the later one.
+        return timestamp_at(max(0, min(milliseconds(forgotten) + 1, milliseconds(time) - self.turn.clock.max_skew_ms)))
 
     def put(self, route: Route, partition: int, key: bytes, record: bytes) -> None:
         """Store a version that this node created. Raises ``OutOfMemory`` with nothing changed."""
@@ -112,6 +128,8 @@ class LocalStore:
         fresh: bytes | None = record
         if stored is None:
             fresh = self.not_superseded(partition, key, record)
+        elif self._outranks_fill(partition, key, stored, record):
+            fresh = self._keep_beside(partition, key, stored, record)
         elif stored[RECORD_FLAGS_AT] != record[RECORD_FLAGS_AT] or stored[KIND_AT] != record[KIND_AT]:
             fresh = self._propagate_extension_mark(partition, key, stored, record)
         if fresh is None:
@@ -123,6 +141,28 @@ class LocalStore:
             if merged[ENTRY_COUNT_AT] > PRUNE_ABOVE_ACTORS:
                 self.long_clocks[key] = partition
         return merged
+
+    def _outranks_fill(self, partition: int, key: bytes, stored: bytes, record: bytes) -> bool:
+        """Return whether a record is a cache fill whose horizon would drop a write that is known to be current.
+
+        The miss may have asked no other owner, and a loaded value must not hide what a client has stored.
+        """
+        if not _is_fill(record) or _is_fill(stored) or not replaces(record, stored):
+            return False
+        _, number = packed.live_dot(record)
+        follows_a_write = number > 1 or record[ENTRY_COUNT_AT] > 2
+        if follows_a_write or partition in self.store.warming or partition in self.store.stale:
+            return False
+        valid = self.valid(key, stored)
+        if valid is None or not read(valid, self.turn.now_ms).found:
+            return False
+        return self.has_writes_until(milliseconds(horizon_of(record)))
+
+    def _keep_beside(self, partition: int, key: bytes, stored: bytes, fill: bytes) -> bytes:
+        """Return a record with both, and send it to the other owners, so that their next write supersedes both."""
+        both = packed.wire(packed.union(stored, fill))
+        self.spread(partition, key, both)
+        return both
 
     def _merge_time_ms(self, record: bytes) -> int:
         """Return the time at which a record counts as having arrived.
@@ -172,7 +212,7 @@ class LocalStore:
         before = self.store.absence.superseded_before(partition, key)
         if not before:
             return record
-        if record[KIND_AT] == packed.VALUE and record[RECORD_FLAGS_AT] & packed.FILL:
+        if _is_fill(record):
             before += self.turn.clock.max_skew_ms << COUNTER_BITS  # by another node's clock the fill may be older
         fresh = packed.since(record, before, with_context=True)
         if fresh is not record:
@@ -183,11 +223,12 @@ class LocalStore:
         """Update hints with a record from anti-entropy or state transfer; return its part that is not superseded."""
         if self.hints.total_bytes:
             self.hints.refresh(key, record, self.turn.now_ms)
-        if (
-            record[KIND_AT] == packed.VALUE
-            and record[RECORD_FLAGS_AT] & packed.FILL
-            and self.store.absence.has_evicted(partition, key, record)
-        ):
+        if not _is_fill(record):
+            return self.not_superseded(partition, key, record)
+        stored = self.store.peek(partition, key)
+        if stored is not None and self._outranks_fill(partition, key, stored, record):
+            return self._keep_beside(partition, key, stored, record)
+        if self.store.absence.has_evicted(partition, key, record):
             return record  # A fill would lose to its own ghost.
         return self.not_superseded(partition, key, record)
 
@@ -242,6 +283,10 @@ class LocalStore:
         if cleaned is None:
             return None
         return self.store.invalidation.without_invalidated(key, cleaned)
+
+
+def _is_fill(record: bytes) -> bool:
+    return record[KIND_AT] == packed.VALUE and record[RECORD_FLAGS_AT] & packed.FILL != 0
 
 
 def _has_expired(delta: bytes) -> bool:

@@ -16,7 +16,6 @@ from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import key_hash, layout_in, partition_of_key
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.local.fills import clock_lead, fill_token
-from dynacache.coordinator.local.watermarks import absence
 from dynacache.coordinator.read.collection_calls import CollectionReader
 from dynacache.coordinator.read.leases import Leases
 from dynacache.coordinator.read.reader import Reader
@@ -179,8 +178,8 @@ class LocalReader:
     def _miss_with_lease(
         self, rid: int, key: bytes, partition: int, route: Route, flags: int, lease: Any
     ) -> Message | None:
-        """Answer a loader for a key without a record, unless this replica may have evicted it."""
-        if not flags & FLAG_MAY_MISS or absence(self.store, partition, key) is not None:
+        """Answer a loader for a key without a record, unless another replica may have one."""
+        if not flags & FLAG_MAY_MISS or not self.reader.loads_alone(route, partition, key, flags):
             return None
         is_kept_near = flags & FLAG_NEAR and len(route.readers) == 1  # a sole owner is a quorum
         if is_kept_near or not self.router.grants_leases(route, partition):

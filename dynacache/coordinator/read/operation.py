@@ -136,7 +136,7 @@ class ReadOperation:
         """Take the local answer, then ask as many peers as the level needs."""
         self.began = self.turn.clock.last
         self._take(self.cluster.node_id, self.own_answer())
-        if self.flags & FLAG_MAY_MISS and self.answers.absent:
+        if self.flags & FLAG_MAY_MISS and (self.answers.absent or self.answers.evicted):
             self._finish()
             return
         if self.flags & FLAG_CREATE and self.answers.watermarks:

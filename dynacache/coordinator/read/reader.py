@@ -5,20 +5,22 @@ compares versions with one peer, for a quorum of two or to confirm a miss. Its r
 ``ReadOperation``, which handles every other read, would give. A lagging node reads a quorum instead of one.
 
 A miss at level ``one`` asks a second replica, except on the key's first owner: every quorum write waits for that owner,
-or marks it as lagging. It still asks about a key that it remembers evicting. Behind a watermark it cannot tell, so it
-probes: it asks about a sample of its misses. It probes all of them after a state transfer, and while that finds values.
+or marks it as lagging. For keys that it may have evicted, ``probes`` decides. Keys with a ghost are counted apart from
+those behind a watermark, because far more of them are found. The read before an update always asks a quorum.
 """
 
 from functools import partial
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import attrs
 
 from dynacache import features
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.local.store import LocalStore
+from dynacache.coordinator.local.watermarks import absence
 from dynacache.coordinator.read.batch import FastItem, ReadBatcher
 from dynacache.coordinator.read.operation import FLAG_UPDATE, ReadCallback, ReadOperation, ReadResult
+from dynacache.coordinator.read.probes import PROBES_LIMIT, Probes
 from dynacache.coordinator.read.reply import reply_to_read
 from dynacache.coordinator.read.sessions import FLAG_MARK
 from dynacache.coordinator.request.key_order import KeyOrder, SharedRead
@@ -39,13 +41,6 @@ from dynacache.versioning.records.context import Context
 from dynacache.versioning.records.packed import HEADER_BYTES, SLIDING, version_prefix
 from dynacache.versioning.records.packed import VALUE as KIND_VALUE
 from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_NEAR, FLAG_RECORD, MISS, PAYLOAD_FLAGS, VALUE
-
-PROBE_ONE_IN: Final = 32
-"""One in this many misses behind a watermark is checked with a second replica."""
-PROBES_PER_HIT: Final = 100
-"""Each value that a probe finds allows this many more probes, so skipping them causes under 1 % of the misses."""
-PROBES_LIMIT: Final = 1_000
-"""The most probes that can be saved up."""
 
 # Looking up an enum member is too slow for the hot path.
 _ONE = int(Level.ONE)
@@ -76,9 +71,8 @@ class Reader:
     key_order: KeyOrder
     _refills: int = 0
     """The last value seen of ``Routes.refills``."""
-    _probes_left: int = 0
-    _probe_at: int = PROBE_ONE_IN
-    """The count of misses at which to probe again."""
+    _watermark_probes: Probes = attrs.field(factory=Probes)
+    _ghost_probes: Probes = attrs.field(factory=lambda: Probes(left=PROBES_LIMIT))
 
     def get(
         self, connection: ConnectionId, rid: int, key: bytes, partition: int, route: Route, level: int, timeout_ms: int
@@ -150,15 +144,15 @@ class Reader:
             flags &= ~FLAG_MAY_MISS
         elif flags & FLAG_NEAR:
             level = Level.QUORUM
-        if flags & FLAG_MAY_MISS and self.local.store.absence.watermark_of(partition, key):
-            flags &= ~FLAG_MAY_MISS
         is_plain = level == _ONE and minimum_context is None and not flags & (FLAG_MARK | FLAG_RECORD)
-        if is_plain and self.misses_alone(route, partition, key):
-            flags |= FLAG_MAY_MISS
-        elif is_plain and self._may_have_evicted(route, partition, key):
-            self._probes_left = max(0, self._probes_left - 1)
-            self._probe_at = self.turn.counters.misses + PROBE_ONE_IN
-            callback = partial(self._probe_done, callback)
+        if flags & FLAG_MAY_MISS or is_plain:
+            if flags & FLAG_MAY_MISS:
+                is_alone = self.loads_alone(route, partition, key, flags)
+            else:
+                is_alone = self.misses_alone(route, partition, key)
+            flags = flags | FLAG_MAY_MISS if is_alone else flags & ~FLAG_MAY_MISS
+            if not is_alone and self._may_have_evicted(route, partition, key):
+                callback = self._as_probe(partition, key, callback)
         shared = self.key_order.shared_read
         if shared is not None and self._may_share(key, partition, route, level, flags):
             options = ReadOptions(key, level, timeout_ms, flags & (FLAG_MAY_MISS | FLAG_RECORD), minimum_context)
@@ -214,21 +208,38 @@ class Reader:
             return False
         if self._refills != cluster.routes.refills:
             self._refills = cluster.routes.refills
-            self._probes_left = PROBES_LIMIT
+            self._watermark_probes.left = self._ghost_probes.left = PROBES_LIMIT
         evicted = self.local.store.absence.missing(partition, key)
         if evicted is None:
             return True
-        is_probe_due = self._probes_left or self.turn.counters.misses >= self._probe_at
-        return not evicted and not is_probe_due
+        if evicted and not self.local.store.store.may_evict(partition, key):  # it did not fit here
+            return False
+        probes = self._ghost_probes if evicted else self._watermark_probes
+        return not probes.is_due(self.turn.counters.misses)
+
+    def loads_alone(self, route: Route, partition: int, key: bytes, flags: int) -> bool:
+        """As ``misses_alone``, for a loader. Without a horizon, its fill would lose to an unseen tombstone."""
+        if absence(self.local.store, partition, key) is None:
+            return True
+        may_skip_peers = self.cluster.version in features.HORIZONS and not flags & FLAG_NEAR
+        return may_skip_peers and self.misses_alone(route, partition, key)
 
     def _may_have_evicted(self, route: Route, partition: int, key: bytes) -> bool:
-        """Return whether this first owner lacks a key, and may have evicted it without a trace."""
+        """Return whether this first owner lacks a key, and may have evicted it."""
         store = self.local.store
-        return route.leads and store.peek(partition, key) is None and store.absence.missing(partition, key) == 0
+        return route.leads and store.peek(partition, key) is None and store.absence.missing(partition, key) is not None
 
-    def _probe_done(self, callback: ReadCallback, operation: ReadOperation, outcome: ReadResult) -> None:
+    def _as_probe(self, partition: int, key: bytes, callback: ReadCallback) -> ReadCallback:
+        """Count a read as a probe, and return a callback that also counts its hit."""
+        probes = self._ghost_probes if self.local.store.absence.missing(partition, key) else self._watermark_probes
+        probes.note_started(self.turn.counters.misses)
+        return partial(self._probe_done, probes, callback)
+
+    def _probe_done(
+        self, probes: Probes, callback: ReadCallback, operation: ReadOperation, outcome: ReadResult
+    ) -> None:
         if outcome.record is not None and read(outcome.record, self.turn.now_ms).found:
-            self._probes_left = min(PROBES_LIMIT, self._probes_left + PROBES_PER_HIT)
+            probes.note_hit()
         callback(operation, outcome)
 
     def note_miss(self, key: bytes, partition: int, level: int) -> MissReason:

@@ -9,6 +9,7 @@ from dynacache.runtime.routes import Route
 from dynacache.types import KeyChange
 from dynacache.versioning.layout import KIND_AT
 from dynacache.versioning.records import packed
+from dynacache.versioning.records.horizons import with_horizon
 from dynacache.versioning.records.packed import MANY, TAGGED
 
 
@@ -40,11 +41,20 @@ class Minting:
             old = fill.record
             time = fill.time
             context = fill.context
-        has_gaps = not route.complete
-        if old is None and (ttl_ms or flags & TAGGED) and not has_gaps:
-            has_gaps = store.may_have_evicted(partition, key)
         expire_ms = now_ms + ttl_ms if ttl_ms else 0
-        new, sent = packed.write(old, local.issuer, time, expire_ms, flags, payload, now_ms, context, has_gaps)
+        horizon = 0
+        has_forgotten = old is None and (store.store.ghosts.count or store.store.ghosts.watermarks.highest)
+        if has_forgotten and route.is_owner and self._cluster.version in features.HORIZONS:
+            horizon = local.horizon_for(partition, key, time)
+        if horizon and context is None:
+            new, sent = packed.write_anew(local.issuer, time, expire_ms, flags, payload, now_ms, horizon)
+        else:
+            if horizon:
+                context = with_horizon(context, horizon)
+            has_gaps = not route.complete
+            if has_forgotten and (ttl_ms or flags & TAGGED) and not has_gaps:
+                has_gaps = store.may_have_evicted(partition, key)
+            new, sent = packed.write(old, local.issuer, time, expire_ms, flags, payload, now_ms, context, has_gaps)
         if self._cluster.version not in features.CLOCK_PRUNING:
             local.require_valid(key, sent)
 

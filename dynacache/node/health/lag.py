@@ -34,6 +34,8 @@ from dynacache.wire.peers import Lag, LagReply
 from dynacache.wire.rows import ABSENT, build, unpack
 
 _POLL_S: Final = 1.0
+_NOTICE_MS: Final = 6_000
+"""A node learns within this time that it has missed a write."""
 _SILENT_PROBES: Final = 2.5
 """After this many probe periods without hearing from another machine, this node is probably in a network partition."""
 
@@ -75,6 +77,8 @@ class LagWatch:
     _has_lost_report: bool = False
     """Such a peer has restarted, so only anti-entropy can end the lag."""
     _is_alone: bool = True
+    _current_ms: int = 0
+    """When this node last had no reason to think that it lags."""
     _requests: dict[NodeId, _Request] = attrs.field(factory=dict)
     """The open request to each peer. It is dropped if writes may have been missed since, and then confirms nothing."""
     _request_number: int = 1
@@ -97,6 +101,15 @@ class LagWatch:
         """Note a peer's gossip, or its answer to a ping."""
         if self.cluster.is_witness(peer):
             self._silent_since_s = self.turn.now_s
+            if self._is_current():
+                self._current_ms = self.turn.now_ms
+
+    def has_writes_until(self, time_ms: int) -> bool:
+        """Return whether this node has missed no write up to a time."""
+        return self._is_current() or time_ms < self._current_ms - _NOTICE_MS
+
+    def _is_current(self) -> bool:
+        return not (self.cluster.is_lagging or self._is_alone or self._unconfirmed)
 
     def check_silence(self) -> None:
         """Treat a long silence like a pause. A partition closes no connection, and an idle node sees no timeouts."""

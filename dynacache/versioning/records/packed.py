@@ -68,8 +68,9 @@ from dynacache.versioning.layout import (
     stamp_of,
 )
 from dynacache.versioning.records.fast_merge import dominating
+from dynacache.versioning.records.horizons import replaces
 from dynacache.versioning.records.validation import is_well_formed
-from dynacache.versioning.records.writing import delete, mint, split, write
+from dynacache.versioning.records.writing import delete, mint, split, write, write_anew
 
 __all__ = [
     "BLIND",
@@ -105,6 +106,7 @@ __all__ = [
     "strip_local",
     "time_of",
     "touch",
+    "union",
     "unpacked_bytes",
     "version_digest",
     "version_prefix",
@@ -113,6 +115,7 @@ __all__ = [
     "without_members",
     "without_stamp",
     "write",
+    "write_anew",
 ]
 
 _read_only_entry = struct.Struct(">xBxB25x12sI").unpack_from
@@ -125,7 +128,8 @@ _MANY_PREFIX: Final = b"M"
 def merge(old: bytes, incoming: bytes) -> bytes:
     """Merge two records, keeping byte 0 of ``old``. Returns ``old`` itself if ``incoming`` adds nothing.
 
-    A clock that overflows the record is pruned. Raises like ``layout.fitted``.
+    A record that the other one replaces (``horizons``) is dropped, with its byte 0. A clock that overflows the record
+    is pruned. Raises like ``layout.fitted``.
     """
     kind, count, actor, n = _read_only_entry(old)
     incoming_kind, incoming_count, incoming_actor, incoming_n = _read_only_entry(incoming)
@@ -140,6 +144,15 @@ def merge(old: bytes, incoming: bytes) -> bytes:
             if including is old or old[LOCAL_AT] == incoming[LOCAL_AT]:
                 return including
             return incoming.replace(incoming[:1], old[:1], 1)
+    if replaces(old, incoming):
+        return old
+    if replaces(incoming, old):
+        return strip_local(incoming)
+    return union(old, incoming)
+
+
+def union(old: bytes, incoming: bytes) -> bytes:
+    """As ``merge``, whatever their horizons."""
     if is_collected(old) or is_collected(incoming):
         return _merge_collected(old, incoming)
     if len(old) == len(incoming) and old.endswith(memoryview(incoming)[1:]):

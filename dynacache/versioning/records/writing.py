@@ -44,6 +44,7 @@ from dynacache.versioning.layout import (
     has_dots_below_floor,
 )
 from dynacache.versioning.records.context import Context
+from dynacache.versioning.records.horizons import HORIZON_MARK
 
 # bytes 0 to 3, (index and time), expire_ms, created_ms with the birth of the first actor, its writer and its counter
 _read_first = struct.Struct(">4s9xQ16sII").unpack_from
@@ -55,6 +56,8 @@ _OWN_VALUES: Final = {
 _VALUE_HEADS: Final = [bytes((VALUE, flags, 1, 0)) for flags in range(256)]
 # a clear byte 0, kind, flags, entry_count, index, time, expire_ms, created_ms, and the only entry
 _pack_single = struct.Struct(">xBBBBQQQQII").pack
+# the same with a horizon before that entry
+_pack_anew = struct.Struct(">xBBBBQQQQ8sQII").pack
 _N = struct.Struct(">I")
 _WRITER_AT: Final = 8
 _N_AT: Final = 12
@@ -108,6 +111,20 @@ def write(
         sent = _pack_next(_VALUE_HEADS[flags], time, expire_ms, origin, writer, n + 1) + payload
         return sent.replace(_WIRE, _OWN, 1), sent
     return _supersede(VALUE, old, issuer, time, expire_ms, flags, payload, now_ms, history_unknown)
+
+
+def write_anew(
+    issuer: ActorIssuer, time: int, expire_ms: int, flags: int, payload: bytes, now_ms: int, horizon: int
+) -> tuple[bytes, bytes]:
+    """As ``write`` to an absent key, with a context of only a horizon, which is before ``time``."""
+    if expire_ms or flags & TAGGED:
+        flags |= MAY_BE_OUTLIVED
+    issuer.last_birth = birth = max(time, issuer.last_birth + 1)
+    head = _pack_anew(VALUE, flags, 2, 1, time, expire_ms, now_ms, horizon, HORIZON_MARK, birth, issuer.writer, 1)
+    sent = head + payload
+    if len(sent) > _SHARED_ABOVE_BYTES:
+        return sent, sent
+    return sent.replace(_WIRE, _OWN, 1), sent
 
 
 def delete(

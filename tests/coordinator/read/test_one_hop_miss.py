@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.coordinator.read.reader import PROBE_ONE_IN, PROBES_LIMIT, PROBES_PER_HIT
+from dynacache.coordinator.read.probes import PROBE_ONE_IN, PROBES_LIMIT, PROBES_PER_HIT
 from dynacache.types import Level, MissReason
 from dynacache.wire.messages import DONE, FLAG_RECEIPT, GET, MISS, READ, SET, VALUE
 from tests.fake_cluster import FakeCluster
