@@ -8,7 +8,7 @@ from dynacache.types import Level, WriteCondition
 from dynacache.versioning.layout import decode
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.horizons import horizon_of
-from dynacache.wire.messages import COMMAND, DELETE, DONE, GET, INCREMENT, MISS, REPORTED, SET, VALUE
+from dynacache.wire.messages import COMMAND, DELETE, DONE, ERROR, GET, INCREMENT, MISS, REPORTED, SET, VALUE
 from dynacache.wire.metadata import META_FILL_TOKEN
 from dynacache.wire.requests import build
 from tests.coordinator.dispatch.test_plain_fills import read
@@ -69,7 +69,7 @@ def peer_reads(cluster):
 def test_a_deleted_value_does_not_return_with_the_node_that_missed_the_delete(cluster, old, position, anew):
     others = list(cluster.owners(KEY))
     away = others.pop(position)
-    cluster.ask(away, old)
+    assert cluster.ask(away, [*old])[0] != ERROR
     isolate(cluster, away)
     cluster.run(6.0)
     assert cluster.ask(others[0], [DELETE, KEY])[0] == DONE
@@ -153,11 +153,11 @@ def test_ghosts_are_only_sampled_while_asking_finds_nothing(cluster, message):
     probes.left = 0
     store(cluster, first)
     assert all(node.engine.evictor.evict_one() for node in cluster.nodes.values())
-    assert {cluster.ask(first, message, 0.01)[0] for _ in range(3 * PROBE_ONE_IN + 1)} == {MISS}
+    assert {cluster.ask(first, [*message], 0.01)[0] for _ in range(3 * PROBE_ONE_IN + 1)} == {MISS}
     assert peer_reads(cluster) == 3
     store(cluster, first)
     assert cluster.nodes[first].engine.evictor.evict_one()
-    assert VALUE in [cluster.ask(first, message, 0.01)[0] for _ in range(PROBE_ONE_IN + 1)]
+    assert VALUE in [cluster.ask(first, [*message], 0.01)[0] for _ in range(PROBE_ONE_IN + 1)]
     assert (probes.left, cluster.nodes[first].reader._watermark_probes.left) == (PROBES_PER_HIT, 0)
 
 
