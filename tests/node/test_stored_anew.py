@@ -12,15 +12,16 @@ from dynacache.wire.messages import COMMAND, DELETE, DONE, ERROR, GET, INCREMENT
 from dynacache.wire.metadata import META_FILL_TOKEN
 from dynacache.wire.requests import build
 from tests.coordinator.dispatch.test_plain_fills import read
+from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
-from tests.node.test_full_cluster import KEY, drop_hints, isolate, small_cluster
+from tests.node.test_full_cluster import KEY, drop_hints, isolate
 
 LEASE = [b"holder00", 5_000, 0.0]
 
 
 @pytest.fixture
 def cluster():
-    cluster = small_cluster()
+    cluster = FakeCluster(3)
     cluster.run(2.0)
     return cluster
 
