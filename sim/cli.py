@@ -18,7 +18,7 @@ from dynacache.errors import DynacacheError, InvalidOption
 
 from .checkers import shares
 from .checkers.exemptions import used
-from .directed import DIRECTED
+from .directed import DIRECTED, PROMOTIONS, Directed
 from .faults.schedule import to_json
 from .options import Options
 from .planted.command import register as register_planted
@@ -154,7 +154,9 @@ def many(
 
         tally = run_many(first, seeds, count, values, progress)
     is_complete = tally.seeds == seeds
-    verdicts = tally.verdicts + (_run_directed(tally) if require_coverage and is_complete else Counter())
+    checks_coverage = require_coverage or (tally.seeds >= SEEDS_ENOUGH and not values)
+    scenarios = DIRECTED if require_coverage else PROMOTIONS
+    verdicts = tally.verdicts + (_run_directed(scenarios, tally) if checks_coverage and is_complete else Counter())
     if output == "json":
         _say(json.dumps(_tally_map(tally), sort_keys=True))
     else:
@@ -162,7 +164,7 @@ def many(
         _print_shares(tally.coverage)
         _say(paths.summary(tally.coverage))
         _say(tally.line)
-    missing = unreached(tally.coverage) if require_coverage or (tally.seeds >= SEEDS_ENOUGH and not values) else []
+    missing = unreached(tally.coverage) if checks_coverage else []
     for name in missing:
         sys.stderr.write(f"never reached: {name}\n")
     if verdicts["violated"] or (missing and is_complete):
@@ -170,10 +172,10 @@ def many(
     return _EXIT["unknown" if verdicts["unknown"] or not is_complete else "held"]
 
 
-def _run_directed(tally: Tally) -> Counter[str]:
+def _run_directed(scenarios: Sequence[Directed], tally: Tally) -> Counter[str]:
     """Add the rare branches that the directed scenarios reach to a tally, and return their verdicts."""
     verdicts: Counter[str] = Counter()
-    for directed in DIRECTED:
+    for directed in scenarios:
         for summary in directed.runs():
             verdicts[summary.verdict] += 1
             tally.coverage.update({name: summary.coverage.get(name, 0) for name in directed.branches})

@@ -13,11 +13,13 @@ import attrs
 from dynacache.types import Level
 
 from .options import TRANSACTIONS_VERSION
+from .planted import promotions
 from .planted.bug import Script
 from .recording.history import OperationKind
 from .runner.many import Summary, summarize
 from .runner.run import Scenario, run_scenario, scenario_of
 from .workload import redis
+from .world.paths import flight_promoted, get_promoted
 
 ATTEMPTS: Final = 12
 
@@ -196,7 +198,14 @@ def _redis_clients(seed: int) -> Scenario:
     return script.scenario()
 
 
+PROMOTIONS: Final = (
+    *(Directed(scenario, (flight_promoted(cause),)) for cause, scenario in promotions.FLIGHTS.items()),
+    *(Directed(scenario, (get_promoted(cause),)) for cause, scenario in promotions.GETS.items()),
+)
+"""Some of these are too rare even for a large batch of seeds, so such a batch runs them too."""
+
 DIRECTED: Final = (
+    *PROMOTIONS,
     Directed(
         _two_joins_and_a_leave,
         ("node transfer_filled_from_displaced", "node exchange_pushed_partitions", "node ring_steps_back",

@@ -220,6 +220,8 @@ class Options:
     auto_remove_after_s: float = 0.0
     join_undo_after_s: float = 60.0
     change_interval_s: float = 10.0
+    production: bool = attrs.field(default=False, kw_only=True)
+    """Whether calls ask for no receipts, and short faults begin while flights are under way (``production``)."""
     direct_writes: bool = attrs.field(default=True, kw_only=True)
     """Whether plain sets take the direct write."""
     compiled_loop: bool = attrs.field(default=True, kw_only=True)

@@ -14,6 +14,7 @@ from . import (
     changes,
     collections,
     datatypes,
+    direct,
     factors,
     first_owner,
     forgetting,
@@ -50,6 +51,7 @@ BUGS: Final[Mapping[str, Bug]] = {
     for bug in (
         *versions.BUGS,
         *replication.BUGS,
+        *direct.BUGS,
         *first_owner.BUGS,
         *handover.BUGS,
         *partial_faults.BUGS,

@@ -39,6 +39,7 @@ from ..workload import (
     pause_races,
     pipelines,
     planned_restarts,
+    production,
     redis,
     renewed_ttls,
     scripts,
@@ -133,6 +134,7 @@ def scenario_of(options: Options) -> Scenario:
         pause_races.draw,
         planned_restarts.draw,
         http.draw,
+        production.draw,
         scripts.draw,
         single_faults.draw,
         turnover.draw,
@@ -149,7 +151,8 @@ def scenario_of(options: Options) -> Scenario:
         upgrades.draw,
     )
     faults = machines.widened(options, draws, (each for part in schedules for each in part(options, draws)))
-    faults += machines.outage(options, draws)
+    faults += [] if options.production else machines.outage(options, draws)
+    faults += production.faults(options, draws)
     faults += single_faults.faults(options, draws)
     faults += turnover.faults(options, draws)
     faults += late_writes.faults(options, draws)
@@ -157,6 +160,8 @@ def scenario_of(options: Options) -> Scenario:
     schedule = renewed_ttls.with_partition(options, draws, faults)
     operations += ttls_in_faults.draw(options, draws, schedule)
     operations += carried_ttls.draw(options, draws, schedule)
+    if options.production:
+        operations = list(map(production.without_receipt, operations))
     operations.sort(key=lambda each: each.at_s)
     return Scenario(options, tuple(operations), schedule)
 

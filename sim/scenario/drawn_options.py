@@ -17,7 +17,7 @@ from dynacache.types import Level
 from dynacache.wire.messages import PROTOCOL_VERSION_MAX
 
 from ..options import OLDEST_VERSION, TRANSACTIONS_VERSION, Options
-from ..workload import late_writes, single_faults, turnover
+from ..workload import late_writes, production, single_faults, turnover
 from .draws import Draws, Stream
 
 _ABSENCE_SHARE: Final = 0.04
@@ -25,6 +25,10 @@ _HOT_KEYS_SHARE: Final = 0.03
 _RESTARTS_SHARE: Final = 0.03
 _SINGLE_FAULTS_ONE_IN: Final = 5
 _TURNOVER_ONE_IN: Final = 23
+_PRODUCTION_ONE_IN: Final = 5
+_ORDINARY_WRITES_SHARE: Final = 5 / 16
+"""Of the seeds that are not like production, which makes a quarter of all."""
+_NO_LOOP_SHARE: Final = 0.2
 _REDIS_SHARE: Final = 0.05
 _PAUSE_RACES_SHARE: Final = 0.4
 _SCRIPTS_SHARE: Final = 0.02
@@ -55,9 +59,11 @@ _KIND_SHARES: Final = {"crash": 1.4, "split": 1.2}
 def draw(seed: int, **fixed: Any) -> Options:
     """Return a seed's options, with these fields fixed. Raises TypeError for an unknown field."""
     draws = Draws(seed)
-    drawn: dict[str, Any] = {"seed": seed}
+    drawn: dict[str, Any] = {"seed": seed, **_paths(draws)}
     if fixed.get("single_faults", not fixed and seed % _SINGLE_FAULTS_ONE_IN == 0):
         drawn |= _single_faults(draws, fixed.get("single_faults"))
+    elif fixed.get("production", not fixed and seed % _PRODUCTION_ONE_IN == 1):
+        drawn |= _production(draws)
     elif fixed.get("turnover", not fixed and seed % _TURNOVER_ONE_IN == 0):
         drawn |= turnover.drawn_options(draws)
     elif fixed.get("scripts", not fixed and _stream(draws, "lua scripts").chance(_SCRIPTS_SHARE)):
@@ -175,6 +181,52 @@ def _gateways(draws: Draws) -> dict[str, Any]:
         "pause_races": races,
         "first_version": _stream(draws, "version").integer(OLDEST_VERSION, PROTOCOL_VERSION_MAX - 1) if upgrades else 0,
         "http_clients": _stream(draws, "http_clients").weighted([(0, 8), (1, 1), (3, 1)]),
+    }
+
+
+def _paths(draws: Draws) -> dict[str, Any]:
+    """Some runs send every set down the ordinary path, and some write directly only within turns."""
+    return {
+        "direct_writes": not _stream(draws, "ordinary writes").chance(_ORDINARY_WRITES_SHARE),
+        "compiled_loop": not _stream(draws, "no compiled loop").chance(_NO_LOOP_SHARE),
+    }
+
+
+def _production(draws: Draws) -> dict[str, Any]:
+    """Every fifth seed has the default levels and limits, and is healthy most of the time."""
+    nodes, workers = _stream(draws, "machines").weighted([((3, 1), 2), ((4, 1), 2), ((5, 1), 1), ((6, 2), 1)])
+    return {
+        "production": True,
+        "direct_writes": True,
+        "compiled_loop": True,
+        "nodes": nodes,
+        "workers": workers,
+        "joiners": _stream(draws, "joiners").integer(0, 1),
+        "read_level": Level.ONE.value,
+        "clients": 4,
+        "http_clients": _stream(draws, "http_clients").choice([0, 2]),
+        "client_timeout_s": _stream(draws, "client_timeout_s").choice([1.0, 5.0, 5.0]),
+        "redis_per_s": _stream(draws, "redis").choice([0.0, 2.0]),
+        "fsync": _stream(draws, "fsync").choice(["", "", "everysec"]),
+        "compact_above_bytes": 1024 * 1024,
+        "clock_offset_ms": _stream(draws, "clock_offset_ms").choice([0, 20]),
+        "duration_s": 24.0,
+        "operations_per_s": 35.0,
+        "keys": 40,
+        "namespaces": 1,
+        "conditional_share": 0.02,
+        "ttl_share": _stream(draws, "ttl_share").choice([0.0, 0.5]),
+        "many_share": 0.1,
+        "stray_share": _stream(draws, "stray_share").choice([0.0, 0.3]),
+        "pipelines_per_s": 1.0,
+        "tags": 3,
+        "tag_share": 0.3,
+        "fill_share": 0.05,
+        "invalidate_share": _stream(draws, "invalidate_share").choice([0.0, 0.01]),
+        "subscribers": _stream(draws, "subscribers").weighted([(0, 3), (1, 1)]),
+        "near_staleness_s": _stream(draws, "near_staleness_s").weighted([(0.0, 3), (1.0, 1)]),
+        "faults_per_minute": 0.0,
+        "fault_kinds": production.KINDS,
     }
 
 

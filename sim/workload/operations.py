@@ -56,7 +56,7 @@ class Operation:
     - ``value``, ``ttl_s``, ``sliding``, ``tags`` and ``delta`` of a write, and ``think_s`` between the steps of a
       fill;
     - the place of the ``owner`` to send it to, if not the first, and ``many`` to send it in a WRITE_MANY;
-    - ``full`` for a read that requests all metadata;
+    - ``full`` for a read that requests all metadata, and ``plain`` for a call that never asks for a receipt;
     - ``tag`` or ``pattern`` of an invalidation, and ``settings`` of a namespace;
     - ``prefix``, ``pattern`` and page size ``count`` of a scan;
     - ``prefix`` and ``changes`` of a subscription, which is replaced after ``lasts_s``.

@@ -42,7 +42,7 @@ def first_call(requests: Requests, operation: Operation, kind: OperationKind, ve
     requests, key = _named(requests, operation.key)
     level: Any = LEVELS[given["level"]] if given.get("level") else None
     if kind is OperationKind.GET:
-        if given.get("full", True) or _asks_for_level(given):
+        if (given.get("full", True) and not given.get("plain")) or _asks_for_level(given):
             return requests.fetch(key, siblings=True, receipt=True, level=level)
         return requests.get(key, level=level)
     if kind is OperationKind.FILL:
@@ -97,7 +97,7 @@ def _write(
     value, ttl = given.get("value"), given.get("ttl_s")
     lasting: dict[str, Any] = {"ttl": ttl, "sliding": given.get("sliding", False), "level": level}
     if kind is OperationKind.SET:
-        receipt = bool(operation.number & 1) or _asks_for_level(given)
+        receipt = (bool(operation.number & 1) and not given.get("plain")) or _asks_for_level(given)
         call: Call[Any] = requests.set(key, value, receipt=receipt, **lasting)
     elif kind is OperationKind.SET_IF_ABSENT:
         call = requests.set(key, value, only_if_absent=True, receipt=True, **lasting)
@@ -157,7 +157,7 @@ def following(requests: Requests, operation: Operation, call: Call[Any]) -> tupl
             given = operation.arguments
             level: Any = LEVELS[given["level"]]
             requests, key = _named(requests, operation.key)
-            filling = requests.set(key, given["value"], receipt=True, level=level)
+            filling = requests.set(key, given["value"], receipt=not given.get("plain"), level=level)
             _attach(filling, given.get("tags"), token)
             return filling, given["think_s"]
     return None

@@ -19,7 +19,7 @@ from ..workload.operations import Operation
 from .scans import SimScan
 from .sessions import SimSession
 
-_NOT_RECORDED = ("level", "full", "session", "pipeline")
+_NOT_RECORDED = ("level", "full", "plain", "session", "pipeline")
 OF_A_VERSION = frozenset({
     OperationKind.SET_IF_VERSION, OperationKind.DELETE_IF_VERSION, OperationKind.INVALIDATE_VERSION,
 })  # fmt: skip

@@ -12,6 +12,7 @@ from dynacache.client.requests import Requests
 from dynacache.coordinator.dispatch.fast_path import FastPath
 from dynacache.coordinator.request.forward import Forwarder
 from dynacache.coordinator.transaction.coalescing import Coalescer
+from dynacache.coordinator.write.quorum import Quorum
 from dynacache.coordinator.write.replica import Replica
 from dynacache.datatypes import counter, reading
 from dynacache.datatypes.operations import OPERATIONS
@@ -34,12 +35,19 @@ from dynacache.wire.messages import (
     SET,
     USER_KEY_LIMIT_BYTES,
 )
+from sim.world.loop_call import NoDirectWrites
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
 from tests.storage.builders import NoOverwrites
 
 NUMBERS = {each.name: number for number, each in OPERATIONS.items()}
 KEYS = [b"count", b"fields", b"value"]
+
+
+def without_direct_writes(cluster):
+    for node in cluster.nodes.values():
+        node.direct_writes.log = NoDirectWrites()
+    return cluster
 
 
 def draw(random, requests):
@@ -124,7 +132,7 @@ def draw_batch(random):
 
 
 def history_of_batches(seed):
-    cluster, random, seen = FakeCluster(3 + seed % 2), Random(seed), []
+    cluster, random, seen = without_direct_writes(FakeCluster(3 + seed % 2)), Random(seed), []
     for _ in range(80):
         messages = list(draw_batch(random))
         seen.append(cluster.ask_many("n1", messages, 0.2))
@@ -191,14 +199,15 @@ def test_writes_that_follow_one_on_another_key_get_the_same_replies(seed) -> Non
     assert followers > on_the_same_key
 
 
-def history_of_faults(seed):
+def history_of_faults(cluster, seed):
     """Return the replies and hints after batches of sets that meet silent, lost and refusing replicas."""
-    cluster, random, seen = FakeCluster(3 + seed % 3), Random(seed), []
-    keys, others = [b"k%d" % number for number in range(30)], sorted(set(cluster.nodes) - {"n1"})
+    random, seen = Random(seed), []
+    keys = [key for key in (b"k%d" % number for number in range(90)) if cluster.owners(key)[0] == "n1"]
+    others = sorted(set(cluster.nodes) - {"n1"})
     merge = Replica._merge
     for _ in range(8):
-        cluster.run(2.0)
-        level, refusing = random.choice([1, 2, 2, 3]), random.sample(others, random.randrange(3))
+        cluster.run(8.0)  # until the hints are delivered
+        refusing = random.sample(others, random.randrange(3))
 
         def refuse_some(self, payload, *given, refusing=refusing):
             merge(self, payload, *given)
@@ -207,7 +216,9 @@ def history_of_faults(seed):
 
         cluster.paused, first = set(random.sample(others, random.randrange(3))), cluster.next_rid
         with patch.object(Replica, "_merge", refuse_some):
-            cluster.ask_many("n1", [set_message(key, b"value", level=level, timeout_ms=300) for key in keys], 0.002)
+            cluster.ask_many(
+                "n1", [set_message(key, b"value", timeout_ms=300, operation_id=None) for key in keys], 0.002
+            )
             if random.random() < 0.3:
                 cluster.cut_link("n1", random.choice(others))
             cluster.run(0.6)
@@ -220,12 +231,15 @@ def history_of_faults(seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-def test_writes_that_share_a_tally_have_the_same_outcome_as_separate_ones(seed) -> None:
-    shared = history_of_faults(seed)
-    assert {len(replies) for batch in shared[::2] for replies in batch} == {1}
-    assert {replies[0][0] for batch in shared[::2] for replies in batch} == {DONE, ERROR}
-    with patch.object(fast_paths, "enabled", False):
-        assert history_of_faults(seed) == shared
+def test_direct_sets_have_the_same_outcome_as_ordinary_ones(seed, monkeypatch) -> None:
+    monkeypatch.setattr(Quorum, "_allows_delays", lambda *_: False)  # no replica delays its answer to a flight
+    direct, ordinary = FakeCluster(3 + seed), without_direct_writes(FakeCluster(3 + seed))
+    seen = history_of_faults(direct, seed)
+    assert {len(replies) for batch in seen[::2] for replies in batch} == {1}
+    assert {replies[0][0] for batch in seen[::2] for replies in batch} == {DONE, ERROR}
+    assert history_of_faults(ordinary, seed) == seen
+    assert direct.nodes["n1"].counters.direct_sets >= 4 * len(seen[0])
+    assert ordinary.nodes["n1"].counters.direct_sets == 0
 
 
 def test_no_operation_id_is_kept_for_a_connection_that_repeats_no_write() -> None:

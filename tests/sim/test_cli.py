@@ -34,6 +34,7 @@ def test_many_end_with_one_summary_line(capsys: pytest.CaptureFixture[str]) -> N
     code, text = _run(capsys, "run", "--seeds", "2", "--first", "5", "--jobs", "1", "--duration-s", "1", "--no-faults")
     assert code == 0
     assert re.fullmatch(r"2 seeds: 2 held, 0 violated, 0 unknown; \d+ operations, .*", text.splitlines()[-1])
+    assert re.match(r"\d+% of \d+ sets were direct", text.splitlines()[-2])
 
 
 @pytest.mark.parametrize(("has_scenario", "expected"), [(False, 1), (True, 0)])

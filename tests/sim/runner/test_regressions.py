@@ -80,6 +80,11 @@ def test_the_text_is_small_and_has_a_line_for_each_event() -> None:
     assert loads(dumps(empty)) == empty
 
 
+def test_a_text_from_before_the_direct_paths_keeps_the_ordinary_ones() -> None:
+    options = kept(FOLDER / "seed-3-i1.json").scenario.options
+    assert (options.direct_writes, options.compiled_loop) == (False, False)
+
+
 def test_an_option_that_is_newer_than_the_text_has_its_default() -> None:
     read = json.loads(dumps(made_up()))
     del read["options"]["zones"]

@@ -58,7 +58,7 @@ def test_only_evicting_stores_are_overfilled() -> None:
 
 
 def test_settings_are_wide_only_where_some_change() -> None:
-    drawn = list(map(draw, range(300)))
+    drawn = list(map(draw, range(400)))
     wide = [each for each in drawn if each.last_write_wins or each.compressing or each.unnamed_share]
     assert 30 <= len(wide) <= 90
     assert all(each.configure_share for each in wide)
