@@ -121,7 +121,7 @@ def _more_than_fits() -> Scenario:
     script = Script.of(exchange_interval_s=1.0, confirm_s=0.2, young_ms=500, value_bytes_maximum=550, **small)
     script.part(1.0, 8.0, [script.owners()[2]])
     for step in range(120):
-        script.set(0.5 + step / 20, key=b"k%d" % (step % 30), size=6_000)
+        script.set(1.1 + step / 20, key=b"k%d" % (step % 30), size=6_000)
     return script.scenario(8.0)  # I11 counts the bytes of repair only once the scenario has ended
 
 
