@@ -26,16 +26,22 @@ BEFORE_A_RELEASE = (
     "tests/test_extensions.py",
     # Programs that take long to build or start.
     "tests/acceptance/test_cluster_clients.py",
+    "tests/acceptance/test_script_libraries.py",
     "tests/gateway/resp/test_tracking_clients.py::test_libraries_",
     "tests/gateway/test_clients.py::test_go",
     "tests/gateway/test_dashboard.py",
     "tests/gateway/test_prometheus.py::test_prometheus_",
+    "tests/processes/test_web_examples.py",
     # Whole clusters under load. The soak, the demo and the rolling upgrades stand for them.
+    "tests/acceptance/test_colocation.py",
     "tests/acceptance/test_upgrade.py::test_data_directories_",
+    "tests/acceptance/test_upgrade.py::test_released_compiled_",
     "tests/acceptance/test_web_servers.py",
+    "tests/gateway/resp/test_large_transactions.py",
     "tests/processes/test_demo.py",
     "tests/processes/test_deployment.py",
     "tests/processes/test_network_namespaces.py",
+    "tests/processes/test_refused_memory.py",
     "tests/processes/test_runbook.py",
     "tests/processes/test_trials.py",
 )
