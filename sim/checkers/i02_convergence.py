@@ -43,7 +43,9 @@ def check(evidence: Evidence) -> list[Violation]:
             and not exempt("I2", Exemption.FULL_STORE, _refused(case, node_id, key, held))
             and not exempt("I2", Exemption.WATERMARK, _below_watermark(case, node_id, key, held))
             and not exempt("I2", Exemption.LONG_ABSENCE, _invalidated(case, node_id, key, held))
-            and not exempt("I2", Exemption.TOMBSTONE_REMOVED, is_deleted and (node_id, key) in reaped)
+            and not exempt(
+                "I2", Exemption.TOMBSTONE_REMOVED, is_deleted and _has_reaped(case, node_id, key, held, reaped)
+            )
         }
         is_hidden = max(ghosts.values(), default=0) > _newest(held)
         if len(set(compared.values())) > 1 and not exempt("I2", Exemption.EVICTION, is_hidden):
@@ -74,6 +76,22 @@ def _gone(evidence: Evidence, cause: StoreCause) -> dict[tuple[str, bytes], int]
 
 def _newest(held: dict[str, bytes | None]) -> int:
     return max((packed.time_of(record) for record in held.values() if record is not None), default=0)
+
+
+def _has_reaped(
+    case: Case, node_id: str, key: bytes, held: dict[str, bytes | None], reaped: dict[tuple[str, bytes], int]
+) -> bool:
+    """Return whether an owner has reaped a tombstone, or began after another had reaped the one that is left."""
+    if (node_id, key) in reaped:
+        return True
+    sources = {owner for owner in held if reaped.get((owner, key)) == _newest(held)}
+    if held[node_id] is not None or not sources:
+        return False
+    events = [each for each in case.events_of(key) if not each.place]
+    reaped_at = min(each.sequence for each in events if each.cause is StoreCause.REAP and each.node_id in sources)
+    process = node_id, case.evidence.snapshots[node_id].incarnation
+    started = [each.sequence for each in case.evidence.machines if (each.node_id, each.incarnation) == process]
+    return reaped_at < min(started, default=0)
 
 
 def _took_over(case: Case, node_id: str, key: bytes, held: dict[str, bytes | None]) -> bool:

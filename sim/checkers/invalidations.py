@@ -172,11 +172,16 @@ def lost_unsynced(evidence: Evidence, operation: OperationRecord) -> bool:
     outages_s = [evidence.start_s + fault.at_s for fault in evidence.faults if fault.kind == "power"]
     named = [each for each in evidence.catalogue if _is_entry_of(operation, each.name)]
     before = max((each.stamp for each in named if each.sequence < operation.call_sequence), default=0)
-    last_held_s = max((each.at_s for each in named if each.stamp > before), default=inf)
     # The reply may be in transit during the outage. A retry, however, may have been answered after the restart.
     is_retried = operation.metadata.get("attempts", 1) > 1
-    earliest_s = max(last_held_s, operation.return_s) if is_retried else last_held_s
-    return any(earliest_s <= at_s < operation.return_s + window_s for at_s in outages_s)
+    earliest_s = operation.return_s if is_retried else -inf
+
+    def is_lost_at(outage_s: float) -> bool:
+        """An invalidation that is made after the restart has another stamp, and says nothing about this one."""
+        stamps = {each.stamp for each in named if each.stamp > before and each.at_s <= outage_s}
+        return bool(stamps) and all(each.at_s <= outage_s for each in named if each.stamp in stamps)
+
+    return any(earliest_s <= at_s < operation.return_s + window_s and is_lost_at(at_s) for at_s in outages_s)
 
 
 def _is_entry_of(operation: OperationRecord, name: bytes) -> bool:

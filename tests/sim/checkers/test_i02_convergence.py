@@ -6,7 +6,7 @@ from dynacache.versioning.hybrid_clock import without_counter
 from dynacache.versioning.records import packed
 from sim.checkers.i02_convergence import check
 from sim.faults.schedule import Fault
-from sim.recording.evidence import Evidence
+from sim.recording.evidence import Evidence, MachineEvent
 from sim.recording.history import StoreCause
 from tests.sim.story import KEY, Story
 
@@ -148,3 +148,23 @@ def test_an_older_version_behind_an_evicted_one_is_not_repaired() -> None:
     story.drop("a", StoreCause.EVICT)
     story.drop("c", StoreCause.LOST)
     assert check(story.evidence()) == []
+
+
+def test_an_owner_that_starts_after_another_has_reaped_may_lack_the_tombstone() -> None:
+    story = Story()
+    story.set("a", b"1:", "b", "c")
+    story.delete("a", "b", "c")
+    story.restart("c")
+    before = story.step()
+    story.drop("a", StoreCause.REAP)
+    after = story.step()
+
+    def violations_if_started(sequence: int) -> int:
+        incarnation = story.issuers["c"].incarnation
+        started = MachineEvent(sequence=sequence, at_s=0.0, node_id="c", incarnation=incarnation, kind="started")
+        return len(check(attrs.evolve(story.evidence(), machines=(started,))))
+
+    assert violations_if_started(before) == 1
+    assert violations_if_started(after) == 0
+    story.delete("b")
+    assert violations_if_started(after) == 1, "nobody has reaped this tombstone"

@@ -33,3 +33,5 @@ def test_only_an_unsynced_invalidation_may_be_lost(fsync, outage_s, last_held_s,
         catalogue=[SimpleNamespace(name=marker_name(FLUSH, b"", b""), stamp=1, sequence=2, at_s=last_held_s)],
     )
     assert lost_unsynced(evidence, flush) is may_be_lost
+    evidence.catalogue.append(SimpleNamespace(name=marker_name(FLUSH, b"", b""), stamp=2, sequence=3, at_s=9.0))
+    assert lost_unsynced(evidence, flush) is may_be_lost, "a later flush changes nothing"
