@@ -1,19 +1,21 @@
-"""I1 for increments that name a TTL: one that follows a delete starts from zero and counts exactly once.
+"""I1 for increments: one that follows a delete starts from zero and counts exactly once.
 
 Under one fault that holds even if its coordinator has missed the delete, because the replicas check such a write.
 """
 
 from collections.abc import Iterator
+from math import inf
 
 from dynacache import features
 from dynacache.types import Level
 
 from ..recording.evidence import Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome
+from ..workload.carried_ttls import KEY_PREFIX
 from .case import Case
 from .exemptions import exempt
 from .ordering import is_earlier, named
-from .ttl_changes import last_under_one_fault
+from .ttl_changes import changes_ttl, last_write_under_one_fault, reached_a_majority
 
 
 def miscounted(case: Case) -> Iterator[Violation]:
@@ -22,20 +24,31 @@ def miscounted(case: Case) -> Iterator[Violation]:
         kinds = [each.kind for each in operations if each.writes]
         if kinds[-2:] != [OperationKind.DELETE, OperationKind.INCREMENT]:
             continue
-        increment = last_under_one_fault(case, key)
+        increment = last_write_under_one_fault(case, key)
         if increment is None or increment.outcome is not Outcome.OK:
             continue
-        if case.conditions.lacks(min(features.CHECKED_TTLS), increment.call_s):
+        if not _is_checked(case, increment):
             continue
         delta = increment.arguments["delta"]
         for each in (increment, *(read for read in operations if _must_see(case, read, increment))):
             if each.result != delta and not exempt("I1", case.forgotten(increment, each)):
-                text = f"{named(each)} returned {each.result!r} after a delete and an increment by {delta} with a TTL"
+                text = f"{named(each)} returned {each.result!r} after a delete and an increment by {delta}"
                 yield Violation("I1", key, text, (increment.call_sequence, each.call_sequence))
+
+
+def _is_checked(case: Case, increment: OperationRecord) -> bool:
+    """Return whether the owners have checked an increment. Without a TTL, fallback nodes may acknowledge it."""
+    if changes_ttl(increment):
+        return not case.conditions.lacks(min(features.CHECKED_TTLS), increment.call_s)
+    if not increment.key.startswith(KEY_PREFIX) or case.conditions.lacks(
+        min(features.CHECKED_ADDITIONS), increment.call_s
+    ):
+        return False
+    return reached_a_majority(case, increment)
 
 
 def _must_see(case: Case, read: OperationRecord, increment: OperationRecord) -> bool:
     if read.kind is not OperationKind.GET or read.outcome is not Outcome.OK or read.level < Level.QUORUM:
         return False
-    expiry_s: float = increment.call_s + increment.arguments["ttl_s"] - case.conditions.skew_s
+    expiry_s: float = increment.call_s + (increment.arguments.get("ttl_s") or inf) - case.conditions.skew_s
     return is_earlier(increment, read) and (read.return_s or expiry_s) < expiry_s

@@ -75,19 +75,25 @@ def changes_ttl(operation: OperationRecord) -> bool:
 
 def last_under_one_fault(case: Case, key: bytes) -> OperationRecord | None:
     """Return the acknowledged TTL change that ends a key's writes, if they ran one by one and met one fault at most."""
+    last = last_write_under_one_fault(case, key)
+    return last if last is not None and changes_ttl(last) else None
+
+
+def last_write_under_one_fault(case: Case, key: bytes) -> OperationRecord | None:
+    """Like `last_under_one_fault`, for any write above level ``one``."""
     writes = [each for each in case.operations.get(key, ()) if each.writes]
     if not writes or any(may_be_late(each) or each.arguments.get("sliding") for each in writes):
         return None
-    *earlier, touch = writes
-    if not changes_ttl(touch) or touch.level < Level.QUORUM:
+    *earlier, last = writes
+    if last.level < Level.QUORUM:
         return None
-    end_s = (touch.return_s or 0.0) + (touch.arguments.get("ttl_s") or 0.0)
+    end_s = (last.return_s or 0.0) + (last.arguments.get("ttl_s") or 0.0)
     incident = case.order.single_faults.only_incident(writes[0].call_s, end_s, key)
     is_one_link = incident is not None and incident.kind == LINK  # a schedule lists each direction
     if len(case.conditions.active(writes[0].call_s, end_s)) > 1 and not is_one_link:
         return None
     is_sequential = all(is_earlier(first, second) for first, second in pairwise(writes))
-    return touch if is_sequential and all(reached_a_majority(case, each) for each in earlier) else None
+    return last if is_sequential and all(reached_a_majority(case, each) for each in earlier) else None
 
 
 def _holds(case: Case, change: OperationRecord) -> bool:

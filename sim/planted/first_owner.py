@@ -157,6 +157,12 @@ BUGS = (
         lambda scenario: scenario.options.carried_ttls,
     ),
     Bug(
+        "a missed delete is reported only with a TTL", "I1",
+        "a replica acknowledges a plain increment that a delete, which its coordinator missed, has superseded",
+        (Patch(replica, "find_missed_overwrite", lambda original: lambda *_: None),), _incremented_after_a_missed_set,
+        lambda scenario: scenario.options.carried_ttls,
+    ),
+    Bug(
         "a lost increment is not applied again", "I1",
         "an increment with a TTL is acknowledged although a delete that its coordinator missed has superseded it",
         (Patch(checked_writes, "fate_of", lambda original: lambda *_: Fate.KEPT),), _incremented_after_a_missed_set,

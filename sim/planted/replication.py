@@ -139,9 +139,10 @@ def _sloppy_needed(original: Callable[..., tuple[int, ...]]) -> Callable[..., tu
     return needed
 
 
-def _sloppy_start(original: Callable[..., None]) -> Callable[..., None]:
-    def start(self: Writer, route: Any, partition: int, payload: Any, level: int, *others: Any) -> None:
-        original(self, route, partition, payload, Level.QUORUM if level == Level.STRICT_QUORUM else level, *others)
+def _sloppy_start(original: Callable[..., Any]) -> Callable[..., Any]:
+    def start(self: Writer, route: Any, partition: int, payload: Any, level: int, *others: Any) -> Any:
+        sloppy_level = Level.QUORUM if level == Level.STRICT_QUORUM else level
+        return original(self, route, partition, payload, sloppy_level, *others)
 
     return start
 

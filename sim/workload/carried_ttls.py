@@ -1,4 +1,4 @@
-"""Increments that carry a TTL, at a first owner that has just missed a set or delete behind a broken link.
+"""Increments with and without a TTL, at a first owner that has just missed an overwrite behind a broken link.
 
 That node is unaware of the overwrite only for a second or two, so these keys are chosen for each ``cut``. Redis clients
 also send ``INCR`` with ``PEXPIRE`` throughout, as rate limiters do.
@@ -19,10 +19,13 @@ from ..scenario.placement import owners_of
 from . import redis
 from .operations import Operation, value_of
 
+KEY_PREFIX = b"carried"
+
 _FIRST_NUMBER = 380_000
 _FIRST_REDIS_NUMBER = 300_000
-_MISSED = (OperationKind.SET,) * 3 + (OperationKind.DELETE,) * 2
-"""The overwrite of each key of a cut."""
+_WITH_TTL = ((OperationKind.SET, 1.0),) * 3 + ((OperationKind.DELETE, 2.0),) * 2
+_MISSED = (*_WITH_TTL, (OperationKind.DELETE, 0.0), (OperationKind.SET, 0.0), (OperationKind.DELETE, 0.0))
+"""The overwrite of each key of a cut, and the TTL of the increment after it."""
 _LEAD_S = 0.6
 _LENGTH_S = 1.0
 
@@ -36,8 +39,8 @@ def draw(options: Options, draws: Draws, faults: Sequence[Fault]) -> tuple[Opera
     cuts = [each for each in faults if each.kind == "cut" and _LEAD_S < each.at_s < options.duration_s - _LENGTH_S]
     for index, cut in enumerate(cuts):
         stream = draws.stream("carried ttl", index)
-        for missed, key in zip(_MISSED, _keys_across(options, cut, index), strict=False):
-            operations += _history(options, stream, key, missed, cut.at_s, numbers)
+        for (missed, ttl_s), key in zip(_MISSED, _keys_across(options, cut, index), strict=False):
+            operations += _history(options, stream, key, missed, ttl_s, cut.at_s, numbers)
     for second in range(int(options.duration_s) if options.redis_per_s else 0):
         operations.append(_rate_limit(draws.stream("rate limit", second), second))
     return tuple(operations)
@@ -46,20 +49,26 @@ def draw(options: Options, draws: Draws, faults: Sequence[Fault]) -> tuple[Opera
 def _keys_across(options: Options, cut: Fault, index: int) -> Iterator[bytes]:
     """Yield keys whose second owner cannot reach the first."""
     for number in range(100):
-        key = b"carried%d:%d" % (index, number)
+        key = KEY_PREFIX + b"%d:%d" % (index, number)
         first, *others = owners_of(options, node_names(options), key)
         if others and others[0] in cut.arguments["sources"] and first in cut.arguments["targets"]:
             yield key
 
 
 def _history(
-    options: Options, stream: Stream, key: bytes, missed: OperationKind, cut_s: float, numbers: Iterator[int]
+    options: Options,
+    stream: Stream,
+    key: bytes,
+    missed: OperationKind,
+    ttl_s: float,
+    cut_s: float,
+    numbers: Iterator[int],
 ) -> Iterator[Operation]:
     incremented_s = stream.uniform(0.6, _LENGTH_S)
     steps: list[tuple[float, OperationKind, dict[str, Any]]] = [
         (-_LEAD_S, OperationKind.INCREMENT, {"delta": 1}),
         (0.02, missed, {"owner": 1}),
-        (incremented_s, OperationKind.INCREMENT, {"delta": 2, "ttl_s": 1.0 if missed is OperationKind.SET else 2.0}),
+        (incremented_s, OperationKind.INCREMENT, {"delta": 2, "ttl_s": ttl_s} if ttl_s else {"delta": 2}),
     ]
     if missed is OperationKind.DELETE:
         steps.append((incremented_s + 0.6, OperationKind.GET, {}))

@@ -1,15 +1,22 @@
-"""Corrects additions that changed a TTL without a read, after a replica has reported something that they had missed.
+"""Corrects additions that were made without a read, after a replica has reported something that they had missed.
 
 Their write first reaches its level. Then the key is read, and ``missed_writes`` says whether the additions must be
-applied again or withdrawn. The TTL change is repeated, and only then are the clients answered. Any failure is
+applied again or withdrawn. Any TTL change is repeated, and only then are the clients answered. Any failure is
 uncertain, because a client that retried could add twice.
+
+A healthy cluster has reports too, of overwrites that are still on their way here. Those are concurrent, so an addition
+without a TTL may count as the earlier write. It waits for all live owners to find that out: one that has acknowledged
+an overwrite without this node is unreachable, or has told it that it lags (``node.health.lag``).
+
+Batches and programs cannot be corrected, so their outcome is reported as uncertain.
 
 Later requests on the key do not wait for this, so the correction must not undo them. Additions are applied again only
 if nothing but increments has followed them here. The TTL change takes the latest expiry that the coordinator knew when
 the first report arrived, is dated at that moment, and yields to any later change or overwrite.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import attrs
@@ -27,8 +34,16 @@ from dynacache.coordinator.transaction.missed_writes import (
 from dynacache.coordinator.transaction.operations import failure_reply
 from dynacache.coordinator.transaction.read_policy import carries_ttl
 from dynacache.coordinator.transaction.transaction import Transaction, TransactionContext
-from dynacache.coordinator.transaction.update import Update
-from dynacache.coordinator.write.ttl_checks import LATER_TTL, date_of_ttl, missed_versions, newest_dot, writer_of
+from dynacache.coordinator.transaction.update import Additions, Update
+from dynacache.coordinator.write.addition_checks import (
+    LATER_TTL,
+    date_of_ttl,
+    has_missed_overwrite,
+    missed_versions,
+    newest_dot,
+    writer_of,
+)
+from dynacache.coordinator.write.group import WriteGroup
 from dynacache.coordinator.write.write import Write
 from dynacache.errors import DynacacheError, RequestError, Unconfirmed
 from dynacache.events import ConnectionId, Message
@@ -47,59 +62,102 @@ _MAY_BE_REPLACED: Final = "a concurrent write may have replaced it"
 
 @attrs.define(eq=False)
 class CheckedWrite:
-    """Waits for the outcome of a write that the replicas check, as a callback of ``Acknowledgements``."""
+    """Waits for the outcome of a write on which a replica has reported, as a callback of ``Acknowledgements``."""
 
-    before: bytes | None
-    after: bytes
-    """The coordinator's record before and after the write."""
-    requests: Callable[[], Sequence[tuple[ConnectionId, Request]]]
+    transaction: Transaction
+    write: Write
+    reply: Message
     answer: Callable[[Message], bool]
-    """Sends the original replies, given the outcome."""
-    deadline_s: float
-    metadata: Sequence[object] = ()
-    """The optional last field of the only reply."""
+    """Sends the original replies, given ``reply`` or an error."""
     correction: "_Correction | None" = None
 
     def __call__(self, outcome: Message) -> bool:
         """Answer the clients, or start the correction."""
-        if self.correction is None:
-            return self.answer(outcome)
         correction = self.correction
         self.correction = None  # it refers back to this write
         if outcome[0] == ERROR:
             return self.answer(outcome)
+        if self._is_concurrent():
+            return self.answer(self.reply)
+        if correction is None:
+            return self.answer((ERROR, 0, Unconfirmed.code, f"the write was stored, but {_MAY_BE_REPLACED}"))
         correction.context.turn.at_end(correction.run)
         return True
 
+    def _is_concurrent(self) -> bool:
+        """Return whether no node can have acknowledged the reported overwrite without this one."""
+        cluster = self.transaction.context.cluster
+        if cluster.is_lagging or self.transaction.needs_ttl_check() or not self.write.is_on_all_reachable:
+            return False
+        return all(cluster.links.link(owner).down for owner in self.write.quorum.route.absent)
 
-def note_report(context: TransactionContext, write: Write, report: bytes, timeout_ms: int) -> None:
-    """Take what a replica has reported about a checked write."""
-    assert write.answer is not None
-    _, reply = write.answer
-    checked = context.acknowledgements.awaited.get(reply[RID_AT])
-    if not isinstance(checked, CheckedWrite):  # it was failed after a bug
+
+def note_report(group: WriteGroup, write: Write, key: bytes, report: bytes) -> None:
+    """Take what a replica has reported about a key of an unanswered write."""
+    transaction = write.transaction
+    if not isinstance(transaction, Transaction) or not _concerns(transaction, key, report):
         return
-    if checked.correction is None:
-        checked.correction = _Correction(context, checked, write.partition, timeout_ms)
-    checked.correction.add_report(report)
+    assert write.answer is not None
+    connection, reply = write.answer
+    context = transaction.context
+    awaited = context.acknowledgements.awaited
+    callback: Callable[[Message], bool] | None = partial(_send, context, connection, reply[RID_AT])
+    if connection == ITSELF:
+        callback = awaited.pop(reply[RID_AT], None)
+    if callback is None:  # it was failed after a bug
+        return
+    if isinstance(callback, CheckedWrite):
+        checked = callback
+    else:
+        checked = CheckedWrite(transaction, write, reply, callback)
+        if additions := transaction.additions():
+            checked.correction = _Correction(checked, additions, group.remaining_ms())
+        if not transaction.needs_ttl_check():
+            group.await_all(write)
+    write.answer = ITSELF, (DONE, context.acknowledgements.expect(checked), True)
+    if checked.correction is not None:
+        checked.correction.add_report(report)
+
+
+def _concerns(transaction: Transaction, key: bytes, report: bytes) -> bool:
+    """A delta does not show all that its coordinator has seen, so a replica that is behind may report an old write."""
+    if transaction.needs_ttl_check():
+        return True
+    update = transaction.copies[key]
+    if update.stored is None or update.is_read:
+        return False
+    return not packed.is_well_formed(report) or has_missed_overwrite(decode(report), decode(update.stored))
+
+
+def _send(context: TransactionContext, connection: ConnectionId, rid: int, outcome: Message) -> bool:
+    kind, _, *fields = outcome
+    context.turn.effects.send(connection, (kind, rid, *fields))
+    return True
 
 
 class _Correction(Transaction):
     """Gives a checked write the effect and the replies that it would have had after a quorum read."""
 
-    def __init__(self, context: TransactionContext, checked: CheckedWrite, partition: int, timeout_ms: int) -> None:
-        self.connections, self.requests = zip(*checked.requests(), strict=True)
+    def __init__(self, checked: CheckedWrite, additions: Additions, timeout_ms: int) -> None:
+        original = checked.transaction
+        context = original.context
+        partition = original.partition
+        self.connections, self.requests = zip(*additions.requests, strict=True)
         first = self.requests[0]
         super().__init__(context, self.connections[0], first.rid, first.key, partition, Level.QUORUM, timeout_ms)
-        self.deadline_s = checked.deadline_s
+        after = original.copies[self.key].stored
+        assert after is not None
+        self.deadline_s = original.deadline_s
+        self.changes_ttl = original.needs_ttl_check()
+        self.written_ms = milliseconds(packed.time_of(after))
         self.checked = checked
-        self.written = decode(checked.after)
+        self.written = decode(after)
         self.own_writer = writer_of(newest_dot(self.written))
         self.ttl_time = context.turn.timestamp()
-        self.at_first_report = decode(context.local.store.peek(partition, self.key) or checked.after)
-        self.unchanged = checked.before
+        self.at_first_report = decode(context.local.store.peek(partition, self.key) or after)
+        self.unchanged = additions.before
         """What a quorum read would have returned."""
-        self.merged = checked.after
+        self.merged = after
         """What the write has become on the replicas that reported."""
         self.missed: dict[Dot, Version] = {}
         self.is_unknown = False
@@ -127,6 +185,10 @@ class _Correction(Transaction):
         return False
 
     def operate(self) -> None:
+        fate, replies = self._judge()
+        if fate is Fate.KEPT and not (self.changes_ttl or self.is_unknown):
+            self._answer(replies, self.checked.reply)
+            return
         update = self.load(self._touch(0))
         self.context.operations.decode_current(update)
         current = kernel.EMPTY if update.record is None else decode(update.record)
@@ -134,7 +196,6 @@ class _Correction(Transaction):
             raise Unconfirmed(_MAY_BE_REPLACED)
         merged = decode(self.merged)
         later = {dot: each for dot, each in current.dots.items() if not kernel.covers(merged, dot)}
-        fate, replies = self._judge()
         if fate is Fate.LOST and not self._has_written_over(later):
             replies = [self._apply_again(request) for request in self.requests]
             later = {}
@@ -143,7 +204,7 @@ class _Correction(Transaction):
         elif fate is not Fate.KEPT:
             raise Unconfirmed(_MAY_BE_REPLACED)
         has_ttl = replies is None or any(map(sets_ttl, self.requests, replies))
-        if has_ttl and not self._has_later_ttl(current, later):
+        if self.changes_ttl and has_ttl and not self._has_later_ttl(current, later):
             self._repeat_ttl_change()
         payload = self.store()
         number = self.context.acknowledgements.expect(lambda outcome: self._answer(replies, outcome))
@@ -162,10 +223,9 @@ class _Correction(Transaction):
         if packed.is_partial(self.unchanged):
             return Fate.UNKNOWN, None
         trial = try_requests(self.context.operations, self.route, self.partition, self.unchanged, self.requests)
-        written_ms = milliseconds(packed.time_of(self.checked.after))
-        metadata = self.checked.metadata
+        metadata = self.checked.reply[RESULT_AT + 1 :]
         replies = [(*reply, *metadata) if len(reply) == RESULT_AT + 1 else reply for reply in trial.replies]
-        return fate_of(self.unchanged, trial.record, self.merged, written_ms), replies
+        return fate_of(self.unchanged, trial.record, self.merged, self.written_ms), replies
 
     def _has_written_over(self, later: dict[Dot, Version]) -> bool:
         """Return whether this node has since made a write that must come after the additions."""
@@ -223,7 +283,7 @@ class _Correction(Transaction):
         if kind == ERROR:
             replies = [(ERROR, request.rid, *fields) for request in self.requests]
         if replies is None:
-            return self.checked.answer(outcome)
+            return self.checked.answer(self.checked.reply)
         for connection, reply in zip(self.connections, replies, strict=True):
             self.context.turn.effects.send(connection, reply)
         return True

@@ -24,9 +24,8 @@ from dynacache.coordinator.request.origin import Origin
 from dynacache.coordinator.request.parse import Request, timeout_of_write_ms
 from dynacache.coordinator.request.routing import Router
 from dynacache.coordinator.transaction.acknowledgements import ITSELF
-from dynacache.coordinator.transaction.checked_writes import CheckedWrite
 from dynacache.coordinator.transaction.combined_writes import Combining, can_combine, operand_of, with_operand
-from dynacache.coordinator.transaction.update import Update
+from dynacache.coordinator.transaction.update import Additions, Update
 from dynacache.coordinator.transaction.updater import Single, Updater
 from dynacache.datatypes.members import NotYet
 from dynacache.datatypes.operations import OPERATIONS
@@ -332,6 +331,7 @@ class _Coalesced(Combining):
         super().__init__(updater.context, connection, rid, first.key, writes.partition, first.level, first.timeout_ms)
         self.updater = updater
         self.writes = writes
+        self._before: bytes | None = None
         self.deadline_s = writes.deadline_s
 
     def shares_read(self, update: Update) -> bool:
@@ -350,28 +350,24 @@ class _Coalesced(Combining):
             context.turn.report_bug(error)
             self._one_by_one()
             return
-        answer: Callable[[Message], bool] = partial(self._answer, answers, failures)
-        if self.needs_ttl_check():
-            after = self.copies[self.key].stored
-            assert after is not None
-            before = context.local.store.peek(self.partition, self.key)
-            answer = CheckedWrite(before, after, self._requests, answer, self.deadline_s)
+        self._before = context.local.store.peek(self.partition, self.key)
         try:
             payload = self.store()
         except DynacacheError:
             self._one_by_one()
             return
-        number = context.acknowledgements.expect(answer)
+        number = context.acknowledgements.expect(partial(self._answer, answers, failures))
         if self.replicate(payload, (ITSELF, (DONE, number, True))):
             for connection, rid in self.writes.lane_rids.items():
                 context.key_order.finish(connection, rid)
 
-    def _requests(self) -> list[tuple[ConnectionId, Request]]:
-        return [
+    def additions(self) -> Additions:
+        requests = [
             (connection, run.request_at(index))
             for run in self.writes.runs
             for index, (connection, _) in enumerate(run.senders)
         ]
+        return Additions(self._before, requests)
 
     def _apply_all(self, answers: _Answers, failures: _Failures) -> None:
         context = self.context

@@ -14,7 +14,7 @@ from dynacache.backup.core.records import entry_of
 from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction.operations import Operations, failure_reply
 from dynacache.coordinator.transaction.read_policy import carries_ttl
-from dynacache.coordinator.write.ttl_checks import newest_dot, writer_of
+from dynacache.coordinator.write.addition_checks import newest_dot, writer_of
 from dynacache.errors import RequestError
 from dynacache.events import Message
 from dynacache.runtime.routes import Route

@@ -381,6 +381,7 @@ class Sliced(Interpreted):
             context.watches.stored({key: self.copies[key] for key in context.watches.keys if key in self.copies})
         context.turn.counters.writes += scope.writes
         payload = [each for key, update in self.copies.items() for record in update.sent for each in (key, record)]
+        self.has_unread_addition = False  # a replica could not check all its keys in one turn
         self.conclude(payload, reply, partial(self._answered, scope))
         until_s = context.turn.now_s + context.in_flight.settings.replica_timeout_ms / 1000
         with key_locks.storing(payload[::2]):

@@ -12,16 +12,15 @@ from dynacache.coordinator.read.leases import Leases
 from dynacache.coordinator.read.operation import FLAG_LATE_ANSWERS, ReadCallback, ReadOperation, ReadResult
 from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction.acknowledgements import ITSELF
-from dynacache.coordinator.transaction.checked_writes import CheckedWrite, note_report
+from dynacache.coordinator.transaction.checked_writes import note_report
 from dynacache.coordinator.transaction.programs import Programs
 from dynacache.coordinator.transaction.read_policy import overwrites
 from dynacache.coordinator.transaction.sliced_calls import SlicedCall
 from dynacache.coordinator.transaction.transaction import Read, Transaction, TransactionContext
-from dynacache.coordinator.transaction.update import OperationResult, Update
-from dynacache.coordinator.write.write import Answer
+from dynacache.coordinator.transaction.update import Additions, OperationResult, Update
 from dynacache.errors import DynacacheError
-from dynacache.events import ConnectionId, Message
-from dynacache.wire.messages import DELETE, DONE, ERROR, FLAG_STATES, SET
+from dynacache.events import ConnectionId
+from dynacache.wire.messages import DELETE, FLAG_STATES, SET
 from dynacache.wire.requests import RESULT_AT
 
 
@@ -35,7 +34,7 @@ class Updater:
 
     def __attrs_post_init__(self) -> None:
         self.leases = Leases(self.context.turn, self.context.local)
-        self.context.writer.outbox.correct = partial(note_report, self.context)
+        self.context.writer.outbox.correct = note_report
 
     def start(self, connection: ConnectionId, request: Request, sliced: SlicedCall | None = None) -> None:
         """Run a single write, or the next slice of one."""
@@ -100,31 +99,17 @@ class Single(Transaction):
             change.reply = reply = list(change.reply)
             failed_read.on_late_record = partial(_correct_result, context, update, reply)
         must_win = is_overwrite and request.context is None
-        answer = self._checked(update, change.reply) if update.needs_ttl_check else (self.connection, change.reply)
-        may_go_on = self.replicate(payload, answer, must_win)
+        may_go_on = self.replicate(payload, (self.connection, change.reply), must_win)
         if sliced is not None:
             sliced.rest = change.rest
         elif may_go_on:
             self.has_passed = True
             context.key_order.finish(self.connection, self.rid)
 
-    def _checked(self, update: Update, reply: Message) -> Answer:
-        """Return an answer that leads to the reply once the replicas have checked the write."""
-        assert update.stored is not None
-        checked = CheckedWrite(
-            before=update.held,
-            after=update.stored,
-            requests=lambda: [(self.connection, self.request)],
-            answer=partial(self._answer, reply),
-            deadline_s=self.deadline_s,
-            metadata=reply[RESULT_AT + 1 :],
-        )
-        return ITSELF, (DONE, self.context.acknowledgements.expect(checked), True)
-
-    def _answer(self, reply: Message, outcome: Message) -> bool:
-        kind, _, *fields = outcome
-        self.context.turn.effects.send(self.connection, (ERROR, self.rid, *fields) if kind == ERROR else reply)
-        return True
+    def additions(self) -> Additions | None:
+        if self.sliced is not None:
+            return None
+        return Additions(self.copies[self.key].held, [(self.connection, self.request)])
 
     def start_read(self, key: bytes, marks: bool, timeout_ms: int, callback: ReadCallback) -> None:
         """Read the key. A delete takes its result from late answers too, which precede its acknowledgements."""
@@ -148,7 +133,7 @@ class Single(Transaction):
 
     def _continue_in_slices(self, payload: list[bytes], first: OperationResult) -> None:
         """Replicate the first slice of a large collection operation, and leave the others to a job."""
-        call = SlicedCall(self.context, self.updater.start, self.connection, self.request, first.rest)
+        call = self.sliced = SlicedCall(self.context, self.updater.start, self.connection, self.request, first.rest)
         kind, _, *fields = first.reply
         self.replicate(payload, (ITSELF, (kind, call.expect_slice(), *fields)))
         self.context.jobs.start_request(self.connection, self.rid, call.finish())

@@ -1,9 +1,11 @@
-"""Lets the acknowledgements of an addition replace the quorum read of the TTL change that it carries.
+"""Lets the acknowledgements of an addition replace a quorum read.
 
 An addition and its TTL build on the versions that their coordinator holds, so both can be lost if that node has missed
-an overwrite. Such a write is therefore acknowledged by a majority of the owners themselves. An owner that holds a write
-that the coordinator had not seen reports its record, as it would have answered the read. It also reports a later TTL
-change. The coordinator then corrects the write (``transaction.checked_writes``).
+a set or delete. An owner that holds such an overwrite reports its record, as it would have answered the read. The
+coordinator then corrects the write (``transaction.checked_writes``).
+
+For an addition that changes the TTL, an owner reports any missed write, and also a later TTL change. A fallback node
+cannot check that, so a majority of the owners themselves must acknowledge it.
 """
 
 from collections.abc import Sequence
@@ -12,7 +14,7 @@ from typing import Final
 from dynacache.versioning import kernel
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import State, Version
-from dynacache.versioning.layout import decode
+from dynacache.versioning.layout import KIND_AT, decode
 from dynacache.versioning.records import packed
 
 REPORTS_LIMIT_BYTES: Final = 256 * 1024
@@ -60,5 +62,34 @@ def find_ttl_conflict(held: bytes | None, written: bytes, reported: Sequence[tup
     if not missed_versions(state, arrived, writer_of(newest_dot(arrived))):
         has_later_ttl = any(version.ttl_time > changed_at for version in state.dots.values())
         return LATER_TTL if has_later_ttl else None
+    return _report_of(held, reported)
+
+
+def has_missed_overwrite(held: State, known: State) -> bool:
+    """Return whether the writer of ``known`` lacks a set or delete. Removing a collection's last member is neither."""
+    if not known.dots:
+        return False
+    own_dot = newest_dot(known)
+    is_counter = known.dots[own_dot].kind == kernel.COUNTER
+
+    def is_overwrite(version: Version) -> bool:
+        if version.kind != kernel.TOMBSTONE:
+            return version.kind == kernel.REGISTER
+        return bool(version.flags & kernel.BLIND) or (is_counter and not version.flags & kernel.EXPIRED)
+
+    return any(map(is_overwrite, missed_versions(held, known, writer_of(own_dot)).values()))
+
+
+def find_missed_overwrite(held: bytes | None, written: bytes, reported: Sequence[tuple[int, bytes]]) -> bytes | None:
+    """Like `find_ttl_conflict`, for a write that changes no TTL. Concurrent additions are not reported."""
+    if held is None or written[KIND_AT] != packed.MANY:
+        return None
+    state = decode(held)
+    if all(version.kind >= kernel.COUNTER for version in state.dots.values()):
+        return None
+    return _report_of(held, reported) if has_missed_overwrite(state, decode(written)) else None
+
+
+def _report_of(held: bytes, reported: Sequence[tuple[int, bytes]]) -> bytes:
     room_bytes = REPORTS_LIMIT_BYTES - sum(len(report) for _, report in reported)
     return packed.wire(held) if len(held) <= room_bytes else TOO_LARGE

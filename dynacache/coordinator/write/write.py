@@ -52,6 +52,8 @@ class Write:
     """The code of each replica whose reply did not count."""
     retries: tuple[NodeId, ...]
     """The nodes that it was sent to later: fallback nodes, and owners that needed a whole collection."""
+    transaction: object
+    """What made it, if replicas check its additions. That holds whole records, so it is dropped with the answer."""
 
     def __init__(self, quorum: Quorum, partition: int, payload: list[bytes], answer: Answer) -> None:
         self.quorum = quorum
@@ -64,6 +66,7 @@ class Write:
         self.first_record = b""
         self.refusals = ()
         self.retries = ()
+        self.transaction = None
 
     def records(self) -> list[tuple[bytes, bytes]]:
         """Return the payload as (key, record) pairs."""
@@ -79,7 +82,7 @@ class Write:
                     self.fail(turn)
                 return
         connection, reply = self.answer
-        self.answer = None
+        self.answer = self.transaction = None
         turn.effects.send(connection, reply)
 
     def fail(self, turn: Turn) -> None:
@@ -87,15 +90,37 @@ class Write:
         if self.answer is None:
             return
         connection, reply = self.answer
-        self.answer = None
+        self.answer = self.transaction = None
         error = self._error()
         if isinstance(error, TimedOut):
             turn.counters.timeouts += 1
         turn.fail(connection, reply[RID_AT], error)
 
+    def await_all(self) -> None:
+        """Wait for every reachable owner, for as long as none is slow, lost or refusing."""
+        bits = self._reachable_bits()
+        if not (self.refusals or self._has_replaced_owner()):
+            self.requirements = ((bits, bits.bit_count()), *self.quorum.requirements)
+
+    @property
+    def is_on_all_reachable(self) -> bool:
+        """Whether every owner that it was sent to has acknowledged it."""
+        return not (self._reachable_bits() & ~self.covered or self._has_replaced_owner())
+
+    def _reachable_bits(self) -> int:
+        return sum(self.quorum.bits[node_id] for node_id in self.quorum.others)
+
+    def _has_replaced_owner(self) -> bool:
+        """Return whether it has needed more fallback nodes than it began with."""
+        fallbacks = [node_id for node_id in self.retries if node_id not in self.quorum.bits]
+        return len(fallbacks) > len(self.quorum.route.fallbacks)
+
     def stop_awaiting(self, node_id: NodeId) -> bool:
-        """Accept a quorum without ``node_id`` if it is the awaited first owner. Return whether it was."""
-        if self.requirements is self.quorum.requirements or node_id != self.quorum.route.first:
+        """Accept any quorum if ``node_id`` is awaited in particular, as a first owner is. Return whether it was."""
+        if self.requirements is self.quorum.requirements:
+            return False
+        awaited_bits, _ = self.requirements[0]
+        if not awaited_bits & self.quorum.bits.get(node_id, 0):
             return False
         self.requirements = self.quorum.requirements
         return True

@@ -7,7 +7,7 @@ import pytest
 from dynacache import features
 from dynacache.cluster.placement.partitions import key_hash
 from dynacache.coordinator.transaction.missed_writes import content_of
-from dynacache.coordinator.write.ttl_checks import REPORTS_LIMIT_BYTES
+from dynacache.coordinator.write.addition_checks import REPORTS_LIMIT_BYTES
 from dynacache.datatypes.reading import read
 from dynacache.errors import WrongType, error_from_code
 from dynacache.events import Disconnected
