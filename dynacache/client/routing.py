@@ -278,7 +278,7 @@ class Router:
         # This client may be on the isolated side of a partition, so pings test the failed nodes instead of calls.
         reaches_isolated = any(each.is_isolated and not each.failures for each in self._members)
         for endpoint in order:
-            if endpoint.is_isolated or (reaches_isolated and endpoint.failures):
+            if endpoint.is_isolated or endpoint.is_untested or (reaches_isolated and endpoint.failures):
                 self.on_suspect(endpoint, now_s)
             may_test = endpoint not in tried and not reaches_isolated
             is_avoided = endpoint.is_avoided(now_s, may_test=may_test, is_repeatable=probe)
@@ -442,7 +442,10 @@ class Router:
                 endpoint.reported(now_s, alive=True, is_slow=False, is_isolated=endpoint.is_isolated)
             else:
                 alive = state in (MEMBER_ALIVE, MEMBER_SLOW)
+                has_returned = alive and not endpoint.alive
                 endpoint.reported(now_s, alive=alive, is_slow=state == MEMBER_SLOW, is_isolated=endpoint.is_isolated)
+                if endpoint.is_untested or (has_returned and endpoint.silent and endpoint.connections):
+                    self.on_suspect(endpoint, now_s)
 
 
 def _layouts_by_prefix(factors: object, colocated: set[str], slotted: set[str]) -> dict[bytes, int]:

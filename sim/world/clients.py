@@ -291,7 +291,7 @@ class SimClient:
         if not was_ready and protocol.ready:
             link.endpoint.connected()
             self._learn(link, greeted=True)
-        if answered and link.endpoint.failures:
+        if answered and not link.endpoint.is_preferred:
             link.endpoint.answered()
         for running, reply in answered:
             if reply[0] == MISS:

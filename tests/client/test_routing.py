@@ -81,7 +81,26 @@ def test_a_connection_that_answers_counts_more_than_what_is_told() -> None:
     router = router_of(FIVE, {owners_of(key)[0]: 2})
     endpoint = next(endpoint for endpoint in router.endpoints.values() if endpoint.node_id == owners_of(key)[0])
     endpoint.connections = 1
+    endpoint.answered()
     assert router.choose(key, False, 0.0) is endpoint
+
+
+def test_an_open_connection_to_a_dead_node_is_pinged_and_not_used() -> None:
+    key = KEYS[0]
+    router = router_of()
+    pinged: list[Endpoint] = []
+    router.on_suspect = lambda endpoint, now_s: pinged.append(endpoint)
+    first = router.choose(key, False, 0.0)
+    first.connected()
+    for _ in range(2):  # an answer during an earlier report does not count
+        first.answered()
+        router.update(FIVE.to_wire(), {}, 1.0)
+        router.update(FIVE.to_wire(), {first.node_id: 2}, 1.0)
+        assert router.choose(key, False, 20.0).node_id == owners_of(key)[1]
+    assert set(pinged) == {first}
+    for other in set(router.endpoints.values()) - {first}:
+        other.failed(20.0, FAILURES_BEFORE_AVOIDING)
+    assert router.choose(key, False, 20.0, probe=False) is first
 
 
 def test_three_failures_in_a_row_are_avoided_doubling_to_the_longest() -> None:

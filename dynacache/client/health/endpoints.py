@@ -23,8 +23,8 @@ class Endpoint:
     """An address and its health as this client has seen it. Only its own methods change its health.
 
     After `FAILURES_BEFORE_AVOIDING` failures in a row it is avoided for 1 s, doubling to 10 s, and then probed by one
-    request at a time. This reacts long before the membership protocol does, and counts for more: a connection that
-    answers is used even if its node is reported dead.
+    request at a time. This reacts long before the membership protocol does, and counts for more: a node that is
+    reported dead is used once it has answered again.
     """
 
     address: Address
@@ -32,6 +32,8 @@ class Endpoint:
     """The node at this address, according to the handshake or the member table."""
     alive: bool = True
     """The cluster's opinion of the node."""
+    is_disputed: bool = False
+    """It has answered since the cluster reported it dead."""
     connections: int = 0
     """Open connections that have completed the handshake."""
     failures: int = 0
@@ -59,12 +61,18 @@ class Endpoint:
         """Return whether a request sent now is likely to be served."""
         if self.failures:
             return self.avoided_until_s <= now_s and self.alive
-        return self.alive or self.connections > 0
+        return self.alive or (self.is_disputed and self.connections > 0)
+
+    @property
+    def is_untested(self) -> bool:
+        """Whether it is reported dead, and nothing has shown since whether its open connections still work."""
+        return self.connections > 0 and not (self.alive or self.is_disputed or self.failures)
 
     def answered(self) -> None:
         """Record a reply, which clears all failures."""
         self.failures = 0
         self.silent = False
+        self.is_disputed = not self.alive
         self.avoided_until_s = self.avoided_for_s = self.probed_until_s = self.quiet_s = 0.0
         self._summarize()
 
@@ -72,6 +80,7 @@ class Endpoint:
         """Record the node's state according to a pushed topology."""
         if alive and not self.alive:
             self.avoided_until_s = min(self.avoided_until_s, now_s)
+        self.is_disputed = self.is_disputed and not alive
         self.alive = alive
         self.is_slow = is_slow
         self.is_isolated = is_isolated
