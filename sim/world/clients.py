@@ -5,6 +5,7 @@ timers. Every call ends by its deadline, and those still running at the end of a
 outcome.
 """
 
+import math
 from collections.abc import Callable
 from random import Random
 from typing import Any
@@ -29,7 +30,8 @@ from dynacache.errors import (
 )
 from dynacache.types import MEMBER_ISOLATED, Role
 from dynacache.wire.handshake import NONCE_BYTES, Initiator
-from dynacache.wire.messages import ERROR, GET, MISS
+from dynacache.wire.messages import ERROR, GET, MISS, PING
+from dynacache.wire.requests import build
 
 from ..recording.history import OperationKind, OperationRecord, Outcome
 from ..scenario.draws import Draws
@@ -60,6 +62,8 @@ class Link:
     protocol: ClientProtocol[Any]
     end: End | None = None
     closed: bool = False
+    is_pinged: bool = False
+    """A ping is in flight, whose token is None."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -92,6 +96,7 @@ class SimClient:
     def __attrs_post_init__(self) -> None:
         """Prepare the core."""
         self.router = Router.from_seeds(self.seeds)
+        self.router.on_suspect = self._ping
         identity = self.draws.stream("client id", self.name).bits().to_bytes(8, "big")
         options = ClientOptions(timeout_s=self.timeout_s)
         self.requests = Requests(options, identity, compressions=self.router.compressions, strong=self.router.strong)
@@ -294,6 +299,9 @@ class SimClient:
         if answered and not link.endpoint.is_preferred:
             link.endpoint.answered()
         for running, reply in answered:
+            if running is None:
+                link.is_pinged = False
+                continue
             if reply[0] == MISS:
                 self.recorder.misses_heard[reply[2]] += 1
             running.call.reply = reply if running.many is None else out_of_bulk(reply)
@@ -324,6 +332,14 @@ class SimClient:
             return
         link.end, end.state = end, link
         self._flush(link)
+
+    def _ping(self, endpoint: Endpoint, now_s: float) -> None:
+        """Test the connection to a node that is reported dead."""
+        link = self._links.get(endpoint)
+        if endpoint.is_untested and link is not None and not link.is_pinged:
+            link.is_pinged = True
+            link.protocol.submit(build(PING), 0, now_s, math.inf, None, True)
+            self._flush(link)
 
     def _check_open(self, link: Link) -> None:
         if not link.closed and not link.protocol.ready:
@@ -382,8 +398,8 @@ class SimClient:
         if link.end is not None:
             self.network.close(link.end)
         unknown, unsent = link.protocol.end()
-        for running in unknown:
+        for running in filter(None, unknown):
             self._ended(running, ConnectionLost(str(failure)))
         definite = type(failure) if isinstance(failure, ProtocolError) else UnavailableError
-        for running in unsent:
+        for running in filter(None, unsent):
             self._ended(running, definite(str(failure)))
