@@ -121,5 +121,7 @@ WRITES_IN_DOUBT: Final = _since(8)
 """Behind a watermark, a round repairs only the writes in doubt, and a peer evicts values whose successors are gone."""
 HORIZONS: Final = _since(8)
 """A key that is stored anew after an eviction replaces the older records that its coordinator may have forgotten."""
+EXPIRY_DATES: Final = _since(8)
+"""The ``ttl_ms`` of a write can be a date (``wire.dates``)."""
 CHECKED_ADDITIONS: Final = _since(8)
 """Replicas report a set or delete that the coordinator of an addition has missed, also without a TTL change."""

@@ -142,6 +142,11 @@ class NodeHost:
         node = self._find_node()
         return node is not None and node.cluster.version in features.DUMPS
 
+    def has_dates(self) -> bool:
+        """Return whether every member accepts an expiry date in place of a TTL."""
+        node = self._find_node()
+        return node is not None and node.cluster.version in features.EXPIRY_DATES
+
     def joins_touches(self, namespace: str) -> bool:
         """Return whether an addition with ``then_touch`` can stand for an addition and a touch in a namespace.
 

@@ -18,6 +18,7 @@ from dynacache.redis.slot_map import SlotMap
 from dynacache.redis.table import Command
 from dynacache.redis.tracking.table import Tracking, TrackingTable
 from dynacache.storage.memory.workspace import Ticket, Workspace
+from dynacache.wire.dates import as_date
 from dynacache.wire.messages import FLAG_UNCOUNTED, USER_KEY_LIMIT_BYTES, VALUE_LIMIT_BYTES
 
 Queued = tuple[Command, Sequence[bytes]]
@@ -62,6 +63,9 @@ class Host(Protocol):
 
     def has_dumps(self) -> bool:
         """Return whether every member of the cluster can run ``DUMP`` and ``RESTORE``."""
+
+    def has_dates(self) -> bool:
+        """Return whether every member accepts an expiry date in place of a TTL."""
 
     def joins_touches(self, namespace: str) -> bool:
         """Return whether an addition with ``then_touch`` can stand for an addition and a touch in a namespace."""
@@ -209,6 +213,10 @@ class Caller:
         """Return the time by which keys expire."""
         raise NotImplementedError
 
+    def ttl_until(self, expire_ms: int) -> int:
+        """Return the ``ttl_ms`` of a write that expires at a given time."""
+        return max(expire_ms - self.now_ms(), 1)
+
     def incidental_flags(self) -> int:
         """Return the flags of a delete that only moves or replaces its key."""
         return FLAG_UNCOUNTED
@@ -259,6 +267,10 @@ class Client(Caller):
     def now_ms(self) -> int:
         """Return the time by which keys expire."""
         return self.shared.host.wall_ms()
+
+    def ttl_until(self, expire_ms: int) -> int:
+        """Return a date, because a request may wait before it is applied. Those of a program never do."""
+        return as_date(expire_ms) if self.shared.host.has_dates() else Caller.ttl_until(self, expire_ms)
 
     def incidental_flags(self) -> int:
         """Return the flags of a delete that only moves or replaces its key, unless a member would refuse them."""

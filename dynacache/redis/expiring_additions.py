@@ -9,6 +9,7 @@ from typing import Final
 
 from dynacache.coordinator.request.parse import TTL_LIMIT_MS
 from dynacache.events import Message
+from dynacache.redis.client import Caller
 from dynacache.redis.expiring_sets import plain_ttl_ms
 from dynacache.redis.plans import Request
 from dynacache.wire.messages import BATCHED, ERROR
@@ -36,7 +37,7 @@ def is_whole_transaction(commands: Sequence[Sequence[bytes]]) -> bool:
     return len(commands) == TRANSACTION_COUNT and len(commands[-1]) == 1 and commands[-1][0] in _EXEC_NAMES
 
 
-def ttl_ms_behind(addition: Sequence[bytes], following: Sequence[bytes], now_ms: Callable[[], int]) -> int:
+def ttl_ms_behind(addition: Sequence[bytes], following: Sequence[bytes], client: Caller) -> int:
     """Return the TTL if a valid addition can carry the command that follows it, or else 0."""
     if len(following) != 3:
         return 0
@@ -47,8 +48,8 @@ def ttl_ms_behind(addition: Sequence[bytes], following: Sequence[bytes], now_ms:
     if name not in _DATE_UNITS_MS:
         return plain_ttl_ms(amount, EXPIRE_UNITS_MS[name])
     date_ms = plain_ttl_ms(amount, EXPIRE_UNITS_MS[name], _DATE_DIGITS_LIMIT)
-    ttl_ms = date_ms - now_ms()
-    return ttl_ms if 0 < ttl_ms <= TTL_LIMIT_MS else 0
+    ttl_ms = date_ms - client.now_ms()
+    return client.ttl_until(date_ms) if 0 < ttl_ms <= TTL_LIMIT_MS else 0
 
 
 def with_touch(addition: Request, ttl_ms: int) -> Request:

@@ -174,7 +174,7 @@ class InlineCommands:
     def _ttl_ms_to_carry(self, addition: Sequence[bytes], following: Sequence[bytes]) -> int:
         client = self.client
         may_join = client.shared.host.joins_touches(client.namespace)
-        return ttl_ms_behind(addition, following, client.now_ms) if may_join else 0
+        return ttl_ms_behind(addition, following, client) if may_join else 0
 
     def _addition(self, slot: int, key: bytes, words: Sequence[bytes]) -> Request | None:
         """Return the request of a write that is one request and has a short reply, or None for any other."""

@@ -4,7 +4,7 @@ Keys here are qualified with their namespace. `dynacache.wire.requests` defines 
 `dynacache.wire.replies` those of each reply.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import chain
 from typing import Any, Final, TypeVar
 
@@ -91,13 +91,13 @@ class Entry:
         content_bytes = max(self.size_bytes - MEMBER_OVERHEAD_BYTES * self.members, 0)
         return per_member * self.members + copies * content_bytes
 
-    def ttl_ms(self, now_ms: int) -> int:
+    def ttl_ms(self, ttl_until: Callable[[int], int]) -> int:
         """Return the ``ttl_ms`` with which a write keeps this entry's expiry."""
         if not self.found:
             return 0
         if not self.expire_ms:
             return NEVER_MS
-        return max(self.expire_ms - now_ms, 1)
+        return ttl_until(self.expire_ms)
 
     def condition(self) -> tuple[int, bytes | None]:
         """Return the condition and version with which a write is applied only if the key has not changed."""

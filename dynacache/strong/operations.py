@@ -21,6 +21,7 @@ from dynacache.strong.proposer import Operation
 from dynacache.strong.state import State
 from dynacache.types import Level, MissReason, WriteCondition
 from dynacache.versioning.marks import make_mark
+from dynacache.wire.dates import as_duration
 from dynacache.wire.messages import (
     DELETE,
     DONE,
@@ -201,7 +202,7 @@ class KeyOperation(_Answered):
         self.repeated_version = 0
         if (request.condition or request.context is not None) and not self._holds(state):
             return False
-        ttl_ms = self.namespace.lifetime_ms(request.ttl_ms)
+        ttl_ms = self.namespace.lifetime_ms(as_duration(request.ttl_ms, now_ms))
         expire_ms = now_ms + ttl_ms if ttl_ms else 0
         return _WRITES[request.operation](self, state, expire_ms)
 

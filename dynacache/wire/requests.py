@@ -5,7 +5,8 @@ from here. A request is ``[kind, rid, *fields]``, where ``rid`` is an id that th
 connection. Fields are append-only. Trailing ones may be omitted, and then have the default given in their row.
 
 ``level`` and ``timeout_ms`` are 0 for the node's default. ``seen`` is a session's mark (``versioning.marks``). A
-``lease`` is [holder, lease_ms, the last share of a value's TTL in which to grant it as for a miss].
+``lease`` is [holder, lease_ms, the last share of a value's TTL in which to grant it as for a miss]. From version 8,
+the ``ttl_ms`` of a write to a key can be a date: 2 to the power of 48, plus the Unix time in ms.
 """
 
 # ruff: noqa: C408 - keywords read better than quoted names in the table

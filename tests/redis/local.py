@@ -135,6 +135,9 @@ class Local:
     def has_dumps(self):
         return self.node.cluster.version in features.DUMPS
 
+    def has_dates(self):
+        return self.is_upgraded
+
     def joins_touches(self, namespace):
         return self.is_upgraded and not self.is_strong(namespace)
 

@@ -3,6 +3,7 @@
 import pytest
 
 from dynacache.errors import NotReady
+from dynacache.wire.dates import as_date
 from dynacache.wire.messages import ERROR
 from dynacache.wire.requests import ACCUMULATING, RID_AT, field_of
 from tests.redis.local import Local
@@ -36,10 +37,12 @@ def test_an_addition_carries_an_expiry_date():
     now_ms = local.open().client.now_ms()
     commands = ["MULTI", "HMSET k a 1", f"PEXPIREAT k {now_ms + 70_000}", "EXEC"]
     assert carried_ms(started([*commands, "INCR n", f"expireat n {now_ms // 1000 + 9}"], local)) == [
-        70_000,
-        9_000 - now_ms % 1000,
+        as_date(now_ms + 70_000),
+        as_date(now_ms - now_ms % 1000 + 9_000),
     ]
-    assert local.ask(local.open(), *commands, "PTTL k").endswith(b"*2\r\n+OK\r\n:1\r\n:70000\r\n")
+    assert local.ask(local.open(), *commands, "PEXPIRETIME k").endswith(
+        b"*2\r\n+OK\r\n:1\r\n:%d\r\n" % (now_ms + 70_000)
+    )
 
 
 @pytest.mark.parametrize(

@@ -34,6 +34,7 @@ from dynacache.runtime.cluster_view import ClusterView
 from dynacache.types import Level
 from dynacache.versioning.attachments import attach_sliding_ttl, pack_tags
 from dynacache.versioning.records.packed import FILL, SLIDING, TAGGED
+from dynacache.wire.dates import as_duration, is_date
 from dynacache.wire.messages import CALL, FLAG_METADATA, FLAG_RETRY, GET, SET, USER_KEY_LIMIT_BYTES
 from dynacache.wire.requests import KEY_AT, REQUESTS, position
 
@@ -172,10 +173,13 @@ class FastPath:
             or not key
             or len(key) > USER_KEY_LIMIT_BYTES
             or len(payload) > self.writer.turn.value_limit_bytes
-            or (ttl_ms and not NEVER_MS <= ttl_ms <= TTL_LIMIT_MS)
             or not (write_id is None or (type(write_id) is bytes and len(write_id) <= OPERATION_ID_LIMIT_BYTES))
         ):
             return False
+        if ttl_ms and not NEVER_MS <= ttl_ms <= TTL_LIMIT_MS:
+            if not is_date(ttl_ms):
+                return False
+            ttl_ms = as_duration(ttl_ms, self.writer.turn.now_ms)
         if key[0]:
             head = b""
             namespace = self.namespaces.default or DEFAULTS

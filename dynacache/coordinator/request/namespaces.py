@@ -19,6 +19,7 @@ from dynacache.namespaces.settings import DEFAULTS, NamespaceSettings
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.turn import Turn
 from dynacache.versioning.records.packed import SLIDING
+from dynacache.wire.dates import DATE_BASE_MS
 from dynacache.wire.messages import CALL, SET
 from dynacache.wire.requests import KEY_AT, only_reads, positions
 
@@ -75,7 +76,7 @@ class RequestParser:
 
 
 def _apply_ttl_settings(request: Request, namespace: NamespaceSettings) -> None:
-    """Give a new request its namespace's default, maximum and sliding TTL."""
+    """Give a new request its namespace's default, maximum and sliding TTL. A date is limited when it is applied."""
     if request.operation == CALL:
         request.first_ttl_ms = namespace.lifetime_ms(request.ttl_ms)
         if request.first_ttl_ms:
@@ -83,7 +84,8 @@ def _apply_ttl_settings(request: Request, namespace: NamespaceSettings) -> None:
         return
     asks_to_slide = request.payload_flags & SLIDING
     if request.ttl_ms < 0 or (namespace.touches_writes and request.operation in _WITH_TTL):
-        request.ttl_ms = namespace.lifetime_ms(request.ttl_ms)
+        if request.ttl_ms < DATE_BASE_MS:
+            request.ttl_ms = namespace.lifetime_ms(request.ttl_ms)
         if namespace.sliding and request.operation == SET:
             request.payload_flags |= SLIDING
     if asks_to_slide and not request.ttl_ms:

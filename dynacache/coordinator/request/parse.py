@@ -18,6 +18,7 @@ from dynacache.namespaces.settings import NEVER_MS
 from dynacache.types import Level, WriteCondition
 from dynacache.versioning.attachments import pack_tags
 from dynacache.versioning.marks import parse_mark
+from dynacache.wire.dates import is_date
 from dynacache.wire.messages import (
     CALL,
     DELETE,
@@ -87,6 +88,7 @@ class Request:
     payload_flags: int = 0
     payload: bytes = b""
     ttl_ms: int = 0
+    """It can be a date until the request is applied (``wire.dates``)."""
     condition: int = WriteCondition.NONE
     context: bytes | None = None
     operation_id: bytes | None = None
@@ -214,6 +216,11 @@ def _whole(low: int, high: int) -> _Check:
     return check
 
 
+def _ttl(name: str, value: object) -> None:
+    if type(value) is not int or not (NEVER_MS <= value <= TTL_LIMIT_MS or is_date(value)):
+        raise InvalidRequest(f"{name}: got {_shown(value)}, expected a whole number from {NEVER_MS} to {TTL_LIMIT_MS}")
+
+
 def _bytes(high: int) -> _Check:
     def check(name: str, value: object) -> None:
         if type(value) is not bytes or len(value) > high:
@@ -285,7 +292,7 @@ def _payload_flags(name: str, value: object) -> None:
 _CHECKS: dict[str, _Check] = {
     "level": _whole(0, int(max(Level))),
     "timeout_ms": _whole(0, 2**31),
-    "ttl_ms": _whole(NEVER_MS, TTL_LIMIT_MS),
+    "ttl_ms": _ttl,
     "flags": _flags,
     "payload_flags": _payload_flags,
     "payload": _bytes(VALUE_LIMIT_BYTES),

@@ -238,6 +238,7 @@ class _Correction(Transaction):
 
     def _apply_again(self, request: Request) -> Message:
         """Apply a request without its TTL change, which would get too late a date, and return its reply."""
+        request = self.context.operations.prepare(request, self.partition).request  # without an expiry date
         bare = attrs.evolve(request, ttl_ms=0, names_ttl=False) if carries_ttl(request) else request
         update = self.load(bare)
         self.context.operations.decode_current(update)

@@ -26,6 +26,7 @@ from dynacache.runtime.turn import Turn
 from dynacache.types import WriteCondition
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.context import current, may_end, parse_context
+from dynacache.wire.dates import DATE_BASE_MS, as_duration
 from dynacache.wire.messages import (
     CALL,
     DELETE,
@@ -69,7 +70,10 @@ class Operations:
         self._mutations = Mutations(self.turn, self.cluster, self.local, self.namespaces, self.random)
 
     def prepare(self, request: Request, partition: int) -> Update:
-        """Parse the version or fill token that a request carries."""
+        """Parse the version or fill token that a request carries, and turn its expiry date into a TTL from now."""
+        if request.ttl_ms > DATE_BASE_MS:
+            ttl_ms = self.namespaces.of(request.key).lifetime_ms(as_duration(request.ttl_ms, self.turn.now_ms))
+            request = attrs.evolve(request, ttl_ms=ttl_ms, first_ttl_ms=ttl_ms)
         update = Update(request, partition)
         if request.context is not None:
             update.context = parse_context(request.context, fingerprint(request.key))

@@ -19,7 +19,7 @@ POLLED: Final = "Sees a push through another node within 50 ms."
 
 def overwrite(client: Caller, key: bytes, entry: Entry, payload: bytes, *, payload_flags: int = PAYLOAD_RAW) -> Ask:
     """Replace the value that a read has found, keeping its TTL and tags."""
-    ttl_ms = entry.ttl_ms(client.now_ms())
+    ttl_ms = entry.ttl_ms(client.ttl_until)
     return native.send(native.put(key, payload, ttl_ms=ttl_ms, payload_flags=payload_flags, tags=entry.tags))
 
 

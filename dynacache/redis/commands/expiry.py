@@ -12,6 +12,7 @@ from dynacache.redis.native import Entry
 from dynacache.redis.plans import Ask, Plan, Script
 from dynacache.redis.replies import CommandError, shown
 from dynacache.redis.table import READ, WRITE, Group
+from dynacache.wire.dates import as_duration
 
 command = Group("Keys")
 
@@ -22,17 +23,19 @@ _NO_KEY: Final = -2
 def ttl_ms_of(client: Caller, amount: bytes, *, unit: bytes, name: str, must_be_positive: bool = False) -> int:
     """Parse an expiry of the command ``name``, whose ``unit`` is ``EX``, ``PX``, ``EXAT`` or ``PXAT``.
 
-    Return it as a TTL, which is 0 for a time in the past and at most 100 years.
+    Return the ``ttl_ms`` of its request, which is 0 for a time in the past and at most 100 years ahead.
     """
     given_ms = integer(amount)
     if unit in (b"EX", b"EXAT"):
         given_ms *= 1000
     now_ms = client.now_ms()
-    expire_ms = given_ms if unit in (b"EXAT", b"PXAT") else now_ms + given_ms
+    is_absolute = unit in (b"EXAT", b"PXAT")
+    expire_ms = given_ms if is_absolute else now_ms + given_ms
     minimum_ms = 1 if must_be_positive else INTEGER_MIN
     if expire_ms > INTEGER_MAX or given_ms < minimum_ms:
         raise CommandError(f"ERR invalid expire time in '{name}' command")
-    return min(max(expire_ms - now_ms, 0), TTL_LIMIT_MS)
+    ttl_ms = min(max(expire_ms - now_ms, 0), TTL_LIMIT_MS)
+    return client.ttl_until(now_ms + ttl_ms) if is_absolute and ttl_ms else ttl_ms
 
 
 @command("EXPIRE", -3, WRITE, name="expire", unit=b"EX")
@@ -44,7 +47,8 @@ def _expire(client: Caller, key: bytes, amount: bytes, *options: bytes, name: st
     ttl_ms = ttl_ms_of(client, amount, unit=unit, name=name)
     key = client.key(key)
     if conditions:
-        return _expire_if(key, conditions, ttl_ms=ttl_ms, expire_ms=client.now_ms() + ttl_ms)
+        now_ms = client.now_ms()
+        return _expire_if(key, conditions, ttl_ms=ttl_ms, expire_ms=now_ms + as_duration(ttl_ms, now_ms))
     return native.send(native.touch(key, ttl_ms))
 
 
@@ -87,9 +91,7 @@ def _persist(client: Caller, key: bytes) -> Script[int]:
 @command("TTL", 2, READ, unit_ms=1000)
 @command("PTTL", 2, READ, unit_ms=1)
 @command("EXPIRETIME", 2, READ, unit_ms=1000, is_absolute=True)
-@command(
-    "PEXPIRETIME", 2, READ, unit_ms=1, is_absolute=True, note="May be a few milliseconds after the time that was set."
-)
+@command("PEXPIRETIME", 2, READ, unit_ms=1, is_absolute=True)
 def _ttl(client: Caller, key: bytes, *, unit_ms: int, is_absolute: bool = False) -> Ask:
     def to_reply(entry: Entry) -> int:
         if not entry.found:

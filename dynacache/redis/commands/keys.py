@@ -79,7 +79,7 @@ def _copy_string(client: Caller, target: bytes, entry: Entry, *, overwrites: boo
     request = native.put(
         target,
         entry.payload,
-        ttl_ms=entry.ttl_ms(client.now_ms()),
+        ttl_ms=entry.ttl_ms(client.ttl_until),
         condition=WriteCondition.NONE if overwrites else WriteCondition.IF_ABSENT,
         payload_flags=entry.flags,
         tags=entry.tags,
@@ -89,7 +89,7 @@ def _copy_string(client: Caller, target: bytes, entry: Entry, *, overwrites: boo
 
 
 def _copy_collection(client: Caller, source: bytes, target: bytes, entry: Entry, *, overwrites: bool) -> Script[bool]:
-    ttl_ms = entry.ttl_ms(client.now_ms())
+    ttl_ms = entry.ttl_ms(client.ttl_until)
     if not overwrites:
         existing: Entry = yield native.fetch(target)
         if existing.found:
