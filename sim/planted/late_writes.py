@@ -13,8 +13,8 @@ from ..workload.late_writes import Stall, races
 from .bug import Bug, Patch, Script
 
 
-def _races_in(stall: Stall, *writes: str) -> Scenario:
-    script = Script.of(nodes=4, late_writes=True, redis_per_s=1.0, client_timeout_s=2.0)
+def _races_in(stall: Stall, *writes: str, timeout_s: float = 2.0) -> Scenario:
+    script = Script.of(nodes=4, late_writes=True, redis_per_s=1.0, client_timeout_s=timeout_s)
     script.operations += races(script.options, stall, writes)
     script.faults += stall.faults()
     return script.scenario(7.0)
@@ -30,8 +30,8 @@ def _deletes_in_a_double_stall() -> Scenario:
 
 
 def _updates_in_a_double_stall() -> Scenario:
-    """Each stall is shorter than the timeout."""
-    return _races_in(Stall("n1", 1.0, 2.2, first_s=0.8), "increment", "push", "batch", "program")
+    """Each stall is shorter than the timeout, and the first too short for a handover. These writes always read."""
+    return _races_in(Stall("n1", 1.0, 1.12, first_s=0.4), "restore", "restore", "touch", "touch", timeout_s=1.0)
 
 
 def _without_deadline(original: Callable[..., None]) -> Callable[..., None]:
@@ -54,7 +54,7 @@ BUGS = (
     Bug(
         "a bulk write is never late", "I30",
         "a node runs a WRITE_MANY after its timeout, when its caller has retried it elsewhere",
-        (Patch(parse, "WRITE_TIMEOUT_AT", _without_bulk_writes),),
+        (Patch(parse, "WRITE_TIMEOUT_AT", _without_bulk_writes), Patch(Transaction, "run", _without_deadline)),
         _bulk_writes_in_a_pause, _has_races,
     ),
     Bug(
