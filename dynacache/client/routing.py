@@ -49,6 +49,7 @@ from dynacache.wire.messages import GET_HITS
 
 MEMBER_ALIVE: Final = 0
 """The state of a live member in a pushed topology."""
+_MEMBER_SUSPECT: Final = 1
 _GONE: Final = frozenset({MemberState.LEFT, MemberState.REMOVED})
 _TAG_OPENS: Final = ord("{")
 
@@ -442,8 +443,11 @@ class Router:
                 endpoint.reported(now_s, alive=True, is_slow=False, is_isolated=endpoint.is_isolated)
             else:
                 alive = state in (MEMBER_ALIVE, MEMBER_SLOW)
-                has_returned = alive and not endpoint.alive
-                endpoint.reported(now_s, alive=alive, is_slow=state == MEMBER_SLOW, is_isolated=endpoint.is_isolated)
+                is_dead = not alive and state != _MEMBER_SUSPECT
+                has_returned = alive and endpoint.is_dead
+                endpoint.reported(
+                    now_s, alive=alive, is_slow=state == MEMBER_SLOW, is_isolated=endpoint.is_isolated, is_dead=is_dead
+                )
                 if endpoint.is_untested or (has_returned and endpoint.silent and endpoint.connections):
                     self.on_suspect(endpoint, now_s)
 

@@ -30,8 +30,8 @@ def _deletes_in_a_double_stall() -> Scenario:
 
 
 def _updates_in_a_double_stall() -> Scenario:
-    """Each stall is shorter than the timeout, and the first too short for a handover. These writes always read."""
-    return _races_in(Stall("n1", 1.0, 1.12, first_s=0.4), "restore", "restore", "touch", "touch", timeout_s=1.0)
+    """Each stall is shorter than the timeout, and the first too short for a handover. A restore always reads."""
+    return _races_in(Stall("n1", 1.0, 1.03, first_s=0.45), "restore", "restore", timeout_s=0.8)
 
 
 def _without_deadline(original: Callable[..., None]) -> Callable[..., None]:

@@ -63,7 +63,7 @@ class Link:
     end: End | None = None
     closed: bool = False
     is_pinged: bool = False
-    """A ping is in flight, whose token is None."""
+    """A ping is in flight, whose token is the link."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -299,7 +299,7 @@ class SimClient:
         if answered and not link.endpoint.is_preferred:
             link.endpoint.answered()
         for running, reply in answered:
-            if running is None:
+            if running is link:
                 link.is_pinged = False
                 continue
             if reply[0] == MISS:
@@ -338,7 +338,7 @@ class SimClient:
         link = self._links.get(endpoint)
         if endpoint.is_untested and link is not None and not link.is_pinged:
             link.is_pinged = True
-            link.protocol.submit(build(PING), 0, now_s, math.inf, None, True)
+            link.protocol.submit(build(PING), 0, now_s, math.inf, link, True)
             self._flush(link)
 
     def _check_open(self, link: Link) -> None:
@@ -397,9 +397,9 @@ class SimClient:
             link.endpoint.failed(self.heap.now_s, FAILURES_BEFORE_AVOIDING)
         if link.end is not None:
             self.network.close(link.end)
-        unknown, unsent = link.protocol.end()
-        for running in filter(None, unknown):
+        unknown, unsent = ([each for each in tokens if each is not link] for tokens in link.protocol.end())
+        for running in unknown:
             self._ended(running, ConnectionLost(str(failure)))
         definite = type(failure) if isinstance(failure, ProtocolError) else UnavailableError
-        for running in filter(None, unsent):
+        for running in unsent:
             self._ended(running, definite(str(failure)))

@@ -92,6 +92,8 @@ def test_an_open_connection_to_a_dead_node_is_pinged_and_not_used() -> None:
     router.on_suspect = lambda endpoint, now_s: pinged.append(endpoint)
     first = router.choose(key, False, 0.0)
     first.connected()
+    router.update(FIVE.to_wire(), {first.node_id: 1}, 0.5)
+    assert router.choose(key, False, 0.5) is first, "a suspicion is not enough"
     for _ in range(2):  # an answer during an earlier report does not count
         first.answered()
         router.update(FIVE.to_wire(), {}, 1.0)

@@ -32,8 +32,10 @@ class Endpoint:
     """The node at this address, according to the handshake or the member table."""
     alive: bool = True
     """The cluster's opinion of the node."""
-    is_disputed: bool = False
-    """It has answered since the cluster reported it dead."""
+    is_dead: bool = False
+    """The cluster has declared it dead, and does not just suspect it."""
+    must_answer: bool = False
+    """It has not answered since it was declared dead, so open connections prove nothing."""
     connections: int = 0
     """Open connections that have completed the handshake."""
     failures: int = 0
@@ -61,26 +63,27 @@ class Endpoint:
         """Return whether a request sent now is likely to be served."""
         if self.failures:
             return self.avoided_until_s <= now_s and self.alive
-        return self.alive or (self.is_disputed and self.connections > 0)
+        return self.alive or (self.connections > 0 and not self.must_answer)
 
     @property
     def is_untested(self) -> bool:
         """Whether it is reported dead, and nothing has shown since whether its open connections still work."""
-        return self.connections > 0 and not (self.alive or self.is_disputed or self.failures)
+        return self.must_answer and self.connections > 0 and not self.failures
 
     def answered(self) -> None:
         """Record a reply, which clears all failures."""
         self.failures = 0
         self.silent = False
-        self.is_disputed = not self.alive
+        self.must_answer = False
         self.avoided_until_s = self.avoided_for_s = self.probed_until_s = self.quiet_s = 0.0
         self._summarize()
 
-    def reported(self, now_s: float, *, alive: bool, is_slow: bool, is_isolated: bool) -> None:
+    def reported(self, now_s: float, *, alive: bool, is_slow: bool, is_isolated: bool, is_dead: bool = False) -> None:
         """Record the node's state according to a pushed topology."""
         if alive and not self.alive:
             self.avoided_until_s = min(self.avoided_until_s, now_s)
-        self.is_disputed = self.is_disputed and not alive
+        if is_dead != self.is_dead:
+            self.is_dead = self.must_answer = is_dead
         self.alive = alive
         self.is_slow = is_slow
         self.is_isolated = is_isolated
