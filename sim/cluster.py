@@ -43,7 +43,7 @@ _DEFAULTS: Final[dict[str, float]] = {
     "apart_s": 5.0,
 }
 """Default fault arguments: a fault lasts until ``heal``, and a node is dead for a while before its removal."""
-_OF_WHOLE_RUNS = frozenset({"seed", "page_members", "looked_at_one_in", "compressing"})
+_OF_WHOLE_RUNS = frozenset({"seed", "page_members", "looked_at_one_in", "compressing", "pacing_credit"})
 """Options that a test cannot set. The seed is separate, and the patches of ``replaced`` would outlast the test."""
 _NAMING = frozenset({"node", "nodes", "first", "second", "sources", "targets", "side"})
 

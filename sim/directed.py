@@ -14,6 +14,7 @@ from dynacache.types import Level
 
 from .options import TRANSACTIONS_VERSION
 from .planted import promotions
+from .planted.admission import crowd_at_a_slow_node
 from .planted.bug import Script
 from .recording.history import OperationKind
 from .runner.many import Summary, summarize
@@ -227,6 +228,7 @@ DIRECTED: Final = (
     Directed(_writes_in_a_blackout, ("fault blackout", "node exchange_differences", "node exchange_conflicts_merged")),
     Directed(_last_write_wins, ("a value lost its place to a concurrent one",)),
     Directed(_standstill_and_wrong_clock, ("fault standstill", "node late_requests", "note clock.unsafe")),
+    Directed(crowd_at_a_slow_node, ("a request was paced", "a request was refused as busy")),
     Directed(_power_cuts, ("fault power", "crash during a compaction", "note disk.torn_tail")),
     Directed(_bad_disks, ("note disk.damaged", "note disk.recovered")),
     Directed(

@@ -226,6 +226,8 @@ class Options:
     """Whether plain sets take the direct write."""
     compiled_loop: bool = attrs.field(default=True, kw_only=True)
     """Whether nodes write and relay between turns, as the compiled build does on Linux. Any build simulates it."""
+    pacing_credit: int = attrs.field(default=0, kw_only=True)
+    """Caps every limit of pacing, so that a small load must wait. 512 changes none; 0 leaves admission control out."""
     healing: bool = True
     """Whether anti-entropy and state transfer run. Never drawn False: it is for bugs that they would hide. Without
     them, only hints and one read of each key repair, and a restarted node stays incomplete.

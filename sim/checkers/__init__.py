@@ -41,6 +41,8 @@ from . import (
     i29_one_decider,
     i30_late_writes,
     i31_turnover,
+    i32_busy_refusals,
+    i33_bystanders,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -79,6 +81,8 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I29": i29_one_decider.check,
     "I30": i30_late_writes.check,
     "I31": i31_turnover.check,
+    "I32": i32_busy_refusals.check,
+    "I33": i33_bystanders.check,
 }
 """Invariant to its checker."""
 

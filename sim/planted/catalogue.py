@@ -9,6 +9,7 @@ from typing import Final
 
 from ..runner.run import Result, run_scenario
 from . import (
+    admission,
     answers,
     batches,
     changes,
@@ -56,6 +57,7 @@ BUGS: Final[Mapping[str, Bug]] = {
         *handover.BUGS,
         *partial_faults.BUGS,
         *late_writes.BUGS,
+        *admission.BUGS,
         *machines.BUGS,
         *storage.BUGS,
         *membership.BUGS,

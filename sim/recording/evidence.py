@@ -13,6 +13,7 @@ from dynacache.versioning.actors import Dot
 from ..faults.schedule import Fault
 from ..options import Options
 from .consensus import ConsensusHistory
+from .crowds import CrowdWrite
 from .history import OperationRecord, StoreEvent
 from .loads import LoadCall, LoaderRun
 from .pushed import Delivery, Shortcut
@@ -312,6 +313,9 @@ class Evidence:
     consensus: ConsensusHistory = attrs.field(factory=ConsensusHistory, kw_only=True)
     transactions: tuple[Step, ...] = attrs.field(default=(), kw_only=True)
     scripts: tuple[ScriptCall, ...] = attrs.field(default=(), kw_only=True)
+    crowd_writes: tuple[CrowdWrite, ...] = attrs.field(default=(), kw_only=True)
+    started_refusals: tuple[tuple[str, str], ...] = attrs.field(default=(), kw_only=True)
+    """Each node that has started a request that it had refused as busy, and that request."""
     races: tuple[Race, ...] = attrs.field(default=(), kw_only=True)
     store_events: tuple[StoreEvent, ...] = ()
     snapshots: dict[str, NodeSnapshot] = attrs.field(factory=dict)

@@ -39,6 +39,8 @@ EXPECTED: Final[Mapping[str, str]] = {
     "node digest_mismatches": "replicas that disagreed in a read",
     "node hints_offered": "hints offered to all owners",
     "node late_requests": "a request refused as too late",
+    "a request was paced": "a request that waited for its turn or its credit",
+    "a request was refused as busy": "a request that waited for too long",
     "note clock.unsafe": "a node in quarantine for its clock",
     "fault wipe": "owners restarted empty one after the other",
     "fault standstill": "many nodes away at once",

@@ -4,6 +4,7 @@
   only differences and leave repair to a read. Sorted views are kept from two pages on.
 - ``looked_at_one_in`` replaces the hot-key sampling rate of one in 16.
 - ``key_orders`` makes scans treat every partition as large, and sort it two keys at a time.
+- ``pacing_credit`` caps what a turn starts, and what may be unanswered.
 - ``compressing`` replaces ``zstandard`` with ``frames``.
 - Three seeds in four pack small collections, whether or not the build is compiled.
 
@@ -14,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
+from dynacache.admission import lanes, pacing
 from dynacache.client import compression
 from dynacache.datatypes import sorted_views
 from dynacache.observability import hot_keys
@@ -55,6 +57,10 @@ def _places(options: Options) -> list[tuple[Any, str, Any]]:
             (hot_keys, "SAMPLED_ONE_IN", options.looked_at_one_in),
             (hot_keys, "_STRIDES", 2 * options.looked_at_one_in - 1),
         ]
+    if 0 < options.pacing_credit < lanes.CREDIT_LIMIT:
+        limits = ("TURN_COST", "LEAST_CREDIT", "CREDIT_LIMIT", "_LEAST_SHARE")
+        places += [(lanes, name, min(getattr(lanes, name), options.pacing_credit)) for name in limits]
+        places.append((pacing, "DIRECT_CREDIT", options.pacing_credit))
     if options.key_orders:
         places += [(sorted_keys, "SMALL_COUNT", 0), (sorted_keys, "RUN_COUNT", 2)]
     if options.compressing:

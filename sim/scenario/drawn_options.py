@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache.admission.lanes import CREDIT_LIMIT
 from dynacache.types import Level
 from dynacache.wire.messages import PROTOCOL_VERSION_MAX
 
@@ -33,6 +34,8 @@ _REDIS_SHARE: Final = 0.05
 _PAUSE_RACES_SHARE: Final = 0.4
 _SCRIPTS_SHARE: Final = 0.02
 _LATE_WRITES_SHARE: Final = 0.04
+_SMALL_CREDIT_SHARE: Final = 0.38
+"""Of the runs without a special workload, which makes a fifth of all."""
 _UPGRADE_SHARE: Final = 0.2
 _MACHINES_SHARE: Final = 0.6
 _MACHINES_LEAST_NODES: Final = 5
@@ -59,7 +62,7 @@ _KIND_SHARES: Final = {"crash": 1.4, "split": 1.2}
 def draw(seed: int, **fixed: Any) -> Options:
     """Return a seed's options, with these fields fixed. Raises TypeError for an unknown field."""
     draws = Draws(seed)
-    drawn: dict[str, Any] = {"seed": seed, **_paths(draws)}
+    drawn: dict[str, Any] = {"seed": seed, "pacing_credit": CREDIT_LIMIT, **_paths(draws)}
     if fixed.get("single_faults", not fixed and seed % _SINGLE_FAULTS_ONE_IN == 0):
         drawn |= _single_faults(draws, fixed.get("single_faults"))
     elif fixed.get("production", not fixed and seed % _PRODUCTION_ONE_IN == 1):
@@ -75,6 +78,8 @@ def draw(seed: int, **fixed: Any) -> Options:
     else:
         for part in (_cluster, _workload, _limits, _weather, _gateways, _hot_keys):
             drawn |= part(draws)
+        if not fixed and _stream(draws, "small credit").chance(_SMALL_CREDIT_SHARE):
+            drawn["pacing_credit"] = _stream(draws, "pacing_credit").integer(4, 12)
     options = attrs.evolve(Options(**drawn), **fixed)
     if "workers" not in fixed | drawn and drawn["nodes"] >= _MACHINES_LEAST_NODES:
         options = _on_machines(options, draws)

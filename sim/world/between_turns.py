@@ -11,7 +11,7 @@ from typing import Final
 
 import attrs
 
-from dynacache.admission.pacing import DIRECT_CREDIT
+from dynacache.admission import pacing
 from dynacache.events import ConnectionId, Effects, Message
 from dynacache.node import Node
 from dynacache.node.services.direct_reads import READ_KINDS
@@ -83,7 +83,7 @@ class BetweenTurns:
         if is_lone and call.relay(self.now(), number, messages[0]):
             self.recorder.coverage[RELAYED_GETS] += 1
             return []
-        if call.take_sets(self.now(), number, messages, DIRECT_CREDIT):
+        if call.take_sets(self.now(), number, messages, pacing.DIRECT_CREDIT):
             count_sets(self.recorder.coverage, messages)
             self.recorder.coverage["a direct write between turns"] += 1
             return []
@@ -139,6 +139,8 @@ class BetweenTurns:
 
     def is_ready(self, connection: ConnectionId) -> bool:
         """Return whether a connection takes output without a turn."""
+        if self.process.admitting is not None and self.process.admitting.awaits_replies(connection):
+            return False
         found = self.process.connections.by_number.get(connection)
         return found is not None and _is_plain(found) and not self.stream.chance(_FULL_SOCKET_SHARE)
 

@@ -42,6 +42,9 @@ class Dialect(Protocol):
     def reply(self, replies: list[Message]) -> None:
         """Translate and send native replies."""
 
+    def delayed(self, requests: list[Message], now_s: float) -> None:
+        """Note that requests start only now, because they have waited for their turn."""
+
 
 @attrs.define(eq=False, repr=False)
 class Connection:

@@ -272,7 +272,8 @@ class Machine:
         process = self.process
         connections = process.connections
         is_idle = not (self._waiting or self._datagrams or connections.received or connections.inputs or self.turn_s)
-        between = self._idle = self._between if is_idle else None
+        is_held = process.admitting is not None and process.admitting.holds(end.number)
+        between = self._idle = self._between if is_idle and not is_held else None
         self._take(process, end, data)
         self._idle = None
         try:
@@ -391,6 +392,8 @@ class Machine:
                 self._perform(process, released)
             if self.process is not process:
                 return
+            if process.admitting is not None:
+                received = process.admitting.admit(received, partial(self._perform, process))
             effects = (self._logged or node).handle(Instant(now_s, self.clock.now_ms(now_s)), received, inputs)
         except Exception as error:
             self.failed(self, error)
@@ -409,6 +412,8 @@ class Machine:
         """Note the core's state and deadline after a turn or a call."""
         if process.observer is not None:
             process.observer.turned(self.heap.now_s)
+        if process.admitting is not None:
+            due_s = process.admitting.deadline_before(due_s)
         process.due_s = due_s
         if due_s < process.wake_s:
             process.wake_s = due_s
@@ -430,6 +435,8 @@ class Machine:
 
     def _perform(self, process: Process, effects: Effects) -> None:
         """Encode once for all destinations and send; then do the rare things in order."""
+        if process.admitting is not None:
+            process.admitting.sent(effects)
         send_effects(self.name, self.settings.address, process.connections, self.network, self.recorder, effects)
         for other in effects.others:
             self._perform_other(process, other)

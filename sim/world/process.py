@@ -14,6 +14,7 @@ from dynacache.types import Role
 from dynacache.wire.handshake import NONCE_BYTES, Acceptor, Initiator
 
 from ..scenario.draws import Draws
+from .admitting import Admitting
 from .connections import Connections
 from .counts import follow
 from .network import Address
@@ -41,6 +42,7 @@ class Settings:
     prepare: Callable[[Node], None] = lambda _: None
     """Called with each node that was made."""
     has_redis: bool = False
+    has_admission: bool = False
     has_direct_writes: bool = True
     has_compiled_loop: bool = True
 
@@ -87,12 +89,17 @@ class Process:
     stopping: bool = False
     digest: int = 0
     redis: RedisListener | None = None
+    admitting: Admitting | None = None
 
     def begin(self, node: Node, recorder: Recorder) -> None:
-        """Install the node, with its observer and counts."""
+        """Install the node, with its observer, counts and admission control."""
         self.node = node
         self.observer = observe(self.hellos.settings.name, node, recorder)
         self.observer.counts = follow(node)
+        if self.hellos.settings.has_admission:
+            self.admitting = Admitting(node, self.connections, recorder)
+            if self.redis is not None:
+                self.redis.shared.is_crowded = self.admitting.is_crowded
 
 
 def bootstrap_of(settings: Settings, incarnation: int) -> Bootstrap:

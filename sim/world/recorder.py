@@ -15,6 +15,7 @@ import attrs
 from dynacache.events import Note
 from dynacache.versioning.actors import Dot
 
+from ..recording.crowds import CrowdWrite
 from ..recording.evidence import (
     BatchTaken,
     CatalogueEvent,
@@ -68,6 +69,8 @@ class Recorder:
     """As in ``Evidence``."""
     witnessed: dict[int, set[int]] = attrs.field(factory=dict)
     """Fingerprints of keys that repair asked a full store to remember, and the hybrid times of the versions."""
+    crowd_writes: list[CrowdWrite] = attrs.field(factory=list)
+    started_refusals: list[tuple[str, str]] = attrs.field(factory=list)
     without_context: dict[Dot, int] = attrs.field(factory=dict)
     """As in ``Evidence``."""
     coverage: Counter[str] = attrs.field(factory=Counter)

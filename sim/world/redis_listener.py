@@ -1,6 +1,6 @@
 """Attaches real Redis sessions to one process's streams. It mirrors ``dynacache.gateway.resp.connections``.
 
-There is no admission control, and no password, subscription or ``INFO``. An exception in a session ends the run.
+There is no password, subscription or ``INFO``. An exception in a session ends the run.
 """
 
 import math
@@ -142,6 +142,13 @@ class RedisConnection:
             self._flush()
         if self.session.requests:
             self.owner.call_soon(self)
+
+    def delayed(self, requests: list[Message], now_s: float) -> None:
+        """Renew the pins of writes, which began when their commands were parsed."""
+        pins = self.owner.shared.pins
+        pins.now_s = now_s
+        for request in requests:
+            pins.note(list(request))
 
     def resume(self) -> None:
         """Advance the session."""

@@ -33,6 +33,7 @@ from ..workload.operations import Operation
 from .clients import SimClient
 from .clocks import WallClock
 from .consensus import Consensus, ConsensusClient
+from .crowds import CrowdClient, CrowdConnection
 from .disks import Disk
 from .gauges import gauge, inside_of, refused, repair_spent, snapshot
 from .heap import START_S, Heap
@@ -138,6 +139,7 @@ class World:
                 secret=secret,
                 peer_high_water_bytes=options.peer_high_water_bytes,
                 prepare=self._prepare,
+                has_admission=options.pacing_credit > 0,
                 has_redis=bool(options.redis_per_s or options.tracked_clients),
                 has_direct_writes=options.direct_writes,
                 has_compiled_loop=options.compiled_loop,
@@ -253,12 +255,19 @@ class World:
                 self.heap.at(now_s + operation.at_s, self.transact, operation)
             elif operation.kind is OperationKind.REDIS:
                 self.heap.at(now_s + operation.at_s, self.redis.start, operation)
+            elif operation.kind is OperationKind.CROWD:
+                self.heap.at(now_s + operation.at_s, self._join_crowd, operation)
             elif operation.kind is OperationKind.RACE:
                 self.heap.at(now_s + operation.at_s, self._start_race, operation)
             elif operation.kind is OperationKind.LOAD:
                 self.heap.at(now_s + operation.at_s, self.loaders[operation.client].start, operation)
             else:
                 self.heap.at(now_s + operation.at_s, self.clients[operation.client].start, operation)
+
+    def _join_crowd(self, operation: Operation) -> None:
+        host = self.clients[operation.client]
+        client = self._client(CrowdClient, host.name, host.index, host.secret)
+        CrowdConnection(operation, client, (operation.arguments["node"], PORT)).write_next()
 
     def _start_race(self, operation: Operation) -> None:
         index = operation.client
@@ -462,6 +471,8 @@ class World:
             consensus=self.consensus.history,
             transactions=tuple(self.transactions.steps),
             scripts=tuple(self.scripts),
+            crowd_writes=tuple(recorder.crowd_writes),
+            started_refusals=tuple(recorder.started_refusals),
             races=tuple(self.races),
             store_events=tuple(recorder.store_events),
             snapshots=snapshots,

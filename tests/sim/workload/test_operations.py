@@ -45,6 +45,7 @@ def test_every_kind_occurs_with_the_arguments_it_needs() -> None:
         OperationKind.BATCH,
         OperationKind.CALL,
         OperationKind.CONSENSUS,
+        OperationKind.CROWD,
         OperationKind.LOAD,
         OperationKind.PIPELINE,
         OperationKind.REDIS,

@@ -1,0 +1,50 @@
+"""Planted bugs in admission control."""
+
+from collections.abc import Callable
+
+from dynacache.admission import core
+from dynacache.admission.coordinators import ANY_NODE, Coordinators
+from dynacache.admission.lanes import CREDIT_LIMIT
+from dynacache.admission.shedding import Waited
+from dynacache.events import Message
+
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
+from ..workload import crowds
+from .bug import Bug, Patch, Script
+
+_Shed = Callable[[list[Message], Waited], list[Message]]
+
+
+def crowd_at_a_slow_node(seed: int = 1, fault: str = "delay", nodes: int = 3) -> Scenario:
+    """Return the scenario of ``workload.crowds``, with one of its faults."""
+    script = Script.of(seed=seed, nodes=nodes, partition_count=16, pacing_credit=4, redis_per_s=1.0)
+    script.operations += crowds.connections(script.options)
+    script.faults.append(crowds.fault(fault))
+    return script.scenario(crowds.DURATION_S)
+
+
+def _from_a_copy(original: _Shed) -> _Shed:
+    return lambda backlog, waited: original(list(backlog), waited)
+
+
+def _has_small_credit(scenario: Scenario) -> bool:
+    return 0 < scenario.options.pacing_credit < CREDIT_LIMIT
+
+
+def _has_crowd(scenario: Scenario) -> bool:
+    return any(operation.kind is OperationKind.CROWD for operation in scenario.operations)
+
+
+BUGS = (
+    Bug(
+        "a busy refusal stays in the backlog", "I32",
+        "a write that was refused as busy still starts when its turn comes",
+        (Patch(core, "shed", _from_a_copy),), crowd_at_a_slow_node, _has_small_credit,
+    ),
+    Bug(
+        "coordinators share one credit", "I33",
+        "writes that wait for one slow node use up the credit of the others",
+        (Patch(Coordinators, "of", lambda original: lambda *_: ANY_NODE),), crowd_at_a_slow_node, _has_crowd,
+    ),
+)  # fmt: skip
