@@ -4,7 +4,7 @@
 """
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 import attrs
@@ -16,6 +16,8 @@ from dynacache.runtime.peer_health import PeerHealth, PeerState
 from dynacache.types import MEMBER_ISOLATED, MEMBER_SLOW, NodeId
 
 _LATENCY_WINDOW: Final = 64
+_NOTICEABLE_LATENCY_MS: Final = 10.0
+_OUTPACED_FACTOR: Final = 4
 _FIRST_CONNECT_S: Final = 5.0
 """How long a node that has begun to serve expects to reach its peers. Gossip finds them within about a second."""
 
@@ -59,6 +61,12 @@ class Link:
     def is_read_last(self, now_s: float) -> bool:
         """Return whether reads should ask other replicas first."""
         return self.health.is_late or not self.health.rules.is_awaited or self.incomplete_until_s > now_s
+
+    def is_outpaced(self, others: Iterable["Link"]) -> bool:
+        """Return whether another peer answers much sooner. That shows before this one counts as slow."""
+        if self.latency_ms <= _NOTICEABLE_LATENCY_MS:
+            return False
+        return any(self.latency_ms > _OUTPACED_FACTOR * each.latency_ms for each in others)
 
     def update_health(self) -> None:
         """Report a change of ``connection``, ``blocked`` or ``down``."""

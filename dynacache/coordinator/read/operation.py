@@ -385,7 +385,9 @@ class ReadOperation:
         now_s = self.turn.now_s
         links = self.cluster.links
         candidates = [each for each in self.route.sources if each.node_id not in self.answers.asked]
-        candidates.sort(key=lambda each: links.link(each.node_id).is_read_last(now_s))
+        peers = [links.link(each.node_id) for each in candidates]
+        ranks = {peer.node_id: (peer.is_read_last(now_s), peer.is_outpaced(peers)) for peer in peers}
+        candidates.sort(key=lambda each: ranks[each.node_id])
         if self.level in (Level.ONE, Level.QUORUM):
             candidates += [each for each in self.route.spares if each.node_id not in self.answers.asked]
         own = self._own_record()
