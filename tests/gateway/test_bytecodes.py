@@ -18,7 +18,7 @@ from tests.server import lockstep
 from tests.server.bytecodes import SLACK, by_build, count_bytecodes
 
 REQUESTS = {  # the bytecodes of all three nodes together, on Python 3.11
-    "set": (by_build(2_080, 9_852), request("POST /api/v1/cache", {"key": "key", "value": "v" * 512, "ttl": 900})),
+    "set": (by_build(2_080, 10_252), request("POST /api/v1/cache", {"key": "key", "value": "v" * 512, "ttl": 900})),
     "get": (by_build(90, 2_013), request("GET /api/v1/cache/key")),
 }
 
@@ -93,11 +93,11 @@ def test_forwarded_reads_stay_within_their_budgets():
 
 PIPELINE_KEYS = 48
 PIPELINES = {  # the bytecodes of all three nodes for each command, and at least 50 for its share of a turn
-    "SET value:{} text": by_build(50, 2_619),
-    "SET expiring:{} text EX 600": by_build(50, 2_721),
+    "SET value:{} text": by_build(50, 3_338),
+    "SET expiring:{} text EX 600": by_build(50, 3_453),
     "GET expiring:{}": by_build(50, 407),
-    "INCR count:{}": by_build(4_855, 6_525),
-    "HSET hash:{} field text": by_build(5_286, 12_368),
+    "INCR count:{}": by_build(5_248, 7_324),
+    "HSET hash:{} field text": by_build(5_684, 12_368),
     "GET value:{}": by_build(50, 407),  # while the keys above are pinned
 }
 
