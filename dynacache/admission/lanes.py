@@ -6,7 +6,8 @@ A coordinator's *credit* is about what it has lately answered in `QUEUE_S`. Its 
 however costly the writes are and however many nodes forward them. Writes on the network are in no queue, so the credit
 of a distant coordinator covers their travel time as well.
 
-No coordinator can take another's credit. To bound the total, those with unanswered writes get equal parts of one limit.
+No coordinator can take another's credit. Those with unanswered writes get equal parts of the lane's least and greatest
+credit. Otherwise the work in flight would grow with the square of the cluster's size.
 """
 
 import math
@@ -38,8 +39,10 @@ class Credit:
     answered_cost: float = 0
     """What has been answered since ``measured_s``."""
     measured_s: float = -math.inf
-    earlier_cost: float = TURN_COST
+    earlier_cost: float = 0
     """What was answered in `QUEUE_S` before that."""
+    unearned_cost: float = attrs.field(factory=lambda: LEAST_CREDIT + TURN_COST)
+    """What it gets without any answers, if it is the only one. That is more until its rate has been measured."""
     travel_s: float = 0.0
     period: int = 0
     """Dates its writes, so that ``pacing`` can find those that are stuck."""
@@ -49,13 +52,9 @@ class Credit:
     def room(self) -> float:
         """Return the cost that may start now. It is negative after a large write."""
         stretch = 1 + self.travel_s / QUEUE_S
-        earned = LEAST_CREDIT + max(self.earlier_cost, self.answered_cost / stretch)
-        part = max(LEAST_CREDIT, FULL_CREDITS * CREDIT_LIMIT / (self.lane.used_credits or 1))
-        return stretch * min(earned, part, CREDIT_LIMIT) - self.unanswered_cost
-
-    def share(self) -> float:
-        """Return how much of it one connection may take now."""
-        return _share(self.room(), len(self.waiting))
+        sharers = self.lane.used_credits + (not self.unanswered_cost)
+        earned = self.unearned_cost / sharers + max(self.earlier_cost, self.answered_cost / stretch)
+        return stretch * min(earned, CREDIT_LIMIT, FULL_CREDITS * CREDIT_LIMIT / sharers) - self.unanswered_cost
 
     def take(self, cost: float) -> None:
         """Count a write that starts."""
@@ -76,6 +75,7 @@ class Credit:
         if elapsed_s >= QUEUE_S + self.travel_s and self.answered_cost:
             self.earlier_cost = self.answered_cost * QUEUE_S / elapsed_s
             self.answered_cost = 0
+            self.unearned_cost = LEAST_CREDIT
             self.measured_s = now_s
 
 
@@ -105,12 +105,10 @@ class Lane:
 
     def share(self, turn: int) -> float:
         """Return how much of a turn one connection may take now."""
-        return _share(self.room(turn), sum(len(credit.waiting) for credit in self.queues if credit.room() > 0))
+        room = self.room(turn)
+        others = sum(len(credit.waiting) for credit in self.queues if credit.room() > 0)
+        return max(_LEAST_SHARE, room // (others + 1)) if room > 0 else 0
 
     def next_queue(self) -> Credit | None:
         """Return the first credit whose connections wait only for room in a turn."""
         return next((credit for credit in self.queues if credit.room() > 0), None)
-
-
-def _share(room: float, others: int) -> float:
-    return max(_LEAST_SHARE, room // (others + 1)) if room > 0 else 0

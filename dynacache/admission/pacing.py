@@ -17,7 +17,7 @@ A write that stays unanswered for long is waiting for a stalled peer or a locked
 """
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import product
 from typing import Final, NamedTuple
 
@@ -101,8 +101,9 @@ class Pacing:
             if cost > room:
                 return False
             rooms[credit] = room - cost
-            writes.append((messages[at][RID_AT], credit, cost))
-        self._start(connection.number, writes)
+            writes.append((messages[at], credit, cost))
+        for message, credit, cost in writes:
+            self._start(connection.number, message, credit, cost)
         return True
 
     def start_some(self, connection: Connection, backlog: list[Message], *, has_turn: bool) -> int:
@@ -114,24 +115,16 @@ class Pacing:
         if first is None:
             return len(backlog)
         lane = self._lane_of_backlog(connection, backlog, first)
-        turn_share = lane.share(self.turn) if has_turn or not lane.next_queue() else 0
-        shares: dict[Credit, float] = {}
-        writes = []
-        count = len(backlog)
+        share = lane.share(self.turn) if has_turn or not lane.next_queue() else 0
         for at, cost in costs_in(backlog):
             credit = lane.credits[self.coordinators.of(backlog[at])]
-            share = shares[credit] if credit in shares else credit.share()
-            if turn_share <= 0 or share <= 0:
-                count = at
-                break
-            turn_share -= cost
-            shares[credit] = share - cost
-            writes.append((backlog[at][RID_AT], credit, cost))
-        if writes:
-            self._start(connection.number, writes)
-        elif not count:
-            self.queue(connection, backlog)
-        return count
+            if share <= 0 or credit.room() <= 0:
+                if not at:
+                    self.queue(connection, backlog)
+                return at
+            share -= cost
+            self._start(connection.number, backlog[at], credit, cost)
+        return len(backlog)
 
     def queue(self, connection: Connection, backlog: list[Message]) -> None:
         """Let a connection wait for its next share, or keep its place. Its backlog has a request with a cost."""
@@ -227,15 +220,13 @@ class Pacing:
         is_read = sample[0] == GET_HITS or only_reads(sample)
         return self._lanes[is_read, is_bulk, connection.dialect is None]
 
-    def _start(self, connection: ConnectionId, writes: Iterable[tuple[int, Credit, float]]) -> None:
-        """Count writes, given the request id, the credit and the cost of each."""
+    def _start(self, connection: ConnectionId, write: Message, credit: Credit, cost: float) -> None:
         unanswered = self.unanswered.setdefault(connection, {})
-        for rid, credit, cost in writes:
-            credit.take(cost)
-            if rid in unanswered:  # its reply could not be told from the earlier one
-                credit.release(cost)
-            else:
-                unanswered[rid] = (credit, cost, credit.period)
+        credit.take(cost)
+        if write[RID_AT] in unanswered:  # its reply could not be told from the earlier one
+            credit.release(cost)
+        else:
+            unanswered[write[RID_AT]] = (credit, cost, credit.period)
 
     def _release_stuck(self) -> None:
         for connection, unanswered in list(self.unanswered.items()):

@@ -69,14 +69,15 @@ def test_coordinators_share_one_turn_and_a_newcomer_waits_for_it_too():
 
 
 @pytest.mark.parametrize("nodes", [2, 8, 80])
-def test_the_credits_of_a_lane_have_a_total(nodes):
+@pytest.mark.parametrize(("answered", "total"), [(0, LEAST_CREDIT + TURN_COST), (9_999, FULL_CREDITS * CREDIT_LIMIT)])
+def test_more_coordinators_add_at_most_one_write_each_to_the_total(nodes, answered, total):
     lane = Lane()
     for node in [*range(nodes)] * (CREDIT_LIMIT + 1):
         credit = lane.credits[node]
-        credit.answered_cost = 100_000
+        credit.answered_cost = answered
         if credit.room() > 0:
             credit.take(1)
-    assert lane.turn_cost == max(FULL_CREDITS * CREDIT_LIMIT, nodes * LEAST_CREDIT)
+    assert total <= lane.turn_cost < total + nodes
 
 
 def test_a_repeated_request_id_leaks_no_credit():
