@@ -116,13 +116,16 @@ class Pacing:
             return len(backlog)
         lane = self._lane_of_backlog(connection, backlog, first)
         share = lane.share(self.turn) if has_turn or not lane.next_queue() else 0
+        begun: set[Credit] = set()
         for at, cost in costs_in(backlog):
             credit = lane.credits[self.coordinators.of(backlog[at])]
-            if share <= 0 or credit.room() <= 0:
+            overdraft = lane.overdraft() if credit in begun else 0
+            if share <= 0 or credit.room() + overdraft <= 0:
                 if not at:
                     self.queue(connection, backlog)
                 return at
             share -= cost
+            begun.add(credit)
             self._start(connection.number, backlog[at], credit, cost)
         return len(backlog)
 
