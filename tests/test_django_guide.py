@@ -40,7 +40,10 @@ assert get_user.statistics().loads == 1
 rename(user.id, "Ada")
 assert get_user(user.id).first_name == "Ada"
 
+from django.core.cache import caches
+caches["sessions"].set("login", "ada")
 cache.clear()
+assert caches["sessions"].get("login") == "ada"
 assert page() != first_page
 get_user(user.id)
 assert get_user.statistics().loads == 3
@@ -48,10 +51,12 @@ assert get_user.statistics().loads == 3
 
 
 @pytest.mark.slow
-def test_a_site_made_of_the_examples() -> None:
+def test_a_site_made_of_the_examples(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CACHE_URL", "memory:///pages")
+    monkeypatch.setenv("SESSIONS_URL", "memory:///sessions")
     guide = read(ROOT / "docs/guides/django.md").replace("dynacache://127.0.0.1:7400", "memory://")
     blocks = re.findall(r"^```py\n(.*?)^```", guide, re.DOTALL | re.MULTILINE)
-    settings = [block for block in blocks if block.startswith("CACHES")]
+    settings = [block for block in blocks if "CACHES" in block]
     application = [block for block in blocks if block not in settings]
     program = "".join([*settings, SET_UP, *application, CHECKS])
     ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False, cwd=ROOT)

@@ -1,7 +1,8 @@
-"""Django with the set-up line, on PostgreSQL. `test_transaction_hooks` runs these cases in a process of their own."""
+"""Django with transaction tracking, on PostgreSQL. `test_transaction_hooks` runs these cases in their own process."""
 
 import contextlib
 import contextvars
+import os
 import random
 import secrets
 import threading
@@ -11,6 +12,7 @@ import django
 import pytest
 from django import db, test, urls
 from django.conf import settings
+from django.contrib.sessions.backends.cache import SessionStore
 from django.core.cache import cache
 from django.db import connection, connections, transaction
 from django.http import HttpResponse
@@ -18,6 +20,7 @@ from psycopg import sql
 
 from dynacache import testing
 from dynacache.client.patterns.transactions import tracking
+from tests.processes.django_interleavings import Interleaving
 from tests.processes.nodes import HOST
 from tests.processes.postgres import running_postgres
 
@@ -132,7 +135,8 @@ def test_a_default_can_be_incremented(default, is_deleted_first, commits):
             assert [cache.get_or_set("count", default), cache.incr("count")] == [count, count + 1]
         assert stored("count") == {"count": 2}
         execute()
-    assert stored("count") == ({"count": 2} if commits else {})
+    is_counter = not (callable(default) or is_deleted_first)
+    assert stored("count") == ({"count": 2} if commits or is_counter else {})
 
 
 def test_a_plain_value_loses_to_a_delete_since_the_first_statement():
@@ -247,3 +251,83 @@ def test_each_hook_with_the_database_down(server, step):
         execute("DELETE FROM visits; INSERT INTO visits VALUES (9)")
         cache.get_or_set("held", lambda: "saved")
     assert [stored("held"), server.execute("TABLE visits")] == [{"held": "saved"}, [(9,)]]
+
+
+def test_interleaved_requests_leave_right_rows_counters_and_locks(server):
+    """``DYNACACHE_TEST_INTERLEAVINGS`` sets the number of seeds."""
+    server.execute("CREATE TABLE settings AS SELECT unnest(ARRAY['number', 'text']) AS name, 1 AS value")
+    runs = [Interleaving(seed + 1) for seed in range(int(os.environ.get("DYNACACHE_TEST_INTERLEAVINGS", "200")))]
+    with ThreadPoolExecutor(1) as first, ThreadPoolExecutor(1) as second:
+        wrong = {run: keys for run in runs if (keys := run.wrong_keys([first, second]))}
+        for thread in (first, second):
+            thread.submit(connections.close_all)
+    shortest = min((run.log for run in wrong), key=len, default=[])
+    assert not wrong, "\n".join([str({run.seed: keys for run, keys in wrong.items()}), *shortest])
+    assert sum(not run.doubts for run in runs) > len(runs) / 2
+
+
+@pytest.mark.parametrize("ending", ["commit", "write", "rollback"])
+@pytest.mark.parametrize("is_missed", [False, True])
+@pytest.mark.parametrize("method", ["set", "add", "get_or_set"])
+def test_what_becomes_of_a_value_after_a_delete(method, is_missed, ending):
+    with rolled_back() if ending == "rollback" else transaction.atomic():
+        execute()
+        cache.delete("key")
+        if is_missed:
+            cache.get("key")
+        getattr(cache, method)("key", 5)
+        if ending == "write":
+            execute()
+    is_refill = is_missed and method != "get_or_set"
+    stays = {"commit": True, "write": not is_refill, "rollback": method == "add" and not is_refill}
+    assert bool(stored("key")) == stays[ending]
+
+
+@pytest.mark.parametrize("method", ["set", "add"])
+def test_another_callers_integer_is_erased(method):
+    with transaction.atomic():
+        cache.delete("limit")
+        getattr(cache, method)("limit", 5)
+        contextvars.Context().run(cache.set, "limit", 4)
+    assert not stored("limit")
+
+
+def test_a_login_and_a_throttle_outlive_an_earlier_clear():
+    with transaction.atomic():
+        cache.clear()
+        session = SessionStore()
+        session.cycle_key()
+        session["user"] = 7
+        session.save()
+        cache.set("history", [*cache.get("history", []), "now"])
+        cache.add("count", cache.get("count", 0))
+        cache.incr("count")
+        contextvars.Context().run(cache.incr, "count")
+        execute()
+    assert SessionStore(session.session_key)["user"] == 7
+    assert stored("history", "count") == {"history": ["now"], "count": 2}
+
+
+@pytest.mark.parametrize("is_cleared", [False, True])
+@pytest.mark.parametrize("uses_database", [False, True])
+def test_an_import_calls_a_service_once_or_warns(uses_database, is_cleared, caplog):
+    cache.client.pool.monitor.logged_once.clear()
+    rate = cache.cached(ttl="1h", key="rate", timeout=60, uses_database=uses_database)(lambda: 1.1)
+    with rolled_back():
+        if is_cleared:
+            cache.clear()
+        for _ in range(60):
+            execute()
+            rate()
+    outcome = [rate.statistics().loads, caplog.text.count("uses_database=False"), stored("rate")]
+    assert outcome == ([60, 1, {}] if uses_database else [1, 0, {"rate": 1.1}])
+
+
+def test_a_cached_function_uses_the_backend_of_its_callers_thread():
+    def with_prefix():
+        cache.key_prefix = "other"
+        return page.key()
+
+    page = cache.cached(key="page")(lambda: None)
+    with ThreadPoolExecutor(1) as other:
+        assert [other.submit(with_prefix).result(), page.key()] == ["other:1:page", ":1:page"]

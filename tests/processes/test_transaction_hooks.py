@@ -1,4 +1,4 @@
-"""The set-up line follows every kind of PostgreSQL transaction, and changes nothing while the database is down."""
+"""Transaction tracking follows every kind of PostgreSQL transaction, and changes nothing while the database is down."""
 
 import asyncio
 import contextlib
@@ -45,7 +45,7 @@ def engine_of(server):
 
 @pytest.mark.usefixtures("postgres_programs")
 def test_django():
-    """Its settings and the set-up line cannot be undone, so its cases have a process of their own."""
+    """Its settings and transaction tracking cannot be undone, so its cases have a process of their own."""
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/processes/django_hooks.py"]
     subprocess.run(command, cwd=ROOT, check=True)
 

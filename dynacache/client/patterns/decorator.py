@@ -10,7 +10,7 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.patterns.batch_arguments import ItemArguments
-from dynacache.client.patterns.keys.call_keys import KeyMaker, KeySpec, TagsSpec
+from dynacache.client.patterns.keys.call_keys import KeyMaker, KeySpec, Scope, TagsSpec
 from dynacache.client.patterns.keys.name_collisions import capture_warnings
 from dynacache.client.patterns.loading.batch_loads import BatchLoad, checked_items
 from dynacache.client.patterns.loading.invocations import Invocation
@@ -164,6 +164,9 @@ class Driver:
     warn: Callable[[str], None] = lambda text: None
     wrap: Callable[..., Any] = _wrap
     first_reader: Callable[[Requests, Policy, Invocation], ReadFirst | None] = lambda requests, policy, loader: None
+    scope: Scope | None = None
+    allows_background: bool = True
+    """False if a function depends on its caller's thread."""
 
 
 def decorated(
@@ -179,9 +182,10 @@ def decorated(
         raise InvalidRequest(f"cached: put @{type(function).__name__} above @cached, not below it")
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function) or not callable(function):
         raise InvalidRequest(f"cached: got {function!r:.80}, expected a function that returns its result")
-    keys = KeyMaker(function, key, tags, ignore)
     driver = driver_for(function)
+    keys = KeyMaker(function, key, tags, ignore, driver.scope)
     policy = Policy(**options)
+    policy.background &= driver.allows_background
     requests = policy.applied_to(driver.requests)
     if key is None:
         keys.classes = requests.functions.claim(requests.namespace, function, keys.ignored)
@@ -285,6 +289,8 @@ class _Caching:
     def _invalidate_all(self) -> Any:
         if not self.keys.prefix:
             raise InvalidRequest("invalidate_all: this function has its own key; give it a tag, and invalidate that")
+        if self.keys.scope is not None:
+            return self._remove([self.requests.invalidate_tag(self.keys.scope(self.keys.prefix))])
         escaped = re.sub(r"([*?\[\\])", r"\\\1", self.keys.prefix)
         return self._remove([self.requests.invalidate_pattern(escaped + "*")])
 

@@ -14,12 +14,12 @@ from dynacache.coordinator.local.store import LocalStore
 from dynacache.errors import InvalidContext
 from dynacache.runtime.turn import Turn
 from dynacache.versioning.actors import active_since
-from dynacache.versioning.hybrid_clock import COUNTER_BITS, milliseconds
-from dynacache.versioning.layout import KIND_AT, MANY
+from dynacache.versioning.hybrid_clock import COUNTER_BITS, milliseconds, timestamp_at
+from dynacache.versioning.layout import EXPIRY_AT, KIND_AT, MANY, TIME_AT
 from dynacache.versioning.records.context import Context, covers
 from dynacache.versioning.records.fill_tokens import FillToken, make_fill_token, parse_fill_token
 from dynacache.versioning.records.packed import live_dot
-from dynacache.wire.metadata import META_CLOCK_LEAD_MS
+from dynacache.wire.metadata import META_CLOCK_LEAD_MS, META_LAST_CHANGE
 
 
 @attrs.define
@@ -103,3 +103,25 @@ def may_fill(
         return covers(fill.context, record)
     forgotten_until = max(evicted, local.store.absence.may_have_held_until(partition, key))
     return forgotten_until < fill.time - (turn.clock.max_skew_ms << COUNTER_BITS)
+
+
+def last_change(
+    local: LocalStore,
+    limits: FillLimits,
+    partition: int,
+    key: bytes,
+    fill: FillToken,
+    tags: tuple[bytes, ...],
+    record: bytes | None,
+    evicted: int,
+) -> dict[str, list[int]]:
+    """Return the metadata that says after which time `may_fill` accepts a fill. It is empty if no date would help."""
+    if record is None:
+        forgotten_until = max(evicted, local.store.absence.may_have_held_until(partition, key))
+        written = forgotten_until + (local.turn.clock.max_skew_ms << COUNTER_BITS)
+    elif covers(fill.context, record):
+        written = int.from_bytes(record[TIME_AT:EXPIRY_AT])
+    else:
+        return {}
+    time = max(written, timestamp_at(limits.founded_ms), local.store.invalidation.invalidated_until(key, tags))
+    return {META_LAST_CHANGE: [time, local.turn.now_ms]}

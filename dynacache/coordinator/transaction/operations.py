@@ -10,7 +10,7 @@ import attrs
 
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import fingerprint
-from dynacache.coordinator.local.fills import FillLimits, is_dated_ahead, may_fill, parse_fill
+from dynacache.coordinator.local.fills import FillLimits, is_dated_ahead, last_change, may_fill, parse_fill
 from dynacache.coordinator.local.store import LocalStore
 from dynacache.coordinator.read.reply import metadata_of
 from dynacache.coordinator.read.sessions import mark_of
@@ -26,6 +26,7 @@ from dynacache.runtime.turn import Turn
 from dynacache.types import WriteCondition
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.context import current, may_end, parse_context
+from dynacache.versioning.records.fill_tokens import PROBE_TIME
 from dynacache.wire.dates import DATE_BASE_MS, as_duration
 from dynacache.wire.messages import (
     CALL,
@@ -178,6 +179,10 @@ class Operations:
             metadata[META_SESSION_MARK] = mark_of(self.turn, record if is_seen else None)
         if request.flags & FLAG_STATES:
             metadata[META_KEY_STATES] = [key_states(request.key, update.held, stored)]
+        if (fill := update.fill) is not None and fill.time == PROBE_TIME:
+            metadata |= last_change(
+                self.local, self.fill_limits, update.partition, request.key, fill, request.tags, record, update.evicted
+            )
         return (metadata,) if metadata else ()
 
     def _receipt(self, request: Request, route: Route) -> dict[str, object]:

@@ -20,6 +20,9 @@ from dynacache.versioning.records.context import CONTEXT_LIMIT_BYTES, Context, m
 FILL_TOKEN_VERSION: Final = 0x81
 """The first byte of a token. No context starts with it."""
 
+PROBE_TIME: Final = 0
+"""A fill with this date is always refused. Its reply says when the key last changed."""
+
 _TIME: Final = struct.Struct(">Q")
 _HEAD: Final = struct.Struct(">BQ")
 
@@ -62,6 +65,16 @@ def backdated(token: bytes, earlier_ms: int) -> tuple[bytes, int]:
     A loader needs this if its data may be older than its miss. The token's clock still covers what the miss saw, so
     the caller must check that this is older too.
     """
-    (time,) = _TIME.unpack_from(token, _HEAD.size)
-    time_ms = max(milliseconds(time) - earlier_ms, 0)
-    return token[: _HEAD.size] + _TIME.pack(timestamp_at(time_ms)) + token[_HEAD.size + _TIME.size :], time_ms
+    time_ms = max(milliseconds(time_of(token)) - earlier_ms, 0)
+    return dated(token, timestamp_at(time_ms)), time_ms
+
+
+def time_of(token: bytes) -> int:
+    """Return the hybrid time of a node's token."""
+    time: int = _TIME.unpack_from(token, _HEAD.size)[0]
+    return time
+
+
+def dated(token: bytes, time: int) -> bytes:
+    """Return a node's token with another hybrid time."""
+    return token[: _HEAD.size] + _TIME.pack(time) + token[_HEAD.size + _TIME.size :]

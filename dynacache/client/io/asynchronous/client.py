@@ -445,8 +445,8 @@ def connect(
     :param serializer: How to store other types: ``"json"``, ``"pickle"`` or a `Serializer`. Loading a pickle runs
         code, so use it only if everyone who can write to the cache is trusted.
     :param near_cache: A `NearCache`, to answer repeated reads in this process.
-    :param max_database_lag: The most seconds by which a database replica that loaders read can be behind. A result is
-        not stored for that long after its invalidation. The default is 0.
+    :param max_database_lag: The most seconds by which a database replica that loaders read can be behind. A result
+        that is loaded within that time of its invalidation expires when the time is over. The default is 0.
 
     Raises InvalidRequest for a bad argument. Opening raises UnavailableError if no address can be reached, and
     AuthenticationFailed for a wrong secret, token or certificate.

@@ -35,6 +35,8 @@ KeySpec = str | Callable[..., Key] | None
 """A template such as ``"user:{user_id}"``, or a function of the same arguments that returns the key."""
 TagsSpec = Iterable[str] | Callable[..., Iterable[Key]]
 """Templates, or a function of the same arguments that returns the tags."""
+Scope = Callable[[Key], Key]
+"""Turns a key or tag into the caller's own, such as a tenant's."""
 _Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 
 _READABLE_LIMIT: Final = 200
@@ -50,13 +52,21 @@ _COMBINATIONS_LIMIT: Final = 256
 class KeyMaker:
     """The keys and tags of one function. Raises InvalidRequest for a template that does not fit it."""
 
-    def __init__(self, function: Callable[..., Any], key: KeySpec, tags: TagsSpec, ignore: Iterable[str]) -> None:
+    def __init__(
+        self,
+        function: Callable[..., Any],
+        key: KeySpec,
+        tags: TagsSpec,
+        ignore: Iterable[str],
+        scope: Scope | None = None,
+    ) -> None:
+        self.scope = scope
         self._function = function
         self.signature = signature_of(function)
         parameters = self.signature.parameters
         self._names = names = list(parameters)
-        scope = getattr(function, "__qualname__", "").rpartition(".")[0]
-        self.owner = "" if scope.endswith("<locals>") else scope
+        outer = getattr(function, "__qualname__", "").rpartition(".")[0]
+        self.owner = "" if outer.endswith("<locals>") else outer
         """The qualified name of the class that defines the function, if one does."""
         self.is_method = names[:1] in (["self"], ["cls"])
         self.ignored = [ignore] if isinstance(ignore, str) else listed("ignore", ignore)
@@ -230,14 +240,15 @@ class KeyMaker:
     def _described(self, arguments: Mapping[str, Any]) -> str:
         return ",".join([describe_argument(name, arguments[name]) for name in self.keyed])
 
-    def _default_key(self, text: str, subclass: type | None = None) -> str:
+    def _default_key(self, text: str, subclass: type | None = None) -> Key:
         if len(text) > _READABLE_LIMIT:
             text = "#" + hashlib.sha256(text.encode()).hexdigest()
-        return f"{self.prefix}{text})" if subclass is None else f"{self.prefix}{text})@{name_of(subclass)}"
+        key = f"{self.prefix}{text})" if subclass is None else f"{self.prefix}{text})@{name_of(subclass)}"
+        return key if self.scope is None else self.scope(key)
 
     def _chosen_key(self, rule: Template | Callable[..., Key], args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Key:
         key = rule.render(self._bind(args, kwargs)) if isinstance(rule, Template) else rule(*args, **kwargs)
-        key = shortened(key, USER_KEY_LIMIT_BYTES)
+        key = shortened(key, USER_KEY_LIMIT_BYTES) if self.scope is None else self.scope(key)
         encode_key(key)  # refuses an empty key, for example
         return key
 
@@ -286,7 +297,11 @@ class KeyMaker:
         return bound.args, bound.kwargs
 
     def tags(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Sequence[Key]:
-        """Return the checked tags of a call."""
+        """Return the checked tags of a call.
+
+        A scope may hash its keys, so that no pattern finds them. The `prefix` is therefore a tag too.
+        """
+        shared = [self.prefix] if self.scope is not None and self.prefix else []
         if callable(self._tags):
             tags = listed("tags", self._tags(*args, **kwargs))
         elif self._tags:
@@ -294,8 +309,12 @@ class KeyMaker:
             tags = [tag.render(arguments) for tag in self._tags]
             if not PLAIN.issuperset(map(type, arguments.values())):
                 spellings = [each for tag in self._tags for each in tag.with_enum_names(arguments) if each not in tags]
-                tags += spellings[: max(0, TAGS_LIMIT - _OWN_TAGS - len(tags))]
+                tags += spellings[: max(0, TAGS_LIMIT - _OWN_TAGS - len(shared) - len(tags))]
         else:
+            tags = []
+        if self.scope is not None:
+            tags = [self.scope(tag) for tag in (*tags, *shared)]
+        if not tags:
             return ()
         return tags_field([shortened(tag) for tag in tags]) or ()
 

@@ -84,7 +84,7 @@ class BatchLoad:
             if key is not None:
                 items.setdefault(key, item)
         model = self.single(next(iter(keys)))
-        self._enclosing = enclosing = Enclosing((self.loader, model))
+        self._enclosing = enclosing = Enclosing((self.loader, model), self.policy.uses_database)
         enclosing.observe(runtime.now_s)
         hits = {}
         if not enclosing.has_invalidated:
@@ -111,7 +111,9 @@ class BatchLoad:
             tagged = [load for load, is_tagged in zip(loads, has_tags, strict=True) if is_tagged]
             waiting = {load: loads[load] for load in tagged if not load.is_bypassed}
             self._uncached += [item for load, item in loads.items() if load not in waiting]
-            self.policy.counters.discarded += len(tagged) - len(waiting)
+            for load in tagged:
+                if load not in waiting:
+                    load.tally().bypassed()
             if UNSETTLED:
                 held = yield from together(runtime, [load.reuse() for load in waiting])
                 for load, value in zip(list(waiting), held, strict=True):

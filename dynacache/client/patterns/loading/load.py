@@ -5,7 +5,7 @@ did. So a caller that arrives after an invalidation cannot get a value loaded be
 
 `lifecycle` says what follows if the loader gives no result. A call does not fail because the cache is unavailable
 (`local_loads`) or, unless it is strict, because its result cannot be stored. `transactions.tracking` has the rules
-for a call inside a database transaction.
+for a call inside a database transaction, and `lag` those for a loader that reads a database replica.
 """
 
 import contextlib
@@ -21,6 +21,7 @@ from dynacache.client.calls import Call
 from dynacache.client.patterns.loading.exchanges import Exchange, exchange, repeat_if_late
 from dynacache.client.patterns.loading.fills import fill_of
 from dynacache.client.patterns.loading.invocations import Invocation, detached, fits_its_key
+from dynacache.client.patterns.loading.lag import Lag, LastChange
 from dynacache.client.patterns.loading.leases import Lease, keep_renewed
 from dynacache.client.patterns.loading.lifecycle import (
     AFTER,
@@ -54,7 +55,8 @@ from dynacache.client.tags import tags_field
 from dynacache.client.values import Key, encode_key
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.versioning.attachments import TAGS_LIMIT
-from dynacache.versioning.records.fill_tokens import backdated
+from dynacache.versioning.hybrid_clock import milliseconds
+from dynacache.versioning.records.fill_tokens import backdated, dated, time_of
 from dynacache.wire.leases import CLAIM_IF_MISSING, PAUSE, SHARE
 from dynacache.wire.requests import field_of
 
@@ -215,7 +217,7 @@ class Load:
     send: Exchange = exchange
     is_forced: bool = False
     """The call is a ``refresh``: it loads whatever it finds, and never returns an old result."""
-    enclosing: Enclosing = attrs.Factory(lambda self: Enclosing((self.loader.function,)), takes_self=True)
+    enclosing: Enclosing = attrs.Factory(lambda self: self._new_enclosing(), takes_self=True)
     lease: Lease = attrs.field(init=False)
     is_refreshing: bool = attrs.field(default=False, init=False)
     """The call has returned, and its loader runs in the background."""
@@ -230,6 +232,8 @@ class Load:
     """When the loader began; None unless it is running."""
     _lead_s: float = attrs.field(default=0.0, init=False)
     """How much older than the miss the loader's data may be."""
+    _lag_left_s: float | None = attrs.field(default=None, init=False)
+    """How long the result may be cached, if its load began during the database's lag."""
     _encoded: Encoded | None = attrs.field(default=None, init=False)
     """The loader's result, if it may be cached."""
 
@@ -242,6 +246,15 @@ class Load:
         self.lookup = Lookup(
             self.runtime, requests, self.key, loader.function, policy, lease, self.may_miss, self.is_forced, self.send
         )
+        if self._lag_s and not (self.is_forced or self._is_plain):
+            self.lookup.lag = Lag(requests, lease, shape_tag(loader.function), self.tags)
+
+    def _new_enclosing(self) -> Enclosing:
+        return Enclosing((self.loader.function,), self.policy.uses_database)
+
+    @property
+    def _lag_s(self) -> float:
+        return self.requests.options.database_lag_s if self.policy.uses_database else 0
 
     def run(self, first_read: Call[Any] | None = None) -> Steps[Any]:
         """Return the cached or the loaded value."""
@@ -256,7 +269,7 @@ class Load:
             if self.is_bypassed:
                 yield from self.give_up(RELEASE)
                 value = yield from timed(runtime, self.policy, invoked(self.loader))
-                self.policy.counters.discarded += 1
+                self.tally().bypassed()
                 return value
             if UNSETTLED and first_read is None and (value := (yield from self.reuse())) is not MISSING:
                 return value
@@ -289,6 +302,8 @@ class Load:
             function.report_uncached(error)
             self.policy.counters.uncacheable += 1
             return False
+        if self.lookup.lag is not None:
+            self.lookup.lag.tags = self.tags
         return True
 
     @property
@@ -377,7 +392,7 @@ class Load:
 
     def _refresh(self) -> Steps[None]:
         leave_all()
-        self.enclosing = Enclosing((self.loader.function,))
+        self.enclosing = self._new_enclosing()
         try:
             yield from self._load()
         except Exception as error:
@@ -417,13 +432,18 @@ class Load:
     def succeed(self, value: Any) -> Steps[None]:
         """Store the loader's result, or else remove the old one. It is `MISSING` if a batch loader left it out."""
         found = self.found
-        self.is_outdated = not self._backdate()
+        lag = self.lookup.lag
+        if lag is None or value is MISSING or (change := (yield from self._date_within(lag))) is None:
+            self.is_outdated = not self._backdate()
+        elif not self._lag_left_s:
+            yield from self._hand_over(value, lag, change)
+            return
         if self.is_outdated or (self.enclosing.has_written and not self._is_plain):
             if value is not MISSING:
                 self._withhold(value)
             self._end()
             self.is_overtaken = True
-            yield from self.give_up(SHARE if self.lookup.has_waited else RELEASE)
+            yield from self.give_up(SHARE if self.lookup.has_waited and found.state not in SERVED else RELEASE)
             return
         try:
             fill = None if value is MISSING else self._fill(value)
@@ -456,7 +476,7 @@ class Load:
 
     def _discard(self, value: Any, reason: Reason) -> None:
         """Count a result that is not stored. The caller's own transaction can still increment a plain value."""
-        self._tally().discarded(reason)
+        self.tally().discarded(reason)
         if self._is_plain and self._encoded is None:
             self._fill(value)
         if self._is_plain and self._encoded is not None:
@@ -471,27 +491,63 @@ class Load:
             encoded=encoded,
             written_ms=self.found.written_ms,
             fill=fill,
-            tally=self._tally(),
+            tally=self.tally(),
             clock=self.runtime.now_s,
             grace_s=self.policy.grace_s,
         )
         self.enclosing.hold(self.runtime, result)
 
-    def _tally(self) -> Tally:
-        return Tally(self.runtime, self.policy.counters, name_of(self.loader.function), self.enclosing.identity)
+    def tally(self) -> Tally:
+        """Return what counts the fate of this call's result."""
+        return self.enclosing.tally(self.runtime, self.policy.counters, name_of(self.loader.function))
+
+    @property
+    def _transaction_age_s(self) -> float:
+        """How long before the loader its transaction began."""
+        assert self._began_s is not None
+        return 0 if self.enclosing.began_s is None else max(self._began_s - self.enclosing.began_s, 0)
 
     def _backdate(self) -> bool:
         """Date the fill as early as the loader's data may be. Return False if the key has changed since then."""
         found = self.found
-        assert self._began_s is not None
-        age_s = self.requests.options.database_lag_s
-        if self.enclosing.began_s is not None:
-            age_s += max(self._began_s - self.enclosing.began_s, 0)
+        age_s = self._lag_s + self._transaction_age_s
         if not age_s or found.token is None:
             return True
         self._lead_s = age_s + found.clock_lead_ms / 1000
         found.token, began_ms = backdated(found.token, math.ceil(1000 * self._lead_s))
         return found.written_ms < began_ms
+
+    def _date_within(self, lag: Lag) -> Steps[LastChange | None]:
+        """If only the lag after a change keeps the result from being stored, prepare its fill and return the change."""
+        found = self.found
+        token = found.token
+        if token is None or found.version or self.enclosing.has_written:
+            return None
+        miss_ms = milliseconds(time_of(token))
+        age_ms = math.ceil(1000 * self._transaction_age_s)
+        earliest, began_ms = backdated(token, age_ms + found.clock_lead_ms)
+        if age_ms and found.written_ms >= began_ms:
+            return None
+        asked_s = self.runtime.now_s()
+        change = yield from self.lookup.last_change(lag, earliest if age_ms else token)
+        if change is None or began_ms > (end_ms := lag.end_ms(change)):
+            return None
+        if miss_ms > end_ms:  # only clock skew can put the miss within the lag
+            end_ms += found.clock_lead_ms
+        round_trip_ms = math.ceil(1000 * (self.runtime.now_s() - asked_s))  # a TTL counts from the fill's arrival
+        self._lag_left_s = max(end_ms - change.now_ms - round_trip_ms, 0) / 1000
+        self._lead_s = (miss_ms - milliseconds(change.time)) / 1000
+        found.token = dated(token, min(change.time + 1, time_of(token)))
+        return change
+
+    def _hand_over(self, value: Any, lag: Lag, change: LastChange) -> Steps[None]:
+        """Give a result only to the callers that have waited for it since before the lag ended."""
+        self.policy.counters.discarded += 1
+        self._fill(value)
+        self._end()
+        if self._encoded is not None:
+            yield from self._send(lag.hand_over(self.lookup.key, change, self._encoded))
+        yield from self.give_up(SHARE if self._encoded is None else RELEASE)
 
     def fail(self, error: Exception) -> Steps[Any]:
         """Return the old result that hides the loader's exception, or `MISSING`."""
@@ -546,6 +602,9 @@ class Load:
         is_variant = self.lookup.is_variant
         tags = list(self.tags)
         ttl_s, grace_s = self.policy.lifetime_of(value, self.runtime.random)
+        if self._lag_left_s:
+            ttl_s = min(self._lag_left_s, math.inf if ttl_s is None else ttl_s - (grace_s or 0))
+            grace_s = None if grace_s is None else 0
         shape = shape_tag(self.loader.function)
         can_do_without = self.policy.refresh_share and not is_variant and len(tags) + bool(shape) >= TAGS_LIMIT
         if ttl_s and grace_s is not None and not can_do_without:
@@ -564,13 +623,13 @@ class Load:
             yield from self._send(fill)
         finally:
             if self.enclosing.has_written and (fill.failed or fill.result(0)):  # a plain value, which may be stored
-                self.enclosing.note_provisional(self.requests.client(), self.lease.key)
+                self.enclosing.note_provisional(self.requests.client(), self.lease.key, self._encoded)
         if fill.error is None:
             self.is_overtaken = not fill.result(0)
             if self.is_overtaken and self._lead_s:
                 self._discard(value, Reason.CHANGED)
             elif self.runtime.discarding and not self.is_overtaken:
-                self._tally().stored()
+                self.tally().stored()
             # After one overtaken load the next caller takes over. After two, waiting is unlikely to pay.
             return not (self.lookup.has_waited and self.is_overtaken)
         if isinstance(fill.error, InvalidRequest):  # too large for this node

@@ -58,6 +58,8 @@ class LoadOptions(TypedDict, total=False):
     """How to store these results, instead of the client's serializer."""
     strict: bool
     """Raise InvalidRequest if a call's arguments or result cannot be cached. By default, the call runs uncached."""
+    uses_database: bool
+    """False if the result does not depend on the database. Transactions and ``max_database_lag`` then do not apply."""
 
 
 def checked_seconds(name: str, given: object, low: float = 0.0, high: float = 2.0**29) -> float:
@@ -113,6 +115,7 @@ class Policy:
         timeout: Duration | None = None,
         serializer: object = None,
         strict: bool = False,
+        uses_database: bool = True,
         **unknown: object,
     ) -> None:
         if unknown:
@@ -151,6 +154,7 @@ class Policy:
         self.timeout_s = optional_timeout_s(timeout)
         self.codec = None if serializer is None else codec_of(serializer)
         self.strict = checked_flag("strict", strict)
+        self.uses_database = checked_flag("uses_database", uses_database)
         self.counters = LoadStatistics()
 
     def statistics(self) -> LoadStatistics:

@@ -7,8 +7,10 @@ from typing import Any, TypeVar
 import attrs
 
 from dynacache.client.patterns.loading.invocations import objects_of
-from dynacache.client.patterns.transactions.changes import tick
-from dynacache.client.patterns.transactions.held import HeldResult, Reason
+from dynacache.client.patterns.loading.statistics import LoadStatistics
+from dynacache.client.patterns.results.codec import Encoded
+from dynacache.client.patterns.transactions.changes import Provisional, tick
+from dynacache.client.patterns.transactions.held import HeldResult, Reason, Tally
 from dynacache.client.patterns.transactions.tracking import (
     ENTERED,
     FINDERS,
@@ -18,6 +20,7 @@ from dynacache.client.patterns.transactions.tracking import (
     in_effect,
 )
 from dynacache.client.steps import Runtime, Steps, within
+from dynacache.datatypes.register import number_of
 
 T = TypeVar("T")
 
@@ -26,7 +29,7 @@ T = TypeVar("T")
 class PlainValue:
     """The loader of a value that its caller already has, and may go on to change in the cache.
 
-    It is stored at once even after a write, and a rollback deletes it.
+    It is stored at once even after a write, and a rollback deletes it unless it has been incremented.
     """
 
     _load: Callable[[], Any]
@@ -41,6 +44,8 @@ class Enclosing:
     """The transactions around one call. `observe` them before its loader runs, and again after that."""
 
     _loaders: Sequence[object]
+    _uses_database: bool = True
+    """If not, no transaction is ever found."""
     has_written: bool = False
     has_locked: bool = False
     began_s: float | None = None
@@ -53,7 +58,7 @@ class Enclosing:
 
     def observe(self, now_s: Callable[[], float]) -> None:
         """Look for transactions. One that the loader has ended still counts, because the loader may have read in it."""
-        if not FINDERS and not ENTERED.get():
+        if not (self._uses_database and (FINDERS or ENTERED.get())):
             return
         objects = objects_of(self._loaders)
         self._given = [each for find in FINDERS for each in find(objects)]
@@ -72,10 +77,12 @@ class Enclosing:
         self._used = weakref.WeakSet()
         return within(USED_BY_LOADERS, self._used, loader)
 
-    @property
-    def identity(self) -> int:
-        """What identifies the newest transaction; 0 if there is none."""
-        return max((each.created_at for each in self._transactions), default=0)
+    def tally(self, runtime: Runtime, counters: LoadStatistics, function: str) -> Tally:
+        """Return what counts a function's result for the newest transaction."""
+        newest = max(self._transactions, key=lambda each: each.created_at, default=None)
+        if newest is None:
+            return Tally(runtime, counters, function, 0, None)
+        return Tally(runtime, counters, function, newest.created_at, newest.discards)
 
     @property
     def has_invalidated(self) -> bool:
@@ -126,8 +133,9 @@ class Enclosing:
         """A task inherits the transactions of its starter, but its loader may well open a session of its own."""
         return frozenset(each.created_at for each in self._given) or runtime.caller()
 
-    def note_provisional(self, client: object, key: bytes) -> None:
-        """Have a value deleted if what has been written is rolled back."""
+    def note_provisional(self, client: object, key: bytes, plain: Encoded | None = None) -> None:
+        """Have a value deleted if what has been written is rolled back. ``plain`` is given for a `PlainValue`."""
+        start = None if plain is None else number_of(*plain)
         for each in self._transactions:
             if each.has_uncommitted_writes or each.has_pending_changes:
-                each.changes.provisional[client, key] = tick()
+                each.changes.provisional[client, key] = Provisional(tick(), is_plain=plain is not None, start=start)

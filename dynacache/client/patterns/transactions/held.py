@@ -1,6 +1,7 @@
 """The results that a transaction has loaded after a write. They are stored once it has committed."""
 
 import enum
+from collections import Counter
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any, Final
 
@@ -17,6 +18,9 @@ LIMIT_RESULTS: Final = 10_000
 LIMIT_BYTES: Final = 16 * 1024 * 1024
 WARNING_TRANSACTIONS: Final = 10
 """A function is reported once this many transactions in a row have stored none of its results."""
+WARNING_DISCARDS: Final = 25
+"""It is also reported once one transaction that is going well has discarded this many."""
+_ADVICE: Final = "if they do not depend on the database, cache the function with uses_database=False"
 
 
 class Reason(enum.Enum):
@@ -40,16 +44,33 @@ class Tally:
     function: str
     transaction: int
     """Identifies the transaction of the call; 0 if there was none."""
+    discards: Counter[str] | None
+    """That transaction's, by function."""
 
     def stored(self) -> None:
         """Note that the result is in the cache."""
         self.runtime.discarding.pop(self.function, None)
+
+    def bypassed(self) -> None:
+        """Count a result that its own transaction has invalidated."""
+        self.counters.discarded += 1
+        self._count_in_transaction()
+
+    def _count_in_transaction(self) -> None:
+        if self.discards is None:
+            return
+        self.discards[self.function] += 1
+        if self.discards[self.function] == WARNING_DISCARDS:
+            text = f"one database transaction has discarded {WARNING_DISCARDS} results of {self.function}"
+            self.runtime.warn_once(text, _ADVICE)
 
     def discarded(self, reason: Reason) -> None:
         """Count the result, and warn of a function that is never stored."""
         self.counters.discarded += 1
         if not self.transaction:
             return
+        if reason not in (Reason.UNDONE, Reason.UNAVAILABLE):
+            self._count_in_transaction()
         transactions = self.runtime.discarding.setdefault(self.function, set())
         transactions.add(self.transaction)
         if len(transactions) >= WARNING_TRANSACTIONS:

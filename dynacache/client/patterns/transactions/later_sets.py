@@ -1,7 +1,8 @@
 """Keeps the values that a transaction has set after its invalidations, while those are repeated.
 
-Each value is read first, and is kept only if it is still the transaction's own. If only its key was invalidated, a
-conditional write of the same value stands for the repeated delete: it defeats the same loads.
+Each value is read first, and is kept only if it is still the transaction's own or has only been incremented. If only
+its key was invalidated, a conditional write of the same value stands for the repeated delete: it defeats the same
+loads. So does another caller's increment.
 
 A marker spares nothing, and what it removes leaves no trace. So a value under a marker is replaced by a conditional
 delete, whose tombstone outlives the marker. If the key still has that tombstone afterwards, it has not been written,
@@ -21,12 +22,11 @@ from dynacache.client.calls import Call, call_of
 from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.options import ttl_ms_of
 from dynacache.client.patterns.transactions.changes import Changes, LaterSet, Marker, Target, Targets, digest_of
+from dynacache.client.patterns.transactions.counters import incremented
 from dynacache.client.patterns.transactions.rounds import Rounds, in_rounds
 from dynacache.client.requests import Requests
 from dynacache.client.results import Fetched, read_applied, read_fetched
 from dynacache.client.strong import exactly_once
-from dynacache.client.values import decode_value
-from dynacache.errors import ProtocolError
 from dynacache.namespaces.names import split
 from dynacache.namespaces.settings import NEVER_MS
 from dynacache.types import Level, WriteCondition
@@ -40,21 +40,12 @@ def _undecoded(reply: Any, default: object, wall_ms: int) -> Fetched:
     return read_fetched(reply, default, wall_ms, lambda flags, payload: (flags, payload))
 
 
-def _is_integer(found: Fetched) -> bool:
-    try:
-        return bool(found.value) and type(decode_value(*found.value)) is int
-    except ProtocolError:
-        return False
-
-
 @attrs.define(eq=False)
 class Keeper:
     """Keeps the later sets of one client. Call `replace`, repeat the invalidations, and call `restore`."""
 
     _client: Any
     sets: dict[bytes, LaterSet]
-    _may_count: set[bytes]
-    """The keys that Django's backend has set. Another integer there may come from other callers' ``incr``."""
     _positions: dict[Endpoint, int | None] = attrs.field(factory=dict)
     """Where each node's log of invalidations stood before the values were read; None if it did not say."""
     _values: dict[bytes, Fetched] = attrs.field(factory=dict)
@@ -69,21 +60,26 @@ class Keeper:
         valid = {key: later for key, later in sets.items() if not changes.covers(key, later.tags)}
         repeated = Targets.of(due if valid else ())
         kept = {key: later for key, later in valid.items() if repeated.invalidated_at(key, later.tags)}
-        return cls(client, kept, {key for _, key in changes.provisional})
+        return cls(client, kept)
 
     def replace(self, markers: Sequence[Marker]) -> Rounds[set[bytes]]:
         """Give each value that is still there a new version. Return the keys that need no further delete."""
         reports = yield from self._ask(dict.fromkeys(self._live_nodes()))
         self._positions = {node: report.get("position") for node, report in reports.items()}
         found = yield from self._run({key: self._read(key) for key in self.sets})
-        self._values = {key: each for key, each in found.items() if self._is_own(key, each)}
+        own = {key for key, each in found.items() if self._is_own(key, each)}
+        starts = {key: start for key in found if found[key].value and (start := self.sets[key].start) is not None}
+        counted = yield from incremented(self._client, {key: starts[key] for key in starts if key not in own})
+        self._values = {key: each for key, each in found.items() if key in own or key in counted}
         marked = Targets.of(markers)
         covered = {key for key in self._values if marked.invalidated_at(key, self.sets[key].tags)}
-        calls = {key: self._delete(key) if key in covered else self._rewrite(key) for key in self._values}
+        due = [key for key in self._values if key in own or key in covered]
+        calls = {key: self._delete(key) if key in covered else self._rewrite(key) for key in due}
         written = {key: each for key, each in (yield from self._run(calls)).items() if each}
         self._rewritten = [key for key in written if key not in covered]
         self._tombstones = {key: each.version for key, each in written.items() if key in covered}
-        return {*written, *(key for key in self._may_count & found.keys() if _is_integer(found[key]))}
+        refused = {key: starts[key] for key in calls if key in starts and key not in written}
+        return {*written, *counted, *(yield from incremented(self._client, refused))}
 
     def restore(self, markers: Sequence[Marker]) -> Rounds[list[bytes]]:
         """Store the deleted values again. Return the rewritten keys that another caller has invalidated meanwhile."""

@@ -5,7 +5,8 @@ from functools import partial
 from typing import Any, TypeVar
 
 from dynacache.client.calls import Call, call_of
-from dynacache.client.patterns.transactions.changes import Changes, Invalidation, Marker, Target
+from dynacache.client.patterns.transactions.changes import Changes, Invalidation, Marker, Target, Undone
+from dynacache.client.patterns.transactions.counters import incremented
 from dynacache.client.patterns.transactions.held import HeldResult, Reason
 from dynacache.client.patterns.transactions.later_sets import Keeper
 from dynacache.client.patterns.transactions.rounds import Rounds, in_rounds, is_unanswered
@@ -22,8 +23,8 @@ def settle(outcome: Outcome, report: Callable[[Sequence[DynacacheError]], None])
     errors = []
     for client, targets in _by_client(list(changes.invalidations)).items():
         errors += yield from _repeat(client, {each: changes.invalidations[client, each] for each in targets}, changes)
-    for client, keys in _by_client(outcome.undone).items():
-        errors += yield from _remove(client, [partial(_delete, client, key) for key in keys])
+    for client, undone in _by_client([(each.client, each) for each in outcome.undone]).items():
+        errors += yield from _undo(client, undone)
     if errors:
         report(errors)
     for each in outcome.held:
@@ -56,6 +57,12 @@ def _repeat(client: Any, due: Mapping[Target, Invalidation], changes: Changes) -
     errors += yield from send([*markers, *(key for key in keeper.sets if key in due and key not in replaced)])
     invalid = yield from keeper.restore(markers)
     return errors + (yield from send(invalid))
+
+
+def _undo(client: object, undone: Sequence[Undone]) -> Rounds[list[DynacacheError]]:
+    counters = yield from incremented(client, {each.key: each.start for each in undone if each.start is not None})
+    keys = [each.key for each in undone if each.key not in counters]
+    return (yield from _remove(client, [partial(_delete, client, key) for key in keys]))
 
 
 def _remove(client: object, builders: Sequence[Callable[[], Call[Any]]]) -> Rounds[list[DynacacheError]]:

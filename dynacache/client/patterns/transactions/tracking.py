@@ -11,13 +11,14 @@ Without an integration there are no transactions, and none of this runs.
 """
 
 import weakref
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 
 import attrs
 
-from dynacache.client.patterns.transactions.changes import Changes, tick
+from dynacache.client.patterns.transactions.changes import Changes, Undone, tick
 from dynacache.client.patterns.transactions.held import HeldResult, HeldResults, Reason
 from dynacache.client.patterns.transactions.statements import Control, Statement
 
@@ -50,8 +51,7 @@ class Outcome:
     """What the cache needs after the end of a transaction, or after a rollback to a savepoint."""
 
     transaction: int
-    undone: Sequence[tuple[Any, bytes]]
-    """The values to delete, by client and key."""
+    undone: Sequence[Undone]
     changes: Changes = attrs.field(factory=Changes)
     """The invalidations to repeat, and the later sets to keep."""
     held: Sequence[HeldResult] = ()
@@ -73,7 +73,8 @@ class Transaction:
     """This tick also identifies it."""
     disturbed_at: int = 0
     """The tick of its last failed statement or rollback to a savepoint."""
-    has_sent_write: bool = False
+    written_at: int = 0
+    """The tick of its last write statement."""
     has_locked: bool = False
     has_failed: bool = False
     """A statement has failed, and no rollback to a savepoint has followed."""
@@ -83,6 +84,13 @@ class Transaction:
     savepoints: list[Savepoint] = attrs.field(factory=list)
     changes: Changes = attrs.field(factory=Changes)
     held: HeldResults = attrs.field(factory=HeldResults)
+    discards: Counter[str] = attrs.field(factory=Counter)
+    """How many results it has kept out of the cache, by function."""
+
+    @property
+    def has_sent_write(self) -> bool:
+        """Whether it has run a write statement."""
+        return bool(self.written_at)
 
     @property
     def is_open(self) -> bool:
@@ -127,7 +135,7 @@ class Transaction:
         self.enter()
         self.has_locked |= statement.locks
         if statement.writes:
-            self.has_sent_write = True
+            self.written_at = tick()
             self.held.drop_all(Reason.WRITE)
         if self.began_s is None:
             self.began_s = self.clock()
@@ -172,6 +180,7 @@ class Transaction:
         self.changes = Changes()
         held = [each for each in self.held.take_all() if self.created_at in each.awaited]
         if self.is_committed:
+            changes.note_commit(self.written_at)
             return Outcome(self.created_at, (), changes, held)
         for each in held:
             each.drop(Reason.UNDONE)

@@ -67,7 +67,7 @@ def _note_write(transaction: Transaction, client: object, call: Call[Any]) -> No
         key = message[KEY_AT]
         transaction.held.drop(client, key)
         if kind == SET and not call.failed:
-            changes.note_set(key, message)
+            changes.note_set(client, key, message)
         elif kind == INCREMENT and isinstance(result, int | float):
             changes.note_sum(key, message, result)
         else:
@@ -85,16 +85,3 @@ def _single_writes(call: Call[Any]) -> list[list[Any]]:
 
 def _is_set(message: list[Any]) -> bool:
     return message[0] == SET and field_of(message, "fill") is None
-
-
-def note_claim(client: object, key: bytes) -> None:
-    """Note that the caller has created a key, as it would for a lock."""
-    for each in current():
-        each.changes.note_claim(client, key)
-
-
-def note_replacement(client: object, key: bytes) -> None:
-    """Note that the caller is about to set a key. If it has invalidated the key before, a rollback deletes it."""
-    for each in current():
-        if each.changes.targets.invalidated_at(key, ()):
-            each.changes.provisional[client, key] = tick()

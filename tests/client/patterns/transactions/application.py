@@ -47,7 +47,7 @@ def touch(db):
 
 @contextlib.contextmanager
 def tracked():
-    """Turn the set-up line on for one test."""
+    """Turn transaction tracking on for one test."""
     track_transactions()
     try:
         yield

@@ -1,4 +1,4 @@
-"""SQLite with the set-up line, and an in-process node."""
+"""SQLite with transaction tracking, and an in-process node."""
 
 import contextlib
 import uuid

@@ -118,3 +118,25 @@ def test_a_listener_may_set_it_after_the_commit(engine, cache):
         touch(db)
         cache.flush()
     assert cache.get("code:1") == "own"
+
+
+@each_removal
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_number_stays_if_it_has_only_been_incremented(engine, cache, removal, is_replaced):
+    with Session(engine) as db, db.begin():
+        REMOVALS[removal](cache)
+        cache.set("code:1", 5, tags=TAGS)
+        elsewhere(lambda: cache.set("code:1", 6, tags=TAGS) if is_replaced else cache.increment("code:1"))
+        cache.increment("code:1")
+    assert cache.get("code:1") == (None if is_replaced else 7)
+
+
+def test_a_counter_keeps_the_increments_that_arrive_during_the_repeat(engine, cache, sent):
+    for first_step in range(1, 4):
+        with Session(engine) as db, db.begin():
+            cache.invalidate("count")
+            cache.set("count", 0)
+            sent.clear()
+            sent.before = lambda calls, step=first_step: len(sent) >= step and cache.increment("count")
+        sent.before = lambda calls: None
+        assert len(sent) - first_step + 1 == cache.get("count")

@@ -30,7 +30,7 @@ def test_django_says_whether_a_block_is_that_of_a_test_case():
 
 
 def test_sqlalchemy_lists_the_connections_of_a_session(engine):
-    """Only savepoints without the set-up line need this."""
+    """Only savepoints without transaction tracking need this."""
     with Session(engine) as db:
         connection = db.connection()
         assert {first for first, *_ in db.get_transaction()._connections.values()} == {connection}
