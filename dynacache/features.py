@@ -125,3 +125,5 @@ EXPIRY_DATES: Final = _since(8)
 """The ``ttl_ms`` of a write can be a date (``wire.dates``)."""
 CHECKED_ADDITIONS: Final = _since(8)
 """Replicas report a set or delete that the coordinator of an addition has missed, also without a TTL change."""
+INVENTORIES: Final = _since(8)
+"""A full node lists the entries that it has, and the source of its state transfer leaves them out."""

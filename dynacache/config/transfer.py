@@ -24,7 +24,9 @@ class TransferConfig:
     """Maximum transfer rate from one source node."""
 
     page_bytes: int = attrs.field(default=64 * 1024)
-    """Size of one page. Larger pages need fewer round trips, but clients wait while one is read or merged."""
+    """Size of one page. Larger pages need fewer round trips, but clients wait while one is read or merged. Pages
+    grow up to fourfold while their source answers slowly.
+    """
 
     @page_bytes.validator
     def _check_page_bytes(self, _: Any, value: int) -> None:

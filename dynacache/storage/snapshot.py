@@ -14,6 +14,7 @@ from typing import Any, Final
 import attrs
 
 from dynacache.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT, Ghost
+from dynacache.storage.inventory import Inventory
 from dynacache.storage.merkle.contributions import PREFIX_MASK, REST_BITS, REST_MASK
 from dynacache.storage.primitives import digest, key_hash
 from dynacache.storage.store import Store
@@ -69,6 +70,12 @@ class Snapshot:
     is_wanted: Callable[[int], bool] | None = None
     """Selects keys and ghosts by fingerprint."""
 
+    inventory: Inventory | None = None
+    """What the receiver of the next page has. The page leaves that out, and ends where the inventory does."""
+
+    known: list[int] = attrs.field(factory=list)
+    """The fingerprints that the last page left out for its inventory."""
+
     _starts: list[int] = attrs.field(factory=lambda: [0])
     """By cursor, the first fingerprint of its page."""
 
@@ -88,8 +95,11 @@ class Snapshot:
         records: list[bytes] = []
         ghosts: list[Ghost] = []
         step = max(1, PREFIX_END * _STEP_COUNT // max(1, store.count_of(shard)))
-        for first in range(start >> REST_BITS, PREFIX_END, step):
-            end = min(PREFIX_END, first + step)
+        inventory = self.inventory
+        self.known = []
+        stop = PREFIX_END if inventory is None else max(inventory.end, self.position_of(cursor) + 1)
+        for first in range(start >> REST_BITS, stop, step):
+            end = min(stop, first + step)
             if looks >= PAGE_LOOKS_COUNT:
                 return self._cut(records, ghosts, first << REST_BITS)
             settled = self._settle_range(shard, first, end)
@@ -98,6 +108,9 @@ class Snapshot:
                     return self._cut(records, ghosts, number)
                 looks += 1
                 if self.is_wanted is not None and not self.is_wanted(number):
+                    continue
+                if inventory is not None and self._is_in(inventory, table, item):
+                    self.known.append(number)
                     continue
                 if table is not None and item[_SIZE_AT] > limit_bytes and not has_room(item[_SIZE_AT]):
                     return self._cut(records, ghosts, number)
@@ -112,7 +125,18 @@ class Snapshot:
                 else:
                     records += item[3], wire(record)
             looks += settled
+        if stop < PREFIX_END:
+            return self._cut(records, ghosts, stop << REST_BITS)
         return records, pack_ghosts(ghosts), None
+
+    def position_of(self, cursor: int) -> int:
+        """Return the tree position at which a page begins."""
+        return self._starts[cursor] >> REST_BITS
+
+    def _is_in(self, inventory: Inventory, table: Table | None, item: Any) -> bool:
+        if table is None:
+            return inventory.covers_ghost(item)
+        return self._store.index.contribution(item[3], table.versions(item)) in inventory.records
 
     def _cut(self, records: list[bytes], ghosts: list[Ghost], following: int) -> tuple[list[bytes], bytes, int]:
         self._starts.append(following)

@@ -12,6 +12,7 @@ others.
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
+from typing import Any
 
 import attrs
 from pyroaring import BitMap
@@ -25,7 +26,7 @@ from dynacache.repair.ports import Handler, RepairPort
 from dynacache.repair.replica_state import is_outdated
 from dynacache.repair.token_bucket import TokenBucket
 from dynacache.repair.transfer.callbacks import Ended, Fresh, HintsFor
-from dynacache.repair.transfer.leaves import LEAVES_PER_PULL, leaf_digests
+from dynacache.repair.transfer.comparison import Comparison
 from dynacache.repair.transfer.merge import Merger
 from dynacache.repair.transfer.messages import Outcome, Page, Part, read_page
 from dynacache.repair.transfer.serve import Server
@@ -102,6 +103,7 @@ class Transfer:
     sources: dict[NodeId, Source] = attrs.field(init=False, factory=dict)
     plan: WarmingPlan = attrs.field(init=False)
     server: Server = attrs.field(init=False)
+    comparison: Comparison = attrs.field(init=False)
     merger: Merger = attrs.field(init=False)
     top_up: TopUp = attrs.field(init=False)
     bytes_in: int = attrs.field(init=False, default=0)
@@ -139,6 +141,7 @@ class Transfer:
             self.port, self.store, self.refill, self.sources, self.fresh, self.verify, self.is_handing_over
         )
         self.plan = WarmingPlan(self.port, self.settings, self.store, self.sources, self._ended, self.stale_after_ms)
+        self.comparison = Comparison(self.port, self.store, self.plan)
         self._follow(self.port.placement)
 
     @property
@@ -293,7 +296,7 @@ class Transfer:
                 return
             if chosen or self._is_probe_due(source):
                 active += bool(chosen)
-                self._ask(source, chosen, limit_bytes)
+                self._pull(source, self.comparison.fields(source, chosen), limit_bytes, self._take_parts)
 
     def _choose(self, source: Source) -> tuple[list[int], int]:
         """Return the partitions to pull from a source now, and the size limit."""
@@ -330,7 +333,7 @@ class Transfer:
         limit_bytes = self._allowed_bytes(source)
         if limit_bytes and self.port.now_s >= source.not_before_s:
             wanted = [[reading.partition, reading.cursor, 0]]
-            self._pull(source, wanted, limit_bytes, [], partial(self._take_top_up, reading))
+            self._pull(source, {"wanted": wanted}, limit_bytes, partial(self._take_top_up, reading))
 
     def _is_probe_due(self, source: Source) -> bool:
         if not source.has_reported:
@@ -338,47 +341,17 @@ class Transfer:
         awaited = bool(source.waited) or self.plan.waits_for_hints
         return awaited and self.port.now_s >= source.heard_s + _PROBE_S
 
-    def _ask(self, source: Source, partitions: list[int], limit_bytes: int) -> None:
-        leaves = self._leaves(source, partitions) if self.plan.loaded else []
-        partitions = partitions[: len(leaves)] if leaves else partitions
-        begun = source.begun
-        wanted = [[p, begun[p].cursor, 0] if p in begun else [p, 0, self._root(p)] for p in partitions]
-        self._pull(source, wanted, limit_bytes, leaves, self._take_parts)
-
-    def _pull(
-        self, source: Source, wanted: list[list[int]], limit_bytes: int, leaves: list[bytes], merge: _Merge
-    ) -> None:
+    def _pull(self, source: Source, fields: dict[str, Any], limit_bytes: int, merge: _Merge) -> None:
         cost = source.cost_bytes(limit_bytes)
         self._bucket.take(cost)
         source.bucket.take(cost)
-        named = frozenset(partition for partition, _, _ in wanted)
+        named = frozenset(partition for partition, _, _ in fields["wanted"])
         on_page = partial(self._on_page, merge)
         source.asked = asked = PendingPull(
             source, named, BitMap(named), cost, self.port.now_ms, self.port.now_s, on_page, self._on_failure
         )
-        optional = {"leaves": leaves} if leaves else {}
-        pull = unnumbered(Pull, digest=self.port.digest, wanted=wanted, limit_bytes=max(1, limit_bytes), **optional)
+        pull = unnumbered(Pull, digest=self.port.digest, limit_bytes=max(1, limit_bytes), **fields)
         self.port.ask(source.node_id, pull, asked, self.settings.pull_timeout_ms)
-
-    def _root(self, partition: int) -> int:
-        """Return the root to send. A replica with ghosts has the root of one with the values, so it asks for all."""
-        store = self.store
-        if not store.store.count_of(partition) or store.ghosts.has_values(partition):
-            return 0
-        return store.replica.root(partition)
-
-    def _leaves(self, source: Source, partitions: list[int]) -> list[bytes]:
-        """Return the leaves of as many of the partitions as fit in one pull."""
-        found = []
-        room_bytes = 8 * LEAVES_PER_PULL
-        for partition in partitions:
-            is_compared = partition in self.plan.loaded and partition not in source.begun
-            digests = leaf_digests(self.store, partition) if is_compared else b""
-            room_bytes -= len(digests)
-            if room_bytes < 0:
-                break
-            found.append(digests)
-        return found
 
     # Replies
 
@@ -418,7 +391,7 @@ class Transfer:
     def _take(self, source: Source, asked: PendingPull, page: Page) -> None:
         self._settle(asked, page.cost_bytes)
         if asked.named:
-            source.took(self.port.now_s - asked.asked_s, self.port.now_s)
+            source.took(self.port.now_s - asked.asked_s, self.port.now_s, page.cost_bytes)
         self.pages_in += 1
         self.bytes_in += page.size_bytes
         source.bytes_in += page.size_bytes
@@ -456,8 +429,7 @@ class Transfer:
         if partition in page.stale and self._is_more_current(partition, page):
             records = _since(part.records, timestamp_at(self.port.now_ms - self.stale_after_ms))
             part = attrs.evolve(part, records=records, uses=b"")
-        earlier = (self.plan.loaded, *(each.complete for each in self.sources.values()))
-        is_first = not any(partition in each for each in earlier)
+        is_first = not self.plan.has_had_source(partition)
         yield from self.store.replica.take_ghosts(partition, part.ghosts, is_first)
         refused = self.merger.refused
         is_handover = source.node_id not in self.port.placement.new(partition)
@@ -471,7 +443,7 @@ class Transfer:
                 self.port.note("transfer.blocked", "error", source=source.node_id)
         elif part.outcome is Outcome.MORE:
             source.begun.clear()
-            source.begun[partition] = attrs.evolve(begun, cursor=part.cursor)
+            source.begun[partition] = attrs.evolve(begun, cursor=part.cursor, position=part.position)
         else:
             self.plan.merged(source, partition, begun)
 

@@ -2,7 +2,7 @@
 
 The sources vote as replicas do in a read: an entry stays only if no source may have forgotten a newer one. Everything
 is taken from the first source, and then its watermark, which guards against the later sources. Each complete source
-in turn evicts the entries below its own watermark that it did not send. A node's data directory is its first source.
+in turn evicts the entries below its own watermark that it did not list. A node's data directory is its first source.
 
 A value that may be evicted is kept if it fits or is in use. One that the first source lacked counts as used once. Those
 arrive last, so a full node would otherwise leave out just the keys that have one copy left.
@@ -57,9 +57,9 @@ class Merger:
         keys = part.records[::2]
         if is_first and not begun.cursor:
             self.taken_whole.add(part.partition)
-        if keys or part.ghosts:
+        if keys or part.ghosts or part.known:
             ghosts = [ghost[GHOST_FINGERPRINT_AT] for ghost in unpack_ghosts(part.ghosts)]
-            begun.listed.update([*self.refill.fingerprints(keys), *ghosts])
+            begun.listed.update([*self.refill.fingerprints(keys), *ghosts, *part.known])
             with self.refill.page():
                 if not self._merge_records(part, is_first, is_handover):
                     return False

@@ -9,7 +9,8 @@ fully validated before any of it is merged.
 """
 
 import enum
-from collections.abc import Collection
+import struct
+from collections.abc import Collection, Sequence
 from typing import Any
 
 import attrs
@@ -22,6 +23,8 @@ from dynacache.config.transfer import PAGE_LIMIT_BYTES
 from dynacache.events import Message
 from dynacache.repair.replica_state import pack_partitions, unpack_last_syncs, unpack_partitions, unpack_state
 from dynacache.repair.transfer.leaves import LEAVES_PER_PULL, LEVEL_LIMIT, EqualLeaves
+from dynacache.storage.inventory import Inventory
+from dynacache.storage.tables import PREFIX_END
 from dynacache.storage.uses import USES_LIMIT
 from dynacache.versioning.records import packed
 from dynacache.wire import peers
@@ -32,6 +35,9 @@ PARTITIONS_PER_PULL = 256
 
 RECORD_COST_BYTES = 1_024
 """Added to each record's size for the rate limit. Processing a record takes as long as copying this many bytes."""
+
+KNOWN_COST_BYTES = 128
+"""The same for an entry that was left out, because the puller's inventory has it."""
 
 GHOST_BYTES = 28
 """A ghost on the wire: fingerprint, hybrid time, version hash, expiry second."""
@@ -55,6 +61,7 @@ class Wanted:
     root: int
     leaves: bytes = b""
     """The digests of the puller's Merkle leaves, if it asks only for those that differ."""
+    inventory: Inventory | None = None
 
 
 @attrs.frozen
@@ -82,15 +89,26 @@ class Part:
     """The leaves that were left out, sent with the watermark."""
     uses: bytes = b""
     """A byte for each record (``storage.uses``), or nothing if none is in use."""
+    known: Sequence[int] = ()
+    """The fingerprints of the entries that were left out, because the puller's inventory has them."""
+    position: int = 0
+    """The tree position at which the next inventory begins."""
 
     def to_wire(self) -> list[object]:
         fields = [self.partition, int(self.outcome), self.cursor, self.records, self.ghosts]
-        if not self.watermark and not self.uses:
+        compared = [_pack_numbers(self.known), self.position] if self.known or self.position else []
+        if not (self.watermark or self.uses or compared):
             return fields
+        fields += [bool(self.watermark), self.watermark, self.equal]
         skipped = () if self.skipped is None else (self.skipped.level, pack_partitions(self.skipped.leaves))
-        if self.uses:
-            return [*fields, bool(self.watermark), self.watermark, self.equal, *(skipped or (None, None)), self.uses]
-        return [*fields, True, self.watermark, self.equal, *skipped]
+        if self.uses or compared:
+            return [*fields, *(skipped or (None, None)), self.uses, *compared]
+        return [*fields, *skipped]
+
+    @property
+    def work_bytes(self) -> int:
+        """What the rate limit adds to its size."""
+        return RECORD_COST_BYTES * (len(self.records) >> 1) + KNOWN_COST_BYTES * len(self.known)
 
 
 @attrs.frozen
@@ -111,12 +129,32 @@ class Page:
     @property
     def cost_bytes(self) -> int:
         """The page's cost for the rate limit."""
-        return self.size_bytes + RECORD_COST_BYTES * self.record_count
+        return self.size_bytes + sum(part.work_bytes for part in self.parts)
 
 
 def part_bytes(part: Part) -> int:
     """Return the bytes of content in a part."""
     return sum(map(len, part.records)) + len(part.ghosts)
+
+
+def pack_inventory(inventory: Inventory) -> list[object]:
+    """Return an inventory as it travels."""
+    return [inventory.end, _pack_numbers(sorted(inventory.records)), _pack_numbers(sorted(inventory.ghosts))]
+
+
+def _inventory(item: object) -> Inventory:
+    end, records, ghosts = sequence(item, "inventory", 3, 3)
+    return Inventory(integer(end, "end", 1, PREFIX_END), frozenset(_numbers(records)), frozenset(_numbers(ghosts)))
+
+
+def _pack_numbers(numbers: Sequence[int]) -> bytes:
+    return struct.pack(f">{len(numbers)}Q", *numbers)
+
+
+def _numbers(content: object) -> tuple[int, ...]:
+    if type(content) is not bytes or len(content) & 7:
+        raise WireValueError(f"hashes: got {shown(content)}, expected bytes in multiples of 8")
+    return struct.unpack(f">{len(content) >> 3}Q", content)
 
 
 def read_pull(message: Message, placement: Placement) -> Pull:
@@ -139,6 +177,9 @@ def read_pull(message: Message, placement: Placement) -> Pull:
         wanted.append(
             Wanted(partition, integer(cursor, "cursor", 0, U64_MAX), integer(root, "root", 0, U64_MAX), leaves)
         )
+    if pull.inventories is not ABSENT:
+        inventories = map(_inventory, sequence(pull.inventories, "inventories", len(items), len(items)))
+        wanted = [attrs.evolve(each, inventory=inventory) for each, inventory in zip(wanted, inventories, strict=True)]
     return Pull(wanted, integer(pull.limit_bytes, "limit_bytes", 1, PAGE_LIMIT_BYTES))
 
 
@@ -197,4 +238,6 @@ def _part(item: object, shift: int) -> Part:
     if type(uses) is not bytes or (uses and (2 * len(uses) != len(records) or max(uses) > USES_LIMIT)):
         raise WireValueError(f"uses: got {shown(uses)}, expected a byte from 0 to {USES_LIMIT} for each record")
     partition = integer(partition, "partition", 0, 1 << 32)
-    return Part(partition, kind, cursor, records, ghosts, watermark, equal, skipped, uses)
+    known = _numbers(fields[11]) if len(fields) > 12 else ()
+    following = integer(fields[12], "position", 0, PREFIX_END - 1) if len(fields) > 12 else 0
+    return Part(partition, kind, cursor, records, ghosts, watermark, equal, skipped, uses, known, following)

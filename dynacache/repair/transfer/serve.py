@@ -4,7 +4,7 @@ It adds the requested partitions until the page is full. The last one may contin
 There is one snapshot per puller, and an idle one is dropped. The node has already checked that the member tables match.
 
 A partition whose root equals the puller's is finished at once, so a restarted node's second source costs a few bytes
-per partition.
+per partition. Full replicas are never equal, so their puller sends an inventory (``storage.inventory``).
 """
 
 import attrs
@@ -18,7 +18,7 @@ from dynacache.repair.replica_state import pack_state
 from dynacache.repair.token_bucket import TokenBucket
 from dynacache.repair.transfer.callbacks import HintsFor
 from dynacache.repair.transfer.leaves import EqualLeaves
-from dynacache.repair.transfer.messages import RECORD_COST_BYTES, Outcome, Part, Pull, Wanted, part_bytes, read_pull
+from dynacache.repair.transfer.messages import Outcome, Part, Pull, Wanted, part_bytes, read_pull
 from dynacache.repair.transfer.share import transfer_share
 from dynacache.storage.engine import Engine
 from dynacache.storage.refill import Refill
@@ -28,8 +28,6 @@ from dynacache.wire.peers import Page
 from dynacache.wire.positions import REQUEST_ID_AT
 from dynacache.wire.rows import build
 
-_LEAST_PAGE_BYTES = 4_096
-"""The minimum page size on a busy node, so that every transfer finishes."""
 _POSITION_BITS = 32
 
 
@@ -86,7 +84,7 @@ class Server:
             raise ValueError(f"PULL of partition {unowned[0]}, which this node does not own")
         parts = self._parts(node_id, pull)
         size_bytes = sum(map(part_bytes, parts))
-        self.bucket.take(size_bytes + RECORD_COST_BYTES * (sum(len(part.records) for part in parts) >> 1))
+        self.bucket.take(size_bytes + sum(part.work_bytes for part in parts))
         self.pages += 1
         self.bytes_out += size_bytes
         last_syncs_ms = self.last_syncs_ms if self.port.version in features.LAST_SYNCS else None
@@ -113,7 +111,7 @@ class Server:
 
     def _parts(self, node_id: NodeId, pull: Pull) -> list[Part]:
         self.bucket.share = transfer_share(self.port)
-        budget = min(pull.limit_bytes, max(_LEAST_PAGE_BYTES, int(pull.limit_bytes * self.bucket.share)))
+        budget = pull.limit_bytes
         if not self.bucket.available(self.port.now_s):
             return [Part(each.partition, Outcome.BUSY) for each in pull.wanted[:1]]
         parts: list[Part] = []
@@ -150,23 +148,24 @@ class Server:
         else:
             self._number += 1
             kept = _Open(partition, self._number, self.store.replica.snapshot(partition), 0.0)
-        position = cursor & ((1 << _POSITION_BITS) - 1)
-        records, ghosts, following = kept.pages.page(position, limit_bytes, self.has_room_to_send)
+        return self._read(node_id, wanted, kept, limit_bytes)
+
+    def _read(self, node_id: NodeId, wanted: Wanted, kept: _Open, limit_bytes: int) -> Part:
+        """Read a page of a snapshot, which stays open if more follows."""
+        partition = wanted.partition
+        pages = kept.pages
+        pages.inventory = wanted.inventory
+        page_number = wanted.cursor & ((1 << _POSITION_BITS) - 1)
+        records, ghosts, following = pages.page(page_number, limit_bytes, self.has_room_to_send)
         uses = self.refill.uses_of(records[::2]) if self.port.version in features.TRANSFERRED_USES else b""
+        part = Part(partition, Outcome.LAST, records=records, ghosts=ghosts, uses=uses, known=pages.known)
         if following is None:
-            return Part(
-                partition,
-                Outcome.LAST,
-                0,
-                records,
-                ghosts,
-                self.store.absence.watermark(partition),
-                skipped=kept.skipped,
-                uses=uses,
-            )
+            return attrs.evolve(part, watermark=self.store.absence.watermark(partition), skipped=kept.skipped)
         if len(self._open) >= self.settings.snapshot_limit:
             self.refused += 1
             return Part(partition, Outcome.BUSY)
         kept.used_s = self.port.now_s
         self._open[node_id] = kept
-        return Part(partition, Outcome.MORE, kept.number << _POSITION_BITS | following, records, ghosts, uses=uses)
+        cursor = kept.number << _POSITION_BITS | following
+        position = 0 if wanted.inventory is None else pages.position_of(following)
+        return attrs.evolve(part, outcome=Outcome.MORE, cursor=cursor, position=position)

@@ -2,7 +2,7 @@
 
 from dynacache.repair.ports import RepairPort
 
-_LEAST_SHARE = 0.05
+LEAST_SHARE = 0.05
 """The share that even a saturated node uses, so that every transfer finishes."""
 
 _HALVING_PER_S = 2_000
@@ -11,4 +11,4 @@ _HALVING_PER_S = 2_000
 
 def transfer_share(port: RepairPort) -> float:
     """Return the share of the rate limit to use now."""
-    return max(_LEAST_SHARE, (1.0 - port.load) / (1.0 + port.operations_per_s / _HALVING_PER_S))
+    return max(LEAST_SHARE, (1.0 - port.load) / (1.0 + port.operations_per_s / _HALVING_PER_S))

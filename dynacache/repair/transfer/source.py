@@ -5,7 +5,8 @@ link drops, because it may return empty. State is kept in bitmaps, because there
 peers.
 
 The puller backs off after a slower reply than usual, which suggests that one of the nodes is busy with clients (as in
-LEDBAT, RFC 6817).
+LEDBAT, RFC 6817). It never backs off below the least share of its rate. A saturated node answers once in a long turn,
+so its pages grow with the delay instead, and take the same small part of each turn.
 """
 
 from collections.abc import Callable, Iterator
@@ -14,9 +15,11 @@ from itertools import chain, islice, takewhile
 import attrs
 from pyroaring import BitMap
 
+from dynacache.config.transfer import PAGE_LIMIT_BYTES
 from dynacache.events import Message
 from dynacache.repair.token_bucket import TokenBucket
 from dynacache.repair.transfer.messages import PARTITIONS_PER_PULL, RECORD_COST_BYTES, Page
+from dynacache.repair.transfer.share import LEAST_SHARE
 from dynacache.repair.transfer.warming import ReplicaState
 from dynacache.storage.fingerprints import Fingerprints
 from dynacache.types import NodeId
@@ -28,6 +31,7 @@ _FIRST_RECORD_BYTES = 128
 _LEAST_PAGE_BYTES = 4_096
 _JITTER_S = 0.02
 """Extra delay that is treated as noise."""
+_GROWTH_LIMIT = 4.0
 _BACKOFF_FACTOR = 2.0
 """The back-off, as a multiple of the extra delay."""
 _BACKOFF_LIMIT_S = 1.0
@@ -50,6 +54,8 @@ class PartialTransfer:
     """Whether the source was stale and had values for which there was no room here."""
     listed: Fingerprints = attrs.field(factory=Fingerprints)
     """The keys and ghosts that the source has sent so far."""
+    position: int = 0
+    """The tree position at which the next inventory begins."""
 
 
 @attrs.define(eq=False)
@@ -77,6 +83,8 @@ class Source:
     failures: int = 0
     not_before_s: float = float("-inf")
     bytes_in: int = 0
+    growth: float = 1.0
+    """The size of the next page, as a multiple of the usual one."""
     _window: int = PARTITIONS_PER_PULL
     _record_bytes: float = _FIRST_RECORD_BYTES
     _baseline_s: float = float("inf")
@@ -145,19 +153,22 @@ class Source:
         return list(islice(chain(begun, free.iter_equal_or_larger(first), below), self._window))
 
     def page_bytes(self, most: int) -> int:
-        """Return the size limit of the next page, at most ``most``."""
-        return min(most, max(_LEAST_PAGE_BYTES, int(self._record_bytes * _RECORDS_PER_PAGE)))
+        """Return the size limit of the next page, which is at most ``most`` unless replies are late."""
+        usual_bytes = min(most, max(_LEAST_PAGE_BYTES, self._record_bytes * _RECORDS_PER_PAGE))
+        return min(PAGE_LIMIT_BYTES, int(usual_bytes * self.growth))
 
     def cost_bytes(self, page_bytes: int) -> int:
         """Estimate a page's cost for the rate limit."""
         return int(page_bytes * (1.0 + RECORD_COST_BYTES / self._record_bytes))
 
-    def took(self, elapsed_s: float, now_s: float) -> None:
+    def took(self, elapsed_s: float, now_s: float, cost_bytes: int) -> None:
         """Record a page's latency, and back off if it was higher than usual."""
         self._baseline_s = min(elapsed_s, self._baseline_s * _BASELINE_GROWTH)
         late_s = elapsed_s - self._baseline_s
-        if late_s > _JITTER_S:
-            self.not_before_s = now_s + min(_BACKOFF_LIMIT_S, _BACKOFF_FACTOR * late_s)
+        spare_s = cost_bytes / (self.bucket.rate_per_s * LEAST_SHARE) - elapsed_s
+        self.growth = min(_GROWTH_LIMIT, max(1.0, elapsed_s / _JITTER_S))
+        if late_s > _JITTER_S and spare_s > 0:
+            self.not_before_s = now_s + min(_BACKOFF_LIMIT_S, _BACKOFF_FACTOR * late_s, spare_s)
 
     def served(self, asked_count: int, page: Page) -> None:
         """Adapt the next PULL to this page's number of parts and record size."""

@@ -150,6 +150,10 @@ class WarmingPlan:
         self._since_ms[partition] = min(begun.since_ms, self._since_ms.get(partition, begun.since_ms))
         self._undecided.add(partition)
 
+    def has_had_source(self, partition: int) -> bool:
+        """Return whether a partition was loaded from disk, or has merged a complete replica."""
+        return partition in self.loaded or any(partition in each.complete for each in self.sources.values())
+
     def step(self) -> None:
         """Check timers, and decide about a bounded number of groups."""
         self._check_timers()

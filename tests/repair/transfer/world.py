@@ -172,6 +172,8 @@ class FakeSnapshot:
     store: FakeStore
     partition: int
     keys: list[bytes]
+    inventory: None = None
+    known = ()
 
     def page(self, cursor: int, limit_bytes: int, has_room: object) -> tuple[list[bytes], bytes, int | None]:
         """Return the next records that fit, at least one."""
