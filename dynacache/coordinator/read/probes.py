@@ -2,8 +2,12 @@
 
 Replicas evict much the same keys, so most such *probes* find nothing. A first owner probes every miss while 4 % of the
 probes find a value, and otherwise a sample, from which it learns when that changes.
+
+A probe costs several times as much as the miss itself, and could saturate a busy cluster. One that has waited in a
+queue therefore counts as several, so that a busy cluster probes only while that finds many values.
 """
 
+from math import inf
 from typing import Final
 
 import attrs
@@ -14,6 +18,11 @@ PROBES_PER_HIT: Final = 25
 """Each value that a probe finds allows this many more probes."""
 PROBES_LIMIT: Final = 1_000
 """The most probes that can be saved up."""
+QUEUED_COST_LIMIT: Final = 9
+"""A probe counts once more for each millisecond that it took longer than the quickest, up to this many times."""
+
+_QUICKEST_GROWTH: Final = 1.001
+"""Lets the quickest time follow a lasting change of the network."""
 
 
 @attrs.define(eq=False)
@@ -22,6 +31,7 @@ class Probes:
 
     left: int = 0
     _sample_at: int = PROBE_ONE_IN
+    _quickest_s: float = inf
 
     def is_due(self, misses: int) -> bool:
         """Return whether to probe the next miss."""
@@ -32,6 +42,11 @@ class Probes:
         self.left = max(0, self.left - 1)
         self._sample_at = misses + PROBE_ONE_IN
 
-    def note_hit(self) -> None:
-        """Count a probe that has found a value."""
-        self.left = min(PROBES_LIMIT, self.left + PROBES_PER_HIT)
+    def note_done(self, elapsed_s: float, *, is_hit: bool) -> None:
+        """Count the outcome of a probe."""
+        if is_hit:
+            self.left = min(PROBES_LIMIT, self.left + PROBES_PER_HIT)
+        elif elapsed_s > 0:  # otherwise there was no peer to ask
+            self._quickest_s = min(elapsed_s, self._quickest_s * _QUICKEST_GROWTH)
+            queued_ms = int((elapsed_s - self._quickest_s) * 1000)
+            self.left = max(0, self.left - min(QUEUED_COST_LIMIT, queued_ms))

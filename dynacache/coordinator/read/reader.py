@@ -233,13 +233,13 @@ class Reader:
         """Count a read as a probe, and return a callback that also counts its hit."""
         probes = self._ghost_probes if self.local.store.absence.missing(partition, key) else self._watermark_probes
         probes.note_started(self.turn.counters.misses)
-        return partial(self._probe_done, probes, callback)
+        return partial(self._probe_done, probes, self.turn.now_s, callback)
 
     def _probe_done(
-        self, probes: Probes, callback: ReadCallback, operation: ReadOperation, outcome: ReadResult
+        self, probes: Probes, began_s: float, callback: ReadCallback, operation: ReadOperation, outcome: ReadResult
     ) -> None:
-        if outcome.record is not None and read(outcome.record, self.turn.now_ms).found:
-            probes.note_hit()
+        is_hit = outcome.record is not None and read(outcome.record, self.turn.now_ms).found
+        probes.note_done(self.turn.now_s - began_s, is_hit=is_hit)
         callback(operation, outcome)
 
     def note_miss(self, key: bytes, partition: int, level: int) -> MissReason:
