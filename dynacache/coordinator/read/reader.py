@@ -206,7 +206,8 @@ class Reader:
             return False
         if not cluster.answers_alone(route):
             return False
-        if self._refills != cluster.routes.refills:
+        # Probing starts afresh with the first partition of the first state transfer, and at the end of each.
+        if self._refills != cluster.routes.refills and not (self._refills and self.local.store.warming):
             self._refills = cluster.routes.refills
             self._watermark_probes.left = self._ghost_probes.left = PROBES_LIMIT
         evicted = self.local.store.absence.missing(partition, key)
