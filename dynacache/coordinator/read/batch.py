@@ -24,7 +24,7 @@ from dynacache.runtime.ports import CataloguePort
 from dynacache.runtime.routes import Target
 from dynacache.runtime.timeline import timeout_class_ms
 from dynacache.runtime.turn import Turn
-from dynacache.types import Level
+from dynacache.types import Level, MissReason, NodeId
 from dynacache.versioning.layout import RECORD_FLAGS_AT
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import GROUP_LIMIT_KEYS, MISS, PAYLOAD_FLAGS, READ, VALUE
@@ -214,7 +214,8 @@ class ReadBatch(Pending):
     def _take(self, items: list[Item], answers: list[object]) -> None:
         """Reply at once where the peer agrees with a fast-path item. Pass other answers to their operations.
 
-        A peer agrees with a hit by True, and with a miss by None or its negated watermark.
+        A peer agrees with a hit by True, and with a miss by None or its negated watermark. At level ``one``, so
+        does its ghost.
         """
         turn = self.turn
         sends = turn.effects.sends
@@ -228,11 +229,8 @@ class ReadBatch(Pending):
             if answer is True and record is not None:
                 counters.hits += 1
                 reply = (VALUE, rid, record[RECORD_FLAGS_AT] & PAYLOAD_FLAGS, record[offset:])
-            elif record is None and (answer is None or (type(answer) is int and answer < 0)):
-                counters.misses += 1
-                reason = self.local.store.absence.why_gone(partition, key)
-                turn.misses.fresh.append((key, turn.now_ms, level, reason, self.cluster.node_id, self.target.node_id))
-                reply = (MISS, rid, reason)
+            elif record is None and (answer is None or (type(answer) is int and (answer < 0 or level == Level.ONE))):
+                reply = (MISS, rid, self._note_miss(key, partition, level, peer_evicted=max(0, answer or 0)))
             else:
                 counters.digest_mismatches += 1
                 self._continue(item, ReadOperation.answered, answer)
@@ -242,6 +240,20 @@ class ReadBatch(Pending):
                 sends[connection] = [reply]
             else:
                 queue.append(reply)
+
+    def _note_miss(self, key: bytes, partition: int, level: int, peer_evicted: int) -> MissReason:
+        """Record a miss that the peer has confirmed, and return its reason."""
+        turn = self.turn
+        own = self.cluster.node_id
+        peer = self.target.node_id
+        own_evicted = self.local.store.absence.missing(partition, key) or 0
+        reason = self.local.gone_reason(partition, key, max(own_evicted, peer_evicted))
+        answers: NodeId | dict[NodeId, str] = peer
+        if own_evicted or peer_evicted:
+            answers = {own: "evicted" if own_evicted else "absent", peer: "evicted" if peer_evicted else "absent"}
+        turn.counters.misses += 1
+        turn.misses.fresh.append((key, turn.now_ms, level, reason, own, answers))
+        return reason
 
     def _unanswered(self, items: list[Item]) -> None:
         for item in items:

@@ -1,6 +1,6 @@
 """Starts the reads that ``local`` has declined, with a fast path for a plain get that needs at most one peer.
 
-The fast path applies when the local replica is complete and holds one live value, or nothing that was evicted. It
+The fast path applies when the local replica is complete and holds one live value, or nothing. It
 compares versions with one peer, for a quorum of two or to confirm a miss. Its result is always the one that a
 ``ReadOperation``, which handles every other read, would give. A lagging node reads a quorum instead of one.
 
@@ -273,9 +273,9 @@ class Reader:
         """Return whether a local miss is final if one peer lacks the key too."""
         if level == _ALL or not self._one_more_is_enough(route, level):
             return False
-        if self.local.store.absence.missing(partition, key):  # it was evicted here
-            return False
-        return level != _ONE or not self._may_have_evicted(route, partition, key)
+        if level == _ONE:
+            return not self._may_have_evicted(route, partition, key)  # a probe must be counted
+        return not self.local.store.absence.missing(partition, key)  # with a ghost, it asks all owners
 
     def _peer(self, route: Route) -> Target:
         """Return the owner to compare with. It rotates to spread the load."""

@@ -6,7 +6,8 @@ evicted goes to one of them. That is a confirmed read repair (``LocalStore.resto
 version.
 
 The *taker* is the same node wherever possible, so that what it evicts in exchange remains on the other owners. The work
-ends at a deadline, however many keys are left.
+ends at a deadline, however many keys are left. It slows down when answers are late, because the other owners have
+just taken on this node's clients.
 """
 
 from collections import deque
@@ -35,6 +36,9 @@ _WINDOW_BYTES: Final = 512 * 1024
 _LEAST_BYTES: Final = 32 * 1024
 """A smaller request counts as this much, which bounds the length of a turn."""
 _TIMEOUT_MS: Final = 1_000
+_PROMPT_S: Final = 0.04
+_BACKOFF_FACTOR: Final = 4.0
+"""A comparison that takes longer than ``_PROMPT_S`` keeps its share of the window for this multiple of the excess."""
 
 
 @attrs.frozen
@@ -116,15 +120,20 @@ class SoleCopies:
                     _, _, _, key, _ = entry
                     payload += [key, packed.version_prefix(live.record(entry))]
                 size_bytes = self._reserve(sum(size for *_, size in entries))
-                comparison = _Comparison(payload[::2], partial(self._compared, partition, size_bytes))
+                comparison = _Comparison(payload[::2], partial(self._compared, partition, size_bytes, self.turn.now_s))
                 read = unnumbered(Read, digest=self.cluster.digest, remaining_ms=_TIMEOUT_MS, payload=payload)
                 self.peer_requests.ask(taker, read, comparison, _TIMEOUT_MS)
                 self._compared_count += len(entries)
                 yield size_bytes
 
-    def _compared(self, partition: int, size_bytes: int, differing: list[bytes]) -> None:
+    def _compared(self, partition: int, size_bytes: int, asked_s: float, differing: list[bytes]) -> None:
         self._differing += [(partition, key) for key in differing]
-        self._release(size_bytes)
+        now_s = self.turn.now_s
+        late_s = now_s - asked_s - _PROMPT_S
+        if late_s > 0:
+            self.turn.call_at(now_s + _BACKOFF_FACTOR * late_s, partial(self._release, size_bytes))
+        else:
+            self._release(size_bytes)
 
     def _read(self, partition: int, key: bytes) -> int:
         """Start the read of a key, and return its share of the window."""

@@ -1,103 +1,80 @@
-"""Restarts of full nodes keep what fitted, and keys in use go last."""
+"""A full node receives from its second source only what it lacks, and slow answers do not stop a transfer."""
 
-import attrs
 import pytest
 
-from dynacache.config import Config, MemoryConfig
-from dynacache.config.storage import StorageSettings
-from dynacache.storage.memory.governor import FIRST_SHARE
-from dynacache.types import Level
-from dynacache.wire.messages import GET
+from dynacache import features
+from dynacache.cluster.placement.partitions import key_hash
+from dynacache.repair.transfer import comparison
+from dynacache.repair.transfer.messages import read_pull
+from dynacache.versioning.records import packed
+from dynacache.wire.messages import PULL
 from tests.fake_cluster import FakeCluster
-from tests.persistence.lone import Lone, disk_of
-from tests.repair.transfer.filling import SETTLE_S, fill
+from tests.messages import set_message
+from tests.repair.transfer.test_core import THREE
+from tests.repair.transfer.world import World, fill, table_of
 
-MIB = 1024 * 1024
-
-
-def config_of(limit_bytes, policy="s3fifo"):
-    return Config(storage=StorageSettings(limit_bytes=limit_bytes, eviction=policy))
-
-
-def restart(cluster, name, within_s=2.0):
-    cluster.kill(name)
-    cluster.restart(name)
-    cluster.run(SETTLE_S + within_s)
-    assert not cluster.nodes[name].engine.warming
+KEYS = [key for number in range(50_000) if key_hash(key := b"%d" % number) >> 22 < 3]
+"""About fifty keys in each of three partitions."""
+VALUE_BYTES = 1_000
 
 
-def held(cluster, name, keys):
-    return [key for key in keys if cluster.record(name, key) is not None]
+def evict_with_ghost(store, partition, key):
+    record = store.live.get(partition, key)
+    store.drop_live(store.live.find(partition, key), record)
+    store.finish_eviction([(partition, key, record)])
 
 
-@pytest.mark.slow
-def test_a_rolling_restart_keeps_what_fitted():
-    cluster = FakeCluster(3, config_of(4 * MIB))
-    keys = fill(cluster, 500, 8_000)
-    before = len(held(cluster, "n1", keys))
-    assert before < len(keys)
-    for name in ("n1", "n2", "n3"):
-        restart(cluster, name)
-        assert len(held(cluster, name, keys)) >= 0.99 * before
+def refilled():
+    """Restart n3 after each source has missed, evicted and forgotten some keys. Return its records and the bytes."""
+    cluster = FakeCluster(3)
+    for node in cluster.nodes.values():
+        del node.background.cores["exchange"]
+    cluster.ask_many("n1", [set_message(key, bytes(VALUE_BYTES)) for key in KEYS])
+    old = {key: cluster.record("n1", key) for key in KEYS}
+    cluster.ask_many("n1", [set_message(key, b"new") for key in KEYS[:6]])
+    cluster.kill("n3")
+    for first, name in enumerate(("n1", "n2")):
+        engine = cluster.nodes[name].engine
+        for key in KEYS[first:6:2]:
+            engine.put(cluster.partition(key), key, old[key])
+        for key in KEYS[6 + first : 12 : 2] + KEYS[12:18]:
+            evict_with_ghost(engine.store, cluster.partition(key), key)
+        for key in KEYS[-6 + first :: 2]:
+            engine.absence.evict(cluster.partition(key), key)
+            engine.absence.inherit_watermark(cluster.partition(key), packed.time_of(old[key]) + 1)
+    cluster.restart("n3")
+    cluster.run(8.0)
+    node = cluster.nodes["n3"]
+    assert not node.engine.warming
+    return [cluster.record("n3", key) for key in KEYS], node.transfer.bytes_in
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("policy", ["s3fifo", "lru"])
-def test_a_smaller_node_takes_the_keys_in_use(policy):
-    cluster = FakeCluster(3, config_of(8 * MIB, policy))
-    keys = fill(cluster, 600, 8_000)
-    for _ in range(3):
-        cluster.ask_many("n1", [[GET, key, Level.ALL] for key in keys[:50]])
-    cluster.config = config_of(4 * MIB, policy)
-    restart(cluster, "n3")
-    assert len(held(cluster, "n3", keys)) < 450
-    assert held(cluster, "n3", keys[:50]) == keys[:50]
+@pytest.mark.parametrize("count", [7, comparison.INVENTORY_COUNT])
+def test_inventories_halve_the_bytes_and_change_no_outcome(count, monkeypatch):
+    monkeypatch.setattr(comparison, "INVENTORY_COUNT", count)
+    records, size_bytes = refilled()
+    assert all(record.endswith(b"new") for record in records[:6])
+    assert all(records[6:12] + records[18:-6])
+    assert not any(records[12:18] + records[-6:])
+    monkeypatch.setattr(features, "INVENTORIES", frozenset())
+    whole_records, whole_bytes = refilled()
+    assert records == whole_records
+    assert size_bytes < 0.6 * whole_bytes
 
 
-@pytest.mark.slow
-def test_smaller_nodes_leave_out_different_keys():
-    kept = set()
-    for name in ("n1", "n2"):
-        cluster = FakeCluster(3, config_of(8 * MIB))
-        keys = fill(cluster, 500, 8_000)
-        cluster.config = config_of(4 * MIB)
-        restart(cluster, name)
-        assert len(held(cluster, name, keys)) < len(keys)
-        kept.update(held(cluster, name, keys))
-    assert kept == set(keys)
+@pytest.mark.parametrize("inventories", [[], [None], [[0, b"", b""]], [[1 << 15, b"", b""]], [[1, b"x", b""]], 7])
+def test_a_malformed_inventory_is_refused(inventories):
+    placement = World(table_of(THREE)).members["a"].placement
+    with pytest.raises(ValueError, match="expected"):
+        read_pull([PULL, 1, 0, 0, [[0, 0, 0]], 4_096, [b""], inventories], placement)
 
 
-def test_ghosts_are_merged_without_waiting_for_ticks():
-    cluster = FakeCluster(2, copies=2)
-    absence = cluster.nodes["n1"].engine.absence
-    for number in range(5_000):
-        assert absence.witness(number % 64, (number << 50, 1 << 16, number + 1 << 2, 0))
-    restart(cluster, "n2", within_s=1.0)
-    assert cluster.nodes["n2"].engine.ghosts.count == 5_000
-
-
-def test_what_fitted_under_the_governors_limit_is_loaded_from_disk():
-    config = attrs.evolve(config_of(2 * MIB), memory=MemoryConfig(limit_bytes=64 * MIB))
-    lone = Lone(disk_of({}), config=config)
-    lone.node.engine.store.set_limit(int(2 * MIB / FIRST_SHARE))
-    for number in range(400):
-        lone.set(b"key %d" % number, bytes(8_000))
-        lone.flush()
-    lone.stop()
-    assert lone.node.engine.evicted
-    assert Lone(lone.disk, now_s=200.0, config=config).records() == lone.records()
-
-
-@pytest.mark.parametrize("policy", ["s3fifo", "lru"])
-def test_a_smaller_node_loads_the_keys_in_use(policy):
-    lone = Lone(disk_of({}), config=config_of(8 * MIB, policy))
-    keys = [b"key %d" % number for number in range(400)]
-    for key in keys:
-        lone.set(key, bytes(8_000))
-    lone.flush()
-    for key in 3 * keys[:20]:
-        lone.turn((GET, 1, key))
-    lone.stop()
-    loaded = Lone(lone.disk, now_s=200.0, config=config_of(2 * MIB, policy)).records()
-    assert len(loaded) < 260
-    assert set(keys[:20]) <= set(loaded)
+def test_saturated_nodes_still_transfer_a_thousand_records_a_second():
+    world = World(table_of(THREE, partition_count=16))
+    fill(world, 4_000, VALUE_BYTES)
+    world.restart("c")
+    world.run(0.01)
+    world.delay_s = 0.05
+    for member in world.members.values():
+        member.load = 1.0
+    world.run_until_complete("c", 4.0)

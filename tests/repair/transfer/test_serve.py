@@ -107,12 +107,12 @@ def test_snapshots_are_limited_and_idle_ones_dropped() -> None:
         assert world.members[name].store.records == a.store.records
 
 
-def test_a_busy_node_sends_small_pages() -> None:
+def test_a_busy_node_sends_whole_pages_because_it_answers_rarely() -> None:
     _, a = world_of()
     a.load = 1.0
-    ((_, outcome, _, records, _),) = pull(a, [5, 0, 0], limit=65_536).parts
+    ((_, outcome, _, records, _),) = pull(a, [5, 0, 0], limit=8_192).parts
     assert outcome == MORE
-    assert 3_000 < sum(map(len, records)) <= 4_096
+    assert 7_000 < sum(map(len, records)) <= 8_192
 
 
 def test_the_serving_rate_is_limited() -> None:

@@ -160,19 +160,19 @@ def test_small_records_count_for_more_than_their_size() -> None:
 def test_a_slow_source_is_given_a_pause() -> None:
     source = source_of()
     for elapsed_s in (0.004, 0.002, 0.020, 0.003):
-        source.took(elapsed_s, 10.0)
+        source.took(elapsed_s, 10.0, cost_bytes=1 << 30)
     assert source.not_before_s < 10.0, "chance"
-    source.took(0.052, 10.0)
+    source.took(0.052, 10.0, cost_bytes=1 << 30)
     assert source.not_before_s == pytest.approx(10.1, abs=0.001)
-    source.took(5.0, 20.0)
+    source.took(5.0, 20.0, cost_bytes=1 << 30)
     assert source.not_before_s == 21.0
 
 
 def test_the_baseline_adapts_to_a_lasting_delay() -> None:
     source = source_of()
-    source.took(0.002, 10.0)
+    source.took(0.002, 10.0, cost_bytes=1 << 30)
     pauses = 0
     for page in range(2_000):
-        source.took(0.040, 20.0 + page)
+        source.took(0.040, 20.0 + page, cost_bytes=1 << 30)
         pauses += source.not_before_s > 20.0 + page
     assert 500 < pauses < 1_500
