@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
+from dynacache.coordinator.local.store import LocalStore
 from dynacache.coordinator.read import operation
 from dynacache.coordinator.read.keys_in_use import KeysInUse
 from dynacache.coordinator.read.operation import ReadOperation
@@ -10,7 +11,7 @@ from dynacache.coordinator.transaction import transaction
 from dynacache.storage.refill import Refill
 
 from ..recording.history import OperationKind
-from ..runner.run import Scenario
+from ..runner.run import Scenario, draw_scenario
 from .bug import Bug, Patch, Script
 
 _HOT_KEYS = 24
@@ -81,6 +82,12 @@ def _has_touch_before_partition(scenario: Scenario) -> bool:
 
 
 BUGS = (
+    Bug(
+        "a key that is stored anew has no horizon", "I31",
+        "a write after an eviction is concurrent with the deleted value on a node that was away",
+        (Patch(LocalStore, "horizon_for", lambda _: lambda *_: 0),),
+        lambda: draw_scenario(4, turnover="pause"), lambda scenario: bool(scenario.options.turnover),
+    ),
     Bug(
         "hot keys are not restored", "I23",
         "neither state transfer nor read repair restores a key in use, and a read evicts what it cannot confirm",
