@@ -110,8 +110,11 @@ class Lane:
         return max(_LEAST_SHARE, room // (others + 1)) if room > 0 else 0
 
     def overdraft(self) -> float:
-        """Return by how much a share may exceed a credit that had room for its first write. Small batches cost more."""
-        return _LEAST_SHARE / (self.used_credits or 1)
+        """Return by how much a share may exceed a credit that had room for its first write.
+
+        Small batches cost more. Keys fall unevenly on coordinators, so equal parts would end most shares early.
+        """
+        return _LEAST_SHARE / math.sqrt(self.used_credits or 1)
 
     def next_queue(self) -> Credit | None:
         """Return the first credit whose connections wait only for room in a turn."""
