@@ -6,7 +6,6 @@ is raised by the call that is advancing time.
 """
 
 import contextlib
-import math
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Literal
@@ -20,32 +19,25 @@ from dynacache.client.serializers import Serializer
 from dynacache.client.settings import parse_settings
 from dynacache.errors import DynacacheError, UnavailableError
 
-from .cluster_client import HostedClient, SimulatedClient, short
+from .cluster_client import HostedClient, SimulatedClient
 from .cluster_client import Pending as Pending
-from .cluster_host import SimHost
 from .cluster_threads import Scheduler
+from .cluster_url import URL, Hosts
 from .faults import draw as fault_draw
-from .faults.schedule import DISK_FAULT_KINDS, FAULT_KINDS, Fault
+from .faults import values
+from .faults.apply import Trouble
+from .faults.requests import Cast, inject, requested
+from .faults.schedule import FAULT_KINDS, Fault
+from .faults.values import Mistake
 from .options import Options
-from .world.world import PORT, World
+from .world.world import World
 
 STORY_LIMIT: Final = 200
 """The number of most recent lines kept in the story."""
 _BOOTSTRAP_LIMIT_S = 60.0
 _STEP_S = 0.05
-_CONNECTIONS = 1_000_000
-"""More than a test can use, because a pool waits for a free connection in real time."""
-_DEFAULTS: Final[dict[str, float]] = {
-    "duration_s": math.inf,
-    "down_s": math.inf,
-    "within_s": 5.0,
-    "after_s": 5.0,
-    "apart_s": 5.0,
-}
-"""Default fault arguments: a fault lasts until ``heal``, and a node is dead for a while before its removal."""
 _OF_WHOLE_RUNS = frozenset({"seed", "page_members", "looked_at_one_in", "compressing", "pacing_credit"})
 """Options that a test cannot set. The seed is separate, and the patches of ``replaced`` would outlast the test."""
-_NAMING = frozenset({"node", "nodes", "first", "second", "sources", "targets", "side"})
 
 
 @attrs.define(eq=False, repr=False)
@@ -59,9 +51,14 @@ class SimulatedCluster:
     _clients: list[HostedClient] = attrs.field(factory=list)
     _healed: int = 0
     _scheduler: Scheduler = attrs.field(init=False)
+    _hosts: Hosts = attrs.field(init=False)
+    _told: int = attrs.field(default=0, init=False)
+    _kept: dict[int, str] = attrs.field(factory=dict, init=False)
+    """The story's lines about faults, by their position in it."""
 
     def __attrs_post_init__(self) -> None:
         self._scheduler = Scheduler(self.world.heap, self._run)
+        self._hosts = Hosts(self.world, self._scheduler)
 
     @classmethod
     def start(cls, seed: int = 1, **options: Any) -> "SimulatedCluster":
@@ -87,6 +84,7 @@ class SimulatedCluster:
             raise UnavailableError(
                 f"seed {seed}: the cluster was not born within {_BOOTSTRAP_LIMIT_S:.0f} virtual seconds"
             )
+        cluster._hosts.serve_url()
         return cluster
 
     def __repr__(self) -> str:
@@ -112,6 +110,20 @@ class SimulatedCluster:
         """The virtual time in seconds."""
         return self.world.heap.now_s
 
+    @property
+    def url(self) -> str:
+        """``memory://simulated``, which leads to this cluster until it is closed or another one is started."""
+        if not self._scheduler.is_stopping:
+            self._hosts.serve_url()
+        return URL
+
+    def report(self) -> list[str]:
+        """Return the story, preceded by the faults that are too old to be in it."""
+        dropped = self._told - len(self.story)
+        faults = [line for position, line in self._kept.items() if position < dropped]
+        gap = [f"{'...':>10} {dropped - len(faults)} earlier calls are left out"] if dropped > len(faults) else []
+        return [*faults, *gap, *self.story]
+
     def client(
         self,
         *,
@@ -126,14 +138,10 @@ class SimulatedCluster:
         near_cache: NearCache | None = None,
     ) -> SimulatedClient:
         """Return a new client, which connects on first use. The options are those of `dynacache.Client`."""
-        world = self.world
-        name = f"client{len(self._clients)}"
-        seeds = [f"{node}:{PORT}" for node in fault_draw.node_names(self.options)]
-        settings = parse_settings(
-            world.draws.stream("seeds", name).sample(seeds, len(seeds)),
-            _CONNECTIONS,
-            _CONNECTIONS,
-            secret=next(iter(world.machines.values())).settings.secret,
+        given = parse_settings(
+            URL,
+            1,
+            1,
             lazy=True,
             read_level=read_level,
             write_level=write_level,
@@ -145,15 +153,15 @@ class SimulatedCluster:
             serializer=serializer,
             near_cache=near_cache,
         )
-        host = SimHost(name, world, self._scheduler)
-        client = HostedClient(attrs.evolve(settings, host=host))
+        settings = self._hosts.add(given)
+        client = HostedClient(settings)
         self._clients.append(client)
-        world.trouble.clients += (name,)
-        return SimulatedClient(client, host, self._tell)
+        return SimulatedClient(client, settings.host, self._tell)
 
     def close(self) -> None:
         """Close the clients and end their background threads. The pytest fixture does this after each test."""
         try:
+            self._hosts.release_url()
             while self._clients and self.world.error is None:
                 with contextlib.suppress(DynacacheError):  # a write-behind queue, in a cluster that was left broken
                     self._clients.pop().close()
@@ -164,7 +172,7 @@ class SimulatedCluster:
 
     def advance(self, seconds: float) -> None:
         """Advance virtual time."""
-        self._scheduler.block(lambda: False, self.now_s + seconds)
+        self._scheduler.jump(self.now_s + seconds)
 
     def wait_until(self, true: Callable[[], bool], limit_s: float = 60.0) -> bool:
         """Advance time until a condition holds. Return False if it does not within ``limit_s``."""
@@ -180,24 +188,32 @@ class SimulatedCluster:
     def fault(self, kind: str, *, after_s: float = 0.0, **arguments: Any) -> None:
         """Inject a fault, now or after some virtual seconds.
 
-        ``kind`` and its arguments are those of ``faults.schedule.FAULT_KINDS``, but ``after_s`` is always the delay
-        before the fault. Without a duration, it lasts until ``heal``. A node that left does not return. Raises
-        ValueError for an unknown kind, argument or node.
+        ``kind`` and its arguments are those of ``faults.kinds.KINDS``, but ``after_s`` is always the delay before the
+        fault. Without a duration, it lasts until ``heal``. A node that left does not return. Raises ValueError for an
+        unknown kind, argument or node, and for a fault that would do nothing. If that shows only when a delayed fault
+        begins, the call that is advancing time raises it.
         """
-        defaults = {
-            name: _DEFAULTS[name] for name in (FAULT_KINDS | DISK_FAULT_KINDS).get(kind, ()) if name in _DEFAULTS
-        }
-        fault = Fault(after_s, kind, defaults | arguments)
-        known = (*self.world.machines, *self.world.trouble.clients)
-        for name in sorted(_NAMING.intersection(fault.arguments)):
-            given = fault.arguments[name]
-            for each in [given] if isinstance(given, str) else given:
-                if each not in known:
-                    raise ValueError(f"fault {kind}: got {name} {each!r}, expected one of {', '.join(known)}")
-        if after_s > 0:
-            self.world.heap.after(after_s, self._apply, fault, self._healed)
-        else:
-            self._apply(fault, self._healed)
+        with self._scheduler.exclusive():
+            groups = (URL,) if kind in ("partition", "split", "cut", "isolate") else ()
+            cast = Cast(self.options, (*self.world.trouble.clients, *groups), name_of=self._hosts.name_of)
+        try:
+            faults = requested(cast, values.duration(after_s, "after_s"), kind, arguments)
+        except Mistake as mistake:
+            raise Mistake(f"fault {kind}: {mistake}") from None
+        with self._scheduler.exclusive():
+            for fault in faults:
+                if fault.at_s:
+                    self.world.heap.after(fault.at_s, self._apply, inject, fault, self._healed)
+                else:
+                    self._apply(inject, fault, self._healed)
+
+    def partition(self, *sides: Any, after_s: float = 0.0, **arguments: Any) -> None:
+        """Separate two or more sides, for a ``duration`` or until ``heal``.
+
+        A side lists nodes by name, and clients. `url` stands for all of its clients that no side names. Whoever is on
+        no side reaches all of them.
+        """
+        self.fault("partition", after_s=after_s, sides=sides, **arguments)
 
     def faults_from_seed(
         self, duration_s: float, *, per_minute: float = 20.0, kinds: Iterable[str] = tuple(FAULT_KINDS)
@@ -215,19 +231,20 @@ class SimulatedCluster:
             fault_kinds=chosen,
             faults_per_minute=per_minute,
             duration_s=duration_s,
-            clients=len(self._clients),
+            clients=len(self._hosts.numbered),
             startup_faults=False,
         )
         faults = fault_draw.draw(options, self.world.draws)
         for fault in faults:
-            self.world.heap.after(fault.at_s, self._apply, fault, self._healed)
+            self._scheduler.soon(self.world.heap.after, fault.at_s, self._apply, Trouble.apply, fault, self._healed)
         return faults
 
     def heal(self) -> None:
         """End all current and scheduled faults: restore the network and the clocks, and start every founder."""
-        self._healed += 1
-        self._tell("heal")
-        self.world.end_faults()
+        with self._scheduler.exclusive():
+            self._healed += 1
+            self._tell("heal", is_kept=True)
+            self.world.end_faults()
 
     def settle(self, limit_s: float = 120.0) -> None:
         """Heal, then wait for gossip, state transfers and hint delivery. Raises UnavailableError if they stall."""
@@ -235,18 +252,19 @@ class SimulatedCluster:
         world = self.world
 
         def settled() -> bool:
-            return world.founders_serve() and world.is_linked() and world.is_drained() and world.is_filled()
+            with self._scheduler.exclusive():
+                return world.founders_serve() and world.is_linked() and world.is_drained() and world.is_filled()
 
         if not self.wait_until(settled, limit_s):
             raise UnavailableError(f"the cluster has not settled within {limit_s:g} virtual seconds")
 
     # Internals
 
-    def _apply(self, fault: Fault, healed: int) -> None:
+    def _apply(self, apply: Callable[[Trouble, Fault], None], fault: Fault, healed: int) -> None:
         if healed == self._healed:
-            said = ", ".join(f"{name}={short(value)}" for name, value in sorted(fault.arguments.items()))
-            self._tell(f"fault {fault.kind} {said}")
-            self.world.trouble.apply(fault)
+            apply(self.world.trouble, fault)
+            said = ", ".join(f"{name}={value!r}" for name, value in sorted(fault.arguments.items()))
+            self._tell(f"fault {fault.kind} {said}", is_kept=True)
 
     def _run(self, until_s: float) -> None:
         """Run until a given time, or until the wait of the test's thread ends."""
@@ -258,5 +276,9 @@ class SimulatedCluster:
             self._tell(self.world.failure)
             raise self.world.error
 
-    def _tell(self, text: str) -> None:
-        self.story.append(f"{self.now_s:10.3f} {text}")
+    def _tell(self, text: str, *, is_kept: bool = False) -> None:
+        line = f"{self.now_s:10.3f} {text}"
+        if is_kept:
+            self._kept[self._told] = line
+        self._told += 1
+        self.story.append(line)

@@ -43,7 +43,8 @@ class Pending(Generic[R]):
         self._call = call
         self._text = text
         self._thread = client.host.scheduler.start(partial(client.run_described, {call: text}))
-        self._thread.resume()  # the request leaves before the test's next statement
+        with client.host.scheduler.exclusive():
+            self._thread.resume()  # the request leaves before the test's next statement
 
     def __repr__(self) -> str:
         return f"<{self._client.name} {self._text}: {'done' if self.done else 'under way'}>"

@@ -50,8 +50,8 @@ class SimHost(Host):
         return Lookup(address, found=[(socket.AF_INET, address)])
 
     def dial(self, family: int, address: Any) -> Any:
-        sock = _Socket(self._network, next(self._descriptors))
-        self._network.dial(self, address, "CLIENT", sock.established)
+        sock = _Socket(self._network, self.scheduler, next(self._descriptors))
+        self.scheduler.soon(self._network.dial, self, address, "CLIENT", sock.established)
         return sock
 
     def new_poller(self) -> Any:
@@ -123,6 +123,7 @@ class _Socket:
     """The part of a non-blocking TCP socket that the client uses."""
 
     _network: Network
+    _scheduler: Scheduler
     _descriptor: int
     changed: SimEvent | None = None
     """That of the last poll."""
@@ -164,6 +165,9 @@ class _Socket:
     def setsockopt(self, level: int, option: int, value: bytes) -> None:
         """Drop the bytes that a network partition holds back, as a reset does."""
         assert option == socket.SO_LINGER
+        self._scheduler.soon(self._drop_held)
+
+    def _drop_held(self) -> None:
         if self._end is not None:
             self._end.held.clear()
             self._end.held_bytes = 0
@@ -175,18 +179,21 @@ class _Socket:
     def send(self, data: bytes | memoryview) -> int:
         if self._end is None or self._has_ended:
             raise OSError(errno.EPIPE, "broken pipe")
-        self._network.send(self._end, bytes(data))
+        self._scheduler.soon(self._network.send, self._end, bytes(data))
         return len(data)
 
     def recv(self, count: int) -> bytes:
         if not self._input and not self._has_ended:
             raise BlockingIOError(errno.EAGAIN, "no data")
         data = bytes(self._input[:count])
-        del self._input[:count]
+        del self._input[: len(data)]
         return data
 
     def close(self) -> None:
         self._has_ended = True
+        self._scheduler.soon(self._close_end)
+
+    def _close_end(self) -> None:
         if self._end is not None:
             self._network.close(self._end)
 
@@ -202,11 +209,12 @@ class _Poller:
         self._masks[sock] = mask
 
     def poll(self, timeout_ms: float) -> list[tuple[int, int]]:
-        if timeout_ms and not self._ready():
+        if timeout_ms:
             changed = SimEvent(self._scheduler)
             for sock in self._masks:
                 sock.changed = changed
-            changed.wait(timeout_ms / 1000)
+            if not self._ready():
+                changed.wait(timeout_ms / 1000)
         return self._ready()
 
     def _ready(self) -> list[tuple[int, int]]:

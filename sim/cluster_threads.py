@@ -2,17 +2,25 @@
 
 Only one thread runs at any moment. The test's thread waits by running the event heap. A background thread waits by
 handing control back, until an entry of the heap resumes it. The order of all steps thus depends only on the seed.
+
+That ends when a second thread of the application makes calls, or an event loop does. A `Pacer` then runs the heap.
 """
 
 import math
 import threading
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
+from functools import partial
 from typing import Final
 
 import attrs
 
+from .cluster_pacer import Pacer
 from .world.heap import Heap
 
+_SLICE_S: Final = 0.05
+"""A thread that runs the heap lets others in after this much virtual time."""
 _LEAST_WAIT_S: Final = 1e-6
 """A shorter wait could be lost to rounding, and a loop that waits for a deadline would never end."""
 
@@ -28,16 +36,46 @@ class Scheduler:
     heap: Heap
     run_heap: Callable[[float], None]
     """Runs the heap until a given time, or until it is halted."""
-    current: "SimThread | None" = None
-    """The running background thread; None for the test's own."""
     threads: list["SimThread"] = attrs.field(factory=list)
     is_stopping: bool = False
+    pacer: Pacer = attrs.field(default=attrs.Factory(lambda self: Pacer(self._step), takes_self=True))
+    _local: threading.local = attrs.field(factory=threading.local)
+    _lock: threading.RLock = attrs.field(factory=threading.RLock)
+    """Held by the application's thread that runs or changes the world. Background threads run under its hold."""
+    _posted: deque[Callable[[], object]] = attrs.field(factory=deque)
+    _first_caller: threading.Thread | None = None
+
+    @property
+    def current(self) -> "SimThread | None":
+        """The calling background thread; None for a thread of the test or the application."""
+        return getattr(self._local, "thread", None)
+
+    @contextmanager
+    def exclusive(self) -> Iterator[None]:
+        """Keep other threads out of the world during a block."""
+        with self._lock if self.current is None else nullcontext():
+            self._run_posted()
+            yield
+
+    def soon(self, function: Callable[..., object], *arguments: object) -> None:
+        """Change the world now, or else after the step that another thread is running.
+
+        This never waits, because the caller may hold a lock of its client that a background thread needs.
+        """
+        self._posted.append(partial(function, *arguments))
+        if self.current is not None:
+            self._run_posted()
+        elif self._lock.acquire(blocking=False):
+            try:
+                self._run_posted()
+            finally:
+                self._lock.release()
 
     def start(self, work: Callable[[], object]) -> "SimThread":
         """Return a thread that begins when virtual time next runs."""
         thread = SimThread(self, work)
         self.threads.append(thread)
-        self.heap.after(0.0, thread.resume)
+        self.wake(thread)
         return thread
 
     def sleep(self, seconds: float) -> None:
@@ -46,27 +84,56 @@ class Scheduler:
 
     def wake(self, thread: "SimThread | None") -> None:
         """Make a waiting thread check its condition."""
-        if thread is None:
+        if thread is not None:
+            self.soon(self.heap.after, 0.0, thread.resume)
+        elif not self.pacer.is_running:
             self.heap.halted = True
-        else:
-            self.heap.after(0.0, thread.resume)
 
     def block(self, is_done: Callable[[], bool], until_s: float) -> None:
         """Wait for a condition, at most until a given time. What makes it true must call `wake`."""
         thread = self.current
-        if thread is not None and until_s < math.inf:
+        if thread is None:
+            self._note_caller()
+        elif until_s < math.inf:
             self.heap.at(until_s, thread.resume)
         while not is_done() and self.heap.now_s < until_s:
-            if thread is None:
-                self.run_heap(until_s)
-            else:
+            if thread is not None:
                 thread.suspend()
+            elif self.pacer.is_running:
+                self.pacer.wait()
+            else:
+                self._step(_SLICE_S, until_s)
+
+    def jump(self, until_s: float) -> None:
+        """Run to a given time as fast as possible, even if virtual time follows real time."""
+        self.pacer.check()
+        if self.current is not None:
+            self.block(lambda: False, until_s)
+        while self.heap.now_s < until_s:
+            self._step(_SLICE_S, until_s)
 
     def stop(self) -> None:
         """End every background thread."""
+        self.pacer.stop()
         self.is_stopping = True
-        while self.threads:
-            self.threads[0].resume()
+        with self.exclusive():
+            while self.threads:
+                self.threads[0].resume()
+        self.pacer.check()
+
+    def _note_caller(self) -> None:
+        caller = threading.current_thread()
+        self._first_caller = self._first_caller or caller
+        if caller is not self._first_caller:
+            self.pacer.start()
+
+    def _step(self, seconds: float, until_s: float = math.inf) -> None:
+        with self.exclusive():
+            self.run_heap(min(self.heap.now_s + seconds, until_s))
+
+    def _run_posted(self) -> None:
+        while self._posted:
+            self._posted.popleft()()
 
 
 @attrs.define(eq=False, repr=False)
@@ -84,7 +151,7 @@ class SimEvent:
     def set(self) -> None:
         """Wake the waiting threads."""
         self._is_set = True
-        for thread in self._waiting:
+        for thread in list(self._waiting):
             self._scheduler.wake(thread)
 
     def wait(self, timeout: float | None = None) -> bool:
@@ -115,14 +182,11 @@ class SimThread:
         """Run the thread until it waits or ends. An exception that ends it is raised here."""
         if self.finished.is_set():
             return
-        caller = self._scheduler.current
-        self._scheduler.current = self
         if self._thread.ident is None:
             self._thread.start()
         else:
             self._resumed.release()
         self._suspended.acquire()
-        self._scheduler.current = caller
         if self._error is not None:
             raise self._error
 
@@ -139,6 +203,7 @@ class SimThread:
         self.finished.wait(timeout)
 
     def _run(self, work: Callable[[], object]) -> None:
+        self._scheduler._local.thread = self
         try:
             if not self._scheduler.is_stopping:
                 work()

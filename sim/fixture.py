@@ -77,7 +77,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 
 def _told(item: pytest.Item, seed: int) -> Sequence[str]:
     cluster = item.stash.get(_STORY, None)
-    story = [] if cluster is None else [f"{cluster.now_s:10.3f} virtual seconds at the end", *cluster.story]
+    story = [] if cluster is None else [f"{cluster.now_s:10.3f} virtual seconds at the end", *cluster.report()]
     name = item.nodeid.partition("[")[0]
     return [f"again: pytest '{name}' --sim-seed {seed}", *story]
 

@@ -71,7 +71,13 @@ SHELLS = ("server", "client.io", "gateway")
 WORLDLY = ("extensions", "compiled", "entropy", "security.tls", *SHELLS, "harness", "contrib", "backup", "cli", "bench")
 SIMULATOR_RANK = 7
 """The simulator uses what is below: the cores, never a shell."""
-SIMULATED_CLIENT = ("sim.cluster_client", "sim.cluster_host", "sim.cluster_threads")
+SIMULATED_CLIENT = (
+    "sim.cluster_client",
+    "sim.cluster_host",
+    "sim.cluster_pacer",
+    "sim.cluster_threads",
+    "sim.cluster_url",
+)
 """These run the ordinary client for application tests, so they may import ``client.io`` and what they imitate."""
 IMITATED = {"select", "socket", "threading"}
 SIMULATOR_STAND_IN = "dynacache.simulator"

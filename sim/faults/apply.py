@@ -22,8 +22,7 @@ from ..world.releases import Releases, announce
 from .schedule import Fault
 
 _Undo = Callable[[], None]
-_SILENT_SHARE = 0.25
-"""The share of crashes that are power failures, which peers are not notified of."""
+_Link = tuple[str, str]
 _ROOM_BYTES = 20_000
 """What a lowered memory limit leaves above the empty store."""
 _OPERATOR_S = 1.0
@@ -48,6 +47,12 @@ class Trouble:
     _undo: dict[int, _Undo] = attrs.field(factory=dict)
     has_ended: bool = False
     """Whether ``end_all`` is running."""
+    groups: dict[str, list[str]] = attrs.field(factory=dict)
+    """Names that stand for several clients in a network partition, including those that are added during it."""
+    silent_share: float = 0.25
+    """The share of crashes that are power failures, which peers are not notified of."""
+    _broken: dict[Callable[[], list[_Link]], list[_Link]] = attrs.field(factory=dict)
+    """The links of each network partition, by the function that finds them."""
     _number: int = 0
 
     def apply(self, fault: Fault) -> None:
@@ -76,29 +81,54 @@ class Trouble:
 
     # Network
 
-    def _cut(self, sources: Iterable[str], targets: Iterable[str], duration_s: float) -> None:
-        pairs = [(source, target) for source in sources for target in targets if source != target]
-        self._cut_pairs(pairs, duration_s)
+    def add_client(self, name: str, group: str = "") -> None:
+        """Add a client's host. The network partitions in force apply to it too."""
+        self.clients += (name,)
+        if group:
+            self.groups[group].append(name)
+        for find, links in self._broken.items():
+            added = [link for link in find() if name in link]
+            links += added
+            for source, target in added:
+                self.network.cut(source, target)
+
+    def _hosts(self, names: Iterable[str]) -> list[str]:
+        return [host for name in names for host in self.groups.get(name, [name])]
+
+    def _cut(self, sources: list[str], targets: list[str], duration_s: float) -> None:
+        self._break(lambda: _one_way(self._hosts(sources), self._hosts(targets)), duration_s)
 
     def _split(self, side: list[str], duration_s: float) -> None:
-        clients = self.clients if any(name in side for name in self.clients) else ()
-        others = [name for name in (*self.machines, *clients) if name not in side]
-        pairs = [(here, there) for here in side for there in others]
-        self._cut_pairs(pairs + [(there, here) for here, there in pairs], duration_s)
+        """Clients reach both sides, unless one is named. Then the others are on the other side."""
+        names_client = any(name not in self.machines for name in side)
+        self._break(lambda: self._around(side, self.clients if names_client else ()), duration_s)
 
     def _isolate(self, node: str, duration_s: float) -> None:
-        others = [name for name in (*self.machines, *self.clients) if name != node]
-        pairs = [(node, other) for other in others]
-        self._cut_pairs(pairs + [(there, here) for here, there in pairs], duration_s)
+        self._break(lambda: self._around([node], self.clients), duration_s)
 
-    def _cut_pairs(self, pairs: list[tuple[str, str]], duration_s: float) -> None:
-        network = self.network
-        for source, target in pairs:
-            network.cut(source, target)
+    def _around(self, side: list[str], clients: tuple[str, ...]) -> list[_Link]:
+        inside = self._hosts(side)
+        outward = _one_way(inside, [name for name in (*self.machines, *clients) if name not in inside])
+        return outward + [(there, here) for here, there in outward]
+
+    def _partition(self, sides: list[list[str]], duration_s: float) -> None:
+        """A host on no side reaches all of them. One that is named leaves the side of its group."""
+
+        def find() -> list[_Link]:
+            side_of = {host: side for side in sides for host in self._hosts(side)}
+            side_of |= {name: side for side in sides for name in side if name not in self.groups}
+            return [(here, there) for here in side_of for there in side_of if side_of[here] is not side_of[there]]
+
+        self._break(find, duration_s)
+
+    def _break(self, find: Callable[[], list[_Link]], duration_s: float) -> None:
+        self._broken[find] = find()
+        for source, target in self._broken[find]:
+            self.network.cut(source, target)
 
         def mend() -> None:
-            for source, target in pairs:
-                network.mend(source, target)
+            for source, target in self._broken.pop(find):
+                self.network.mend(source, target)
 
         self._lasting(duration_s, mend)
 
@@ -161,8 +191,14 @@ class Trouble:
     def _crash(self, node: str, down_s: float, tamper: Callable[[Disk], None] | None = None) -> None:
         machine = self.machines[node]
         if machine.process is not None:
-            silent = self.draws.stream("silent", node, machine.lives).chance(_SILENT_SHARE)
+            silent = self.draws.stream("silent", node, machine.lives).chance(self.silent_share)
             machine.crash(silent, tamper)
+            self._lasting(down_s, machine.start)
+
+    def _unplug(self, node: str, down_s: float) -> None:
+        machine = self.machines[node]
+        if machine.process is not None:
+            machine.crash(silent=True)
             self._lasting(down_s, machine.start)
 
     def _stop(self, node: str, within_s: float, down_s: float) -> None:
@@ -357,3 +393,7 @@ class Trouble:
         empty_bytes = held.usage.base_bytes + held.usage.ghosts_bytes - GHOST_BYTES * held.ghosts
         engine.store.set_limit(min(before, max(limit_bytes, empty_bytes + _ROOM_BYTES)))
         self._lasting(duration_s, lambda: engine.store.set_limit(before))
+
+
+def _one_way(sources: list[str], targets: list[str]) -> list[_Link]:
+    return [(source, target) for source in sources for target in targets if source != target]

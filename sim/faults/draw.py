@@ -57,7 +57,8 @@ def victims_of(options: Options, draws: Draws) -> tuple[str, ...]:
     return tuple(draws.stream("victim").sample(node_names(options), options.victims))
 
 
-def _joiner_names(options: Options) -> tuple[str, ...]:
+def joiner_names(options: Options) -> tuple[str, ...]:
+    """Return the nodes that may join."""
     return tuple(f"j{number}" for number in range(1, options.joiners + 1))
 
 
@@ -173,7 +174,7 @@ def _some(stream: Stream, names: tuple[str, ...]) -> list[str]:
 
 
 def _node(options: Options, stream: Stream) -> str:
-    return stream.choice(node_names(options) + _joiner_names(options))
+    return stream.choice(node_names(options) + joiner_names(options))
 
 
 def _cut(options: Options, _: Draws, stream: Stream) -> dict[str, Any]:
@@ -234,7 +235,7 @@ def _join(options: Options, _: Draws, stream: Stream) -> dict[str, Any]:
 
 
 def _leave(options: Options, _: Draws, stream: Stream) -> dict[str, Any]:
-    node = stream.choice(node_names(options) + _joiner_names(options))
+    node = stream.choice(node_names(options) + joiner_names(options))
     return {"node": node, "down_s": _span(stream, 0.5, 60.0)}
 
 

@@ -7,13 +7,14 @@ import pytest
 from dynacache.client.values import Key
 from dynacache.errors import DynacacheError, UnavailableError
 from sim.cluster import STORY_LIMIT, SimulatedCluster
-from sim.faults.schedule import FAULT_KINDS
+from sim.faults.kinds import KINDS, OF_DISKS
 
 ANYTHING: dict[str, Any] = {
     "node": "n1",
     "nodes": ["n1"],
     "first": "n1",
     "second": "n2",
+    "sides": [["n1"], ["n2", "n3"]],
     "side": ["n1"],
     "sources": ["n1"],
     "targets": ["n2", "n3"],
@@ -89,6 +90,45 @@ def test_a_fault_with_a_duration_ends_by_itself(cluster: SimulatedCluster) -> No
     assert cluster.wait_until(lambda: "n1" in cluster.running, 10.0)
 
 
+@pytest.mark.parametrize(
+    ("kind", "arguments"), [("split", {"side": "n1"}), ("cut", {"sources": "n1", "targets": "n2"})]
+)
+def test_a_lone_name_works_as_a_list(cluster: SimulatedCluster, kind: str, arguments: dict[str, Any]) -> None:
+    cluster.fault(kind, duration="2s", **arguments)
+    assert ("n1", "n2") in cluster.world.network.cuts
+    cluster.advance(2.1)
+    assert not cluster.world.network.cuts
+
+
+def test_a_fault_of_a_node_that_is_down_is_refused_when_it_begins(cluster: SimulatedCluster) -> None:
+    cluster.fault("pause", node="n1", after_s=1)
+    cluster.fault("crash", node="n1")
+    with pytest.raises(ValueError, match="pause would do nothing, because n1 is not running"):
+        cluster.advance(2)
+
+
+def test_a_partition_separates_nodes_and_clients(cluster: SimulatedCluster) -> None:
+    writer, reader = cluster.client(), cluster.client()
+    writer.set("k", "old")
+    assert reader.get("k") == "old"
+    first = writer.owners("k")["owners"][0]
+    cluster.partition([first, writer], [*(node for node in cluster.nodes if node != first), reader.name])
+    cluster.advance(10)
+    writer.set("k", "new", level="one")
+    assert reader.get("k") == "old"
+    cluster.settle()
+    assert reader.get("k", level="all") == "new"
+
+
+def test_a_client_that_is_created_during_a_fault_meets_it(cluster: SimulatedCluster) -> None:
+    cluster.fault("isolate", node=cluster.nodes)
+    cache = cluster.client(timeout=1)
+    with pytest.raises(DynacacheError):
+        cache.ping()
+    cluster.heal()
+    assert not cluster.world.network.cuts
+
+
 def test_an_outside_node_joins() -> None:
     cluster = SimulatedCluster.start(1, joiners=1)
     assert cluster.nodes == ("n1", "n2", "n3", "j1")
@@ -104,6 +144,17 @@ def test_an_outside_node_joins() -> None:
         ("crash", {"node": "n1", "colour": 1}, "colour"),
         ("crash", {"node": "n9"}, "got node 'n9', expected one of n1"),
         ("cut", {"sources": ["n1"], "targets": ["nobody"]}, "got targets 'nobody'"),
+        ("cut", {"sources": "n1", "targets": "n1"}, "separates no node"),
+        ("split", {"side": []}, r"got side \[\]"),
+        ("split", {"side": "n1, n2, n3, n4, n5"}, "separates no node"),
+        ("partition", {"sides": [["n1"], ["n1", "n2"]]}, "n1 is on two sides"),
+        ("loss", {"rate": 0}, "has an effect"),
+        ("loss", {"rate": 10}, "a share from 0 to 1"),
+        ("pause", {"node": "n1", "duration_s": -1}, "0 s or more"),
+        ("disk_full", {"node": "n1"}, "no disks"),
+        ("join", {"node": "n1"}, "already running"),
+        ("upgrade", {"node": "n1"}, "newest protocol"),
+        ("memory", {"node": "n1", "limit": "1GB"}, "a limit below"),
     ],
 )
 def test_an_unknown_fault_is_refused(
@@ -139,12 +190,15 @@ def test_faults_from_the_seed_are_the_same_each_time_and_can_be_survived() -> No
         cluster.faults_from_seed(1.0, kinds=("flood",))
 
 
-@pytest.mark.parametrize("kind", FAULT_KINDS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_every_kind_of_fault_can_be_asked_for_and_healed(kind: str) -> None:
-    cluster = SimulatedCluster.start(1)
+    needs = {"join": {"joiners": 1}, "upgrade": {"first_version": 5}} | {name: {"fsync": "always"} for name in OF_DISKS}
+    special = {"join": {"node": "j1"}, "power": {"down_s": 0.2}}
+    cluster = SimulatedCluster.start(1, **needs.get(kind, {}))
     cache = cluster.client()
     cache.set("k", 1)
-    cluster.fault(kind, **{name: value for name, value in ANYTHING.items() if name in FAULT_KINDS[kind]})
+    usual = {name: value for name, value in ANYTHING.items() if name in KINDS[kind].arguments}
+    cluster.fault(kind, **special.get(kind, usual))
     cluster.advance(1.0)
     assert cache.get("k") == 1
     cluster.settle()

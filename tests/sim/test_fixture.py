@@ -76,6 +76,11 @@ def test_a_failure_prints_its_seed_and_story(pytester: pytest.Pytester) -> None:
     )
 
 
+def test_a_failure_prints_its_faults_however_many_calls_followed(pytester: pytest.Pytester) -> None:
+    result = ran(pytester, FAILS.replace("assert ", "assert all(cache.get('cart') for _ in range(210)) and "))
+    result.stdout.fnmatch_lines(["*fault pause duration_s=1.0, node='n2'", "*12 earlier calls are left out"])
+
+
 def test_a_seed_repeats_its_story_and_another_seed_differs(pytester: pytest.Pytester) -> None:
     first, again, other = (story(ran(pytester, FAILS, "--sim-seed", seed)) for seed in ("4", "4", "5"))
     assert first == again != other

@@ -13,7 +13,9 @@ from dynacache.client.calls import Call
 from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.io.forks import register_at_fork
 from dynacache.client.io.host import Host, host_of
+from dynacache.client.io.monitor import Monitor
 from dynacache.client.io.pool import Pool
+from dynacache.client.io.simulated import Route
 from dynacache.client.near import NearStore
 from dynacache.client.patterns.keys.name_collisions import Functions
 from dynacache.client.patterns.transactions.writes import listener_of
@@ -42,17 +44,24 @@ class OperationIds:
             self._process = process
         return self._prefix + next(self._sequence).to_bytes(8, "big")
 
+    def reset(self) -> None:
+        """Begin again with a new prefix."""
+        self._process = 0
+        self._sequence = itertools.count()
+
 
 class Session:
     """The connections of one client."""
 
-    def __init__(self, settings: Settings, router: Router) -> None:
-        self._host = host = host_of(settings)
+    def __init__(self, settings: Settings, router: Router, route: Route | None = None) -> None:
+        self._route = route
+        self._host = host = host_of(settings) if route is None else route.host
+        self._operation_ids = OperationIds(host)
         self.shortcuts = _shortcuts_for(settings, router, host)
         host.attach(router, self.shortcuts)
         self.requests = Requests(
             settings.options,
-            OperationIds(host).draw,
+            self._operation_ids.draw,
             settings.namespace,
             router.compressions,
             settings.codec,
@@ -67,6 +76,24 @@ class Session:
     def pool(self) -> Pool:
         """The connections."""
         raise NotImplementedError
+
+    def _forget_cluster(self, router: Router) -> None:
+        """Drop what the client has learned from a simulated cluster that it is leaving."""
+        router.compressions.clear()
+        router.strong.clear()
+        for node in router.nodes:
+            self.shortcuts.set_hot(node.node_id, None)
+        after_fork(self.shortcuts)
+        self._operation_ids.reset()
+
+    def _next_monitor(self, settings: Settings, former: Router) -> Monitor:
+        """Return the monitor for the next simulated cluster. The request builders share two tables with its router."""
+        monitor = Monitor.of(settings)
+        monitor.router.compressions = former.compressions
+        monitor.router.strong = former.strong
+        monitor.router.on_hot = self.shortcuts.set_hot
+        self._host.attach(monitor.router, self.shortcuts)
+        return monitor
 
     def _known_nodes(self) -> Sequence[Endpoint]:
         """Return the cluster's members, from any thread or task."""

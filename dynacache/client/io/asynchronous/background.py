@@ -61,10 +61,14 @@ class Background:
         if current_loop() is not self.loop:
             raise InvalidRequest(OTHER_LOOP)
 
+    def cancel_soon(self) -> None:
+        """From any thread, ask the tasks' event loop to cancel them."""
+        call_in_loop(self.loop, self._scope.cancel)
+
     async def stop(self) -> None:
         """Cancel the tasks and wait for them. From another event loop, only ask their own loop to cancel them."""
         if current_loop() is not self.loop:
-            call_in_loop(self.loop, self._scope.cancel)
+            self.cancel_soon()
             return
         self._scope.cancel()
         await uninterrupted(self.finished.wait)

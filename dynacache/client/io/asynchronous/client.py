@@ -22,6 +22,7 @@ from dynacache.client.io.locks import BaseLock
 from dynacache.client.io.operations import SharedOperations
 from dynacache.client.io.patterns import asynchronous as patterns
 from dynacache.client.io.pipelines import AsyncBatch, AsyncPipeline
+from dynacache.client.io.simulated import Route
 from dynacache.client.near import NearCache
 from dynacache.client.options import Duration
 from dynacache.client.plain import KEY_AT, SET_TIMEOUT_AT, plain_call, plain_set
@@ -343,11 +344,31 @@ class AsyncClient(AsyncSession, AsyncOperations):
 
     def __init__(self, settings: Settings) -> None:
         """Create a closed client. Use `dynacache.connect` instead of calling this."""
-        super().__init__(settings)
+        route = Route.of(settings, is_async=True)
+        super().__init__(settings if route is None else route.settings, route)
         self._feed: AsyncNearFeed | None = None
         if (store := self.shortcuts.near) is not None:
-            self._feed = AsyncNearFeed(settings, store)
+            self._feed = AsyncNearFeed(self.config, store)
             store.on_miss = self._start_feed
+        if route is not None:
+            route.follow(self)
+
+    def _leave_cluster(self) -> None:
+        self._opens_on_use = self.is_open
+        pool, self._pool = self._pool, None
+        blocking, self._blocking = self._blocking, None
+        if pool is not None:
+            pool.background.cancel_soon()
+        self.monitor.reset()
+        self._forget_cluster(self.router)
+        if blocking is not None:
+            blocking.close()
+
+    def _enter_cluster(self, route: Route) -> None:
+        self.config = route.settings
+        self._monitor = self._next_monitor(self.config, self.router)
+        if self._feed is not None:
+            self._feed.move(self.config)
 
     def _start_feed(self) -> None:
         if self._feed is not None and self.is_open and self._pool_here() is not None:

@@ -23,6 +23,7 @@ from dynacache.client.io.blocking.pool import BlockingPool
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.monitor import Monitor
 from dynacache.client.io.session import Session
+from dynacache.client.io.simulated import Route
 from dynacache.client.patterns.transactions.tracking import UNSETTLED
 from dynacache.client.patterns.transactions.writes import note_writes
 from dynacache.client.routing import Router
@@ -52,11 +53,11 @@ def _set_hot(all_shortcuts: Sequence[Shortcuts], node: str, hashes: object) -> N
 class AsyncSession(Session):
     """The connections of one asynchronous client."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, route: Route | None = None) -> None:
         """Create a closed client. Use `dynacache.connect` instead of calling this."""
         self.config = settings
         self._monitor = Monitor.of(settings)
-        super().__init__(settings, self.router)
+        super().__init__(settings, self.router, route)
         self._pool: AsyncPool | None = None
         self._opens_on_use = settings.lazy
         """True for a lazy client until `open` or `aclose` is called."""

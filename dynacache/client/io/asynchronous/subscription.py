@@ -181,6 +181,13 @@ class AsyncNearFeed:
             await background.stop()
         self.store.reset()
 
+    def move(self, settings: Settings) -> None:
+        """Cancel the task from any thread. The next `start` uses other settings."""
+        self.settings = settings
+        background, self._background = self._background, None
+        if background is not None:
+            background.cancel_soon()
+
     async def _follow(self, _: anyio.abc.TaskGroup) -> None:
         settled = self._settled
         async with AsyncSession(attrs.evolve(self.settings, lazy=True, near_cache=None)) as session:

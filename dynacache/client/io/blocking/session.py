@@ -12,6 +12,7 @@ from dynacache.client.io.blocking.link import poll
 from dynacache.client.io.blocking.pool import BlockingPool, Lease
 from dynacache.client.io.monitor import Monitor
 from dynacache.client.io.session import Session
+from dynacache.client.io.simulated import Route
 from dynacache.client.patterns.transactions.tracking import UNSETTLED
 from dynacache.client.patterns.transactions.writes import note_writes
 from dynacache.client.settings import Settings
@@ -20,10 +21,10 @@ from dynacache.client.settings import Settings
 class BlockingSession(Session):
     """The connections of one synchronous client."""
 
-    def __init__(self, settings: Settings, monitor: Monitor | None = None) -> None:
+    def __init__(self, settings: Settings, monitor: Monitor | None = None, route: Route | None = None) -> None:
         """Connect to one node unless the client is lazy, so that a wrong address or secret is reported at once."""
         self._pool = pool = BlockingPool(settings, monitor or Monitor.of(settings))
-        super().__init__(settings, pool.router)
+        super().__init__(settings, pool.router, route)
         if not settings.lazy:
             lease = Lease()
             try:
@@ -39,8 +40,11 @@ class BlockingSession(Session):
         """The connections of this process."""
         pool = self._pool
         if pool.process != os.getpid():
-            pool = self._pool = pool.after_fork()
+            pool = self._pool = self._successor_of(pool)
         return pool
+
+    def _successor_of(self, pool: BlockingPool) -> BlockingPool:
+        return pool.after_fork()
 
     def close(self) -> None:
         """Close all connections. A request that another thread has already sent is completed first.
@@ -48,6 +52,9 @@ class BlockingSession(Session):
         Write-behind queues are flushed before that.
         """
         self.requests.functions.close()
+        self._close_pool()
+
+    def _close_pool(self) -> None:
         pool = self.pool
         try:
             if pool.runtime is not None:

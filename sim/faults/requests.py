@@ -1,0 +1,202 @@
+"""Faults that users ask for. Each works or is refused, because one that does nothing lets a test pass in vain.
+
+`requested` checks the arguments, and `inject` checks the state of the nodes when the fault begins.
+"""
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+import attrs
+
+from dynacache.parsing import parse_duration_ms, parse_size
+
+from ..options import Options
+from . import values
+from .apply import Trouble
+from .draw import joiner_names, node_names
+from .kinds import KILLING, KINDS, short_name
+from .schedule import Fault
+from .values import Mistake, unexpected
+
+DEFAULTS: Final = {"duration_s": math.inf, "down_s": math.inf, "within_s": 5.0, "after_s": 5.0, "apart_s": 5.0}
+"""A fault lasts until all faults are ended, and a node is dead for a while before its removal."""
+
+_OF_LINKS: Final = frozenset({"partition", "split", "cut", "isolate", "delay", "reset"})
+"""These can name clients too."""
+_COMMANDS: Final = frozenset({"drain", "leave", "repair_now"})
+_PAUSING: Final = frozenset({"pause", "standstill"})
+_AMOUNTS: Final = ("duration_s", "extra_s", "factor_s", "rate", "offset_ms", "parts_per_million")
+_DAY_S: Final = 86_400
+_OFFSET_LIMIT_MS: Final = 10 * 365 * _DAY_S * 1000
+
+
+@attrs.frozen
+class Cast:
+    """The nodes and clients that a fault can name."""
+
+    options: Options
+    clients: Sequence[str]
+    zones: Mapping[str, Sequence[str]] = attrs.field(factory=dict)
+    name_of: Callable[[object], str | None] = lambda _: None
+    """Returns the name of a client object."""
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """The founders, and the nodes that may join."""
+        return node_names(self.options) + joiner_names(self.options)
+
+    def names(self, kind: str, value: object, key: str) -> list[str]:
+        """Return the hosts in an argument of a fault. A zone stands for its nodes."""
+        valid = [*self.nodes, *self.zones, *(self.clients if kind in _OF_LINKS else ())]
+        spellings = {name.lower(): name for name in valid}
+        found: list[str] = []
+        for item in values.listed(value) or [value]:
+            name = spellings.get(item.strip().lower()) if isinstance(item, str) else self.name_of(item)
+            if name is None or (kind not in _OF_LINKS and name not in valid):
+                raise unexpected(key, item, values.choices(item, valid))
+            found += self.zones.get(name, [name])
+        return list(dict.fromkeys(found))
+
+
+def requested(cast: Cast, at_s: float, kind: str, given: Mapping[str, Any]) -> list[Fault]:
+    """Return a fault, or one for each node if ``node`` names several. Raises Mistake."""
+    if kind not in KINDS:
+        raise unexpected("kind", kind, values.choices(kind, sorted(KINDS)))
+    wanted = KINDS[kind].arguments
+    keys = _keys(kind, given)
+    arguments: dict[str, Any] = {name: DEFAULTS[name] for name in wanted if name in DEFAULTS}
+    arguments |= {name: _read(cast, kind, name, given[key], key) for name, key in keys.items()}
+    if missing := [short_name(name) for name in wanted if name not in arguments]:
+        raise Mistake(f"expected a value for {' and '.join(missing)}")
+    for name in _AMOUNTS:
+        if arguments.get(name) == 0:
+            raise unexpected(keys[name], given[keys[name]], "an amount that has an effect")
+    if reason := _why_idle(cast, kind, arguments):
+        raise Mistake(reason, keys.get(wanted[0], ""))
+    if "node" in arguments:
+        return [Fault(at_s, kind, arguments | {"node": node}) for node in arguments["node"]]
+    return [Fault(at_s, kind, arguments)]
+
+
+def inject(trouble: Trouble, fault: Fault) -> None:
+    """Apply a fault now. Raises Mistake if a node is in no state for it."""
+    for node in nodes_of(fault) if fault.kind not in _OF_LINKS else ():
+        if obstacle := _obstacle(trouble, fault.kind, node):
+            raise Mistake(f"{fault.kind} would do nothing, because {node} {obstacle}")
+    trouble.apply(fault)
+    if fault.kind == "leave" and fault.arguments["node"] not in trouble.gone:
+        raise Mistake(f"{fault.arguments['node']} refused to leave the ring")
+
+
+def nodes_of(fault: Fault) -> list[str]:
+    """Return the hosts in a fault's ``node`` or ``nodes``."""
+    return [fault.arguments["node"]] if "node" in fault.arguments else list(fault.arguments.get("nodes", ()))
+
+
+def _keys(kind: str, given: Mapping[str, Any]) -> dict[str, str]:
+    """Return the key under which each argument was given. The kind's own name stands for its first argument."""
+    wanted = KINDS[kind].arguments
+    short = {short_name(name): name for name in wanted}
+    spellings = short | {name: name for name in wanted} | {kind: wanted[0]}
+    if "down_s" in wanted:
+        spellings["duration_s"] = "down_s"
+    keys: dict[str, str] = {}
+    for key in given:
+        if key not in spellings:
+            raise Mistake(f"unknown argument {key!r:.80}, expected {values.choices(key, short)}", key)
+        if (earlier := keys.setdefault(spellings[key], key)) != key:
+            raise Mistake(f"got both {earlier} and {key}, expected one of them", key)
+    return keys
+
+
+def _read(cast: Cast, kind: str, name: str, value: object, key: str) -> Any:
+    match name:
+        case "node" | "nodes" | "side" | "sources" | "targets":
+            return cast.names(kind, value, key)
+        case "first" | "second":
+            host, *others = cast.names(kind, value, key)
+            if others:
+                raise unexpected(key, value, "one node or client")
+            return host
+        case "sides":
+            return _sides(cast, value, key)
+        case "rate":
+            return values.share(value, key)
+        case "limit_bytes":
+            return values.parsed(parse_size, value, key)
+        case "parts_per_million":
+            return values.number(value, key, -1_000_000, 1_000_000)
+        case "offset_ms" if key == name:
+            return values.whole(values.parsed(parse_duration_ms, value, key), key, -_OFFSET_LIMIT_MS, _OFFSET_LIMIT_MS)
+        case "offset_ms":
+            return round(1000 * values.duration(value, key, -_OFFSET_LIMIT_MS / 1000, _OFFSET_LIMIT_MS / 1000))
+    return values.duration(value, key, most_s=math.inf if name == KINDS[kind].length else _DAY_S)
+
+
+def _sides(cast: Cast, value: object, key: str) -> list[list[str]]:
+    is_nested = isinstance(value, tuple) or (isinstance(value, list) and any(isinstance(side, list) for side in value))
+    if not is_nested or len(values.listed(value)) < 2:
+        raise unexpected(key, value, 'two or more sides, such as [["n1"], ["n2", "n3"]]')
+    sides = [cast.names("partition", side, key) for side in values.listed(value)]
+    everyone = [name for side in sides for name in side]
+    if twice := [name for name in everyone if everyone.count(name) > 1]:
+        raise Mistake(f"{twice[0]} is on two sides, expected each name on one", key)
+    return sides
+
+
+def _why_idle(cast: Cast, kind: str, arguments: Mapping[str, Any]) -> str:
+    """Return why valid arguments still have no effect on this cluster, or nothing."""
+    options = cast.options
+    if kind.startswith("disk_") and not options.fsync:
+        return 'the nodes have no disks; set fsync to "always", "everysec" or "no"'
+    if kind == "upgrade" and not options.first_version:
+        return "the nodes already have the newest protocol version; only the fixture's first_version changes that"
+    if kind == "memory" and arguments["limit_bytes"] >= options.storage_limit_bytes:
+        return f"expected a limit below the store's size of {options.storage_limit_bytes:,} bytes"
+    if kind == "remove" and arguments["after_s"] >= arguments["down_s"]:
+        return "the node would return before its removal; expected a longer duration"
+    links = _links(cast, kind, arguments)
+    if links is not None and not any(one != other and {one, other} & set(cast.nodes) for one, other in links):
+        return "this separates no node from another node or a client"
+    return ""
+
+
+def _links(cast: Cast, kind: str, arguments: Mapping[str, Any]) -> list[tuple[str, str]] | None:
+    match kind:
+        case "cut":
+            here, there = arguments["sources"], arguments["targets"]
+        case "reset":
+            here, there = [arguments["first"]], [arguments["second"]]
+        case "partition":
+            here = there = [name for side in arguments["sides"] for name in side]
+        case "blackout":
+            here = there = cast.nodes
+        case "split":
+            here = arguments["side"]
+            clients = cast.clients if set(here) - set(cast.nodes) else ()
+            there = [name for name in (*cast.nodes, *clients) if name not in here]
+        case _:
+            return None
+    return [(one, other) for one in here for other in there]
+
+
+def _obstacle(trouble: Trouble, kind: str, node: str) -> str:
+    machine = trouble.machines[node]
+    process = machine.process
+    needs_node = kind in _COMMANDS or kind == "memory"
+    obstacles = {
+        "is not running": process is None and (needs_node or kind in KILLING or kind in _PAUSING),
+        "is still starting": needs_node and machine.node is None,
+        "is stopping": process is not None and process.stopping and (kind in _COMMANDS or kind == "stop"),
+        "is paused": machine.paused and (kind in _COMMANDS or kind in _PAUSING),
+        "is leaving": kind == "leave" and node in trouble.gone,
+        "is already running; the option joiners adds the new nodes j1, j2 and so on": (
+            kind == "join" and process is not None and node not in trouble.gone
+        ),
+        "is already upgraded": kind == "upgrade" and node not in trouble.releases.old,
+        "already has a slow disk": kind == "disk_slow" and machine.disk_extra_s > 0,
+        "already has a full disk": kind == "disk_full" and machine.disk is not None and machine.disk.is_full,
+        "already has a failing disk": kind == "disk_error" and machine.disk is not None and machine.disk.fails_syncs,
+    }
+    return next((text for text, applies in obstacles.items() if applies), "")
