@@ -14,19 +14,23 @@ import cyclopts
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
-from dynacache.errors import DynacacheError, InvalidOption
+from dynacache.errors import DynacacheError
+from dynacache.types import Level
 
 from .checkers import shares
 from .checkers.exemptions import used
+from .checkers.names import titled
 from .directed import DIRECTED, PROMOTIONS, Directed
 from .faults.schedule import to_json
-from .options import Options
+from .faults.wording import counted, described, seconds
 from .planted.command import register as register_planted
+from .play.command import register as register_play
 from .ring.command import register as register_model
 from .runner.coverage import SEEDS_ENOUGH, unreached
 from .runner.explain import register as register_explain
+from .runner.flags import Fixed
 from .runner.many import Summary, Tally, run_many
-from .runner.run import Result, draw_scenario, run
+from .runner.run import Result, Scenario, draw_scenario, run_scenario
 from .studies.command import register
 from .studies.speed import register as register_speed
 from .world import paths
@@ -42,53 +46,12 @@ app = cyclopts.App(
     help="Run deterministic cluster simulations with injected faults.",
     version_flags=[],
 )
+register_play(app)
 register(app)
 register_planted(app)
 register_model(app)
 register_explain(app)
 register_speed(app)
-
-
-@cyclopts.Parameter(name="*")
-@attrs.frozen
-class Fixed:
-    """Options that are fixed instead of drawn from the seed."""
-
-    nodes: Annotated[int | None, cyclopts.Parameter(help="Number of nodes, 3 to 9.")] = None
-    duration_s: Annotated[float | None, cyclopts.Parameter(help="Virtual seconds of workload and faults.")] = None
-    operations_per_s: Annotated[float | None, cyclopts.Parameter(help="Operations per virtual second.")] = None
-    replication_factor: Annotated[int | None, cyclopts.Parameter(help="Replicas per key.")] = None
-    write_level: Annotated[int | None, cyclopts.Parameter(help="1 one, 2 quorum, 3 strict quorum, 4 all.")] = None
-    read_level: Annotated[int | None, cyclopts.Parameter(help="Same values as --write-level.")] = None
-    faults: Annotated[bool, cyclopts.Parameter(help="Inject faults.")] = True
-    set: Annotated[tuple[str, ...], cyclopts.Parameter(help="Set any option, as name=value; repeatable.")] = ()
-
-    def values(self) -> dict[str, Any]:
-        """Return the fixed options by name. Raises InvalidOption for an invalid name or value."""
-        given = {"nodes", "duration_s", "operations_per_s", "replication_factor", "write_level", "read_level"}
-        values = {name: getattr(self, name) for name in sorted(given) if getattr(self, name) is not None}
-        if not self.faults:
-            values |= {"fault_kinds": (), "loss_rate": 0.0, "duplicate_rate": 0.0, "reorder_rate": 0.0}
-        for text in self.set:
-            name, _, value = text.partition("=")
-            values[name] = _parsed(name, value)
-        return values
-
-
-def _parsed(name: str, text: str) -> Any:
-    """Read a value as the option's type."""
-    default = {field.name: field.default for field in attrs.fields(Options)}
-    if name not in default:
-        raise InvalidOption(f"--set: got {name!r}, expected one of {', '.join(default)}")
-    kind: Any = type(default[name])
-    try:
-        if kind is bool:
-            return {"true": True, "false": False}[text.lower()]
-        if kind is tuple:
-            return tuple(part for part in text.split(",") if part)
-        return kind(text)
-    except (KeyError, ValueError) as error:
-        raise InvalidOption(f"--set {name}: got {text!r}, expected a {kind.__name__}") from error
 
 
 @app.default
@@ -97,6 +60,7 @@ def one(
     seed: Annotated[int, cyclopts.Parameter(help="The seed, which determines the whole run.")],
     output: Output = "table",
     faults_shown: Annotated[bool, cyclopts.Parameter(name="--schedule", help="Print the fault schedule.")] = False,
+    verbose: Annotated[bool, cyclopts.Parameter(help="Print how often the checkers used each exemption.")] = False,
     fixed: Fixed | None = None,
 ) -> int:
     """Run one seed.
@@ -104,14 +68,16 @@ def one(
     Options that are not given are drawn from the seed. Exits with 0 if all invariants held, 1 if one was violated, and
     2 if the outcome is unknown.
     """
-    values = (fixed or Fixed()).values()
+    scenario = draw_scenario(seed, **(fixed or Fixed()).values())
     if faults_shown:
-        _say(to_json(draw_scenario(seed, **values).faults))
-    result = run(seed, **values)
+        _say(to_json(scenario.faults))
+    if output == "table":
+        _print_setup(scenario)
+    result = run_scenario(scenario)
     if output == "json":
         _say(json.dumps(_as_map(result), sort_keys=True))
     else:
-        _print_details(result)
+        _print_details(result, verbose)
         _say(result.line)
     return _EXIT[result.verdict]
 
@@ -210,14 +176,30 @@ def _print_shares(coverage: Mapping[str, int]) -> None:
         _say(line)
 
 
-def _print_details(result: Result) -> None:
+def _print_setup(scenario: Scenario) -> None:
+    options = scenario.options
+    workers = f" ({options.workers} per machine)" if options.workers > 1 else ""
+    size = f"{counted(options.nodes, 'node')}{workers} in {counted(options.zones, 'zone')}"
+    disks = f"disks with fsync={options.fsync}" if options.fsync else "no disks"
+    levels = f"writes at {Level(options.write_level)}, reads at {Level(options.read_level)}"
+    latency = seconds(options.delay_minimum_s + options.delay_mean_s)
+    _say(f"Cluster  {size}, {counted(options.replication_factor, 'replica')} of each key, {disks}")
+    _say(f"Network  latency {latency}, {options.loss_rate * 100:g}% packet loss")
+    _say(f"Load     {counted(options.clients, 'client')} for {seconds(options.duration_s)}, by default {levels}")
+    for text in [described(fault) for fault in scenario.faults] or ["none"]:
+        _say(f"Fault    {text}")
+    _say("")
+
+
+def _print_details(result: Result, verbose: bool) -> None:
     """Print the details that precede the last line."""
     for violation in result.violations[:_SHOWN_LIMIT]:
-        key = "" if violation.key is None else f" {violation.key!r}"
-        _say(f"{violation.invariant}{key}: {violation.text}")
+        key = "" if violation.key is None else f", key {violation.key!r}"
+        _say(f"Violated: {titled(violation.invariant)}{key}: {violation.text}")
     if len(result.violations) > _SHOWN_LIMIT:
         _say(f"... and {len(result.violations) - _SHOWN_LIMIT} more")
-    _print_counts(used(result.coverage))
+    if verbose:
+        _print_counts(used(result.coverage))
     _print_shares(result.coverage)
     if result.reason:
         _say(f"reason: {result.reason}")

@@ -86,10 +86,12 @@ SIMULATOR_WORLDLY = (
     "sim.__main__",
     "sim.cli",
     "sim.runner.explain",
+    "sim.runner.flags",
     "sim.fixture",
     "sim.runner.many",
     "sim.planted.command",
     "sim.planted.pure",
+    "sim.play.command",
     "sim.ring.command",
     "sim.studies.large_cluster",
     "sim.studies.speed",
@@ -273,6 +275,8 @@ def simulator_imports(module: Module) -> list[str]:
             breaches.append(f"line {line}: {name}, expected a relative import or none")
         if module.name in SIMULATED_CLIENT and package_of(name) == "client.io":
             continue
+        if module.name in SIMULATOR_WORLDLY and name.startswith("dynacache.server.text_files."):
+            continue  # all commands read users' files in one way
         if parts[0] == "dynacache" and len(parts) > 1 and RANKS.get(package_of(name), 9) >= SIMULATOR_RANK:
             breaches.append(f"line {line}: the simulator imports {parts[1]}, which is above the cores")
     return breaches

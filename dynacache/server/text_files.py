@@ -39,9 +39,15 @@ def read_text(path: Path, context: str, error: type[DynacacheError] = InvalidOpt
 
 def read_toml(path: Path, context: str) -> dict[str, Any]:
     """Return a TOML file's document. Raises InvalidOption, whose text begins with `context`."""
-    text = read_text(path, context)
+    return parse_toml(read_text(path, context), context)
+
+
+def parse_toml(text: str, context: str) -> dict[str, Any]:
+    """Return the document of a TOML file's text. Raises InvalidOption, whose text begins with `context`."""
     try:
         return tomllib.loads(text)
+    except RecursionError:
+        raise InvalidOption(f"{context}: its lists or tables are nested too deeply") from None
     except tomllib.TOMLDecodeError as error:
         hints = "".join(f"; the file contains {name}" for mark, name in _PASTED.items() if mark in text)
         raise InvalidOption(f"{context}: {error}{hints}") from None

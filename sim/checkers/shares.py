@@ -9,10 +9,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from .exemptions import Exemption, count, exempt, total_used
+from .names import titled
 
 _EXAMINED = "examined"
 _CHECKED = "checked"
-_COLUMN = 22
+_COLUMN = 18
 
 
 class Faults(enum.IntEnum):
@@ -78,4 +79,4 @@ def _share(checked: int, examined: int) -> str:
 
 
 def _line(name: str, cells: list[str]) -> str:
-    return f"{name:8}" + "".join(cell.rjust(_COLUMN) for cell in cells)
+    return f"{titled(name):37}" + "".join(cell.rjust(_COLUMN) for cell in cells)

@@ -10,6 +10,7 @@ import cyclopts
 from dynacache.errors import InvalidOption
 
 from ..faults.schedule import to_json
+from .flags import Fixed
 from .regressions import Regression, dumps, file_name
 from .run import draw_scenario
 from .shrink import RUN_LIMIT, Shrunk, shrink
@@ -36,10 +37,11 @@ def explain(
     limit: Annotated[int, cyclopts.Parameter(help="Maximum runs to spend on minimising.")] = RUN_LIMIT,
     store: Annotated[tuple[Path, ...] | None, _STORE] = None,
     output: Output = "table",
+    fixed: Fixed | None = None,
 ) -> int:
     """Minimise a failing seed and print the history of the affected key."""
     folder = None if store is None else folder_of(store)
-    shrunk = shrink(draw_scenario(seed), limit=limit)
+    shrunk = shrink(draw_scenario(seed, **(fixed or Fixed()).values()), limit=limit)
     if shrunk is None:
         _say("{}" if output == "json" else f"seed {seed} has no violation")
         return 0

@@ -1,0 +1,163 @@
+"""Runs a scenario: nodes with the default configuration, and the ordinary client with a thread for each call."""
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import attrs
+
+from dynacache.client.settings import parse_settings
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.config import MembershipConfig
+from dynacache.errors import DynacacheError, InvalidOption, UnavailableError
+
+from ..cluster_client import HostedClient
+from ..cluster_threads import Scheduler
+from ..cluster_url import URL, Hosts
+from ..faults.requests import inject
+from ..faults.values import Mistake
+from ..world.world import World
+from .history import Call, History, decode_value, encode_value
+from .scenario import Event, Scenario
+
+SETTLE_LIMIT_S: Final = 300.0
+_STEP_S: Final = 0.5
+_TIE_S: Final = 1e-9
+"""A fault begins after an earlier one that ends at the same time."""
+_WARM_UP_S: Final = 3.0
+"""New nodes measure each other's clocks and agree on a protocol version in this time."""
+
+Progress = Callable[[float], object]
+"""Called with the seconds of load that were played since its last call."""
+
+
+def play(scenario: Scenario, seed: int, progress: Progress = lambda _: None) -> History:
+    """Run a scenario. Raises InvalidOption for a fault whose node is in no state for it."""
+    stage = _Stage(scenario, _world_of(scenario, seed))
+    try:
+        stage.prepare()
+        stage.perform(progress)
+        return stage.history()
+    finally:
+        stage.scheduler.stop()
+
+
+def _world_of(scenario: Scenario, seed: int) -> World:
+    world = World(attrs.evolve(scenario.cluster, seed=seed))
+    world.trouble.silent_share = 0.0
+    zone_of = {node: zone for zone, nodes in scenario.zones.items() for node in nodes}
+    for name, machine in world.machines.items():
+        machine.settings = attrs.evolve(machine.settings, zone=zone_of.get(name, ""))
+        machine.config = attrs.evolve(machine.config, membership=MembershipConfig())
+    return world
+
+
+class _Stage:
+    def __init__(self, scenario: Scenario, world: World) -> None:
+        self._scenario = scenario
+        self._world = world
+        self.scheduler = Scheduler(world.heap, self._run_heap)
+        self._clients: dict[str, HostedClient] = {}
+        self._calls: list[Call] = []
+        self._writes: Counter[str] = Counter()
+        self._unanswered = 0
+        self._start_s = 0.0
+        self._had_hot_keys = False
+
+    def prepare(self) -> None:
+        """Form the cluster, give every key a value on all its owners, and connect the clients."""
+        scenario = self._scenario
+        world = self._world
+        world.begin(reads_gauges=False)
+        if not self._wait_until(lambda: not world.unfinished(trees=False)):
+            raise UnavailableError(f"the simulated cluster did not form: {world.unfinished(trees=False)}")
+        self.scheduler.sleep(_WARM_UP_S)
+        hosts = Hosts(world, self.scheduler)
+        levels = {"write_level": scenario.write_level, "read_level": scenario.read_level}
+        settings = parse_settings(URL, 1, 1, lazy=True, timeout=scenario.timeout_s, **levels)
+        with HostedClient(hosts.add(parse_settings(URL, 1, 1, timeout=60), "(setup)")) as setup:
+            setup.set_many(dict.fromkeys(scenario.keys, encode_value(0, scenario.load.value_size)), level="all")
+        self._calls += [Call("", key, True, -1.0, -1.0, 0) for key in scenario.keys]
+        for name in scenario.clients:
+            self._clients[name] = client = HostedClient(hosts.add(settings, name))
+            client.ping(timeout=60)
+            client.get_many(scenario.keys_of(name), timeout=60)
+        self.scheduler.sleep(_STEP_S)
+
+    def perform(self, progress: Progress) -> None:
+        """Run the load and the faults, and then let the cluster settle without any calls."""
+        heap = self._world.heap
+        self._start_s = heap.now_s
+        for index, event in enumerate(self._scenario.events):
+            heap.after(event.begin_s + index * _TIE_S, self._inject, event)
+        for name in self._clients:
+            self._plan_calls(name)
+        end_s = self._start_s + self._scenario.duration_s
+        while (before_s := heap.now_s) < end_s:
+            self.scheduler.jump(min(end_s, before_s + _STEP_S))
+            progress(heap.now_s - before_s)
+        self._world.end_faults()
+        self._wait_until(lambda: not self._unanswered)
+        for client in self._clients.values():
+            client.close()
+        self._wait_until(lambda: not self._world.unfinished())
+
+    def history(self) -> History:
+        world = self._world
+        placement = next(each.node.members.placement for each in world.machines.values() if each.node is not None)
+        return History(
+            self._calls,
+            [attrs.evolve(change, at_s=change.at_s - self._start_s) for change in world.recorder.store_events],
+            {key: placement.owners(partition_of_key(key.encode(), placement.shift)) for key in self._scenario.keys},
+            world.unfinished(),
+            self._had_hot_keys,
+            world.recorder.digest(),
+        )
+
+    def _plan_calls(self, client: str) -> None:
+        load = self._scenario.load
+        keys = self._scenario.keys_of(client)
+        stream = self._world.draws.stream("load", client)
+        for number in range(int(load.rate * self._scenario.duration_s)):
+            at_s = (number + stream.uniform()) / load.rate
+            call = Call(client, stream.choice(keys), not stream.chance(load.reads), at_s)
+            self._world.heap.after(at_s, self.scheduler.start, partial(self._make, call))
+            self._unanswered += 1
+
+    def _make(self, call: Call) -> None:
+        client = self._clients[call.client]
+        self._calls.append(call)
+        self._had_hot_keys |= bool(client.shortcuts.spreader.hot)
+        try:
+            if call.is_write:
+                self._writes[call.key] += 1
+                call.value = self._writes[call.key]
+                client.set(call.key, encode_value(call.value, self._scenario.load.value_size))
+            elif (stored := client.get(call.key)) is not None:
+                call.value = decode_value(stored)
+        except DynacacheError as error:
+            call.error = type(error).__name__
+            call.is_refused = error.definite
+        call.end_s = max(call.begin_s, self._world.heap.now_s - self._start_s)
+        self._unanswered -= 1
+
+    def _inject(self, event: Event) -> None:
+        try:
+            for fault in event.faults:
+                inject(self._world.trouble, fault)
+        except Mistake as mistake:
+            raise InvalidOption(f"{event.place}: {mistake}") from None
+
+    def _wait_until(self, is_done: Callable[[], bool]) -> bool:
+        for _ in range(int(SETTLE_LIMIT_S / _STEP_S)):
+            if is_done():
+                return True
+            self.scheduler.sleep(_STEP_S)
+        return False
+
+    def _run_heap(self, until_s: float) -> None:
+        self._world.heap.halted = False
+        self._world.heap.run(until_s)
+        if self._world.error is not None:
+            raise RuntimeError(self._world.failure) from self._world.error

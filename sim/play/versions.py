@@ -1,0 +1,118 @@
+"""What became of each written value, from the changes to all replicas and hints.
+
+To a client, a lost write looks like one that was overwritten. Only the chain of versions tells them apart.
+"""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from dynacache.versioning.actors import Dot
+from dynacache.versioning.kernel import REGISTER, State, Version, resolve
+
+from ..recording.ledger import Ledger, Seen, covered
+from ..recording.states import decode
+from .history import History, decode_value
+
+_NOTHING = State({}, frozenset(), {})
+
+
+class Value(NamedTuple):
+    """What one call wrote. Its retries may have made several versions of it."""
+
+    key: str
+    number: int | None
+
+
+class _Change(NamedTuple):
+    at_s: float
+    key: str
+    node: str
+    hint_for: str
+    state: State
+
+
+class Versions:
+    """The fates of the values of one history."""
+
+    def __init__(self, history: History) -> None:
+        self._history = history
+        self._changes = [
+            _Change(each.at_s, key, each.node_id, each.place, decode(each.after) if each.after else _NOTHING)
+            for each in history.changes
+            if (key := each.key.decode(errors="replace")) in history.owners
+        ]
+        self._final = {(each.key, each.node): each.state for each in self._changes if not each.hint_for}
+        self.stored: set[Value] = set()
+        self.concurrent: set[Value] = set()
+        """Those that a replica held beside another value."""
+        self.hidden: set[Value] = set()
+        """Those of them that a read would not have returned."""
+        self.hinted_s: dict[tuple[Value, str], float] = {}
+        """When a value was first kept for an absent owner."""
+        for change in self._changes:
+            self._note(change)
+
+    def lost(self) -> set[Value]:
+        """Return the acknowledged values that no owner has, and that no acknowledged or surviving write replaced."""
+        acknowledged = {Value(call.key, call.value) for call in self._history.calls if call.is_acknowledged}
+        ledger = Ledger.of(self._history.changes)
+        explained = {value for key in self._history.owners for value in self._explained(ledger, key, acknowledged)}
+        return acknowledged - explained
+
+    def differing(self) -> list[str]:
+        """Return the keys whose owners hold different versions at the end."""
+        return [key for key in self._history.owners if len({frozenset(each.dots) for each in self._at_end(key)}) > 1]
+
+    def agreed_s(self, since_s: float) -> float | None:
+        """Return when every owner had seen all that existed at some time and was not lost, or None if one never did."""
+        then = {(each.key, each.node, each.hint_for): each.state for each in self._changes if each.at_s <= since_s}
+        wanted: dict[str, set[Dot]] = {key: set() for key in self._history.owners}
+        for (key, _, _), state in then.items():
+            wanted[key] |= {dot for dot in state.dots if any(_has_seen(each, [dot]) for each in self._at_end(key))}
+        behind = {
+            (key, node)
+            for key, owners in self._history.owners.items()
+            for node in owners
+            if not _has_seen(then.get((key, node, ""), _NOTHING), wanted[key])
+        }
+        agreed_s = since_s
+        for change in self._changes:
+            is_awaited = change.at_s > since_s and not change.hint_for and (change.key, change.node) in behind
+            if is_awaited and _has_seen(change.state, wanted[change.key]):
+                behind.remove((change.key, change.node))
+                agreed_s = change.at_s
+        return None if behind else agreed_s
+
+    def _note(self, change: _Change) -> None:
+        dots = change.state.dots
+        held = {value_of(change.key, version) for version in dots.values()}
+        self.stored |= held
+        if change.hint_for:
+            for value in held:
+                self.hinted_s.setdefault((value, change.hint_for), change.at_s)
+        if len(held) > 1 and (winner := resolve(dots, None).winner) is not None:
+            self.concurrent |= held
+            self.hidden |= held - {value_of(change.key, dots[winner])}
+
+    def _explained(self, ledger: Ledger, key: str, acknowledged: set[Value]) -> set[Value]:
+        stored_key = key.encode()
+        values = {dot: value_of(key, ledger.mints[stored_key, dot].version) for dot in ledger.dots(stored_key)}
+        explained = {dot for state in self._at_end(key) for dot in state.dots}
+        for dot in reversed(values):  # a successor is created later, so it is decided first
+            for successor in ledger.superseders.get((stored_key, dot), ()):
+                is_overwritten = values[successor] in acknowledged and values[successor] != values[dot]
+                if is_overwritten or successor in explained:
+                    explained.add(dot)
+        return {value for dot, value in values.items() if dot in explained}
+
+    def _at_end(self, key: str) -> list[State]:
+        return [self._final.get((key, node), _NOTHING) for node in self._history.owners[key]]
+
+
+def value_of(key: str, version: Version) -> Value:
+    """Return the value of a stored version."""
+    return Value(key, decode_value(version.payload) if version.kind == REGISTER else None)
+
+
+def _has_seen(state: State, dots: Iterable[Dot]) -> bool:
+    return all(covered(Seen(state.context, state.cloud), dot) for dot in dots)
