@@ -116,7 +116,7 @@ def _cluster(given: Mapping[str, Any]) -> Options:
     return Options(
         nodes=nodes,
         joiners=values.whole(given["joiners"], "joiners", 0, _JOINERS_LIMIT),
-        replication_factor=values.whole(factor, "replication_factor", 1, min(nodes, 7)),
+        replication_factor=values.whole(factor, "replication_factor", 1, min(nodes, 9)),
         partition_count=DEFAULT_PARTITION_COUNT,
         clients=0,
         fsync=fsync,

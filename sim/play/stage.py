@@ -1,7 +1,7 @@
 """Runs a scenario: nodes with the default configuration, and the ordinary client with a thread for each call."""
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
@@ -17,6 +17,7 @@ from ..cluster_threads import Scheduler
 from ..cluster_url import URL, Hosts
 from ..faults.requests import inject
 from ..faults.values import Mistake
+from ..scenario.draws import Draws
 from ..world.world import World
 from .history import Call, History, decode_value, encode_value
 from .scenario import Event, Scenario
@@ -41,6 +42,16 @@ def play(scenario: Scenario, seed: int, progress: Progress = lambda _: None) -> 
         return stage.history()
     finally:
         stage.scheduler.stop()
+
+
+def planned_calls(scenario: Scenario, seed: int, client: str) -> Iterator[Call]:
+    """Yield a client's calls, which depend on neither the levels nor the faults."""
+    load = scenario.load
+    keys = scenario.keys_of(client)
+    stream = Draws(seed).stream("load", client)
+    for number in range(int(load.rate * scenario.duration_s)):
+        at_s = (number + stream.uniform()) / load.rate
+        yield Call(client, stream.choice(keys), not stream.chance(load.reads), at_s)
 
 
 def _world_of(scenario: Scenario, seed: int) -> World:
@@ -92,7 +103,9 @@ class _Stage:
         for index, event in enumerate(self._scenario.events):
             heap.after(event.begin_s + index * _TIE_S, self._inject, event)
         for name in self._clients:
-            self._plan_calls(name)
+            for call in planned_calls(self._scenario, self._world.options.seed, name):
+                heap.after(call.begin_s, self.scheduler.start, partial(self._make, call))
+                self._unanswered += 1
         end_s = self._start_s + self._scenario.duration_s
         while (before_s := heap.now_s) < end_s:
             self.scheduler.jump(min(end_s, before_s + _STEP_S))
@@ -114,16 +127,6 @@ class _Stage:
             self._had_hot_keys,
             world.recorder.digest(),
         )
-
-    def _plan_calls(self, client: str) -> None:
-        load = self._scenario.load
-        keys = self._scenario.keys_of(client)
-        stream = self._world.draws.stream("load", client)
-        for number in range(int(load.rate * self._scenario.duration_s)):
-            at_s = (number + stream.uniform()) / load.rate
-            call = Call(client, stream.choice(keys), not stream.chance(load.reads), at_s)
-            self._world.heap.after(at_s, self.scheduler.start, partial(self._make, call))
-            self._unanswered += 1
 
     def _make(self, call: Call) -> None:
         client = self._clients[call.client]

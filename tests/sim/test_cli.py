@@ -8,6 +8,8 @@ import pytest
 
 from dynacache.errors import InvalidOption
 from sim import cli
+from sim.checkers import CHECKERS
+from sim.checkers.names import NAMES
 from sim.cli import app, main
 from sim.runner import coverage, many
 
@@ -22,6 +24,25 @@ def test_one_seed_ends_with_its_line(capsys: pytest.CaptureFixture[str]) -> None
     assert code == 0
     assert re.fullmatch(r"seed 3 trace [0-9a-f]{32} held", text.splitlines()[-1])
     assert re.search(r"^checked +no fault +one fault +several faults$", text, re.MULTILINE)
+
+
+def test_one_seed_is_told_in_words_and_its_exemptions_on_request(capsys: pytest.CaptureFixture[str]) -> None:
+    small = ("--seed", "3", "--duration-s", "1", "--nodes", "3", "--read-level", "1", "--write-level")
+    faults = ("--set", "fault_kinds=split", "--set", "faults_per_minute=120")
+    _, plain = _run(capsys, *small, "Quorum", *faults)
+    _, verbose = _run(capsys, *small, "2", *faults, "--verbose")
+    for words in ("3 nodes", "writes at quorum, reads at one", "a network partition separates n", NAMES["I21"]):
+        assert words in plain
+    assert "exemption" in verbose
+    assert [line for line in verbose.splitlines() if "exemption" not in line] == plain.splitlines()
+
+
+def test_every_invariant_has_a_name() -> None:
+    assert set(CHECKERS) <= set(NAMES)
+
+
+def test_explain_takes_the_options_of_the_run(capsys: pytest.CaptureFixture[str]) -> None:
+    assert _run(capsys, "explain", "--seed", "3", "--duration-s", "1", "--nodes", "3", "--no-faults")[0] == 0
 
 
 def test_one_seed_as_json(capsys: pytest.CaptureFixture[str]) -> None:
@@ -61,7 +82,9 @@ def test_the_schedule_can_be_printed(capsys: pytest.CaptureFixture[str]) -> None
     assert all(len(fault) == 3 for fault in json.loads(text.splitlines()[0]))
 
 
-@pytest.mark.parametrize("setting", ["unheard_of=1", "keys=many", "startup_faults=perhaps"])
+@pytest.mark.parametrize(
+    "setting", ["unheard_of=1", "keys=many", "fault_kinds=flood", "read_level=9", "startup_faults=perhaps"]
+)
 def test_an_unknown_option_is_refused_by_name(setting: str) -> None:
     with pytest.raises(InvalidOption, match=setting.split("=")[0]):
         app(["--seed", "1", "--set", setting], result_action="return_value")

@@ -78,9 +78,9 @@ def test_a_client_from_before_follows_each_cluster_and_repeats_exactly(query):
 def test_an_asynchronous_client_meets_faults(cluster, backend):
     async def main():
         async with dynacache.connect(cluster.url, timeout=60) as cache:
-            async with cache.subscribe("news") as news, cache.lock("editor"):
+            async with cache.listen("news") as news, cache.lock("editor"):
                 await cache.publish("news", "hello")
-                assert (await anext(news)).value == "hello"
+                assert (await anext(news)).data == "hello"
             await cache.set("k", 1, ttl=20)
             assert cluster.client().get("k", level="all") == 1
             cluster.advance(21)

@@ -61,7 +61,7 @@ def test_a_write_at_one_need_not_be_seen():
 def test_the_table_has_a_row_for_each_invariant_and_their_sum():
     counts = stale_read(26.0, (LINK,))[1] + stale_read(24.0, (LINK,))[1]
     assert [line.split() for line in shares.table(counts)[1:]] == [
-        [name, "-", "50%", "of", "2", "-"] for name in ("I21", "all")
+        [*name.split(), "-", "50%", "of", "2", "-"] for name in ("I21 reads see earlier writes", "all")
     ]
 
 

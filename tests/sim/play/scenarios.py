@@ -1,0 +1,36 @@
+"""Short scenarios for tests."""
+
+import tomllib
+
+from sim.play import stage
+from sim.play.counts import Run
+from sim.play.guarantees import findings
+from sim.play.places import Source
+from sim.play.reading import scenario_of
+
+CALM = "duration = 2\nload = { keys = 3, rate = 10 }\n"
+SPLIT = """
+nodes = 4
+duration = 7
+timeout = 3
+load = { keys = 3, rate = 5 }
+
+[[fault]]
+at = 1
+duration = 5
+partition = [["n1", "n2", "a"], ["n3", "n4", "b"]]
+"""
+
+
+def read(text):
+    return scenario_of(Source("test.toml", text), tomllib.loads(text))
+
+
+def played(text, seed=1):
+    scenario = read(text)
+    return Run.of(scenario, seed, stage.play(scenario, seed))
+
+
+def verdict(run, words):
+    (finding,) = [each for each in findings(run) if words in each.guarantee]
+    return finding.status
