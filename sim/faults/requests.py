@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.parsing import parse_duration_ms, parse_size
+from dynacache.parsing import parse_duration, parse_duration_ms, parse_size
 
 from ..options import Options
 from . import values
@@ -28,7 +28,7 @@ _COMMANDS: Final = frozenset({"drain", "leave", "repair_now"})
 _PAUSING: Final = frozenset({"pause", "standstill"})
 _AMOUNTS: Final = ("duration_s", "extra_s", "factor_s", "rate", "offset_ms", "parts_per_million")
 _DAY_S: Final = 86_400
-_OFFSET_LIMIT_MS: Final = 10 * 365 * _DAY_S * 1000
+_OFFSET_LIMIT_MS: Final = 100 * 365 * _DAY_S * 1000
 
 
 @attrs.frozen
@@ -127,11 +127,21 @@ def _read(cast: Cast, kind: str, name: str, value: object, key: str) -> Any:
             return values.parsed(parse_size, value, key)
         case "parts_per_million":
             return values.number(value, key, -1_000_000, 1_000_000)
-        case "offset_ms" if key == name:
-            return values.whole(values.parsed(parse_duration_ms, value, key), key, -_OFFSET_LIMIT_MS, _OFFSET_LIMIT_MS)
         case "offset_ms":
-            return round(1000 * values.duration(value, key, -_OFFSET_LIMIT_MS / 1000, _OFFSET_LIMIT_MS / 1000))
+            return _offset_ms(value, key)
     return values.duration(value, key, most_s=math.inf if name == KINDS[kind].length else _DAY_S)
+
+
+def _offset_ms(value: object, key: str) -> int:
+    """Read a duration with a sign. A bare number is seconds, unless the key says milliseconds."""
+    is_negative = isinstance(value, str) and value.strip().startswith("-")
+    size = value.strip().removeprefix("-").removeprefix("+") if isinstance(value, str) else value
+    offset_ms = values.parsed(parse_duration, size, key) * 1000
+    if key.endswith("_ms"):
+        offset_ms = size if isinstance(size, float) else values.parsed(parse_duration_ms, size, key)
+    if abs(offset_ms) > _OFFSET_LIMIT_MS:
+        raise unexpected(key, value, "at most 100 years")
+    return round(-offset_ms if is_negative else offset_ms)
 
 
 def _sides(cast: Cast, value: object, key: str) -> list[list[str]]:

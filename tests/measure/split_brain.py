@@ -21,6 +21,8 @@ from tests.processes.partitioned import NODES, SECRET, START_LIMIT_S, Cluster
 
 SCENARIO = load("split-brain")
 THREADS = 100
+MACHINES = {node: node for node in NODES} | {name: f"client-{name}" for name in SCENARIO.clients}
+"""`ip` would read an interface named "a" as the word "address"."""
 
 
 class NamedCluster(Cluster):
@@ -31,7 +33,7 @@ class NamedCluster(Cluster):
 
 
 def connect(cluster, name, levels):
-    enter(cluster.lab.namespace(name))
+    enter(cluster.lab.namespace(MACHINES[name]))
     client = Client(cluster.addresses, secret=SECRET, connections_per_node=THREADS, **levels)
     client.set_many(dict.fromkeys(SCENARIO.keys, 0), level="all")
     return client
@@ -70,7 +72,7 @@ def play(cluster, levels):
     with ThreadPoolExecutor() as threads:
         loads = [threads.submit(use, cluster, name, levels, start_s) for name in SCENARIO.clients]
         sleep_until(start_s + event.begin_s)
-        cluster.lab.cut(event.faults[0].arguments["sides"][0])
+        cluster.lab.cut([MACHINES[name] for name in event.faults[0].arguments["sides"][0]])
         sleep_until(start_s + event.end_s)
         hints = cluster.hints()
         cluster.lab.heal()
@@ -94,7 +96,7 @@ def say(text):
 
 
 def main(write_level="quorum", read_level="one"):
-    with lab_of((*NODES, *SCENARIO.clients)) as lab, tempfile.TemporaryDirectory() as folder:
+    with lab_of(list(MACHINES.values())) as lab, tempfile.TemporaryDirectory() as folder:
         cluster = NamedCluster(lab, Path(folder))
         try:
             cluster.start()

@@ -25,6 +25,12 @@ def test_spellings_of_a_fault(spelling):
     assert event.text == "from 1 s to 31 s: messages to and from n1 take 200 ms longer"
 
 
+@pytest.mark.parametrize("offset", ["offset = '-1m'", "offset = -60", "offset_ms = -60_000", "offset_ms = '-60s'"])
+def test_a_clock_can_be_behind(offset):
+    (event,) = read(f"{FAULT}clock_wrong = 'n1'\n{offset}").events
+    assert event.faults[0].arguments["offset_ms"] == -60_000
+
+
 def test_phases_follow_the_faults():
     faults = "{at = 5, duration = 10, loss = '5%'}, {at = 1, duration = 9, stop = 'n1'}, {at = 30, blackout = true}"
     phases = [(phase.name, phase.end_s) for phase in read(f"fault = [{faults}]").phases()]
