@@ -26,11 +26,13 @@ import dynacache
 from dynacache.config import Config
 from dynacache.wire import control, metadata, peers, replies, requests
 from dynacache.wire.rows import ABSENT, Field, Table
+from sim.faults.kinds import KINDS, short_name
 from tests.architecture_rules import FOLDERS, KIND_NAMES, RANKS
 
 _DOCS = Path(__file__).parent
 PAGES = [
     *(_DOCS / "reference" / name for name in ("api.md", "configuration.md", "tuning.md", "protocol.md")),
+    _DOCS / "reference" / "scenarios.md",
     _DOCS / "internals" / "architecture.md",
 ]
 _BLOCK = re.compile(r"(<!-- generated: (.*?) -->\n).*?(<!-- end -->)", re.DOTALL)
@@ -204,9 +206,20 @@ def import_order() -> Iterator[str]:
     yield from table(["Package", "Order of its folders"], rows)
 
 
+def faults() -> Iterator[str]:
+    """Yield the table of the simulator's faults."""
+    rows = []
+    for name, kind in KINDS.items():
+        arguments = {each: f"`{short_name(each)}`" for each in kind.arguments}
+        effect = kind.effect.format(**arguments)
+        rows.append([f"`{name}`", ", ".join(arguments.values()), f"{effect[0].upper()}{effect[1:]}."])
+    yield from table(["Kind", "Arguments", "Effect"], rows)
+
+
 _LISTS: dict[str, Callable[[], Iterator[str]]] = {
     "options": partial(options, tuning=False),
     "tuning": partial(options, tuning=True),
+    "faults": faults,
     "common_fields": common_fields,
     "control": partial(message_sections, control.CONTROL),
     "replies": partial(message_sections, replies.REPLIES),

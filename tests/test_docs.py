@@ -16,7 +16,7 @@ from dynacache.config import Config
 from dynacache.config.storage import EVICTION_POLICIES
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.types import Level, MissReason
-from sim.faults.schedule import DISK_FAULT_KINDS, FAULT_KINDS
+from sim.faults.kinds import KINDS
 from tests.pages import ROOT, each_page, read
 
 NAMESPACE_SETTINGS = {field.name for field in attrs.fields(NamespaceSettings) if field.init} - {"unknown"}
@@ -120,7 +120,7 @@ def test_errors_are_listed_under_their_base_class() -> None:
         ("guides/inspecting.md", "Miss reasons", [reason.name.lower() for reason in MissReason]),
         ("guides/namespaces.md", "Settings", NAMESPACE_SETTINGS),
         ("operations/memory.md", "Eviction policies", EVICTION_POLICIES),
-        ("internals/simulator.md", "Faults", FAULT_KINDS | DISK_FAULT_KINDS),
+        ("reference/scenarios.md", "Faults", KINDS),
     ],
     ids=["levels", "miss reasons", "namespace settings", "eviction policies", "faults"],
 )

@@ -72,7 +72,7 @@ class Run:
             lost_writes=len(self.lost),
             lost_to_concurrent=len(self.hidden),
             concurrent_versions=len(self.versions.concurrent),
-            hints=len(self.versions.hinted_s),
+            hints=self.history.hints,
         )
 
     def agreed_after_s(self) -> float | None:

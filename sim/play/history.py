@@ -40,6 +40,8 @@ class History:
     changes: Sequence[StoreEvent]
     owners: Mapping[str, Sequence[str]]
     """By key, at the end."""
+    hints: int = 0
+    """As the nodes counted them. Hints that hold only a key are not among the changes."""
     unfinished: str = ""
     """What the cluster still had to do when the wait for it ended."""
     had_hot_keys: bool = False

@@ -11,6 +11,8 @@ from dynacache.client.settings import parse_settings
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config import MembershipConfig
 from dynacache.errors import DynacacheError, InvalidOption, UnavailableError
+from dynacache.node import Node
+from dynacache.runtime.counters import Counters
 
 from ..cluster_client import HostedClient
 from ..cluster_threads import Scheduler
@@ -75,6 +77,10 @@ class _Stage:
         self._unanswered = 0
         self._start_s = 0.0
         self._had_hot_keys = False
+        self._counters: list[Counters] = []
+        """Of every process, including those that have exited."""
+        for machine in world.machines.values():
+            machine.settings = attrs.evolve(machine.settings, prepare=partial(self._watch, machine.settings.prepare))
 
     def prepare(self) -> None:
         """Form the cluster, give every key a value on all its owners, and connect the clients."""
@@ -123,10 +129,15 @@ class _Stage:
             self._calls,
             [attrs.evolve(change, at_s=change.at_s - self._start_s) for change in world.recorder.store_events],
             {key: placement.owners(partition_of_key(key.encode(), placement.shift)) for key in self._scenario.keys},
+            sum(counters.hints_stored for counters in self._counters),
             world.unfinished(),
             self._had_hot_keys,
             world.recorder.digest(),
         )
+
+    def _watch(self, prepare: Callable[[Node], None], node: Node) -> None:
+        prepare(node)
+        self._counters.append(node.counters)
 
     def _make(self, call: Call) -> None:
         client = self._clients[call.client]

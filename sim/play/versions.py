@@ -47,8 +47,6 @@ class Versions:
         """Those that a replica held beside another value."""
         self.hidden: set[Value] = set()
         """Those of them that a read would not have returned."""
-        self.hinted_s: dict[tuple[Value, str], float] = {}
-        """When a value was first kept for an absent owner."""
         for change in self._changes:
             self._note(change)
 
@@ -87,9 +85,6 @@ class Versions:
         dots = change.state.dots
         held = {value_of(change.key, version) for version in dots.values()}
         self.stored |= held
-        if change.hint_for:
-            for value in held:
-                self.hinted_s.setdefault((value, change.hint_for), change.at_s)
         if len(held) > 1 and (winner := resolve(dots, None).winner) is not None:
             self.concurrent |= held
             self.hidden |= held - {value_of(change.key, dots[winner])}

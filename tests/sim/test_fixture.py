@@ -36,9 +36,9 @@ def story(result: pytest.RunResult) -> list[str]:
     return [line for line in result.outlines if re.match(r" *\d+\.\d{3} ", line)]
 
 
-def examples() -> list[str]:
-    page = (Path(__file__).parents[2] / "docs/guides/testing.md").read_text(encoding="utf-8")
-    return re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+def examples(name: str = "testing.md") -> list[str]:
+    page = (Path(__file__).parents[2] / "docs/guides" / name).read_text(encoding="utf-8")
+    return re.findall(r"```py(?:thon)?\n(.*?)```", page, re.DOTALL)
 
 
 @pytest.mark.slow
@@ -54,6 +54,13 @@ def test_the_example_of_the_documentation(pytester: pytest.Pytester) -> None:
     pytester.makeconftest(conftest)
     pytester.makepyfile(example)
     pytester.runpytest("--sim-seeds", "1").assert_outcomes(passed=2)
+
+
+@pytest.mark.slow
+def test_the_example_with_an_application(pytester: pytest.Pytester) -> None:
+    conftest, test = examples("partition-testing.md")
+    pytester.makepyfile(shop=examples()[1], conftest=conftest, test_partitions=test)
+    pytester.runpytest_subprocess("--sim-seeds", "2").assert_outcomes(passed=4)
 
 
 def test_a_test_gets_a_cluster(pytester: pytest.Pytester) -> None:

@@ -82,7 +82,7 @@ class Session:
         router.compressions.clear()
         router.strong.clear()
         for node in router.nodes:
-            self.shortcuts.set_hot(node.node_id, None)
+            self.shortcuts.set_hot(node.node_id or "", None)
         after_fork(self.shortcuts)
         self._operation_ids.reset()
 

@@ -44,6 +44,7 @@ def test_a_partition_costs_fresh_reads_at_the_default_levels(split):
 def test_a_partition_costs_calls_at_strict_quorum():
     run = played(STRICT + SPLIT)
     assert run.totals().failed_calls > 0
+    assert run.totals().hints > 0, "the coordinators keep these, without a fallback node"
     assert run.totals().stale_reads == run.totals().lost_writes == 0
     assert verdict(run, "through faults") == "held"
 
