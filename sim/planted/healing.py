@@ -116,12 +116,16 @@ def _always_admits(original: Callable[..., int]) -> Callable[..., int]:
 
 
 def _more_than_fits() -> Scenario:
-    """Full stores that have evicted different keys. I11 allows each difference less than one value."""
-    small: dict[str, Any] = {"storage_limit_bytes": 140_000, "partition_count": 16, "ghost_share": 0.25}
-    script = Script.of(exchange_interval_s=1.0, confirm_s=0.2, young_ms=500, value_bytes_maximum=550, **small)
-    script.part(1.0, 8.0, [script.owners()[2]])
-    for step in range(120):
-        script.set(1.1 + step / 20, key=b"k%d" % (step % 30), size=6_000)
+    """A full store misses new keys, for which no hints are kept. I11 allows each difference less than one value."""
+    small: dict[str, Any] = {"storage_limit_bytes": 240_000, "partition_count": 16, "ghost_share": 0.25}
+    script = Script.of(exchange_interval_s=1.0, confirm_s=0.2, young_ms=500, hint_target_limit_count=1, **small)
+    owners = script.owners()
+    for step in range(40):
+        script.set(0.3 + step / 50, key=b"old%d" % step, size=6_000)
+    script.part(2.0, 8.0, [owners[2]])
+    script.disconnect(2.1, owners[2])
+    for step, key in enumerate(script.keys_of(owners, 30)):
+        script.set(4.0 + step / 20, key=key, size=6_000)
     return script.scenario(8.0)  # I11 counts the bytes of repair only once the scenario has ended
 
 

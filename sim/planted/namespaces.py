@@ -157,8 +157,8 @@ def _written_after() -> Scenario:
         script.set(0.5 + step / 50, key=key, level=_ALL, tags=[b"a"])
     script.at(1.5, OperationKind.INVALIDATE_TAG, key=b"", tag=b"a")
     for step, key in enumerate(keys):
-        script.set(4.0 + step / 50, key=key, level=_STRICT, tags=[b"a"])
-        script.get(5.0 + step / 50, key=key, level=_STRICT)
+        script.set(4.0 + step / 5, key=key, level=_STRICT, tags=[b"a"])
+        script.get(4.05 + step / 5, key=key, level=_STRICT)  # before anti-entropy evicts it, which excuses a miss
     return script.scenario(6.0)
 
 
