@@ -113,7 +113,8 @@ READ_BY_NAME = (
     "dynacache.node.",
     "dynacache.coordinator.read.repair",
 )
-"""Their messages are off the hot path, apart from those of ``node.peer_messages``."""
+"""Their messages are off the hot path, apart from those of `HOT_MESSAGES`."""
+HOT_MESSAGES = ("dynacache.node.peer_messages", "dynacache.node.services.relayed_reads")
 SHIFTS_OTHER_NUMBERS = {
     "dynacache.entropy",  # an incarnation
     "dynacache.redis.lua.helpers",  # a random seed
@@ -458,7 +459,7 @@ def message_literals(module: Module) -> list[str]:
         count = sum(not isinstance(each, ast.Starred) for each in node.elts)
         if count > LONGEST.get(kind, count):
             breaches.append(f"line {node.lineno}: {first} is longer than its row")
-        elif kind in PEERS and module.name.startswith(READ_BY_NAME) and module.name != "dynacache.node.peer_messages":
+        elif kind in PEERS and module.name.startswith(READ_BY_NAME) and module.name not in HOT_MESSAGES:
             breaches.append(f"line {node.lineno}: build {first} by keyword")
     return breaches
 

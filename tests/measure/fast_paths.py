@@ -23,6 +23,7 @@ from dynacache.node.services.direct_reads import DirectReads
 from dynacache.redis.inline import InlineCommands
 from dynacache.storage import engine
 from dynacache.versioning.records import packed
+from sim.world.loop_call import NoDirectWrites
 from tests.gateway.exchanges import request
 from tests.gateway.services import serve_all_protocols
 from tests.server import lockstep
@@ -117,6 +118,23 @@ def forwarded_cases(cluster, cache, http, redis):
     }
 
 
+def loop_cases(cluster, cache, http, redis):
+    """The same through the compiled loop. The first of four nodes holds one key, and lacks the other."""
+    cluster.use_compiled_loops()
+    view = cluster.servers[0].node.cluster
+    by_owner = {view.routes.route(partition_of_key(key, view.partition_shift)).is_owner: key for key in KEYS}
+    cache.set_many(dict.fromkeys(by_owner.values(), VALUE))
+    local_gets = partial(exchange, cluster, redis, encode_command(b"GET", by_owner[True]) * 16, b"$512", 16)
+    remote_get = partial(exchange, cluster, redis, encode_command(b"GET", by_owner[False]), b"$512", 1)
+    no_loop = [(cluster, "compiled_loops", [])]
+    no_direct_write = [(server.node.direct_writes, "log", NoDirectWrites()) for server in cluster.servers]
+    return {
+        "compiled loop": (local_gets, no_loop),
+        "relayed get": (remote_get, no_loop),
+        "direct write": (partial(cache.set, "text", VALUE), no_direct_write),
+    }
+
+
 def measure(node_count, cases_of):
     with patch.object(lockstep, "serve", serve_all_protocols), lockstep.lockstep(node_count) as (cluster, cache):
         lockstep.prepare(cluster)
@@ -129,3 +147,4 @@ def measure(node_count, cases_of):
 if __name__ == "__main__":
     measure(3, cases)
     measure(4, forwarded_cases)
+    measure(4, loop_cases)

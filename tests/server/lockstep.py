@@ -60,12 +60,16 @@ class Lockstep:
                 self.on_nodes(False)
 
     def _pump_compiled(self) -> None:
-        self.on_nodes(True)
         for server, compiled in zip(self.servers, self.compiled_loops, strict=True):
-            events = compiled.poll(data_loop.EVENT_LIMIT)
-            if events or server.loop.transport.inputs or self.now.monotonic_s >= server.loop.due_s:
-                server.loop.turn(events)
-        self.on_nodes(False)
+            if server.loop.transport.poller.poll(data_loop.EVENT_LIMIT) or self._is_due(server):
+                self.on_nodes(True)
+                events = compiled.poll(data_loop.EVENT_LIMIT)
+                if events or self._is_due(server):
+                    server.loop.turn(events)
+                self.on_nodes(False)
+
+    def _is_due(self, server: Server) -> bool:
+        return bool(server.loop.transport.inputs) or self.now.monotonic_s >= server.loop.due_s
 
     def settle(self) -> None:
         """Deliver what is still under way after the client has its reply."""

@@ -29,7 +29,7 @@ from dynacache.wire.messages import (
 from dynacache.wire.peers import Forward, ForwardReply, Read, ReadReply, Write, WriteAck
 from dynacache.wire.replies import Done, Error, Hits, Miss, Number, Value
 from dynacache.wire.rows import build, with_field
-from tests.fake_cluster import FakeCluster
+from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import named, set_message
 
 KEY = b"key"
@@ -114,6 +114,16 @@ def test_a_read_and_its_reply(cluster):
     assert reply == build(
         ReadReply, **head(cluster, reply), answers=[True], catalogue_sequence=sequence, marker_summary=ANY
     )
+
+
+def test_a_relayed_get_and_its_reply():
+    node = FakeCluster().nodes["n1"]
+    clock, peer = node.turn.clock.last, node.links.link("n2").connection
+    node.relayed_reads.start(CLIENT, peer, [GET, 7, b"sent"], b"stored", node.turn.now_s)
+    requests = [[GET, node.in_flight.last_id, b"stored"]]
+    forward = build(Forward, clock=clock, digest=node.cluster.digest, hops=1, requests=requests)
+    assert list(node.relayed_reads.take_sends()[peer]) == list(forward)
+    assert list(node.relayed_reads.reply_with(requests, [ANY])) == list(build(ForwardReply, clock=clock, replies=[ANY]))
 
 
 def test_a_forwarded_request_and_its_reply(cluster):
