@@ -12,15 +12,15 @@ from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.layout import KIND_AT, VALUE
 
 from ..recording.evidence import Violation
-from ..recording.history import OperationRecord, StoreEvent
+from ..recording.history import OperationKind, OperationRecord, StoreEvent
 from ..recording.ledger import Mint
 from .case import Case
 from .conditions import RECOVERY_S
 from .exemptions import Exemption, count, exempt
-from .incidents import Incident
+from .incidents import CUT_OFF, LINK, Incident
 from .ordering import named
 
-_ABSENCES = frozenset({"pause", "isolate", "cut", "split", "stop", "crash"})
+_ABSENCES = frozenset({"pause", "isolate", "stop", "crash", LINK, CUT_OFF})
 _IN_FLIGHT_S = 1.0
 """A write that was acknowledged more recently may still be on its way."""
 
@@ -28,7 +28,7 @@ _IN_FLIGHT_S = 1.0
 def check(case: Case) -> Iterator[Violation]:
     """Yield a violation for each older value that an owner held at the end of its lag."""
     for incident in case.order.single_faults.incidents:
-        if incident.faults[0].kind in _ABSENCES:
+        if incident.kind in _ABSENCES and case.evidence.options.healing:
             for node_id, at_s in _lag_ends(case, incident).items():
                 yield from _older_values(case, incident, node_id, at_s)
 
@@ -46,6 +46,8 @@ def _lag_ends(case: Case, incident: Incident) -> dict[str, float]:
 
 def _older_values(case: Case, incident: Incident, node_id: str, at_s: float) -> Iterator[Violation]:
     for write, mints in case.acknowledged():
+        if write.kind is OperationKind.FILL:  # it replaces nothing
+            continue
         is_during = incident.begin_s <= write.call_s and (write.return_s or at_s) < at_s - _IN_FLIGHT_S
         if not (mints and is_during) or node_id not in case.owners_at(write.key, write.call_sequence):
             continue
@@ -79,6 +81,8 @@ def _excuse(case: Case, incident: Incident, held: StoreEvent, write: OperationRe
         return Exemption.OLD_VERSION
     if case.order.single_faults.machines.get(write.key, 0) < 3:
         return Exemption.FEW_REPLICAS
+    if (held.node_id, write.key) in case.evidence.refused_merges:
+        return Exemption.FULL_STORE
     notes = case.evidence.notes
     if any(name == "copy.stale" and incident.begin_s <= noted_s <= at_s for noted_s, _, name, _ in notes):
         return Exemption.STALE_REPLICA

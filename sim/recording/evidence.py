@@ -366,6 +366,8 @@ class Evidence:
     """(at_s, node id, event, fields) of every ``Note``."""
     clock_answers: dict[str, tuple[float, ...]] = attrs.field(factory=dict)
     """When each node received a peer's reply to a clock query."""
+    refused_merges: frozenset[tuple[str, bytes]] = attrs.field(default=frozenset(), kw_only=True)
+    """(node id, key) of each merge for which a store had no room."""
     lag_changes: tuple[tuple[float, str, bool], ...] = attrs.field(default=(), kw_only=True)
     """(at_s, node id, whether it takes itself for lagging from then on)."""
     failovers: tuple[tuple[float, str, frozenset[str]], ...] = attrs.field(default=(), kw_only=True)

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 
 import attrs
 
+from dynacache.namespaces.names import without_factor
 from dynacache.storage.changes import Cause, Hooks
 from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT, GHOST_TIME_AT, Ghost
@@ -68,6 +69,7 @@ class _Hooks(Hooks):
 
     def merge_refused(self, key: bytes) -> None:
         self.observer.refused.add(key)
+        self.observer.recorder.refused_merges.add((self.observer.node_id, without_factor(key)))
 
     def not_taken(self, partition: int, key: bytes, ghost: Ghost, is_kept: bool) -> None:
         self.observer.refused.add(key)

@@ -61,6 +61,7 @@ class Recorder:
     clock_answers: dict[str, list[float]] = attrs.field(factory=dict)
     """When each node took a peer's time."""
     version_changes: list[VersionChange] = attrs.field(factory=list)
+    refused_merges: set[tuple[str, bytes]] = attrs.field(factory=set)
     lagging: set[str] = attrs.field(factory=set)
     """The nodes that lag now."""
     lag_changes: list[tuple[float, str, bool]] = attrs.field(factory=list)

@@ -504,6 +504,7 @@ class World:
             partitions=partitions,
             notes=tuple(recorder.notes),
             clock_answers={name: tuple(answers) for name, answers in recorder.clock_answers.items()},
+            refused_merges=frozenset(recorder.refused_merges),
             lag_changes=tuple(recorder.lag_changes),
             failovers=tuple(recorder.failovers),
             avoided=tuple(recorder.avoided),

@@ -144,7 +144,7 @@ def test_at_its_limit_a_shard_forgets_the_oldest_and_is_marked() -> None:
     assert [ghosts.find(1, number_of(name), NOW_S) is None for name in range(4)] == [True, True, False, False]
     assert list(ghosts.watermarks.highest) == [1]
     assert agree(ghosts)
-    assert list(ghosts.trees.take_changed()) == [1 << 14 | name for name in (0, 1, 8)]
+    assert list(ghosts.trees.take_changed()) == [1 << 14 | 8], "forgetting is not a write"
 
 
 def test_expired_ghosts_are_dropped_first_and_leave_no_mark() -> None:
