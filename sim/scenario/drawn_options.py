@@ -78,7 +78,7 @@ def draw(seed: int, **fixed: Any) -> Options:
     else:
         for part in (_cluster, _workload, _limits, _weather, _gateways, _hot_keys):
             drawn |= part(draws)
-        if not fixed and _stream(draws, "small credit").chance(_SMALL_CREDIT_SHARE):
+        if _stream(draws, "small credit").chance(_SMALL_CREDIT_SHARE):
             drawn["pacing_credit"] = _stream(draws, "pacing_credit").integer(4, 12)
     options = attrs.evolve(Options(**drawn), **fixed)
     if "workers" not in fixed | drawn and drawn["nodes"] >= _MACHINES_LEAST_NODES:
