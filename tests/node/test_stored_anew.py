@@ -3,12 +3,13 @@
 import pytest
 
 from dynacache import features
+from dynacache.backup.core.entries import Entry, Value
 from dynacache.coordinator.read.probes import PROBE_ONE_IN, PROBES_PER_HIT
 from dynacache.types import Level, WriteCondition
 from dynacache.versioning.layout import decode
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.horizons import horizon_of
-from dynacache.wire.messages import COMMAND, DELETE, DONE, ERROR, GET, INCREMENT, MISS, REPORTED, SET, VALUE
+from dynacache.wire.messages import COMMAND, DELETE, DONE, ERROR, GET, INCREMENT, MISS, REPORTED, RESTORE, SET, VALUE
 from dynacache.wire.metadata import META_FILL_TOKEN
 from dynacache.wire.requests import build
 from tests.coordinator.dispatch.test_plain_fills import read
@@ -43,6 +44,11 @@ def load(cluster, name):
     return store(cluster, name, level=Level.ONE, fill=miss[-1][META_FILL_TOKEN], lease=LEASE)
 
 
+def restore(cluster, name):
+    message = build(RESTORE, key=KEY, entry=Entry(0, 1, [Value(packed.RAW, b"7")]).packed(), timeout_ms=0)
+    return cluster.ask(name, [RESTORE, *message[2:]])[0] != ERROR
+
+
 def delete_and_load(cluster, name):
     assert cluster.ask(name, [DELETE, KEY])[0] == DONE
     return load(cluster, name)
@@ -65,7 +71,7 @@ def peer_reads(cluster):
     return sum(node.counters.replica_reads for node in cluster.nodes.values())
 
 
-@pytest.mark.parametrize("anew", [store, add, load, delete_and_load])
+@pytest.mark.parametrize("anew", [store, add, load, restore, delete_and_load])
 @pytest.mark.parametrize(("old", "position"), [(set_message(KEY, b"old"), 2), ([INCREMENT, KEY, 100], 0)])
 def test_a_deleted_value_does_not_return_with_the_node_that_missed_the_delete(cluster, old, position, anew):
     others = list(cluster.owners(KEY))

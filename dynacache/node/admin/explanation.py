@@ -25,6 +25,7 @@ from dynacache.versioning.actors import FLOOR, Actor, process_of
 from dynacache.versioning.collections.record import member_count
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.layout import decode
+from dynacache.versioning.records.horizons import is_horizon
 
 _KINDS = {kernel.REGISTER: "value", kernel.TOMBSTONE: "tombstone", kernel.COUNTER: "counter"}
 
@@ -90,7 +91,7 @@ class Explainer:
             "context": {
                 _actor_name(actor, running): counter
                 for actor, counter in sorted(state.context.items())
-                if actor != FLOOR
+                if actor != FLOOR and not is_horizon(actor, counter)
             },
             "pruned_before_ms": milliseconds(state.context.get(FLOOR, 0)),
             "versions": [

@@ -42,6 +42,12 @@ def horizon_of(record: bytes) -> int:
     return 0
 
 
+def is_horizon(actor: Actor, counter: int) -> bool:
+    """Return whether an entry of a decoded clock is a horizon."""
+    _, writer = actor
+    return writer == WRITER_LIMIT and counter == N_LIMIT
+
+
 def with_horizon(context: Context | None, horizon: int) -> Context | None:
     """Return the context for a write to an absent key. A horizon of 0 changes nothing."""
     if not horizon:
