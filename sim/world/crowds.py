@@ -57,7 +57,9 @@ class CrowdConnection:
             self._record(key, is_acknowledged=not isinstance(outcome, DynacacheError), was_busy=is_busy(call.reply))
 
         message = build(INCREMENT, key=key, delta=1, timeout_ms=0)
-        call = Call(message, TIMEOUT_AT[INCREMENT], key, lambda reply, *_: reply, False, True, address=self._address)
+        call: Call[object] = Call(
+            message, TIMEOUT_AT[INCREMENT], key, lambda reply, *_: reply, False, True, address=self._address
+        )
         self._client.carry(call, ended)
 
     def _record(self, key: bytes, *, is_acknowledged: bool, was_busy: bool) -> None:
