@@ -37,7 +37,7 @@ def test_batches_do_not_change_other_draws() -> None:
     assert single == without.operations
     assert len(single) < len(with_batches.operations)
     assert with_batches.faults == without.faults
-    drawn = [options for options in map(draw_options, range(300)) if not options.single_faults]
+    drawn = [draw_options(seed, production=False) for seed in range(300)]
     share = sum(options.batches_per_s > 0 for options in drawn) / len(drawn)
     assert 0.25 < share < 0.42
 

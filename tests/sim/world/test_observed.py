@@ -49,6 +49,7 @@ def watched() -> tuple[Any, list[StoreEvent], Any]:
         sampling=SimpleNamespace(key_events=SimpleNamespace()),
         quarantine=SimpleNamespace(watch=ClockWatch.starting(500, Instant(0.0, NOW_MS))),
         peer_messages=SimpleNamespace(),
+        in_flight=SimpleNamespace(),
     )
     recorder = Recorder(Heap())
     observer = observe("a", cast(Any, node), recorder)

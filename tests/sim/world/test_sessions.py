@@ -35,10 +35,10 @@ def test_a_session_continues_at_another_client_and_runs_one_operation_at_a_time(
     assert world.recorder.coverage["a session went on at another client"] == 1
 
 
-def test_a_third_of_the_seeds_has_sessions_and_the_others_are_as_they_were() -> None:
-    with_sessions = [seed for seed in range(300) if draw(seed).sessions]
+def test_a_third_of_the_mixed_seeds_has_sessions_and_the_others_are_as_they_were() -> None:
+    with_sessions = [seed for seed in range(300) if draw(seed, production=False).sessions]
     assert 75 <= len(with_sessions) <= 125
-    options = draw(with_sessions[0])
+    options = draw(with_sessions[0], production=False)
     plain = draw_workload(draw(with_sessions[0], sessions=0), Draws(options.seed))
     operations = draw_workload(options, Draws(options.seed))
     assert any("session" in each.arguments for each in operations)
