@@ -246,7 +246,7 @@ class Load:
         self.lookup = Lookup(
             self.runtime, requests, self.key, loader.function, policy, lease, self.may_miss, self.is_forced, self.send
         )
-        if self._lag_s and not (self.is_forced or self._is_plain):
+        if self._lag_s and not self.is_forced:
             self.lookup.lag = Lag(requests, lease, shape_tag(loader.function), self.tags)
 
     def _new_enclosing(self) -> Enclosing:
@@ -254,7 +254,7 @@ class Load:
 
     @property
     def _lag_s(self) -> float:
-        return self.requests.options.database_lag_s if self.policy.uses_database else 0
+        return self.requests.options.database_lag_s if self.policy.uses_database and not self._is_plain else 0
 
     def run(self, first_read: Call[Any] | None = None) -> Steps[Any]:
         """Return the cached or the loaded value."""

@@ -9,6 +9,7 @@ from sqlalchemy.orm import Session
 import dynacache
 from dynacache import testing
 from dynacache.client.patterns.loading.lookups import Lookup
+from dynacache.client.patterns.transactions.enclosing import PlainValue
 from dynacache.coordinator.transaction import operations
 from tests.client.patterns.transactions.application import OPTIONS, URL, elsewhere, load_role, touch
 
@@ -45,6 +46,13 @@ def test_a_result_is_cached_until_the_lag_ends(cache, load, invalidate, options)
     assert 0 < cache.ttl("key") <= 200
     testing.advance(201, URL)
     assert load("new", **options) == "new"
+    assert cache.ttl("key") > 200
+
+
+def test_a_plain_value_is_stored_for_its_whole_ttl(cache, invalidate):
+    invalidate()
+    with dynacache.Client(f"{URL}/{cache.requests.namespace}?max_database_lag=200s&timeout=60s") as client:
+        assert client.get_or_load("key", PlainValue(lambda: "code"), **OPTIONS) == "code"
     assert cache.ttl("key") > 200
 
 
