@@ -127,3 +127,7 @@ CHECKED_ADDITIONS: Final = _since(8)
 """Replicas report a set or delete that the coordinator of an addition has missed, also without a TTL change."""
 INVENTORIES: Final = _since(8)
 """A full node lists the entries that it has, and the source of its state transfer leaves them out."""
+SEQUENCES: Final = _since(8)
+"""A connection's writes to one hash slot are forwarded together, and their coordinator applies them in order."""
+MUTED_PARTITIONS: Final = _since(8)
+"""While an owner's replica is incomplete, the next complete owner reports expiries and evictions."""

@@ -96,6 +96,7 @@ class Node(NodeParts):
         self.peer_messages.write_directly = self.direct_writes.take_forwarded_in_turn
         self.relayed_reads = RelayedReads(self.direct)
         self._slot_order = SlotOrder(self.dispatcher)
+        self.peer_messages.slot_order = self._slot_order
         self._peers: dict[ConnectionId, Peer] = {}
         self._sync_times = self.anti_entropy.context.sync
         self._started = False
@@ -306,9 +307,8 @@ class Node(NodeParts):
         self.members.clients.discard(item.connection)
         self.members.limited.pop(item.connection, None)
         self.router.disconnected(item.connection)
-        self._slot_order.disconnected(item.connection)
         self.push.disconnected(item.connection)
-        self.key_order.disconnected(-item.connection if item.connection in self._peers else item.connection)
+        self._slot_order.disconnected(-item.connection if item.connection in self._peers else item.connection)
         if self._peers.pop(item.connection, None) or not item.connection:
             self.handover.disconnected(item)
         if self.links.disconnected(item.connection) is None:
@@ -378,6 +378,7 @@ class Node(NodeParts):
             self.namespace_admin.tick()
             self.key_migration.tick()
         self.handover.follow_peers()
+        self.reporters.refresh()
         self.shutdown.tick(now)
         self.turn.attempt(self.sampling.tick)
         self.turn.attempt(self.push.tick)

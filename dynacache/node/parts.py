@@ -73,6 +73,7 @@ from dynacache.node.services.cluster_ports import ClusterPorts
 from dynacache.node.services.key_migration import KeyMigration
 from dynacache.node.services.push import Push
 from dynacache.node.services.repair_port import NodeRepairPort
+from dynacache.node.services.reporters import Reporters
 from dynacache.node.services.sampling import Sampling
 from dynacache.node.services.scripts import ScriptSharing
 from dynacache.node.services.served_polls import is_from_listener
@@ -286,6 +287,8 @@ class NodeParts:
         self.updater = Updater(context, self.programs)
         self.router = Router(cluster, self.namespaces, self.forwarder, self.updater.leases.is_needed)
         self.handover = Handover(turn, cluster, self.members, self.jobs, self.key_order, self.writer)
+        self.reporters = Reporters(turn, cluster, self.namespaces, self.handover, self.config.observability.key_events)
+        key_events.reports = self.reporters.reports
         self.sliding_ttls = SlidingTtls(turn, cluster, local, self.namespaces, self.reader, self.writer)
         self.pruner = ClockPruner(turn, cluster, local, self.reader, self.writer)
         patience_ms = max(settings.max_message_age_ms, 2 * settings.read_timeout_ms, 2 * settings.write_timeout_ms)
@@ -595,6 +598,7 @@ class NodeParts:
             hidden_peers=self.hidden_peers,
             peer_watch=self.peer_watch,
             handover=self.handover,
+            reporters=self.reporters,
             record_filter=record_filter,
         )
         self.peer_messages.handlers |= self.strong.peer_handlers()

@@ -14,6 +14,7 @@ import attrs
 
 from dynacache import features
 from dynacache.coordinator.dispatch.dispatcher import Dispatcher
+from dynacache.coordinator.dispatch.slot_order import SlotOrder
 from dynacache.coordinator.request.lateness import AGE_SLACK_S, TOO_LATE
 from dynacache.coordinator.write.replica import Replica
 from dynacache.datatypes.listings import Listing
@@ -28,6 +29,7 @@ from dynacache.node.health.peer_watch import PeerWatch
 from dynacache.node.health.quarantine import Quarantine
 from dynacache.node.peers.members import Members
 from dynacache.node.services.background import Background
+from dynacache.node.services.reporters import Reporters
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.in_flight import InFlight, Promotion
 from dynacache.runtime.turn import Turn
@@ -51,6 +53,7 @@ from dynacache.wire.messages import (
     LAG,
     LAG_REPLY,
     MEMBERSHIP,
+    MUTED,
     PAGE,
     PAXOS_REPLY,
     PULL,
@@ -116,8 +119,10 @@ class PeerMessages:
     hidden_peers: HiddenPeers
     peer_watch: PeerWatch
     handover: Handover
+    reporters: Reporters
     record_filter: RecordFilter
     handlers: dict[int, _Handler] = attrs.field(init=False)
+    slot_order: SlotOrder = attrs.field(init=False)
     around_write: Callable[[Message], AbstractContextManager[None]] | None = None
     """Encloses the replica's handling of each WRITE."""
     pacer: ReadPacer | None = None
@@ -143,6 +148,7 @@ class PeerMessages:
             LAG_REPLY: self._lag_reply,
             STANDBY: self._standby,
             STANDBY_ACK: self._standby_ack,
+            MUTED: self._muted,
             CLOCK: self._clock,
             CLOCKED: self._clock_reply,
             **dict.fromkeys((FENCED, COMPARED, DIFFERENCES, PAGE, CATALOGUE_TAKEN, CATALOGUE_PAGE), self._reply),
@@ -209,7 +215,7 @@ class PeerMessages:
             self.in_flight.pending.pop(request_id, None)
 
     def _forward(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        _, clock, digest, hops, requests, *_ = message
+        _, clock, digest, hops, requests, *optional = message
         _require_messages(requests)
         self.turn.clock.observe(clock, self.turn.wall_ms)
         origin = self.dispatcher.lateness.origin_of_forward(clock)
@@ -219,6 +225,8 @@ class PeerMessages:
         elif digest != self.cluster.digest:
             for request in requests:
                 self.members.refuse_stale(connection, request[RID_AT])
+        elif optional and (sequence := optional[0]):
+            self.slot_order.serve_sequence(origin, -connection, requests, hops, sequence)
         else:
             may_answer = self.pacer is None or not self.pacer.is_holding(connection)
             if may_answer and (replies := self.dispatcher.fast_path.answer_forwarded(-connection, requests)):
@@ -297,6 +305,10 @@ class PeerMessages:
 
     def _standby_ack(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.handover.handle_acknowledgement(connection, peer.node_id, message)
+        self.reporters.refresh()
+
+    def _muted(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
+        self.reporters.handle(connection, message)
 
     def _clock(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         request = unpack(Clock, message)

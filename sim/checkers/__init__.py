@@ -43,6 +43,8 @@ from . import (
     i31_turnover,
     i32_busy_refusals,
     i33_bystanders,
+    i34_slot_order,
+    i35_reported_expiries,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -83,6 +85,8 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I31": i31_turnover.check,
     "I32": i32_busy_refusals.check,
     "I33": i33_bystanders.check,
+    "I34": i34_slot_order.check,
+    "I35": i35_reported_expiries.check,
 }
 """Invariant to its checker."""
 

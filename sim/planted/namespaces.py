@@ -8,6 +8,7 @@ from dynacache.coordinator.push.subscriptions import Batch
 from dynacache.coordinator.write.sliding_ttl import SlidingTtls, sliding_ttl_of
 from dynacache.coordinator.write.writer import PlainSet, Writer
 from dynacache.namespaces.names import qualify
+from dynacache.node.services.reporters import Reporters
 from dynacache.storage.cleanup import Cleanup
 from dynacache.storage.invalidation import Invalidation
 from dynacache.storage.memory.admission import Admission
@@ -17,6 +18,7 @@ from dynacache.versioning.hybrid_clock import timestamp_at
 from dynacache.versioning.records.packed import SLIDING, TAGGED
 from dynacache.wire.messages import DONE
 
+from ..checkers.i35_reported_expiries import PREFIX
 from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
@@ -127,6 +129,16 @@ def _expiring_late() -> Scenario:
     return script.scenario(2.0)
 
 
+def _expiring_in_a_restart() -> Scenario:
+    """Values expire all the time, while a node stops, returns empty and refills."""
+    script = Script.of(subscribers=1, partition_count=16)
+    _follow(script)
+    for step in range(60):
+        script.set(1.0 + step / 100, key=b"%b%d" % (PREFIX, step), ttl_s=1.0 + step / 3, level=_ALL)
+    script.fault(3.0, "stop", node="n2", within_s=5.0, down_s=1.0)
+    return script.scenario(24.0)
+
+
 def _greedy() -> Scenario:
     """A namespace with a tenth of the memory is given more than that, while there is room."""
     script = Script.of(storage_limit_bytes=140_000, partition_count=16)
@@ -193,6 +205,12 @@ BUGS = (
         "every owner tells of an expiry", "I17",
         "every owner reports an expiry to its subscribers",
         (Patch(KeyEvents, "gone", _heard_by_all),), _expiring_late,
+    ),
+    Bug(
+        "muted partitions are not taken over", "I35",
+        "the other owners leave expiries to a first owner that is still refilling",
+        (Patch(Reporters, "handle", _nothing),), _expiring_in_a_restart,
+        lambda scenario: any(each.key.startswith(PREFIX) for each in scenario.operations),
     ),
     Bug(
         "group share not enforced", "I10",

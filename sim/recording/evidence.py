@@ -313,6 +313,8 @@ class Evidence:
     consensus: ConsensusHistory = attrs.field(factory=ConsensusHistory, kw_only=True)
     transactions: tuple[Step, ...] = attrs.field(default=(), kw_only=True)
     scripts: tuple[ScriptCall, ...] = attrs.field(default=(), kw_only=True)
+    slot_pipelines: tuple[tuple[bytes, ...], ...] = attrs.field(default=(), kw_only=True)
+    """The keys of each pipeline of ``workload.slot_pipelines``, in order."""
     crowd_writes: tuple[CrowdWrite, ...] = attrs.field(default=(), kw_only=True)
     started_refusals: tuple[tuple[str, str], ...] = attrs.field(default=(), kw_only=True)
     """Each node that has started a request that it had refused as busy, and that request."""

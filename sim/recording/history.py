@@ -54,6 +54,8 @@ class OperationKind(enum.StrEnum):
     """Commands on one Redis connection; it leaves a record for each key of each."""
     LOAD = "load"
     """A ``get_or_load``, or a delete of its key; it leaves the records of ``recording.loads``."""
+    SLOT_PIPELINE = "slot_pipeline"
+    """The writes of one cluster connection under one hash tag."""
     CROWD = "crowd"
     """The writes of one connection while a node is slow; it leaves records of ``recording.crowds``."""
     RACE = "race"

@@ -46,7 +46,7 @@ from .observer import Observer
 from .paths import count_sets
 from .peering import Peering
 from .persistence import Logged, report_restored
-from .ports import HTTP_PORT, REDIS_PORT, Port
+from .ports import CLUSTER_PORT, HTTP_PORT, REDIS_PORT, Port
 from .process import Hellos, Process, Settings, bootstrap_of
 from .recorder import Recorder
 from .redis_listener import OpenHost, RedisListener
@@ -102,6 +102,7 @@ class Machine:
         host = self.settings.address[0]
         self.network.hosts[host, HTTP_PORT] = Port(self.name, self, self._accept_http)
         self.network.hosts[host, REDIS_PORT] = Port(self.name, self, self._accept_redis)
+        self.network.hosts[host, CLUSTER_PORT] = Port(self.name, self, lambda end: self._accept_redis(end, True))
         if self.config.persistence.data_dir:
             self.disk = Disk(self.draws.stream("disk", self.name))
 
@@ -253,11 +254,11 @@ class Machine:
         self.process.connections.by_number[end.number].routing = HTTP_ROUTING
         return True
 
-    def _accept_redis(self, end: End) -> bool:
+    def _accept_redis(self, end: End, is_cluster: bool = False) -> bool:
         process = self.process
         if process is None or process.stopping or process.redis is None:
             return False
-        process.redis.adopt(end)
+        process.redis.adopt(end, is_cluster)
         return True
 
     def arrived(self, end: End, data: bytes | None) -> None:

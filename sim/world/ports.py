@@ -8,6 +8,8 @@ import attrs
 from .network import Address, End, Host
 
 REDIS_PORT: Final = 6379
+CLUSTER_PORT: Final = 7000
+"""It orders writes as the cluster port does, but has no slot map."""
 HTTP_PORT: Final = 8080
 """It takes the native requests that HTTP's routes would make."""
 

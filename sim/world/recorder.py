@@ -70,6 +70,7 @@ class Recorder:
     """As in ``Evidence``."""
     witnessed: dict[int, set[int]] = attrs.field(factory=dict)
     """Fingerprints of keys that repair asked a full store to remember, and the hybrid times of the versions."""
+    slot_pipelines: list[tuple[bytes, ...]] = attrs.field(factory=list)
     crowd_writes: list[CrowdWrite] = attrs.field(factory=list)
     started_refusals: list[tuple[str, str]] = attrs.field(factory=list)
     without_context: dict[Dot, int] = attrs.field(factory=dict)

@@ -63,6 +63,7 @@ class RedisClient:
     heap: Heap
     network: Network
     recorder: Recorder
+    port: int = REDIS_PORT
     busy: dict[RedisLink, None] = attrs.field(factory=dict)
     _idle: list[RedisLink] = attrs.field(factory=list)
     _opened: int = 0
@@ -75,7 +76,7 @@ class RedisClient:
             self._opened += 1
             link = RedisLink(f"{self.index}.{self._opened}", node)
             label = f"REDIS {self.index}"
-            self.network.dial(self, (node, REDIS_PORT), label, lambda end: self._established(link, end))
+            self.network.dial(self, (node, self.port), label, lambda end: self._established(link, end))
         else:
             self._idle.remove(link)
         self.busy[link] = None

@@ -74,12 +74,12 @@ class RedisListener:
         """Prepare what the sessions share."""
         self.shared = Shared(cast("Host", self.host), self.random, FRAME_LIMIT_BYTES, FRAME_LIMIT_BYTES)
 
-    def adopt(self, end: End) -> None:
+    def adopt(self, end: End, is_cluster: bool = False) -> None:
         """Begin a session on a stream."""
-        connection = self.connections.adopt_dialect(end, self.shared.pins.policy())
+        connection = self.connections.adopt_dialect(end, self.shared.pins.policy(is_cluster=is_cluster))
         client = Client(self.shared, connection.number, "simulated", is_authenticated=True)
         session = Session(client, self.random.randbytes(10))
-        self.by_number[connection.number] = RedisConnection(self, connection, session)
+        self.by_number[connection.number] = RedisConnection(self, connection, session, is_cluster)
 
     def call_soon(self, connection: "RedisConnection") -> None:
         """Advance a session in the next turn."""
@@ -104,6 +104,8 @@ class RedisConnection:
     owner: RedisListener
     connection: Connection
     session: Session
+    is_reset_at_close: bool = False
+    """It ends as soon as its client hangs up, as a socket does to which a reply is then sent."""
     _finish_by_s: float | None = None
     """None until the client hangs up."""
     _timer_s: float = math.inf
@@ -124,6 +126,8 @@ class RedisConnection:
         with self._guarded():
             if data is not None:
                 self.session.receive(data, self._now_s)
+            elif self.is_reset_at_close:
+                self._finish_by_s = self._now_s
             elif self.owner.random.random() < _FAILED_SHARE:
                 self._finish_by_s = self._now_s + _FINISH_S
                 self._call_at(self._finish_by_s)

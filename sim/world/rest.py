@@ -74,6 +74,8 @@ def _own(node: Node, waited_for: Mapping[str, tuple[bool, Collection[bytes]]], f
             return f"{count} {name}"
     if node.turn.state.is_ending:
         return "it is stopping"
+    if node.reporters.is_resuming:
+        return "it leaves expiries to its peers"
     if not engine.invalidation.is_swept:
         return "it has not been swept since the last invalidation"
     if not node.turn.state.clock_safe:

@@ -51,6 +51,7 @@ from .releases import Releases
 from .rest import unfinished
 from .scripts import start_script
 from .sessions import SimSessions
+from .slot_pipelines import send_pipeline
 from .subscribers import SimSubscriber
 from .tracking import SimFeed, TrackedClient
 from .transactions import TransactionClient, Transactions
@@ -255,6 +256,8 @@ class World:
                 self.heap.at(now_s + operation.at_s, self.transact, operation)
             elif operation.kind is OperationKind.REDIS:
                 self.heap.at(now_s + operation.at_s, self.redis.start, operation)
+            elif operation.kind is OperationKind.SLOT_PIPELINE:
+                self.heap.at(now_s + operation.at_s, self._send_slot_pipeline, operation)
             elif operation.kind is OperationKind.CROWD:
                 self.heap.at(now_s + operation.at_s, self._join_crowd, operation)
             elif operation.kind is OperationKind.RACE:
@@ -263,6 +266,11 @@ class World:
                 self.heap.at(now_s + operation.at_s, self.loaders[operation.client].start, operation)
             else:
                 self.heap.at(now_s + operation.at_s, self.clients[operation.client].start, operation)
+
+    def _send_slot_pipeline(self, operation: Operation) -> None:
+        name = self.clients[operation.client].name
+        client = RedisClient(name, 0, [operation.arguments["node"]], self.heap, self.network, self.recorder)
+        send_pipeline(client, operation)
 
     def _join_crowd(self, operation: Operation) -> None:
         host = self.clients[operation.client]
@@ -471,6 +479,7 @@ class World:
             consensus=self.consensus.history,
             transactions=tuple(self.transactions.steps),
             scripts=tuple(self.scripts),
+            slot_pipelines=tuple(recorder.slot_pipelines),
             crowd_writes=tuple(recorder.crowd_writes),
             started_refusals=tuple(recorder.started_refusals),
             races=tuple(self.races),

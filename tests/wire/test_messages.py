@@ -85,6 +85,7 @@ KINDS = {
     "SCRIPTS_REPLY": 98,
     "STANDBY": 104,
     "STANDBY_ACK": 105,
+    "MUTED": 106,
     "TABLE_DIGEST": 112,
     "CLUSTER_PORT": 113,
 }

@@ -197,6 +197,12 @@ class Dispatcher:
         finally:
             self.key_order.origin = None
 
+    def follow_forwarded(self, connection: ConnectionId, message: Message, hops: int) -> None:
+        """Forward a write behind one of this turn, even if this node could serve it. Raises ``DynacacheError``."""
+        if message[0] == SET:
+            self.turn.counters.writes += 1
+        self._serve_general(connection, message, hops, follows=True)
+
     def _waits(self, connection: ConnectionId, message: Message, hops: int) -> bool:
         """Join a request to earlier ones on its key, or queue it behind them. Return False if it may run now."""
         if len(message) < 3 or type(message[RID_AT]) is not int:

@@ -1,7 +1,7 @@
 """Key events: subscriptions to the changes of the keys with a prefix, served by ``push.subscriptions``.
 
-One node reports each change: the coordinator reports a set or delete, and the first reachable owner reports an
-expiry or eviction if its replica is complete. Events are not replicated. Without subscribers they cost nothing.
+One node reports each change: the coordinator reports a set or delete, and the first complete owner reports an
+expiry or eviction (``node.services.reporters``). Events are not replicated. Without subscribers they cost nothing.
 """
 
 from collections.abc import Callable
@@ -13,8 +13,6 @@ from dynacache.coordinator.push.subscriptions import Queue, Subscriptions
 from dynacache.errors import InvalidRequest
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import check_prefix, without_factor
-from dynacache.runtime.cluster_view import ClusterView
-from dynacache.storage.engine import Engine
 from dynacache.types import KeyChange
 from dynacache.wire.messages import KEY_LIMIT_BYTES, SUBSCRIBED
 from dynacache.wire.requests import RID_AT, fields_of
@@ -71,12 +69,12 @@ class KeyEvents(Subscriptions[Subscription]):
     for expired and evicted keys.
     """
 
-    cluster: ClusterView
-    store: Engine
     random: Random
     allowed: Callable[[bytes], bool]
     listen: Callable[[Callable[[int, bytes, int], None] | None], None]
     queue_limit_count: int = QUEUE_LIMIT_COUNT
+    reports: Callable[[int], bool] = attrs.field(init=False)
+    """Returns whether this node reports the expiries and evictions of a partition."""
     on_event: Callable[[int, bytes], None] | None = None
     """Called with the change and the key of each event."""
     on_subscriptions: Callable[[bool], None] | None = None
@@ -124,15 +122,9 @@ class KeyEvents(Subscriptions[Subscription]):
                 self._wake(subscription)
 
     def gone(self, partition: int, key: bytes, change: int) -> None:
-        """Report an expired or evicted key if this node is its first reachable owner."""
-        if partition in self.store.warming or partition in self.store.stale:
-            return
-        for owner in self.cluster.routes.placement.owners(partition):
-            if owner == self.cluster.node_id:
-                self.emit(change, key)
-                return
-            if self.cluster.links.usable(owner):
-                return
+        """Report an expired or evicted key, unless another owner does."""
+        if self.reports(partition):
+            self.emit(change, key)
 
     def _before_poll(self, number: int, wait_ms: int) -> None:
         prefix = self.subscriptions[number].prefix

@@ -34,9 +34,11 @@ from dynacache.coordinator.request.lateness import (
     is_overwrite,
     is_timed_write,
     repeat_after_ms,
+    with_timeout,
 )
 from dynacache.coordinator.request.origin import Origin
 from dynacache.coordinator.request.parse import timeout_of_write_ms
+from dynacache.coordinator.request.sequences import RETURNED, Sequences
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import ClockUnsafe, ConnectionLost, NotEnoughReplicas, NotReady, TimedOut, error_from_code
 from dynacache.events import ConnectionId, Message
@@ -55,9 +57,7 @@ from dynacache.wire.requests import (
     OPERATION_ID_AT,
     RESULT_AT,
     RID_AT,
-    TIMEOUT_AT,
     field_of,
-    fields_of,
     keys_of,
     mark_retry,
     only_reads,
@@ -93,6 +93,8 @@ class Forwarded(Pending):
     """It waits for a large transaction at the other node, which is therefore not late."""
     was_late: bool = False
     """A node has refused it as too late."""
+    sequence: int = 0
+    """The number of its sequence, if it has one (``sequences``)."""
     _resends: int = 0
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
@@ -118,10 +120,7 @@ class Forwarded(Pending):
     def shorten(self, timeout_ms: int) -> None:
         """Give the next attempt less time."""
         self.timeout_ms = timeout_ms
-        at = TIMEOUT_AT[self.message[0]]
-        if len(self.message) <= at:
-            self.message[KEY_AT:] = fields_of(self.message)[: at + 1 - KEY_AT]
-        self.message[at] = timeout_ms
+        self.message[:] = with_timeout(self.message, timeout_ms)
 
     def renew(self) -> bool:
         """Begin another attempt, which keeps any deadline. Return False if that has passed."""
@@ -191,6 +190,7 @@ class Forwarder:
     """Requests that were sent again without an answer, which the earlier node may have served too."""
     relayed: Final[dict[ConnectionId, Pending]] = attrs.field(factory=dict)
     """By client, the gets that the compiled loop has forwarded, until they are answered or promoted (``relayed``)."""
+    sequences: Final[Sequences] = attrs.field(factory=Sequences)
     _is_checking: bool = False
     _withheld: dict[Link, dict[int, None]] = attrs.field(factory=dict)
     """The ids of the unsent requests for each doubtful peer."""
@@ -254,6 +254,12 @@ class Forwarder:
         self.in_flight.extend(forwarded.request_id, forwarded, _wait_ms(forwarded.timeout_ms))
         self.key_order.begin(forwarded.client, forwarded.rid, (sent_key,), FORWARDED, is_read=True)
         self.key_order.lanes[forwarded.client][sent_key].turn -= 1
+
+    def set_deadlines(self, client: ConnectionId) -> None:
+        """Let the forwarded writes of a client that has gone be repeated only within their timeouts."""
+        for forwarded in self.in_flight.pending.values():
+            if type(forwarded) is Forwarded and forwarded.client == client and is_timed_write(forwarded.message):
+                forwarded.shorten(forwarded.timeout_ms)
 
     def _is_read(self, message: Message) -> bool:
         """Return whether a request that may be forwarded changes nothing."""
@@ -343,7 +349,9 @@ class Forwarder:
             return False  # the next node would wait as long
         if not forwarded.renew():
             return False
-        if refusal[ERROR_TEXT_AT] == TOO_LATE and not forwarded.was_late:
+        if refusal[ERROR_TEXT_AT] == RETURNED:
+            forwarded.tried.remove(forwarded.connection)
+        elif refusal[ERROR_TEXT_AT] == TOO_LATE and not forwarded.was_late:
             forwarded.was_late = True
             forwarded.tried.remove(forwarded.connection)  # that node runs again, and may still be the coordinator
         return self.try_next_node(forwarded)
@@ -399,15 +407,39 @@ class Forwarder:
         self.check_soon()
         batches = self.batches.copy()
         self.batches.clear()
+        numbers = self._number_sequences(batches) if self.sequences.has_unsent else None
         for (connection, hops), messages in batches.items():
             link = self.cluster.links.by_connection.get(connection)
             if link is not None and (link in self._withheld or link.health.is_doubtful):
                 self._withheld.setdefault(link, {}).update((message[RID_AT], None) for message in messages)
                 continue
+            if numbers:
+                messages = self._send_sequences(connection, hops, messages, numbers)
             for part in in_frames(messages):
                 # In the same list as this turn's WRITE messages, so that it cannot overtake them.
                 message = (FORWARD, self.turn.clock.last, self.cluster.digest, hops + 1, part)
                 self.turn.effects.shared.append(((connection,), message))
+
+    def _number_sequences(self, batches: dict[tuple[ConnectionId, int], list[Message]]) -> dict[int, int]:
+        """Return the number of each request's sequence, by request id."""
+        pending = [self.in_flight.pending.get(each[RID_AT]) for messages in batches.values() for each in messages]
+        unsent = [each for each in pending if type(each) is Forwarded]
+        self.sequences.number(unsent, self.cluster.partition_shift)
+        return {each.request_id: each.sequence for each in unsent}
+
+    def _send_sequences(
+        self, connection: ConnectionId, hops: int, messages: list[Message], numbers: dict[int, int]
+    ) -> list[Message]:
+        """Send each sequence in its own ``FORWARD``, and return the other requests."""
+        by_number: dict[int, list[Message]] = {}
+        for request in messages:
+            by_number.setdefault(numbers.get(request[RID_AT], 0), []).append(request)
+        others = by_number.pop(0, [])
+        for number, requests in by_number.items():
+            for part in in_frames(requests):
+                message = (FORWARD, self.turn.clock.last, self.cluster.digest, hops + 1, part, number)
+                self.turn.effects.shared.append(((connection,), message))
+        return others
 
     def check_soon(self) -> None:
         """Check on the unanswered requests within one round of pings."""
@@ -508,10 +540,14 @@ class Forwarder:
     def _queue(self, forwarded: Forwarded) -> None:
         message = list(forwarded.message)
         message[RID_AT] = forwarded.request_id
-        if forwarded.connection == LOOPBACK:
-            self.loopback.append(message)
-        else:
+        if forwarded.connection != LOOPBACK:
             self.batches.setdefault((forwarded.connection, forwarded.hops), []).append(message)
+            if forwarded.sequence:
+                self.sequences.has_unsent = True
+        elif forwarded.sequence:
+            self.sequences.serve_own(message, forwarded.sequence)
+        else:
+            self.loopback.append(message)
 
 
 @lru_cache

@@ -34,7 +34,7 @@ LOOPBACK: Final = -(1 << 61)
 """The connection on which a node forwards to itself, as the last choice."""
 
 _SIZED: Final = (bytes, list, tuple)
-_QUEUED_OVERHEAD_BYTES: Final = 400
+QUEUED_OVERHEAD_BYTES: Final = 400
 
 
 def size_of(fields: Message) -> int:
@@ -186,7 +186,7 @@ class KeyOrder:
         is_free = lanes.keys().isdisjoint(keys) and not self._is_locked(connection, keys, is_read)
         if is_free or type(message[RID_AT]) is not int:
             return False
-        size = size_of(message) + _QUEUED_OVERHEAD_BYTES * len(keys)
+        size = size_of(message) + QUEUED_OVERHEAD_BYTES * len(keys)
         if self.queued_bytes and self.queued_bytes + size > self.limit_bytes:
             raise Overloaded(f"{self.queued_bytes} bytes of requests are waiting for earlier requests on the same keys")
         queued = Queued(

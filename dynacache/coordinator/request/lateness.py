@@ -15,7 +15,7 @@ hybrid clock. Redis and HTTP requests are dated when they are dispatched.
 """
 
 import math
-from typing import Final
+from typing import Any, Final
 
 import attrs
 
@@ -33,7 +33,7 @@ from dynacache.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.wire.deadlines import with_margin_ms
 from dynacache.wire.messages import DELETE, SET, STAMP, TIME, TRANSACT
 from dynacache.wire.positions import STAMP_SENT_AT, STAMP_WANTS_TIME_AT
-from dynacache.wire.requests import DEPENDENT_FLAGS, REQUESTS, field_of, only_reads
+from dynacache.wire.requests import DEPENDENT_FLAGS, KEY_AT, REQUESTS, TIMEOUT_AT, field_of, fields_of, only_reads
 
 AGE_SLACK_MS: Final = 250
 """A request this young is never late, because a client only estimates this node's time."""
@@ -62,6 +62,16 @@ def is_update(message: Message) -> bool:
 def is_timed_write(message: Message) -> bool:
     """Return whether a request is an overwrite or an update."""
     return is_overwrite(message) or is_update(message)
+
+
+def with_timeout(message: Message, timeout_ms: int) -> list[Any]:
+    """Return a copy of a request that has this timeout."""
+    fields = list(message)
+    at = TIMEOUT_AT[message[0]]
+    if len(fields) <= at:
+        fields[KEY_AT:] = fields_of(message)[: at + 1 - KEY_AT]
+    fields[at] = timeout_ms
+    return fields
 
 
 def age_of_stamp_ms(stamp: Message, now_ms: int) -> int:

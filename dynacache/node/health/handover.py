@@ -84,6 +84,10 @@ class Handover:
         """Return whether a peer has connected to this node, and follows its state."""
         return peer in self._subscribers
 
+    def followers(self) -> list[ConnectionId]:
+        """Return the connections on which peers follow this node's state."""
+        return [subscriber.connection for subscriber in self._subscribers.values()]
+
     def start(self) -> None:
         """Begin on standby, because other nodes have coordinated this node's keys."""
         self._begin(self.cluster.node_id, self._start())

@@ -54,8 +54,6 @@ class Sampling:
         self.miss_counts = MissCounts(self.settings.prefix_delimiter.encode())
         self.key_events = KeyEvents(
             turn=self.turn,
-            cluster=self.cluster,
-            store=self.engine,
             random=self.random,
             allowed=self._may_subscribe,
             listen=self._listen,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.events import Connected, Disconnected
+from dynacache.events import Connected
 from dynacache.namespaces.names import qualify, user_key
 from dynacache.redis.fast_path import SHORT_FORMS
 from dynacache.redis.pins import Pins
@@ -87,11 +87,3 @@ def test_timeouts_do_not_add_up_in_an_outage():
     producer = Producer()
     producer.isolate()
     assert all(producer.send([f"HSET {{q}}{number} f v" for number in range(20)], 4.0))
-
-
-def test_the_waiting_writes_of_a_closed_connection_are_dropped():
-    producer = Producer()
-    producer.send(JOBS, 0.0)
-    producer.cluster.tell(producer.name, Disconnected(CLIENT))
-    producer.cluster.run(1.0)
-    assert producer.stored == ["{q}1"]

@@ -120,7 +120,7 @@ STEPS = st.tuples(st.sampled_from([SUBSCRIBE, EVENTS, UNSUBSCRIBE, None]), st.in
 def test_a_connected_subscriber_is_never_displaced(steps: list[tuple[int | None, int, int]]) -> None:
     """Compares with a model of three slots, which maps each subscriber to its latest connection in order of use."""
     turn = FakeTurn()
-    events = KeyEvents(turn, None, None, None, lambda _: True, lambda _: None)  # type: ignore[arg-type]
+    events = KeyEvents(turn, None, lambda _: True, lambda _: None)  # type: ignore[arg-type]
     places: dict[int, int | None] = {}
     for kind, number, connection in steps:
         turn.now_s += 1.0

@@ -46,6 +46,7 @@ def test_every_kind_occurs_with_the_arguments_it_needs() -> None:
         OperationKind.CALL,
         OperationKind.CONSENSUS,
         OperationKind.CROWD,
+        OperationKind.SLOT_PIPELINE,
         OperationKind.LOAD,
         OperationKind.PIPELINE,
         OperationKind.REDIS,
