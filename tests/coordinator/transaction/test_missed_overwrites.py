@@ -13,7 +13,7 @@ from dynacache.node.peers import cluster_version
 from dynacache.types import Level
 from dynacache.wire.messages import BATCH, CALL, DELETE, ERROR, INCREMENT, PAYLOAD_RAW, SET, WRITE
 from dynacache.wire.peers import CHECK_ADDITIONS, Write
-from tests.coordinator.transaction.test_checked_writes import (
+from tests.coordinator.transaction.broken_link import (
     NEIGHBOR,
     SOON_S,
     after_a_missed,
