@@ -53,6 +53,39 @@ def test_a_rolling_restart_of_full_nodes_finishes_under_steady_writes():
 
 
 @pytest.mark.slow
+def test_popular_keys_survive_a_rolling_restart_and_a_lost_node():
+    cluster = SimulatedCluster.start(
+        seed=1, eviction="s3fifo", storage_limit_bytes=2**19, nodes=3, partition_count=16, ghost_share=0.01
+    )
+    cache = cluster.client(timeout=20)
+    popular = {f"popular:{number}": number for number in range(30)}
+    numbers = count()
+
+    def serve(seconds):
+        for _ in range(8 * seconds):
+            cache.set(f"page:{next(numbers)}", PADDING)
+            cache.get_many(popular)
+            cluster.advance(0.125)
+
+    cache.set_many(popular)
+    serve(15)
+    assert all(machine.node.engine.ghosts.watermarks.highest for machine in cluster.world.machines.values())
+    for name in cluster.nodes:
+        cluster.fault("stop", node=name)
+        serve(2)
+        cluster.heal()
+        began_s = cluster.now_s
+        while reason := why_waiting(cluster, name):
+            assert cluster.now_s < began_s + 40, reason
+            serve(1)
+    cluster.fault("crash", node="n1")
+    serve(25)
+    found = cache.get_many(popular, level="quorum")
+    cluster.close()
+    assert found == popular
+
+
+@pytest.mark.slow
 def test_after_an_outage_a_majority_recovers_without_the_rest():
     cluster = SimulatedCluster.start(seed=1, nodes=3, fsync="everysec")
     cluster.advance(5)
