@@ -8,12 +8,13 @@ from dynacache.types import Level
 from dynacache.wire.messages import DONE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
-from tests.node.test_full_cluster import KEY, drop_hints, isolate, small_cluster
+
+KEY = b"price"
 
 
 @pytest.fixture
 def cluster() -> FakeCluster:
-    cluster = small_cluster()
+    cluster = FakeCluster(3)
     for node in cluster.nodes.values():
         node.engine.absence.inherit_watermark(cluster.partition(KEY), 1)
         node.anti_entropy.patrol.due_s = math.inf
@@ -29,10 +30,12 @@ def is_old(cluster: FakeCluster, name: str) -> bool:
 @pytest.mark.parametrize("successor", ["held", "ghost", "forgotten"])
 def test_the_old_value_is_gone_when_the_lag_ends(cluster: FakeCluster, successor: str) -> None:
     away, *others = cluster.owners(KEY)
-    isolate(cluster, away)
+    for name in others:
+        cluster.cut_link(away, name)
     cluster.run(8.0)
     assert cluster.ask(others[0], set_message(KEY, b"new"))[0] == DONE
-    drop_hints(cluster)
+    cluster.nodes[others[0]].hints.remove(away, KEY)
+    assert not any(node.hints.targets() for node in cluster.nodes.values())
     for name in others:
         engine = cluster.nodes[name].engine
         if successor == "ghost":
