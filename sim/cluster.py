@@ -35,6 +35,7 @@ from .world.world import World
 STORY_LIMIT: Final = 200
 """The number of most recent lines kept in the story."""
 _BOOTSTRAP_LIMIT_S = 60.0
+_ADVANCE_LIMIT_S = 365 * 86_400
 _STEP_S = 0.05
 _OF_WHOLE_RUNS = frozenset({"seed", "page_members", "looked_at_one_in", "compressing", "pacing_credit"})
 """Options that a test cannot set. The seed is separate, and the patches of ``replaced`` would outlast the test."""
@@ -171,8 +172,8 @@ class SimulatedCluster:
     # Time
 
     def advance(self, seconds: float) -> None:
-        """Advance virtual time."""
-        self._scheduler.jump(self.now_s + seconds)
+        """Advance virtual time. Raises ValueError for a negative time, or more than a year."""
+        self._scheduler.jump(self.now_s + values.duration(seconds, "seconds", most_s=_ADVANCE_LIMIT_S))
 
     def wait_until(self, true: Callable[[], bool], limit_s: float = 60.0) -> bool:
         """Advance time until a condition holds. Return False if it does not within ``limit_s``."""

@@ -43,7 +43,7 @@ class Finding(NamedTuple):
 def findings(run: Run) -> list[Finding]:
     """Return the verdict on each guarantee."""
     scenario = run.scenario
-    writes = [call for call in run.history.calls if call.is_write]
+    writes = [call for call in run.calls if call.is_write]
     refused = [Value(call.key, call.value) for call in writes if call.is_refused]
     uncertain = {Value(call.key, call.value) for call in writes if call.error and not call.is_refused}
     # A write with an unknown outcome may take effect at any later time, so no guarantee orders it.
@@ -51,7 +51,7 @@ def findings(run: Run) -> list[Finding]:
     first_fault_s = min((event.begin_s for event in scenario.events), default=math.inf)
     early = {call for call in reads if call.end_s < first_fault_s}
     late = reads - early
-    acknowledged = sum(call.is_acknowledged for call in writes)
+    acknowledged = len({call for call in writes if call.is_acknowledged} | run.lost)  # a first value can be lost too
     applied = len(run.versions.stored.intersection(refused))
     why_late = _why_stale_in_faults(scenario) if scenario.events else ""
     return [

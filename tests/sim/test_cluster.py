@@ -45,6 +45,12 @@ def test_virtual_time_expires_what_it_should(cluster: SimulatedCluster) -> None:
     assert not cache.fetch("k").found
 
 
+def test_time_cannot_go_back_or_on_forever(cluster: SimulatedCluster) -> None:
+    for seconds in (-1, float("inf"), float("nan")):
+        with pytest.raises(ValueError, match="seconds"):
+            cluster.advance(seconds)
+
+
 def test_a_crash_loses_no_acknowledged_write(cluster: SimulatedCluster) -> None:
     cache = cluster.client()
     values: dict[Key, int] = {f"k{number}": number for number in range(30)}

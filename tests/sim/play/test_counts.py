@@ -49,6 +49,10 @@ def test_a_partition_costs_calls_at_strict_quorum():
     assert verdict(run, "through faults") == "held"
 
 
+def test_the_first_values_do_not_count_as_checked_writes():
+    assert verdict(played("duration = 1\nload = { reads = 1 }"), "is lost") == "not checked"
+
+
 def test_a_seed_repeats_its_run(split):
     assert played(SPLIT).history.trace == split.history.trace != played(SPLIT, 2).history.trace
 
