@@ -80,6 +80,7 @@ def drawn_options(draws: Draws) -> dict[str, Any]:
         "ghost_share": stream.choice([0.01, 0.25]),
         "hint_target_limit_count": stream.choice([3, 200_000]),
         "exchange_interval_s": stream.choice([10.0, 100.0, 100.0]),  # a periodic round can hide a fault
+        "drain_limit_s": 240.0,  # a node starts a round in every second interval
         "fsync": "everysec",
         "compact_above_bytes": 1024 * 1024,
         "duration_s": DURATION_S,

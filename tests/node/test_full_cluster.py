@@ -13,6 +13,7 @@ from dynacache.wire.messages import COMMAND, DELETE, DONE, GET, MISS, REPORTED, 
 from dynacache.wire.peers import BELOW_WATERMARK
 from tests.fake_cluster import FakeCluster
 from tests.messages import named, set_message
+from tests.node.outages import drop_hints, isolate
 
 LIMIT_BYTES = 2_000_000
 KEY = b"price"
@@ -47,17 +48,6 @@ def assert_bounded(cluster: FakeCluster) -> None:
         assert statistics.usage == node.engine.store.recount()
         assert statistics.usage.total_bytes <= LIMIT_BYTES
         assert statistics.usage.tombstones_bytes <= statistics.tombstone_limit_bytes
-
-
-def isolate(cluster: FakeCluster, name: str) -> None:
-    for other in cluster.nodes.keys() - {name}:
-        cluster.cut_link(name, other)
-
-
-def drop_hints(cluster: FakeCluster) -> None:
-    for node in cluster.nodes.values():
-        for target, key, _ in list(node.hints.items()):
-            node.hints.remove(target, key)
 
 
 @pytest.mark.slow

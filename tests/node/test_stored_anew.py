@@ -7,16 +7,31 @@ from dynacache.backup.core.entries import Entry, Value
 from dynacache.coordinator.read.probes import PROBE_ONE_IN, PROBES_PER_HIT
 from dynacache.types import Level, WriteCondition
 from dynacache.versioning.layout import decode
+from dynacache.versioning.marks import make_mark
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.horizons import horizon_of
-from dynacache.wire.messages import COMMAND, DELETE, DONE, ERROR, GET, INCREMENT, MISS, REPORTED, RESTORE, SET, VALUE
+from dynacache.wire.messages import (
+    COMMAND,
+    DELETE,
+    DONE,
+    ERROR,
+    FLAG_MAY_MISS,
+    FLAG_METADATA,
+    GET,
+    INCREMENT,
+    MISS,
+    REPORTED,
+    RESTORE,
+    SET,
+    VALUE,
+)
 from dynacache.wire.metadata import META_FILL_TOKEN
 from dynacache.wire.requests import build
-from tests.coordinator.dispatch.test_plain_fills import read
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
-from tests.node.test_full_cluster import KEY, drop_hints, isolate
+from tests.node.outages import drop_hints, isolate
 
+KEY = b"price"
 LEASE = [b"holder00", 5_000, 0.0]
 
 
@@ -25,6 +40,10 @@ def cluster():
     cluster = FakeCluster(3)
     cluster.run(2.0)
     return cluster
+
+
+def read(key, lease):
+    return [GET, key, 0, 0, FLAG_METADATA | FLAG_MAY_MISS, None, make_mark(0), None, lease]
 
 
 def store(cluster, name, key=KEY, value=b"7", **fields):

@@ -4,17 +4,18 @@ import pytest
 
 from dynacache import features
 from dynacache.cluster.placement.partitions import key_hash
+from dynacache.cluster.placement.table import MemberState
 from dynacache.repair.transfer import comparison
 from dynacache.repair.transfer.messages import read_pull
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import PULL
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
-from tests.repair.transfer.test_core import THREE
 from tests.repair.transfer.world import World, fill, table_of
 
 KEYS = [key for number in range(50_000) if key_hash(key := b"%d" % number) >> 22 < 3]
 """About fifty keys in each of three partitions."""
+THREE = dict.fromkeys("abc", MemberState.NORMAL)
 VALUE_BYTES = 1_000
 
 
