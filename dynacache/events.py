@@ -24,6 +24,11 @@ Received = tuple[ConnectionId, list[Message]]
 class PinnedKeys(Protocol):
     """Keys whose requests go to their first owner for a while."""
 
+    now_s: float
+    """The time at which pins are checked and added."""
+    last_until_s: float
+    """When the last pin ends."""
+
     def has(self, key: bytes) -> bool:
         """Return whether a key is pinned."""
 
