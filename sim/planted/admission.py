@@ -8,7 +8,6 @@ from dynacache.admission.lanes import CREDIT_LIMIT
 from dynacache.admission.shedding import Waited
 from dynacache.events import Message
 
-from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from ..workload import crowds
 from .bug import Bug, Patch, Script
@@ -32,10 +31,6 @@ def _has_small_credit(scenario: Scenario) -> bool:
     return 0 < scenario.options.pacing_credit < CREDIT_LIMIT
 
 
-def _has_crowd(scenario: Scenario) -> bool:
-    return any(operation.kind is OperationKind.CROWD for operation in scenario.operations)
-
-
 BUGS = (
     Bug(
         "a busy refusal stays in the backlog", "I32",
@@ -45,6 +40,6 @@ BUGS = (
     Bug(
         "coordinators share one credit", "I33",
         "writes that wait for one slow node use up the credit of the others",
-        (Patch(Coordinators, "of", lambda original: lambda *_: ANY_NODE),), crowd_at_a_slow_node, _has_crowd,
+        (Patch(Coordinators, "of", lambda original: lambda *_: ANY_NODE),), crowd_at_a_slow_node,
     ),
 )  # fmt: skip
