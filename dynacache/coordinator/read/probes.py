@@ -20,6 +20,8 @@ PROBES_LIMIT: Final = 1_000
 """The most probes that can be saved up."""
 QUEUED_COST_LIMIT: Final = 9
 """A probe counts once more for each millisecond that it took longer than the quickest, up to this many times."""
+DEBT_LIMIT: Final = 200
+"""That cost is known only after a burst of probes has spent the budget, so it can overdraw it by this much."""
 
 _QUICKEST_GROWTH: Final = 1.001
 """Lets the quickest time follow a lasting change of the network."""
@@ -39,7 +41,8 @@ class Probes:
 
     def note_started(self, misses: int) -> None:
         """Count a probe."""
-        self.left = max(0, self.left - 1)
+        if self.left > 0:
+            self.left -= 1
         self._sample_at = misses + PROBE_ONE_IN
 
     def note_done(self, elapsed_s: float, *, is_hit: bool) -> None:
@@ -49,4 +52,4 @@ class Probes:
         elif elapsed_s > 0:  # otherwise there was no peer to ask
             self._quickest_s = min(elapsed_s, self._quickest_s * _QUICKEST_GROWTH)
             queued_ms = int((elapsed_s - self._quickest_s) * 1000)
-            self.left = max(0, self.left - min(QUEUED_COST_LIMIT, queued_ms))
+            self.left = max(-DEBT_LIMIT, self.left - min(QUEUED_COST_LIMIT, queued_ms))

@@ -34,3 +34,13 @@ def test_a_second_owner_reports_an_eviction_on_the_fast_path_as_on_the_general_o
     for flags in (0, FLAG_RECEIPT):
         assert cluster.ask(owners[1], [GET, b"key", 1, 0, flags]).reason == MissReason.EVICTED
     assert cluster.nodes[owners[1]].counters.digest_mismatches == 0
+
+
+def test_queued_probes_that_seldom_hit_stop_although_they_overlap():
+    probes = Probes(left=100)
+    probes.note_done(0.001, is_hit=False)
+    for _ in range(100):
+        probes.note_started(0)
+    for number in range(1, 101):
+        probes.note_done(0.1, is_hit=number % 8 == 0)
+        assert not probes.is_due(0)
