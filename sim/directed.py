@@ -122,6 +122,17 @@ def _full_stores(seed: int) -> Scenario:
     return script.scenario(8.0)
 
 
+def _conflicts_in_full_stores(seed: int) -> Scenario:
+    """Every owner accepts its own value of each key, and has no room for the others."""
+    small = {"storage_limit_bytes": 140_000, "ghost_share": 0.25, "hint_target_limit_count": 1, "hint_settle_s": 15.0}
+    script = Script.of(seed=seed, value_bytes_maximum=6_000, **(_QUICK | small))
+    script.fault(1.0, "blackout", duration_s=7.0)
+    for owner in range(3):
+        for step in range(20):
+            script.set(5.0 + step / 20, key=b"k%d" % step, size=6_000, level=Level.ONE.value, owner=owner)
+    return script.scenario(12.0)
+
+
 def _writes_in_a_blackout(seed: int, **settings: str) -> Scenario:
     """Every owner accepts its own value of each key, and only anti-entropy merges them."""
     script = Script.of(seed=seed, last_write_wins=bool(settings), **(_QUICK | {"hint_settle_s": 15.0}))
@@ -222,9 +233,8 @@ DIRECTED: Final = (
         ("note copy.stale", "note copy.caught_up", "store discard", "store reap", "node touch_keys_received"),
     ),
     Directed(_lasting_hints, ("node hints_offered", "node storage_reaped_early")),
-    Directed(
-        _full_stores, ("store evict", "node storage_witnessed", "node exchange_walks", "node exchange_settled_leaves"),
-    ),
+    Directed(_full_stores, ("store evict", "node storage_witnessed", "node exchange_walks")),
+    Directed(_conflicts_in_full_stores, ("node exchange_settled_leaves",)),
     Directed(_writes_in_a_blackout, ("fault blackout", "node exchange_differences", "node exchange_conflicts_merged")),
     Directed(_last_write_wins, ("a value lost its place to a concurrent one",)),
     Directed(_standstill_and_wrong_clock, ("fault standstill", "node late_requests", "note clock.unsafe")),
