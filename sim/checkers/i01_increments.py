@@ -13,7 +13,8 @@ from ..recording.evidence import Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome
 from ..workload.carried_ttls import KEY_PREFIX
 from .case import Case
-from .exemptions import exempt
+from .exemptions import Exemption, exempt
+from .invalidations import concerns
 from .ordering import is_earlier, named
 from .ttl_changes import changes_ttl, last_write_under_one_fault, reached_a_majority
 
@@ -31,9 +32,22 @@ def miscounted(case: Case) -> Iterator[Violation]:
             continue
         delta = increment.arguments["delta"]
         for each in (increment, *(read for read in operations if _must_see(case, read, increment))):
-            if each.result != delta and not exempt("I1", case.forgotten(increment, each)):
+            if each.result != delta and not exempt("I1", _why_gone(case, increment, each)):
                 text = f"{named(each)} returned {each.result!r} after a delete and an increment by {delta}"
                 yield Violation("I1", key, text, (increment.call_sequence, each.call_sequence))
+
+
+def _why_gone(case: Case, increment: OperationRecord, read: OperationRecord) -> Exemption | None:
+    """Return why a read need not show an increment. An invalidation between the two explains only a miss."""
+    invalidations = case.invalidations
+    is_invalidated = read.result is None and any(
+        each.outcome is not Outcome.FAILED
+        and concerns(each, read.key, ())
+        and increment.call_s <= invalidations.settled_s[each.number]
+        and not is_earlier(read, each)
+        for each in invalidations.operations
+    )
+    return Exemption.INVALIDATION if is_invalidated else case.forgotten(increment, read)
 
 
 def _is_checked(case: Case, increment: OperationRecord) -> bool:
