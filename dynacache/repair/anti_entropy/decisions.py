@@ -60,6 +60,9 @@ class Decisions:
     _returned: set[bytes] = attrs.field(factory=set)
     """Keys whose merged record was sent back. This happens once, or two sides that cannot agree would loop."""
 
+    _withheld: list[bytes] = attrs.field(factory=list)
+    """The keys of our values of which the peer gets only a ghost, for lack of room."""
+
     _levels: dict[int, int] = attrs.field(factory=dict)
     _peer_ghosts: dict[int, list[Entry]] = attrs.field(factory=dict)
     _successors: dict[int, list[int]] = attrs.field(factory=dict)
@@ -122,7 +125,7 @@ class Decisions:
             elif action in (SEND, BOTH):
                 self._send(partition, leaf, our_key)
             elif action == TELL and our is not None:
-                self._peer_ghosts.setdefault(partition, []).append(our)
+                self._tell(partition, our, our_key)
             elif session.one_way:
                 continue
             elif action == WANT and their_key is not None:
@@ -138,6 +141,17 @@ class Decisions:
         leaf = self.leaf(key)
         self._send(self.session.context.forest.partition(leaf), leaf, key)
         self.wanted.append(key)
+
+    def send_withheld(self, room: object) -> None:
+        """Send the values for which the peer has gained room since the listing, as it can by evicting outdated ones.
+
+        Their ghosts have made the trees equal, so no later round would send them.
+        """
+        for key in self._withheld:
+            if has_room(room, key):
+                leaf = self.leaf(key)
+                self._send(self.session.context.forest.partition(leaf), leaf, key)
+        self._withheld.clear()
 
     def orders(self) -> list[list[object]]:
         """Return and clear the ghosts for the peer to store, and the values for it to evict."""
@@ -270,6 +284,11 @@ class Decisions:
             return False
         record = context.engine.peek(partition, key)
         return record is not None and is_large(record)
+
+    def _tell(self, partition: int, entry: Entry, key: bytes | None) -> None:
+        self._peer_ghosts.setdefault(partition, []).append(entry)
+        if key is not None:
+            self._withheld.append(key)
 
     def _send(self, partition: int, leaf: int, key: bytes | None) -> None:
         assert key is not None

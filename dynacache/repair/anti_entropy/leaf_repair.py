@@ -252,3 +252,4 @@ def _exchange_records(session: Session, decisions: Decisions) -> Steps[None]:
         for _ in range(served):
             decisions.wanted.popleft()
         decisions.take(answer.payload)
+        decisions.send_withheld(answer.room)

@@ -38,7 +38,7 @@ from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import COMPARE, ENTRIES, GROUP_LIMIT_KEYS, RECORDS
 from dynacache.wire.peers import Compare, CompareReply, Differences, Entries, Records, RecordsAck
-from dynacache.wire.rows import build, unpack
+from dynacache.wire.rows import build, unpack, with_field
 
 _Body = dict[str, Any]
 """The fields of a COMPARED after its outcome."""
@@ -257,6 +257,8 @@ class Responder:
             payload=outgoing,
             served=served,
         )
+        if request.orders and context.port.version in features.WRITES_IN_DOUBT:
+            answer = with_field(RecordsAck, answer, "room", context.engine.admission.room())
         self._reply(connection, message, answer)
 
     def _merge(self, view: PeerView, payload: list[object], budget: Budget, outgoing: list[bytes]) -> list[list[int]]:
