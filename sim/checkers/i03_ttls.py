@@ -106,9 +106,18 @@ def _minted(
         )  # from a timestamp that a peer had advanced
         if exempt("I3", Exemption.REPEATED_WRITE, first is not mint and abs(ttl_ms - left_ms) <= _SLACK_MS):
             return
+        if exempt("I3", Exemption.REPEATED_WRITE, _keeps_expiry(case, write, mint)):
+            return
         expected = ", ".join(f"{each} ms" if each else "none" for each in allowed)
         text = f"{named(write)} was given a TTL of {ttl_ms} ms by {event.node_id}, expected {expected}"
         yield Violation("I3", write.key, text, (write.call_sequence, event.sequence))
+
+
+def _keeps_expiry(case: Case, write: OperationRecord, mint: Mint) -> bool:
+    """Return whether a version expires with an earlier one of the same write, or at once if that has expired."""
+    earlier = (each.version for each in case.mints_of(write) if each.event.sequence < mint.event.sequence)
+    dates_ms = (max(each.expire_ms, mint.event.hybrid_ms) for each in earlier if each.expire_ms)
+    return any(abs(mint.version.expire_ms - date_ms) <= _SLACK_MS for date_ms in dates_ms)
 
 
 def _extended(

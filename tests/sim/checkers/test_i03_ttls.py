@@ -44,6 +44,17 @@ def test_a_write_gets_the_ttl_that_it_and_its_namespace_specify(
     assert "was given a TTL of" in other.texts()[0]
 
 
+@pytest.mark.parametrize(("left_ms", "violations"), [(1_000, 0), (900, 1), (1_100, 1)])
+def test_a_write_that_another_owner_repeats_may_keep_its_expiry(left_ms: int, violations: int) -> None:
+    story = Lived()
+    begun = story.step()
+    story.mint("a", b"v", ttl_ms=2_010)
+    story.now_s += 1.0
+    story.mint("b", b"v", ttl_ms=left_ms)
+    story.call(OperationKind.SET, begun=begun, value=b"v", ttl_s=2.0)
+    assert len(story.texts()) == violations
+
+
 def test_the_coordinators_recent_settings_apply() -> None:
     story = Lived()
     story.configure("a", maximum_ttl_ms=1_000)
