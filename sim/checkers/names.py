@@ -33,6 +33,11 @@ NAMES: Final = {
     "I28": "scripts finish and run once",
     "I29": "a race has one winner",
     "I30": "late writes undo nothing",
+    "I31": "eviction brings no old value back",
+    "I32": "a busy refusal is never applied",
+    "I33": "a slow node delays only its keys",
+    "I34": "writes to one slot keep their order",
+    "I35": "a restart loses no expiry event",
     "P10": "no node raises an exception",
 }
 
