@@ -16,6 +16,7 @@ import dynacache
 from dynacache.errors import AddressInUse, InvalidOption
 from dynacache.gateway.http import app
 from dynacache.gateway.http.messages import bare_response
+from dynacache.harness.processes import wait_until
 from dynacache.server.settings import load_config
 from tests.gateway.sockets import HTTP, alone, connect, head, read_all
 from tests.gateway.web import Web
@@ -183,7 +184,9 @@ def test_a_stuck_reader_is_disconnected_and_frees_its_memory(impatient) -> None:
     store_large(process)
     with connect(web, head("GET /cache/large")) as stuck:
         assert stuck.recv(12) == b"HTTP/1.1 200"
-        assert len(web("GET", "/cache/large").json["value"]) == 12_000_000  # it waits for that memory
+        assert len(web("GET", "/cache/large").json["value"]) == 12_000_000
+        with pytest.raises(ConnectionError):  # Reading would be progress, so a write finds out.
+            wait_until(lambda: stuck.sendall(b"\r\n"), "the reader was not disconnected", 60, interval_s=0.5)
         assert len(read_all(stuck)) < 12_000_000
 
 
