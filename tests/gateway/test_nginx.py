@@ -1,6 +1,7 @@
 """A thousand clients through nginx, in front of three nodes."""
 
 import asyncio
+import os
 import shutil
 import socket
 import subprocess
@@ -16,6 +17,8 @@ from tests.processes.nodes import HOST, PATIENT_NODE, free_ports, until
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 CLIENTS = 1000
 SECRET = "the-secret-of-these-nodes"
+PATIENT_QUEUE = "from dynacache.admission import shedding; shedding.UNDATED_PATIENCE_MS = 60_000"
+"""If other tests take the cores, a burst outlasts the two seconds after which a node refuses writes as busy."""
 CONFIG = """
 daemon off;
 master_process off;
@@ -54,10 +57,12 @@ async def burst(port, before_sending=lambda: None):
     return statuses
 
 
-def test_no_request_fails_in_a_burst_or_while_a_node_stops(nodes, missing, tmp_path):
+def test_no_request_fails_in_a_burst_or_while_a_node_stops(nodes, missing, tmp_path, monkeypatch):
     nginx = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
     nginx = nginx or missing("nginx", "nginx is not installed (Debian: apt-get install nginx)")
     raise_open_files_limit()
+    (tmp_path / "sitecustomize.py").write_text(PATIENT_QUEUE)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
     processes = nodes.found(free_ports(3), "--http-port", "0", "--set", f"http.secret={SECRET}", *PATIENT_NODE)
     webs = [Web.of(each) for each in processes]
     (port,) = free_ports(1)

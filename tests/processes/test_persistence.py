@@ -57,6 +57,8 @@ def test_a_cluster_restarts_without_seeds_and_keeps_everything(nodes):
         assert (cache.get("deleted"), cache.get("tagged")) == (None, None)
         assert cache.increment("counter") == 6
         assert set(cache.set_of("members").members()) == set(range(1_000)) - {7}
+        # The third node may be this key's other owner. A node that has just started waits for it while it lags.
+        until(lambda: not any(cache.report("ready", address=at).get("lagging") for at in seeds[:2]), 60, "catching up")
         assert cache.namespace("pages").get("home", level="one") == "page"
         assert cache.namespace("pages").settings()["settings"]["default_ttl_ms"] == 3_600_000
 
