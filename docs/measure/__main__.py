@@ -25,6 +25,7 @@ from docs.measure.overload import tabulate_spikes
 from docs.measure.protocols import measure_protocols
 from docs.measure.redis_protocol import measure_commands
 from docs.measure.tables import TITLES, compared, markdown, number, quotient, write_block
+from dynacache.bench.aged.run import measure_aged
 from dynacache.bench.application import run_calls
 from dynacache.bench.capacity import capacity_job, cpu_us_of
 from dynacache.bench.failover.our_system import Dynacache
@@ -51,6 +52,15 @@ _POLICIES = ("s3fifo", "lru", "lfu")
 _QUICK = {"rounds": 1, "seconds": 0.1, "keys": 500, "entries": 5000, "requests": 200, "connections": 4}
 _LOADS = {"one request at a time": (0, 1), USUAL_LOAD: (16, 1), "a pipeline of 32 per node": (1, 32)}
 """The connections per node, or 0 for one in all, and their depth."""
+_AGED = {
+    "p50_ms": "Get, p50 in ms",
+    "p99_ms": "Get, p99 in ms",
+    "hit_percent": "Hits, %",
+    "entries": "Entries per server",
+    "cpu_us": "CPU per request, µs",
+    "idle_cores": "Cores used just after the load",
+    "failed": "Failed requests",
+}
 
 _Tables = Iterator[tuple[str, str]]
 
@@ -101,6 +111,15 @@ def application(run: Run) -> _Tables:
         call: {side: [each.rate for each in rounds] for side, rounds in sides.items()} for call, sides in found.items()
     }
     yield "application", _with_rounds(compared("Calls per second", rates), options)
+
+
+def aged(run: Run) -> _Tables:
+    """A cache that has long been full."""
+    size = {"value_bytes": 32_768, "rate": (100,)} if run.is_quick else {}
+    rows = measure_aged(run.options(limit="128MiB", **size)).record["aged"]
+    systems = [TITLES.get(row["system"], row["system"]) for row in rows]
+    cells = [[title, *(number(row[name]) if row[name] else 0 for row in rows)] for name, title in _AGED.items()]
+    yield "aged", markdown(["Figure", *systems], cells)
 
 
 def native(run: Run) -> _Tables:
@@ -259,6 +278,7 @@ SECTIONS = {
     for section in (
         machine,
         application,
+        aged,
         native,
         latency,
         resp,

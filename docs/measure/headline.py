@@ -6,6 +6,7 @@ Nothing is measured here, so the pages cannot disagree.
 import math
 
 from docs.measure.tables import Row, markdown, number, quotient, read_rows, value_of
+from dynacache.bench.aged.run import ROOMY
 from dynacache.bench.application_calls import CACHED_MIX
 from dynacache.bench.capacity import nodes_for, rate_per_node
 
@@ -53,6 +54,7 @@ def derived_blocks() -> dict[str, str]:
     return {
         "speed": _speed(),
         "speed-summary": f"{_latency()} {_cores()}",
+        "full-cache": _full_cache(),
         "failures": _failures(),
         "recommended": f"{_cores()}\n\n{_example()}",
         "nodes": _nodes(),
@@ -79,6 +81,22 @@ def _latency() -> str:
         f"At 5,000 requests per second, the median latency is {median['dynacache']} ms (Redis: {median['Redis']} ms), "
         f"and the 99th percentile is {tail['dynacache']} ms (Redis: {tail['Redis']} ms)."
     )
+
+
+def _full_cache() -> str:
+    median, tail, hits = (_row("aged", figure) for figure in ("Get, p50 in ms", "Get, p99 in ms", "Hits, %"))
+    return (
+        f"On [a cache that has long been full](docs/benchmarks.md#a-full-cache), at 1,000 skewed requests per second "
+        f"from asyncio, a get takes {median['dynacache']} ms at the median (Redis: {median['Redis']} ms) and "
+        f"{tail['dynacache']} ms at the 99th percentile (Redis: {tail['Redis']} ms). With 128 MiB for each server, "
+        f"{hits['dynacache']}% of the gets hit (Redis: {hits['Redis']}%). "
+        f"The nodes use {_full_factor()} times as much CPU time as with free memory."
+    )
+
+
+def _full_factor() -> str:
+    cost_us = _row("aged", "CPU per request, µs")
+    return quotient(cost_us["dynacache"], cost_us[ROOMY])
 
 
 def _http_us(load: str, nodes: int) -> float:
@@ -108,7 +126,9 @@ def _example() -> str:
     needed = max(nodes, _EXAMPLE_NODES_FOR_MEMORY)
     workers = math.ceil(needed / _EXAMPLE_MACHINES)
     return (
-        f"To be safe, take the HTTP rate of the larger cluster. That gives {nodes} nodes, including a spare.\n\n"
+        f"To be safe, take the HTTP rate of the larger cluster. That gives {nodes} nodes, including a spare. "
+        "This cache holds all its data. For [one that evicts](../benchmarks.md#a-full-cache), "
+        f"multiply the nodes by {_full_factor()}, also in the tables below.\n\n"
         f"**Result.** The cluster needs {needed} nodes. Use three machines, so that each holds one replica of every "
         f"key. Each has {workers} cores for the cache and 9 GiB of memory, "
         f"and runs with `--workers {workers} --memory 8GiB`."
