@@ -3,6 +3,8 @@
 It is not atomic. The node sends itself an ordinary request for each key, so every rule for those applies, except
 that a key held elsewhere is refused and not forwarded. Each one's operation id is the request's followed by the key's
 position, which lets a client retry any key by itself.
+
+If a key's write has to wait, for example for a read, the connection's later requests on that key wait for the reply.
 """
 
 from collections.abc import Callable
@@ -11,7 +13,8 @@ import attrs
 
 from dynacache import features
 from dynacache.coordinator.request.forward import LOOPBACK
-from dynacache.coordinator.request.key_order import KeyOrder
+from dynacache.coordinator.request.key_order import WRITING, KeyOrder
+from dynacache.coordinator.request.namespaces import NO_FORWARDING
 from dynacache.coordinator.request.routing import Router
 from dynacache.errors import InvalidRequest, Overloaded, TimedOut
 from dynacache.events import ConnectionId, Message
@@ -90,4 +93,7 @@ class ManyWriter:
             raise Overloaded("this client cannot compute the owners of these keys; send the writes one by one")
         self.in_flight.require_room()
         replies = ManyReplies(self.in_flight, connection, message[RID_AT], len(keys))
-        self.serve_all(LOOPBACK, single_writes(message, replies.first_id), self.in_flight.settings.forward_hops)
+        self.serve_all(LOOPBACK, single_writes(message, replies.first_id), NO_FORWARDING)
+        own_lanes = self.key_order.lanes.get(LOOPBACK)
+        if own_lanes and (waiting := tuple(key for key in dict.fromkeys(keys) if key in own_lanes)):
+            self.key_order.begin(connection, message[RID_AT], waiting, WRITING)

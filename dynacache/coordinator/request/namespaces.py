@@ -23,6 +23,9 @@ from dynacache.wire.dates import DATE_BASE_MS
 from dynacache.wire.messages import CALL, SET
 from dynacache.wire.requests import KEY_AT, only_reads, positions
 
+NO_FORWARDING: Final = 1 << 16
+"""The hops of a request that a client has sent to this node, and that must stay here."""
+
 _WITH_TTL: Final = frozenset(positions("ttl_ms"))
 
 
@@ -59,7 +62,7 @@ class RequestParser:
         request = parse(message, level, timeout_ms, settings.longest_timeout_ms)
         if len(request.payload) > self.turn.value_limit_bytes:
             raise self.turn.too_large("the value", len(request.payload))
-        if hops > 1:
+        if 1 < hops < NO_FORWARDING:
             request.is_relayed = True
         _apply_ttl_settings(request, namespace)
         return request
