@@ -20,6 +20,8 @@ from dynacache.harness.local_cluster import running_cluster
 _KEYS: Final = [f"user:{number}" for number in range(1000)]
 _RECORD: Final = {"id": 7, "name": "Ada Lovelace", "email": "ada@example.org", "roles": ["admin", "author"]}
 _HOT_READS: Final = 10_000
+_ALWAYS_SPREAD: Final = "observability.hot_key_reads_per_s=250"
+"""One caller does not make a node busy."""
 _SETTLE_S: Final = 0.3
 """The invalidations of the writes arrive within this time."""
 
@@ -29,7 +31,10 @@ def measure_near_cache(options: BenchOptions) -> Result:
     redis = require("--near-cache", "redis")
     data = b"v" * options.value_size()
     seconds = options.seconds or 0.3
-    with running_cluster(options.nodes, "1GiB") as cluster, Client(cluster.addresses, near_cache=NearCache()) as cache:
+    with (
+        running_cluster(options.nodes, "1GiB", [_ALWAYS_SPREAD]) as cluster,
+        Client(cluster.addresses, near_cache=NearCache()) as cache,
+    ):
         servers = start_redis(cluster.group)
         addresses = cluster.addresses
         hits = []

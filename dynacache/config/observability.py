@@ -28,12 +28,14 @@ class ObservabilityConfig:
     namespace_labels: int = 20
     """Namespaces that get their own label in ``/metrics``, in order of first use. The rest share ``(other)``."""
 
-    hot_key_reads_per_s: int = 250
-    """Reads per second at one node from which clients spread a key's reads over its replicas. 0 turns this off."""
+    hot_key_reads_per_s: int | None = None
+    """Reads per second at one node from which clients spread a key's reads over its replicas, however idle the
+    node is. If unset, they do so from 250, and only while the node is busy. 0 turns spreading off.
+    """
 
     def __attrs_post_init__(self) -> None:
         """Check ranges."""
-        if self.hot_key_reads_per_s < 0:
+        if self.hot_key_reads_per_s is not None and self.hot_key_reads_per_s < 0:
             raise InvalidOption(
                 f"observability.hot_key_reads_per_s: got {self.hot_key_reads_per_s}, expected 0 or more"
             )

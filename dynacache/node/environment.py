@@ -18,6 +18,8 @@ class Environment:
     bugs: BugLog = attrs.field(factory=BugLog)
     cpu_s: Callable[[], float] = lambda: 0.0
     """Returns the CPU time used so far, which limits Lua scripts and anti-entropy."""
+    cpu_wait_s: Callable[[], float] = lambda: 0.0
+    """Returns the time spent waiting for a CPU so far. With ``cpu_s``, it shows whether the node is busy."""
     awaited_requests: Callable[[], Iterable[tuple[ConnectionId, int]]] = tuple
     """Returns the connection and id of each request for which a connection waits or holds buffer memory."""
     describe_caller: Callable[[ConnectionId], Mapping[str, str]] = lambda connection: {}

@@ -78,6 +78,7 @@ from dynacache.node.services.sampling import Sampling
 from dynacache.node.services.scripts import ScriptSharing
 from dynacache.node.services.served_polls import is_from_listener
 from dynacache.node.services.strong import Strong
+from dynacache.observability.cpu_load import CpuLoad
 from dynacache.persistence.tables import DurableTables
 from dynacache.redis.commands import interpreter_of
 from dynacache.redis.lua.scripts import Scripts
@@ -235,6 +236,7 @@ class NodeParts:
             engine=self.engine,
             random=self.random,
             announce_hot=self.members.set_hot,
+            load=CpuLoad(self.environment.cpu_s, self.environment.cpu_wait_s),
         )
         self.push = Push(turn, cluster, self.engine, self.catalogue, self.namespaces, self.sampling.key_events)
         self.programs = Programs(Tokens(self.catalogue), self.push.channels)

@@ -61,6 +61,7 @@ from dynacache.server.access import Access
 from dynacache.server.bootstrap import NOT_JOINED, BootstrapCore, BootstrapDriver
 from dynacache.server.capacity import raise_open_files_limit
 from dynacache.server.collector import FullCollections, calm
+from dynacache.server.cpu_wait import CpuWait
 from dynacache.server.data_loop import DataLoop, Other
 from dynacache.server.disk import Disk
 from dynacache.server.listener import bind
@@ -386,6 +387,7 @@ class Server:
             raises_bugs=transport.raises_bugs,
             bugs=transport.bugs,
             cpu_s=processor_now,
+            cpu_wait_s=CpuWait().total_s,
             awaited_requests=self.loop.awaited,
             describe_caller=transport.caller,
             statistics=self._statistics,

@@ -16,6 +16,7 @@ from dynacache.config import (
     TransferConfig,
 )
 from dynacache.node import Node
+from dynacache.observability.busy_keys import DEFAULT_READS_PER_S
 from dynacache.observability.space_saving import SpaceSaving
 
 from ..options import Options
@@ -58,7 +59,11 @@ def config(options: Options) -> Config:
         repair=_repair_config(options),
         transfer=_transfer_config(options),
         persistence=PersistenceConfig(options.fsync and "disk", options.fsync or "no", options.compact_above_bytes),
-        observability=ObservabilityConfig(options.subscribers > 0, options.prefix_delimiter),
+        observability=ObservabilityConfig(
+            key_events=options.subscribers > 0,
+            prefix_delimiter=options.prefix_delimiter,
+            hot_key_reads_per_s=DEFAULT_READS_PER_S,  # a simulated node uses no CPU time, so it is never busy
+        ),
     )
 
 

@@ -34,7 +34,19 @@ def isolate_last_owner(cluster):
     return last
 
 
-def test_a_node_announces_a_hot_key_until_it_cools(cluster):
+def test_by_default_a_hot_key_is_always_reported_but_announced_only_by_a_busy_node(cluster):
+    node = cluster.nodes["n1"]
+    cluster.ask_many("n1", [[GET, b"k"] for _ in range(400)])
+    assert node.sampling.hot()["keys"][0][0] == b"k"
+    assert node.members.hot == {}
+    node.sampling.load.cpu_s = lambda: node.turn.now_s
+    cluster.run(2)
+    cluster.ask_many("n1", [[GET, b"k"] for _ in range(400)])
+    assert node.members.hot == {key_hash(b"k"): b"k"}
+
+
+def test_with_a_configured_rate_an_idle_node_announces_a_hot_key_until_it_cools():
+    cluster = FakeCluster(config=Config(observability=ObservabilityConfig(hot_key_reads_per_s=250)))
     members = cluster.nodes["n1"].members
     cluster.ask_many("n1", [[GET, b"k%d" % number] for number in range(2000)])
     assert members.topology_message()[8] == []
@@ -53,7 +65,7 @@ def test_detection_can_be_turned_off():
 
 def test_the_list_is_bounded_and_announced_at_most_twice_a_second():
     announced = []
-    busy = BusyKeys(2, lambda _: True, announced.append)
+    busy = BusyKeys(2, lambda _: 3, announced.append)
     for second in range(1, 30):
         for number in range(20):
             busy.add(b"%d:%d" % (second, number // 2))

@@ -127,8 +127,11 @@ def test_nothing_is_served_once_the_node_is_silent(nodes):
         hold(cache, "k", 1)
 
 
-@pytest.mark.real_nodes
-def test_a_hot_key_is_read_from_every_replica(servers):
+@pytest.mark.slow
+def test_a_hot_key_is_read_from_every_replica(nodes):
+    founders = nodes.found(free_ports(3), "--set", "observability.hot_key_reads_per_s=250")
+    servers = [f"{HOST}:{node.port}" for node in founders]
+
     def is_announced():
         with cache.pipeline() as pipeline:
             for _ in range(500):

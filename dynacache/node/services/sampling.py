@@ -12,7 +12,8 @@ from dynacache.coordinator.push.key_events import KeyEvents
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.namespaces.names import DEFAULT, namespace_of, without_factor
-from dynacache.observability.busy_keys import BusyKeys
+from dynacache.observability.busy_keys import DEFAULT_READS_PER_S, BusyKeys
+from dynacache.observability.cpu_load import CpuLoad
 from dynacache.observability.hot_keys import HOT_KEYS_LIMIT, SAMPLED_ONE_IN, HotKeys
 from dynacache.observability.miss_counts import PREFIXES_LIMIT, MissCounts
 from dynacache.runtime.cluster_view import ClusterView
@@ -38,6 +39,7 @@ class Sampling:
     engine: Engine
     random: Random
     announce_hot: Callable[[dict[int, bytes]], None]
+    load: CpuLoad
     hot_keys: HotKeys = attrs.field(init=False)
     miss_counts: MissCounts = attrs.field(init=False)
     key_events: KeyEvents = attrs.field(init=False)
@@ -47,9 +49,14 @@ class Sampling:
 
     def __attrs_post_init__(self) -> None:
         self.hot_keys = HotKeys(self.turn.now_s)
-        if self.settings.hot_key_reads_per_s:
-            samples_per_s = self.settings.hot_key_reads_per_s / SAMPLED_ONE_IN
-            busy: BusyKeys = BusyKeys(samples_per_s, self._may_spread, lambda _: self.announce_hot(dict(busy.keys)))
+        reads_per_s = self.settings.hot_key_reads_per_s
+        if reads_per_s != 0:
+            busy: BusyKeys = BusyKeys(
+                threshold=(reads_per_s or DEFAULT_READS_PER_S) / SAMPLED_ONE_IN,
+                replicas_of=self._replicas_of,
+                announce=lambda _: self.announce_hot(dict(busy.keys)),
+                load=self.load if reads_per_s is None else None,
+            )
             self.hot_keys.busy = busy
         self.miss_counts = MissCounts(self.settings.prefix_delimiter.encode())
         self.key_events = KeyEvents(
@@ -113,12 +120,14 @@ class Sampling:
             "other": _by_reason_name(other),
         }
 
-    def _may_spread(self, key: bytes) -> bool:
-        """Return whether clients may spread the reads of a hot key over its replicas."""
+    def _replicas_of(self, key: bytes) -> int:
+        """Return over how many replicas clients may spread the reads of a hot key, or 0 if they may not."""
         try:
-            return bool(key) and not self.namespaces.of(key).is_strong
+            if not key or (settings := self.namespaces.of(key)).is_strong:
+                return 0
         except DynacacheError:  # a malformed key, or the settings are not known yet
-            return False
+            return 0
+        return settings.replication_factor or self.namespaces.cluster_factor
 
     def _listen(self, callback: Callable[[int, bytes, int], None] | None) -> None:
         self.engine.store.listen("key events", None if callback is None else departures(callback))
