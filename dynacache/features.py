@@ -131,3 +131,5 @@ SEQUENCES: Final = _since(8)
 """A connection's writes to one hash slot are forwarded together, and their coordinator applies them in order."""
 MUTED_PARTITIONS: Final = _since(8)
 """While an owner's replica is incomplete, the next complete owner reports expiries and evictions."""
+UNREAD_DELETES: Final = _since(8)
+"""Replicas report a value that the delete of an absent key has missed, so a ``WRITE_MANY`` need not read it first."""

@@ -16,6 +16,7 @@ from .options import TRANSACTIONS_VERSION
 from .planted import promotions
 from .planted.admission import crowd_at_a_slow_node
 from .planted.bug import Script
+from .planted.deletes import token_races
 from .recording.history import OperationKind
 from .runner.many import Summary, summarize
 from .runner.run import Scenario, run_scenario, scenario_of
@@ -247,6 +248,7 @@ DIRECTED: Final = (
          "a published message was delivered", "a write through HTTP was read at once through another node",
          "fault upgrade"),
     ),
+    Directed(token_races, ("node direct_deletes",)),
     Directed(_reads_that_meet_writes, ("node digest_mismatches",)),
     Directed(
         _redis_clients,

@@ -1,7 +1,7 @@
 # cython: binding=False, auto_pickle=False, cdivision=True
 """Turns a client's input into requests for the direct write, without I/O and without changing anything.
 
-Native frames are decoded by the usual decoder, once the first request is known to be a set. Of the Redis protocol, a
+Native frames are decoded by the usual decoder, if the first request is a set or a delete. Of the Redis protocol, a
 subset of what ``redis.inline`` translates is accepted: ``SET`` with at most ``EX`` or ``PX``, ``SETEX`` and ``PSETEX``.
 Input that is incomplete or malformed is declined, so every error comes from Python.
 """
@@ -21,6 +21,7 @@ from dynacache.wire import codec, messages
 
 _LENGTH_BYTES = cython.declare(Py_ssize_t, codec.LENGTH_BYTES)
 _SET = cython.declare(uint8_t, messages.SET)
+_DELETE = cython.declare(uint8_t, messages.DELETE)
 _STAMP = cython.declare(uint8_t, messages.STAMP)
 _WRITE_MANY = cython.declare(uint8_t, messages.WRITE_MANY)
 _RAW = cython.declare(uint8_t, messages.PAYLOAD_RAW)
@@ -94,7 +95,7 @@ class SetReader:
             request.boolean()
             request.array()
             kind = request.integer()
-        return not request.failed and kind in (_SET, _WRITE_MANY)
+        return not request.failed and kind in (_SET, _DELETE, _WRITE_MANY)
 
     def _frames(self, limit_count: Py_ssize_t) -> list:
         request: Input = self._input

@@ -126,8 +126,8 @@ class PeerMessages:
     around_write: Callable[[Message], AbstractContextManager[None]] | None = None
     """Encloses the replica's handling of each WRITE."""
     pacer: ReadPacer | None = None
-    write_directly: Callable[[ConnectionId, list[Message]], bool] = lambda connection, requests: False
-    """Serves forwarded requests if all are plain sets, and returns whether it has."""
+    write_directly: Callable[[ConnectionId, list[Message], int], bool] = lambda connection, requests, hops: False
+    """Serves forwarded requests if all are plain sets or deletes, and returns whether it has."""
 
     def __attrs_post_init__(self) -> None:
         self.handlers = {
@@ -234,7 +234,7 @@ class PeerMessages:
                 if len(replies) == len(requests):
                     return
                 requests = requests[len(replies) :]
-            if not is_delayed and self.write_directly(connection, requests):
+            if not is_delayed and self.write_directly(connection, requests, hops):
                 return
             if self.pacer is not None:
                 requests = self.pacer.hold_forwarded(connection, requests, hops, clock)

@@ -45,6 +45,7 @@ from . import (
     i33_bystanders,
     i34_slot_order,
     i35_reported_expiries,
+    i36_tokens,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -87,6 +88,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I33": i33_bystanders.check,
     "I34": i34_slot_order.check,
     "I35": i35_reported_expiries.check,
+    "I36": i36_tokens.check,
 }
 """Invariant to its checker."""
 

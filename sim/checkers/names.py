@@ -38,6 +38,7 @@ NAMES: Final = {
     "I33": "a slow node delays only its keys",
     "I34": "writes to one slot keep their order",
     "I35": "a restart loses no expiry event",
+    "I36": "a token is deleted exactly once",
     "P10": "no node raises an exception",
 }
 

@@ -15,6 +15,7 @@ SEEDS_ENOUGH: Final = 300
 EXPECTED: Final[Mapping[str, str]] = {
     **{flight_promoted(cause): "a direct write that a turn takes over" for cause in FLIGHTS},
     **{get_promoted(cause): "a relayed get that a turn takes over" for cause in GETS},
+    "node direct_deletes": "a delete in a flight",
     "node transfer_filled_from_displaced": "a state transfer from the owner that a node replaces",
     "node transfer_filled_from_quorum": "a state transfer from enough complete owners",
     "node transfer_memory_lost": "a state transfer from too few complete owners",

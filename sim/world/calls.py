@@ -182,7 +182,7 @@ def _version_of(reply: Any, default: Any, wall_ms: int) -> int:
 
 
 def in_bulk(call: Call[Any]) -> Call[Any] | None:
-    """Return the first attempt of a plain set as a WRITE_MANY, and make the call its retry."""
+    """Return the first attempt of a plain set or delete as a WRITE_MANY, and make the call its retry."""
     if call.attempts or not call.repeatable:
         return None
     key, payload = call.message[2], (call.message[3], call.message[4])

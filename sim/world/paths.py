@@ -8,7 +8,7 @@ from dynacache.coordinator.request.relayed import Relayed
 from dynacache.events import Message
 from dynacache.runtime.in_flight import Pending, Promotion
 from dynacache.wire.messages import SET, WRITE_MANY
-from dynacache.wire.requests import KEY_AT
+from dynacache.wire.requests import KEY_AT, field_of
 
 SETS: Final = "a set"
 """Each attempt that reaches a node from a client, with any level, condition or receipt."""
@@ -36,7 +36,7 @@ def count_sets(coverage: Counter[str], messages: list[Message]) -> None:
     for message in messages:
         if message[0] == SET:
             coverage[SETS] += 1
-        elif message[0] == WRITE_MANY:
+        elif message[0] == WRITE_MANY and field_of(message, "values") is not None:
             coverage[SETS] += len(message[KEY_AT])
 
 

@@ -6,10 +6,12 @@ from unittest.mock import patch
 import pytest
 
 from dynacache.bench.load.resp import encode_command
+from dynacache.cluster.placement.partitions import key_hash
 from dynacache.security.grants import Grant, TokenRole
 from dynacache.server.access import Access
 from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import DONE, SET
+from dynacache.wire.messages import DELETE, DONE, SET
+from sim.world.loop_call import NoDirectWrites
 from tests.compiled import callers
 from tests.compiled.rig import Rig
 from tests.fuzz.compiled_sets import check
@@ -57,6 +59,27 @@ def test_a_set_is_replicated_answered_and_counted_without_a_turn(writer):
     assert connection.stream.recv(100) == writer.done + connection.hit(b"new")
     assert (loop.statistics().turns, loop.meter.requests()["set"]) == (turns, sets + 1)
     assert not loop.core.direct_writes.flights.by_id
+
+
+def test_a_delete_has_the_answer_of_a_turn(writer):
+    connection, node = writer.caller, writer.loop.core
+    keys = (b"token%d" % number for number in range(99))
+    key = next(key for key in keys if node.cluster.routes.route(key_hash(key) >> node.cluster.partition_shift).leads)
+    native = frame_of_messages([[DELETE, 2, key, 0, 0, 0, 0, None, None]])
+    request = encode_command(b"DEL", key) if connection.is_redis else native
+    connection.ask(writer.set(key))
+    with patch.object(node.direct_writes, "log", NoDirectWrites()):
+        expected = [connection.ask(request), connection.ask(request)]
+    assert expected[0] != expected[1]
+    connection.ask(writer.set(key))
+    before = node.counters.direct_deletes
+    for answer in expected:
+        events = connection.poll(request)
+        assert bool(events) == connection.is_redis  # Python parses that command
+        writer.loop.turn(events)
+        writer.let_peers_answer()
+        assert connection.finish(connection.poll()) == answer
+    assert node.counters.direct_deletes - before == 2
 
 
 def test_a_read_behind_an_unanswered_set_sees_it(writer):

@@ -11,7 +11,7 @@ from random import Random
 from dynacache.bench.load.resp import encode_command
 from dynacache.namespaces.names import qualify
 from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import SET, STAMP, WRITE_MANY
+from dynacache.wire.messages import DELETE, SET, STAMP, WRITE_MANY
 from dynacache.wire.requests import position
 from tests.builds import compiled
 from tests.compiled.rig import NAMES, SPACES, Rig
@@ -39,7 +39,10 @@ def draw_frame(random, now_ms):
     key, value = qualify(random.choice(SPACES), random.choice(NAMES)), random.randbytes(3)
     single = [SET, 1, key, 1, value, 0, 0, 500, 0, 0, None, random.randbytes(2), [b"t"]]
     many = [WRITE_MANY, 2, [key], [1, value], 0, 0, 0, random.randbytes(2), None]
-    return frame_of_messages([[STAMP, 0, now_ms, False], random.choice([single, many])][random.randrange(2) :])
+    delete = [DELETE, 3, key, 0, 0, 0, 0, None, random.randbytes(2)]
+    delete_many = [WRITE_MANY, 4, [key], None, 0, 0, 0, random.randbytes(2), None]
+    request = random.choice([single, many, delete, delete_many])
+    return frame_of_messages([[STAMP, 0, now_ms, False], request][random.randrange(2) :])
 
 
 def check(rig, random):

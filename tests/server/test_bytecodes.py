@@ -13,6 +13,7 @@ from tests.server.lockstep import lockstep, prepare
 
 VALUE = b"v" * 512
 KEYS = [f"many:{number}" for number in range(100)]
+DELETED_KEYS = [f"deleted:{number}" for number in range(100)]
 NUMBERS = itertools.count()
 OPERATIONS = {  # the bytecodes of the client and all three nodes together, on Python 3.11
     "get": (by_build(480, 1_525), lambda cache: cache.get("key")),
@@ -23,7 +24,8 @@ OPERATIONS = {  # the bytecodes of the client and all three nodes together, on P
     "cached function, hit": (by_build(801, 2_480), lambda cache: cached_page(cache)("home")),
     "get_many of 100": (by_build(6_284, 39_325), lambda cache: cache.get_many(KEYS)),
     "set_many of 100": (by_build(15_464, 301_997), lambda cache: cache.set_many(dict.fromkeys(KEYS, VALUE))),
-    "delete": (by_build(9_972, 15_028), lambda cache: cache.delete("deleted")),
+    "delete": (by_build(2_661, 13_654), lambda cache: cache.delete("deleted")),
+    "delete_many of 100": (by_build(96_672, 596_685), lambda cache: cache.delete_many(DELETED_KEYS)),
     "increment": (by_build(9_159, 12_790), lambda cache: cache.increment("count")),
     "hash set": (by_build(9_636, 17_924), lambda cache: cache.hash("hash").set("field0", VALUE)),
     "hash get_all": (by_build(2_983, 3_804), lambda cache: cache.hash("hash").get_all()),

@@ -1,4 +1,4 @@
-"""Stores runs of plain sets, and replicates them in *flights*. A flight is one ``WRITE`` to each peer.
+"""Stores runs of plain sets and deletes, and replicates them in *flights*. A flight is one ``WRITE`` to each peer.
 
 A flight understands only a plain acknowledgement. It answers a run when every set has its quorum and has reached its
 first owner. Anything else turns it into an ordinary group of writes (``promotion``).
@@ -16,7 +16,7 @@ from dynacache.datatypes.reading import read
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.turn import NO_CLIENT
 from dynacache.types import Level
-from dynacache.wire.messages import RESULT, SET, WRITE, WRITE_ACK
+from dynacache.wire.messages import DELETE, RESULT, SET, WRITE, WRITE_ACK
 from dynacache.wire.positions import ACK_CONFLICTS_AT
 
 _FLIGHT_COST: Final = 96
@@ -75,9 +75,10 @@ class Flights:
         flight = self._flight_for(run, now_s)
         counters = self._turn.counters
         counters.writes += len(run.items)
-        counters.direct_sets += len(run.items)
+        delete_count = 0
         stored = []
         for item in run.items:
+            delete_count += item.is_delete
             try:
                 self._store(run, item)
             except Exception as error:
@@ -85,6 +86,9 @@ class Flights:
             else:
                 stored.append(item)
                 _board(flight, item)
+        counters.direct_sets += len(run.items) - delete_count
+        if delete_count:
+            counters.direct_deletes += delete_count
         run.items = stored
         flight.runs.append(run)
         flight.cost += run.cost
@@ -108,11 +112,14 @@ class Flights:
         return flight
 
     def _store(self, run: Run, item: Item) -> None:
-        route = item.rule.route
-        item.record = self._minting.put(
-            route, item.partition, item.key, item.flags, item.payload, item.ttl_ms, run.fill
-        )
-        item.payload = b""
+        if item.is_delete:
+            item.record = self._minting.delete(item.partition, item.key, item.held, item.result)
+            item.held = None
+        else:
+            item.record = self._minting.put(
+                item.rule.route, item.partition, item.key, item.flags, item.payload, item.ttl_ms, run.fill
+            )
+            item.payload = b""
         if item.is_described:
             now_ms = self._turn.now_ms
             item.metadata = metadata_of(item.record, read(item.record, now_ms), item.key, now_ms)
@@ -124,7 +131,7 @@ class Flights:
             self._ordered_sets[run.connection][item.rid] = item.sent_key
 
     def _fail(self, run: Run, item: Item, cause: Exception) -> None:
-        error = self._turn.error_for(cause, kind=str(SET))
+        error = self._turn.error_for(cause, kind=str(DELETE if item.is_delete else SET))
         if run.many_rid is None:
             self._turn.fail(run.connection, item.rid, error)
         else:

@@ -21,9 +21,9 @@ cdef class Rule:
 cdef class Item:
     cdef readonly object rid, key, partition, record
     cdef readonly Rule rule
-    cdef object sent_key, payload, ttl_ms, operation_id
+    cdef object sent_key, payload, ttl_ms, operation_id, held
     cdef int64_t flags
-    cdef bint is_described
+    cdef bint is_described, is_delete, result
     cdef dict metadata
 
     cpdef reply(self, rid)
@@ -46,13 +46,13 @@ cdef class _Form:
 
 @cython.final
 cdef class Runs:
-    cdef object _fast_path, _cluster, _key_order, _hints, _covers, _policy
+    cdef object _fast_path, _cluster, _key_order, _hints, _covers, _policy, _store, _deletes
     cdef OperationIds _operations
     cdef dict _policies, _forms, _rules
     cdef list _routes
     cdef bytes _head
     cdef double _age_ms
-    cdef bint wants_time, _is_ordered, _may_retry
+    cdef bint wants_time, _is_ordered, _may_retry, _has_deletes
     cdef int64_t _shift, _age_limit_ms, _value_limit_bytes
 
     cdef list runs_of(self, connection, list messages, covers, double now_s)
@@ -60,6 +60,9 @@ cdef class Runs:
     cdef bint _add(self, list runs, message, double now_s) except -1
     cdef bint _read_stamp(self, stamp, double now_s) except -1
     cdef bint _add_many(self, Run run, message) except -1
+    cdef bint _add_single(self, Run run, message) except -1
+    @cython.locals(item=Item)
+    cdef bint _add_delete(self, Run run, message) except -1
     @cython.locals(item=Item, form=_Form)
     cdef bint _add_set(self, Run run, message) except -1
     cdef bint _enter_namespace(self, key) except -1
@@ -70,5 +73,7 @@ cdef class Runs:
     cdef bint _is_first_attempt(self, Item item) except -1
     cdef bint _admit_fill(self, Run run, Item item, message) except -1
 
+@cython.locals(run=Run, item=Item)
+cdef bint _deletes_a_written_key(list runs) except -1
 @cython.locals(run=Run, item=Item)
 cdef bint _repeats_an_operation(list runs) except -1

@@ -1,5 +1,7 @@
 """Checks whether the requests of one input are all plain sets that a flight can carry, and makes *runs* of them.
 
+A plain delete counts as a set without a value, if it needs no read (``deletes``).
+
 Nothing is stored here, so a turn can still serve whatever is declined, and names its error. What a combination of
 options means is decided by the dispatcher's ``FastPath``, and whose acknowledgements count by ``Quorum``. Both are
 remembered until the next turn.
@@ -9,6 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.coordinator.direct.deletes import PlainDeletes
 from dynacache.coordinator.dispatch.fast_path import PLANS_LIMIT, FastPath
 from dynacache.coordinator.dispatch.plain_fills import FILL_LENGTH
 from dynacache.coordinator.local.fills import PlainFill
@@ -26,17 +29,27 @@ from dynacache.storage import primitives
 from dynacache.types import Level
 from dynacache.versioning.attachments import pack_tags
 from dynacache.versioning.records.packed import FILL, SLIDING, TAGGED
-from dynacache.wire.messages import DONE, FLAG_METADATA, MANY_LIMIT_KEYS, SET, STAMP, USER_KEY_LIMIT_BYTES, WRITE_MANY
+from dynacache.wire.messages import (
+    DELETE,
+    DONE,
+    FLAG_METADATA,
+    MANY_LIMIT_KEYS,
+    SET,
+    STAMP,
+    USER_KEY_LIMIT_BYTES,
+    WRITE_MANY,
+)
 from dynacache.wire.positions import STAMP_SENT_AT, STAMP_WANTS_TIME_AT
 from dynacache.wire.requests import KEY_AT, position, single_writes
 
 VALUE_LIMIT_BYTES: Final = 32 * 1024
 COST_UNIT_BYTES: Final = 2 * 1024
-"""A set costs one, and one more for each time that its key and value have this size."""
+"""A set costs one, and one more for each time that its key and value have this size. A delete costs two."""
 
 _ONE: Final = int(Level.ONE)
 _QUORUM: Final = int(Level.QUORUM)
 _TAGS_AT: Final = position(SET, "tags")
+_DELETE_LENGTH: Final = position(DELETE, "operation_id") + 1
 _MANY_LENGTH: Final = position(WRITE_MANY, "tags") + 1
 _STAMP_LENGTH: Final = STAMP_WANTS_TIME_AT + 1
 
@@ -70,7 +83,7 @@ class Rule:
 
 
 class Item:
-    """One set."""
+    """One set or delete."""
 
     rid: int
     """Its request id, or its position in a ``WRITE_MANY``."""
@@ -83,6 +96,10 @@ class Item:
     payload: bytes
     ttl_ms: int
     operation_id: bytes | None
+    is_delete: bool
+    held: bytes | None
+    """The record from which a delete has its ``result``."""
+    result: bool
     record: bytes
     """Once it is stored."""
     is_described: bool
@@ -91,7 +108,7 @@ class Item:
 
     def reply(self, rid: int) -> Message:
         """Return its reply, once it is stored."""
-        return (DONE, rid, True, self.metadata) if self.is_described else (DONE, rid, True)
+        return (DONE, rid, True, self.metadata) if self.is_described else (DONE, rid, self.result)
 
 
 class Run:
@@ -148,6 +165,8 @@ class Runs:
         self._key_order = fast_path.key_order
         self._operations = fast_path.writer.operations
         self._hints = fast_path.writer.local.hints
+        self._store = fast_path.writer.local.store
+        self._deletes = PlainDeletes(fast_path.cluster, fast_path.writer.local, fast_path.writer.key_events)
         self._age_limit_ms = fast_path.writer.in_flight.settings.max_message_age_ms
         self._forms: dict[tuple[object, ...], _Form | None] = {}
         self._rules: dict[int, dict[Route, Rule | None]] = {_ONE: {}, _QUORUM: {}}
@@ -157,6 +176,7 @@ class Runs:
         self._policy: RoutingPolicy | None = None
         self._is_ordered = False
         self._may_retry = True
+        self._has_deletes = False
         self._age_ms = 0.0  # by its latest STAMP
         self.renew()
 
@@ -175,7 +195,7 @@ class Runs:
         """Return the runs of unchecked messages, or None if any needs a turn. ``covers`` is a limited token's."""
         if connection in self._key_order.lanes:  # which it also has while its writes wait in ``slot_order``
             return None
-        self.wants_time = False
+        self.wants_time = self._has_deletes = False
         self._age_ms = 0.0
         self._covers = covers
         self._policy = self._policies.get(connection)
@@ -189,6 +209,8 @@ class Runs:
                 if not self._add(runs, message, now_s):
                     return None
         except DynacacheError:
+            return None
+        if self._has_deletes and _deletes_a_written_key(runs):
             return None
         return None if _repeats_an_operation(runs) else runs
 
@@ -205,7 +227,7 @@ class Runs:
             runs.append(run)
         if kind == WRITE_MANY:
             return self._add_many(run, message)
-        return kind == SET and self._add_set(run, message)
+        return self._add_single(run, message)
 
     def _read_stamp(self, stamp: Any, now_s: float) -> bool:
         """Note the age of the requests behind a ``STAMP``. Return False if it is malformed."""
@@ -226,14 +248,39 @@ class Runs:
         if LOOPBACK in self._key_order.lanes or LOOPBACK in self._key_order.sets:
             return False
         _, rid, keys, values, _, _, _, operation_id, _ = message
-        if type(rid) is not int or type(keys) is not list or type(values) is not list:
+        if type(rid) is not int or type(keys) is not list or type(operation_id) is not bytes:
             return False
-        if type(operation_id) is not bytes or not 0 < len(keys) <= MANY_LIMIT_KEYS or len(values) != 2 * len(keys):
+        if not 0 < len(keys) <= MANY_LIMIT_KEYS:
+            return False
+        if values is not None and (type(values) is not list or len(values) != 2 * len(keys)):
             return False
         run.many_rid = rid
         for single in single_writes(message):  # noqa: SIM110 - a C method cannot have a closure
-            if not self._add_set(run, single):
+            if not self._add_single(run, single):
                 return False
+        return True
+
+    def _add_single(self, run: Run, message: Any) -> bool:
+        if message[0] == SET:
+            return self._add_set(run, message)
+        return message[0] == DELETE and self._add_delete(run, message)
+
+    def _add_delete(self, run: Run, message: Any) -> bool:
+        """Like any request but a set, it must wait for the sets that their first owner may repeat."""
+        if len(message) != _DELETE_LENGTH or run.connection in self._key_order.sets:
+            return False
+        _, rid, key, level, timeout_ms, flags, condition, context, operation_id = message
+        as_set = (SET, rid, key, 0, b"", level, timeout_ms, 0, flags, condition, context, operation_id)
+        if flags or not self._add_set(run, as_set):
+            return False
+        item = run.items[-1]
+        item.held = self._store.peek(item.partition, item.key)
+        result = self._deletes.result_of(item.rule.route, item.partition, item.key, item.held, run.many_rid is None)
+        if result is None:
+            return False
+        item.result = result
+        item.is_delete = self._has_deletes = True
+        run.cost += 1
         return True
 
     def _add_set(self, run: Run, message: Any) -> bool:
@@ -264,6 +311,8 @@ class Runs:
 
         item = Item.__new__(Item)
         item.rid = rid
+        item.is_delete = False
+        item.result = True
         item.is_described = request_flags == FLAG_METADATA
         item.sent_key = key
         item.flags = flags
@@ -374,6 +423,17 @@ class Runs:
             run.fill = self._fast_path.fills.admit(message, item.key, item.partition, item.rule.route, run.level)
         item.flags |= FILL
         return run.fill is not None
+
+
+def _deletes_a_written_key(runs: list[Run]) -> bool:
+    """Return whether an earlier write of the same input outdates the result of a delete."""
+    written = set()
+    for run in runs:
+        for item in run.items:
+            if item.is_delete and item.key in written:
+                return True
+            written.add(item.key)
+    return False
 
 
 def _repeats_an_operation(runs: list[Run]) -> bool:

@@ -1,4 +1,4 @@
-"""Creates and stores the version of a plain set. A turn and the direct write both do that here."""
+"""Creates and stores the version of a plain set, for a turn or the direct write, and that of a direct delete."""
 
 from dynacache import features
 from dynacache.coordinator.local.fills import PlainFill
@@ -70,6 +70,27 @@ class Minting:
             fill.release_lease()
         if self._key_events.subscriptions:
             self._key_events.emit(KeyChange.SET, key)
+        return sent
+
+    def delete(self, partition: int, key: bytes, checked: bytes | None, is_found: bool) -> bytes:
+        """As `put`, for the tombstone of an owner. ``is_found`` says that the key has a value.
+
+        ``checked`` is the record that showed this. The writes since then may have evicted it.
+        """
+        local = self._local
+        now_ms = self._turn.now_ms
+        old = self._store.get(partition, key, now_ms)
+        self._clock.last = time = self._clock.last + 1
+        context = None
+        if old is None and is_found and checked is not None:
+            old = packed.strip_local(checked)
+        elif old is None and self._cluster.version in features.HORIZONS:
+            context = with_horizon(None, local.horizon_for(partition, key, time))
+        new, sent = packed.delete(old, local.issuer, time, now_ms, context, blind=True)
+        local.count_resolved(old)
+        self._store.put(partition, key, new)
+        if is_found and self._key_events.is_observed:
+            self._key_events.emit(KeyChange.DELETE, key)
         return sent
 
     def _reload_if_invalidated(self, route: Route, partition: int, key: bytes, old: bytes) -> bytes | None:

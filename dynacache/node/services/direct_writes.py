@@ -1,5 +1,7 @@
 """The direct write: serves plain sets, also forwarded ones, their replication and its acknowledgements between turns.
 
+A plain delete counts as a set here (``coordinator.direct.deletes``).
+
 It works on messages and a time, like a turn, and has no I/O. Its callers are the compiled loop and the simulator:
 
 1. `take_sets` and `take_from_peer` serve what they can. A turn must serve the rest.
@@ -34,7 +36,7 @@ from dynacache.node.services.direct_reads import DirectReads
 from dynacache.runtime.ports import HintPort, WriteLog
 from dynacache.types import Instant, NodeId
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.wire.messages import FORWARD, SET, STAMP, TIME, WRITE, WRITE_MANY
+from dynacache.wire.messages import DELETE, FORWARD, SET, STAMP, TIME, WRITE, WRITE_MANY
 from dynacache.wire.peer_shapes import are_messages
 from dynacache.wire.peers import Forward, Write
 from dynacache.wire.rows import position
@@ -47,7 +49,7 @@ Under load a timer is nearly always due. This is too short to hide a pause.
 
 _WRITE_LENGTH: Final = position(Write, "must_win") + 1
 _FORWARD_LENGTH: Final = position(Forward, "requests") + 1
-_KINDS: Final = frozenset({SET, WRITE_MANY, STAMP})
+_KINDS: Final = frozenset({SET, DELETE, WRITE_MANY, STAMP})
 _ANY_COST: Final = 1 << 31
 _RUN_COST_LIMIT: Final = GROUP_LIMIT_BYTES // COST_UNIT_BYTES
 """A run travels in one message, so a larger one needs the groups of a turn."""
@@ -137,9 +139,9 @@ class DirectWrites:
             self.flights.depart()
             self._register_flights()
 
-    def take_forwarded_in_turn(self, connection: ConnectionId, requests: list[Any]) -> bool:
+    def take_forwarded_in_turn(self, connection: ConnectionId, requests: list[Any], hops: int) -> bool:
         """As `take_in_turn`, for the requests of a peer's ``FORWARD`` that is too young to be late."""
-        if not _are_sets(requests) or self._reads.is_pacing(connection):
+        if not _are_plain(requests, hops) or self._reads.is_pacing(connection):
             return False
         is_served = self.take_in_turn(-connection, requests)
         self.send_gathered()
@@ -203,7 +205,7 @@ class DirectWrites:
             return False
         _, clock, digest, hops, requests = message
         has_numbers = type(clock) is type(digest) is type(hops) is int
-        if not has_numbers or not _are_sets(requests) or self._reads.is_pacing(connection):
+        if not has_numbers or not _are_plain(requests, hops) or self._reads.is_pacing(connection):
             return False
         if not self._begin(now_s, wall_ms) or digest != self._digest or not self._observe(clock, wall_ms):
             return False
@@ -357,8 +359,11 @@ class DirectWrites:
         return effects
 
 
-def _are_sets(requests: Any) -> bool:
-    return type(requests) is list and are_messages(requests) and {request[0] for request in requests} == {SET}
+def _are_plain(requests: Any, hops: int) -> bool:
+    """Return whether forwarded requests are sets or deletes. A relayed delete must read first (``read_policy``)."""
+    if type(requests) is not list or not requests or not are_messages(requests):
+        return False
+    return {request[0] for request in requests} <= ({SET} if hops > 1 else {SET, DELETE})
 
 
 def _has_hint(hints: HintPort, payload: list[Any]) -> bool:

@@ -14,7 +14,7 @@ from dynacache.events import LoopLag
 from dynacache.namespaces.names import qualify
 from dynacache.runtime.in_flight import Pending, Promotion
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import COMMAND, GET, SET, WRITE_MANY
+from dynacache.wire.messages import COMMAND, DELETE, GET, SET, WRITE_MANY
 from tests.coordinator.direct.rig import DirectCluster
 
 SEEDS = range(18)
@@ -36,11 +36,16 @@ class Scene:
     peers: list[str]
     is_many: bool
     step_s: float
+    deletes: bool
 
     def send(self, timeout_ms=2_000):
         random = self.random
         ttl_ms, tags = random.choice([0, 60_000]), random.choice([None, [b"tag"]])
-        if self.is_many:
+        if self.deletes and self.is_many:
+            requests = [[WRITE_MANY, self.keys, None, 0, timeout_ms, 0, random.randbytes(8), None]]
+        elif self.deletes:
+            requests = [[DELETE, key, 0, timeout_ms, 0, 0, None, random.randbytes(8)] for key in self.keys]
+        elif self.is_many:
             values = [each for _ in self.keys for each in (1, random.randbytes(8))]
             requests = [[WRITE_MANY, self.keys, values, 0, timeout_ms, ttl_ms, random.randbytes(8), tags]]
         else:
@@ -145,7 +150,7 @@ PROMOTIONS = {
 }
 
 
-def history(fault, seed, *, is_direct):
+def history(fault, seed, *, is_direct, deletes=False):
     """Yield what clients and stores show at several times after a fault."""
     random = Random(seed)
     cluster = DirectCluster(3 if seed < 3 else 5, repair=False, is_direct=is_direct)
@@ -158,13 +163,16 @@ def history(fault, seed, *, is_direct):
     is_many = seed % 2 == 0 and protocol == "native" and not is_forwarded
     cluster.ask("n1", [COMMAND, "namespace_set", {"name": "app", "options": {"default_ttl_ms": 90_000}}], 1.0003)
     owners = {key: cluster.owners(key) for key in (qualify(namespace, b"k%d" % number) for number in range(30))}
-    own_keys = [key for key in owners if "n1" in owners[key][: 1 if is_many or is_forwarded else 3]]
+    own_keys = [key for key in owners if "n1" in owners[key][: 1 if is_many or is_forwarded or deletes else 3]]
     entry = min(set(cluster.nodes) - set(owners[own_keys[0]])) if is_forwarded else "n1"
     own_keys = [key for key in own_keys if not is_forwarded or entry not in owners[key]]
     keys = random.choices(own_keys, k=random.choice([1, 4]))
     peers = [name for name in owners[keys[0]] if name != "n1"]
+    if deletes:
+        keys = list(dict.fromkeys(keys))
+        cluster.ask_many("n1", [[SET, key, 1, b"old"] for key in keys])
     cluster.replies.clear()
-    fault(Scene(cluster, entry, random, keys, peers, is_many, STEPS_S[seed % 3]))
+    fault(Scene(cluster, entry, random, keys, peers, is_many, STEPS_S[seed % 3], deletes))
     for seconds in (0.03, 0.3, 0.3, 1.8):
         cluster.run(seconds)
         standby = {name: set(each.cluster.routes.standby) for name, each in cluster.nodes.items()}
@@ -174,7 +182,7 @@ def history(fault, seed, *, is_direct):
         yield replies, cluster.versions(keys), standby
     flights = node.direct_writes.flights
     if not (is_forwarded and fault is ring_change):  # those are sent again, when their owners may be changing
-        assert node.counters.direct_sets == is_direct * len(keys)
+        assert node.counters.direct_sets + node.counters.direct_deletes == is_direct * len(keys)
     assert (flights.by_id, flights.unanswered_cost, node.key_order.sets) == ({}, 0, {})
     assert len(cluster.replies) > (1 if is_many else len(keys))
 
@@ -194,6 +202,13 @@ def history_of_turns(fault, seed):
 def test_a_flight_ends_as_the_writes_of_a_turn_do(fault):
     for seed in SEEDS:
         assert list(history(fault, seed, is_direct=True)) == history_of_turns(fault, seed), seed
+
+
+@pytest.mark.parametrize("fault", [no_fault, *PROMOTIONS])
+def test_a_flight_of_deletes_ends_as_those_of_a_turn_do(fault):
+    for seed in (0, 1, 4, 5, 6, 10, 14, 15):
+        direct, turns = (list(history(fault, seed, is_direct=each, deletes=True)) for each in (True, False))
+        assert direct == turns, seed
 
 
 @pytest.mark.parametrize(("fault", "method"), PROMOTIONS.items())

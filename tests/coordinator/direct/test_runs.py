@@ -48,11 +48,15 @@ def draw_write(random, cluster, keys):
     key, value = random.choice(keys), random.randbytes(random.choice([0, 9, 300]))
     ttl_ms, operation_id = random.choice([0, -1, 50, 60_000]), b"%d" % random.randrange(30)
     tags = random.choice([None, [], [b"t"], [b"v", b"u"]])
+    retries = cluster.nodes["n1"].router.policy_of(CLIENT).retries_writes
+    own_id = operation_id if retries else random.randbytes(8)  # only a single set ignores the ids of such a client
     request = random.choice(
         [
             plain(key, value, ttl_ms, operation_id),
             [*plain(key, value, ttl_ms), tags],
-            [WRITE_MANY, [key, key], [1, b"first", 1, value], 0, 0, ttl_ms, operation_id, tags],
+            [WRITE_MANY, [key, key], [1, b"first", 1, value], 0, 0, ttl_ms, own_id, tags],
+            [wire.DELETE, key, 0, 0, 0, 0, None, own_id],
+            [WRITE_MANY, [key], None, 0, 0, 0, own_id, None],
             random.choice([[wire.DELETE, key], [wire.INCREMENT, key, 1], load(key)]),
         ]
     )
@@ -74,7 +78,7 @@ def test_any_writes_have_the_results_of_a_turn(seed, protocol):
     node = clusters[0].nodes["n1"]
     keys = [qualify(namespace, name) for namespace in ["", "", "new", *NAMESPACES] for name in NAMES]
     stored = [with_factor(key, layout) if (layout := node.namespaces.of(key).layout) else key for key in keys]
-    for step in range(250):
+    for step in range(330):
         results = []
         for cluster in clusters:
             random = Random(f"{seed}.{step}")
@@ -84,6 +88,7 @@ def test_any_writes_have_the_results_of_a_turn(seed, protocol):
             results.append((replies, cluster.versions([stored[keys.index(key)] for key in some])))
         assert results[0] == results[1], requests
     assert node.counters.direct_sets > 40
+    assert node.counters.direct_deletes > 5
     assert node.counters.writes == clusters[1].nodes["n1"].counters.writes
 
 
