@@ -111,6 +111,7 @@ fuzz seconds="20":
     {{python}} tests/fuzz/run.py --seconds {{seconds}}
     [ {{os()}} != linux ] || {{python}} -m dynacache.extensions --sanitized {{python}} -m tests.fuzz.compiled_reads 5
     [ {{os()}} != linux ] || {{python}} -m dynacache.extensions --sanitized {{python}} -m tests.fuzz.compiled_sets 3
+    [ {{os()}} != linux ] || {{python}} -m dynacache.extensions --sanitized {{python}} -m tests.fuzz.compiled_mixed 3
     [ {{os()}} != linux ] || {{python}} -m dynacache.extensions --sanitized {{python}} -m tests.fuzz.compiled_http 4
     [ {{os()}} != linux ] || {{python}} -m dynacache.extensions --sanitized {{python}} -m tests.fuzz.primitives 3
 

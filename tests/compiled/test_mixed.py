@@ -1,0 +1,54 @@
+"""An input with both gets and sets is served without a turn, and each key's requests keep their order."""
+
+from random import Random
+from unittest.mock import patch
+
+import pytest
+
+from dynacache.wire.codec import frame_of_messages
+from dynacache.wire.framing import FrameReader
+from dynacache.wire.messages import DONE, GET, SET, VALUE
+from tests.compiled import callers
+from tests.fuzz.compiled_mixed import MixedInput, check
+
+pytestmark = pytest.mark.xdist_group("compiled mixed")
+caller, nodes = callers.caller, callers.nodes
+native = pytest.mark.parametrize("caller", ["native"], indirect=True)
+
+
+def plain_set(rid, key):
+    return [SET, rid, key, 1, b"new", 0, 0, 0, 0, 0, None, None]
+
+
+def serve(caller, *requests):
+    """Return whether the requests needed a turn, and their replies by id."""
+    events = caller.poll(frame_of_messages(requests))
+    return bool(events), sorted(FrameReader().feed(caller.finish(events)), key=lambda reply: reply[1])
+
+
+def test_the_two_frames_have_the_requests_that_python_decodes():
+    random, splitter = Random(2), MixedInput()
+    assert sum(check(splitter, random) for _ in range(3_000)) > 200
+
+
+@native
+@pytest.mark.parametrize("credit", [100, 0])
+def test_gets_between_sets_are_answered_once_whether_or_not_the_sets_must_wait(caller, credit):
+    counters = caller.loop.core.counters
+    before = counters.direct_sets
+    with patch.object(caller.loop.admission, "direct_credit", credit):
+        needs_turn, replies = serve(caller, plain_set(1, b"other"), [GET, 2, b"k"], plain_set(3, b"k"))
+    assert replies == [[DONE, 1, True], [VALUE, 2, 1, b"v"], [DONE, 3, True]]
+    assert needs_turn == (credit == 0)
+    assert counters.direct_sets - before == 2
+
+
+@native
+def test_a_get_does_not_overtake_a_set_of_its_key(caller):
+    _, replies = serve(caller, [GET, 1, b"k"], plain_set(2, b"k"), [GET, 3, b"k"])
+    assert replies == [[VALUE, 1, 1, b"v"], [DONE, 2, True], [VALUE, 3, 1, b"new"]]
+
+
+@native
+def test_a_set_does_not_overtake_a_get_that_needs_a_peer(caller):
+    assert serve(caller, [GET, 1, b"k", 2, 0, 0], plain_set(2, b"k")) == (True, [[VALUE, 1, 1, b"v"], [DONE, 2, True]])
