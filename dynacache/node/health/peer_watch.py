@@ -48,6 +48,11 @@ _HISTORY_ROUNDS: Final = 20
 _SLOW_ROUNDS: Final = 5
 _SLOW_PINGS: Final = 2
 """A peer is slow if its history has that many late rounds, from this many different pings."""
+_OWN_LAGS: Final = 4
+"""A ping is late only if it has taken this many times as long as this node has kept its own work waiting.
+
+Avoiding a peer moves its load to the others, and makes it read quorums. Among saturated nodes, that would never end.
+"""
 _LATENCY_STEP_MS: Final = 1.5
 """One answer that takes a round raises a peer's mean latency by this much."""
 
@@ -55,7 +60,7 @@ _LATENCY_STEP_MS: Final = 1.5
 @attrs.define(eq=False)
 class _Suspect:
     lateness: deque[bool] = attrs.field(factory=lambda: deque(maxlen=_HISTORY_ROUNDS))
-    """For each recent round, whether a ping was still unanswered."""
+    """For each recent round, whether a ping was late."""
     is_notified: bool = False
     """It has been marked as lagging for being slow."""
 
@@ -74,15 +79,15 @@ class PeerWatch:
     mark_lagging: Callable[[NodeId], None]
     _suspects: dict[Link, _Suspect] = attrs.field(factory=dict)
     _latencies_ms: dict[Link, float] = attrs.field(factory=dict)
-    _pinged: set[ConnectionId] = attrs.field(factory=set)
-    """The connections with an unanswered ping."""
+    _pinged: dict[ConnectionId, float] = attrs.field(factory=dict)
+    """The connections with an unanswered ping, and when it was sent."""
     _rounds: int = 0
     _checked_s: dict[Link, float] = attrs.field(factory=dict)
 
     def handle_reply(self, peer: NodeId) -> None:
         """Note the answer to a ping."""
         link = self.cluster.links.link(peer)
-        self._pinged.discard(link.connection)
+        self._pinged.pop(link.connection, None)
         link.answered_s = self.turn.now_s
         link.health.answered()
 
@@ -164,13 +169,14 @@ class PeerWatch:
         names_peers = late and self.cluster.version in features.SHARED_SUSPICION
         ping = build(Clock, number=0, late_peers=late) if names_peers else _PING
         for link in links:
-            self._pinged.add(link.connection)
+            self._pinged.setdefault(link.connection, self.turn.now_s)
             self.turn.effects.send(link.connection, ping)
             link.distance.asked(self.turn.now_s)
 
     def _run_round(self) -> None:
         connected = self._connected()
-        self._pinged &= {link.connection for link in connected}
+        for closed in self._pinged.keys() - {link.connection for link in connected}:
+            del self._pinged[closed]
         for link in connected:
             if link.connection in self._pinged:
                 self.suspect(link)
@@ -212,7 +218,7 @@ class PeerWatch:
     def _assess(self, link: Link, suspect: _Suspect, *, few_are_late: bool) -> None:
         health = link.health
         is_unanswered = link.connection in self._pinged
-        suspect.lateness.append(is_unanswered)
+        suspect.lateness.append(is_unanswered and self._is_late(link))
         if is_unanswered:
             was_answering = health.answers
             health.missed_round()
@@ -225,6 +231,11 @@ class PeerWatch:
         suspect.is_notified |= stands_out and suspect.is_often_late()
         if suspect.is_notified or not health.answers:
             self.mark_lagging(link.node_id)
+
+    def _is_late(self, link: Link) -> bool:
+        now_s = self.turn.now_s
+        waited_s = now_s - self._pinged[link.connection]
+        return not link.health.answers or waited_s >= _OWN_LAGS * self.cluster.links.loop_lags.longest_s(now_s)
 
     def _set_slow(self, link: Link, is_slow: bool) -> None:
         before = link.health.state

@@ -3,6 +3,7 @@
 import pytest
 
 from dynacache.errors import TimedOut
+from dynacache.events import LoopLag
 from dynacache.types import MEMBER_ISOLATED, MEMBER_SLOW, Level
 from dynacache.wire.messages import CLOCK, DONE, ERROR, GET, INCREMENT, PING, SET
 from tests.fake_cluster import FakeCluster
@@ -25,9 +26,11 @@ def with_paused_coordinator():
     return cluster, outsider
 
 
-def stutter(cluster, names, writer):
+def stutter(cluster, names, writer, writer_lag_s=0.0):
     """Let nodes run for 50 ms in 400 for a while, and leave them paused."""
     for _ in range(6):
+        if writer_lag_s:
+            cluster.tell(writer, LoopLag(writer_lag_s))
         cluster.paused = set(names)
         cluster.ask(writer, [SET, KEY, RAW, b"old"], 0.35)
         cluster.paused = set()
@@ -135,6 +138,16 @@ def test_sets_skip_a_slow_first_owner_which_still_returns_them():
     cluster.paused.clear()
     assert cluster.ask(first, [GET, KEY], 2.5).payload == b"new"
     assert states_from(cluster, second)[first] == 0
+
+
+@pytest.mark.parametrize("was_slow", [False, True])
+def test_no_peer_is_slow_to_a_node_that_is_nearly_as_saturated(was_slow):
+    cluster = FakeCluster()
+    if was_slow:
+        stutter(cluster, ["n1"], "n3")
+        assert states_from(cluster, "n3")["n1"] == MEMBER_SLOW
+    stutter(cluster, ["n1"], "n3", writer_lag_s=0.15)
+    assert states_from(cluster, "n3")["n1"] == 0
 
 
 def test_no_peer_is_slow_if_all_are():
