@@ -16,6 +16,7 @@ import attrs
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.local.store import LocalStore
 from dynacache.coordinator.read.operation import FLAG_LATE_ANSWERS, ReadOperation
+from dynacache.coordinator.read.probes import PROBES_LIMIT, Probes
 from dynacache.coordinator.read.reply import reply_to_read
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.cluster_view import ClusterView
@@ -288,9 +289,13 @@ class ReadBatch(Pending):
         )
         # The peer owns this key, even if the batch reached it as a fallback node for another one.
         owner = Target(self.target.node_id, self.target.connection, stands_for=self.target.node_id)
-        own_answer = operation.own_answer() if reload or record is None else record
+        own_answer = operation.own_answer() if reload or record is None else self._as_answer(record)
         operation.resume(own_answer, owner)
         return operation
+
+    def _as_answer(self, record: bytes) -> object:
+        """Return an item's local record in the format of a ``READ_REPLY``."""
+        return record
 
 
 def _wants_late_answer(item: Item) -> bool:
@@ -326,20 +331,29 @@ class ReadBatcher:
     in_flight: InFlight
     settings: CoordinationConfig
     catalogue_port: CataloguePort
-    batches: Final[dict[tuple[ConnectionId, int], ReadBatch]] = attrs.field(factory=dict)
-    """The unsent batches, by peer connection and timeout."""
+    batches: Final[dict[tuple[ConnectionId, int, type], ReadBatch]] = attrs.field(factory=dict)
+    """The unsent batches, by peer connection, timeout and kind."""
+    warming_probes: Probes = attrs.field(factory=lambda: Probes(left=PROBES_LIMIT))
     rounds: int = 0
     """The number of turns that have sent reads. The choice of a peer rotates with it."""
     hedges_left: float = HEDGES_LIMIT
     _reads: int = 0
     """The count of reads that have added their share to the budget."""
 
-    def ask(self, target: Target, timeout_ms: int, key: bytes, prefix: bytes | None, item: Item) -> None:
+    def ask(
+        self,
+        target: Target,
+        timeout_ms: int,
+        key: bytes,
+        prefix: bytes | None,
+        item: Item,
+        kind: type[ReadBatch] = ReadBatch,
+    ) -> None:
         """Add a key to this turn's batch for one peer."""
-        batch_key = (target.connection, timeout_ms)
+        batch_key = (target.connection, timeout_ms, kind)
         batch = self.batches.get(batch_key)
         if batch is None:
-            batch = ReadBatch(self.turn, self.cluster, self.local, self.in_flight, self, target, timeout_ms)
+            batch = kind(self.turn, self.cluster, self.local, self.in_flight, self, target, timeout_ms)
             self.batches[batch_key] = batch
         batch.items.append(item)
         batch.payload.append(key)

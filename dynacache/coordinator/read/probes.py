@@ -7,10 +7,15 @@ A probe costs several times as much as the miss itself, and could saturate a bus
 queue therefore counts as several, so that a busy cluster probes only while that finds many values.
 """
 
+from functools import partial
 from math import inf
 from typing import Final
 
 import attrs
+
+from dynacache.coordinator.read.operation import ReadCallback, ReadOperation, ReadResult
+from dynacache.datatypes.reading import read
+from dynacache.runtime.turn import Turn
 
 PROBE_ONE_IN: Final = 32
 """The sample has one probe for this many misses."""
@@ -38,6 +43,17 @@ class Probes:
     def is_due(self, misses: int) -> bool:
         """Return whether to probe the next miss."""
         return self.left > 0 or misses >= self._sample_at
+
+    def counted(self, turn: Turn, callback: ReadCallback) -> ReadCallback:
+        """Count a read as a probe, and return a callback that also counts its outcome."""
+        self.note_started(turn.counters.misses)
+        return partial(self._finish, turn.now_s, callback)
+
+    def _finish(self, began_s: float, callback: ReadCallback, operation: ReadOperation, outcome: ReadResult) -> None:
+        turn = operation.turn
+        is_hit = outcome.record is not None and read(outcome.record, turn.now_ms).found
+        self.note_done(turn.now_s - began_s, is_hit=is_hit)
+        callback(operation, outcome)
 
     def note_started(self, misses: int) -> None:
         """Count a probe."""

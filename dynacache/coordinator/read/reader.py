@@ -2,7 +2,8 @@
 
 The fast path applies when the local replica is complete and holds one live value, or nothing. It
 compares versions with one peer, for a quorum of two or to confirm a miss. Its result is always the one that a
-``ReadOperation``, which handles every other read, would give. A lagging node reads a quorum instead of one.
+``ReadOperation``, which handles every other read, would give. A lagging node reads a quorum instead of one. A
+replica that is being filled has a fast path of its own (``warming``).
 
 A miss at level ``one`` asks a second replica, except on the key's first owner: every quorum write waits for that owner,
 or marks it as lagging. For keys that it may have evicted, ``probes`` decides. Keys with a ghost are counted apart from
@@ -23,8 +24,8 @@ from dynacache.coordinator.read.operation import FLAG_UPDATE, ReadCallback, Read
 from dynacache.coordinator.read.probes import PROBES_LIMIT, Probes
 from dynacache.coordinator.read.reply import reply_to_read
 from dynacache.coordinator.read.sessions import FLAG_MARK
+from dynacache.coordinator.read.warming import WarmingBatch
 from dynacache.coordinator.request.key_order import KeyOrder, SharedRead
-from dynacache.datatypes.reading import read
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId
 from dynacache.runtime.cluster_view import ClusterView
@@ -83,6 +84,12 @@ class Reader:
             self.refuse()
         if not self.cluster.answers_alone(route):
             level = self._level_with_peers(level)
+            if level == _ONE and self._is_warming(route, partition):
+                record = self.local.store.get(partition, key, turn.now_ms)
+                prefix = None if record is None else version_prefix(record)
+                item: FastItem = (connection, rid, key, record, 0, partition, level, timeout_ms)
+                self.read_batcher.ask(self._peer(route), timeout_ms, key, prefix, item, WarmingBatch)
+                return True
         if not route.complete or (level == _ONE and not self._is_unconfirmed_miss(route, partition, key)):
             self.start(connection, rid, key, partition, route, level, timeout_ms)
             return True
@@ -93,7 +100,7 @@ class Reader:
                 turn.effects.send(connection, (MISS, rid, self.note_miss(key, partition, level)))
                 return False
             if self._one_peer_confirms_miss(route, partition, key, level):
-                item: FastItem = (connection, rid, key, None, 0, partition, level, timeout_ms)
+                item = (connection, rid, key, None, 0, partition, level, timeout_ms)
                 self.read_batcher.ask(self._peer(route), timeout_ms, key, None, item)
                 return True
         elif record[KIND_AT] == KIND_VALUE:
@@ -115,6 +122,11 @@ class Reader:
                 return True
         self.start(connection, rid, key, partition, route, level, timeout_ms)
         return True
+
+    def _is_warming(self, route: Route, partition: int) -> bool:
+        """Return whether ``warming`` can serve a read."""
+        store = self.local.store
+        return partition in store.warming and partition not in store.stale and self._one_more_is_enough(route, _ONE)
 
     def _is_unconfirmed_miss(self, route: Route, partition: int, key: bytes) -> bool:
         record = self.local.store.peek(partition, key)
@@ -152,7 +164,9 @@ class Reader:
                 is_alone = self.misses_alone(route, partition, key)
             flags = flags | FLAG_MAY_MISS if is_alone else flags & ~FLAG_MAY_MISS
             if not is_alone and self._may_have_evicted(route, partition, key):
-                callback = self._as_probe(partition, key, callback)
+                has_ghost = self.local.store.absence.missing(partition, key)
+                probes = self._ghost_probes if has_ghost else self._watermark_probes
+                callback = probes.counted(self.turn, callback)
         shared = self.key_order.shared_read
         if shared is not None and self._may_share(key, partition, route, level, flags):
             options = ReadOptions(key, level, timeout_ms, flags & (FLAG_MAY_MISS | FLAG_RECORD), minimum_context)
@@ -229,19 +243,6 @@ class Reader:
         """Return whether this first owner lacks a key, and may have evicted it."""
         store = self.local.store
         return route.leads and store.peek(partition, key) is None and store.absence.missing(partition, key) is not None
-
-    def _as_probe(self, partition: int, key: bytes, callback: ReadCallback) -> ReadCallback:
-        """Count a read as a probe, and return a callback that also counts its hit."""
-        probes = self._ghost_probes if self.local.store.absence.missing(partition, key) else self._watermark_probes
-        probes.note_started(self.turn.counters.misses)
-        return partial(self._probe_done, probes, self.turn.now_s, callback)
-
-    def _probe_done(
-        self, probes: Probes, began_s: float, callback: ReadCallback, operation: ReadOperation, outcome: ReadResult
-    ) -> None:
-        is_hit = outcome.record is not None and read(outcome.record, self.turn.now_ms).found
-        probes.note_done(self.turn.now_s - began_s, is_hit=is_hit)
-        callback(operation, outcome)
 
     def note_miss(self, key: bytes, partition: int, level: int) -> MissReason:
         """Record a miss that no other replica was asked about, and return its reason."""
