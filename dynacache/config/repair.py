@@ -31,8 +31,8 @@ class RepairConfig:
     """Maximum repair traffic per node, sent and received; at least 65,536."""
 
     pause_load: float = 0.5
-    """Share of a core (0 to 1) that the node's other work must use before repair is limited to a tenth of a core.
-    Repair for a lagging or stale node is not limited.
+    """Share of the time (0 to 1) for which other work must keep the node busy before repair is limited to a tenth of
+    the time. Repair for a lagging or stale node is not limited.
     """
 
     busy_pause_s: float = 1.0

@@ -346,6 +346,7 @@ class NodeParts:
             is_in_transaction=local.key_locks.is_in_transit,
             connection_to=lambda node_id: cluster.links.link(node_id).connection,
             cpu_s=self.environment.cpu_s,
+            cpu_wait_s=self.environment.cpu_wait_s,
         )
         self.writer.outbox.missed.doubt = anti_entropy.doubt_watch.missed
         self.transfer = Transfer(

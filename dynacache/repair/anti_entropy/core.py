@@ -63,6 +63,7 @@ class AntiEntropy:
     is_in_transaction: Callable[[bytes], bool] = lambda key: False
     """See ``AntiEntropyContext`` for these four."""
     connection_to: Callable[[NodeId], ConnectionId] = lambda node_id: 0
+    cpu_wait_s: Callable[[], float] = lambda: 0.0
     cpu_s: Callable[[], float] = lambda: 0.0
     """Returns the CPU time that the node has used so far."""
     context: AntiEntropyContext = attrs.field(init=False)
@@ -81,7 +82,9 @@ class AntiEntropy:
         port = self.port
         settings = self.settings
         placement = port.placement
-        pace = Pace(settings.repair_bytes_per_s, settings.pause_load, settings.busy_pause_s, self.cpu_s)
+        pace = Pace(
+            settings.repair_bytes_per_s, settings.pause_load, settings.busy_pause_s, self.cpu_s, self.cpu_wait_s
+        )
         sync = SyncTimes.since(port.now_ms, placement.numbers_end, self.grace_ms)
         forest = Forest.of(placement)
         self.context = AntiEntropyContext(

@@ -2,15 +2,16 @@
 
 The burst of bytes is one second's worth plus one message. Messages are never split, so the bucket can go into debt.
 
-The load is the share of a core that the node has lately used for anything else. Above ``pause_load``, sessions get
-``BUSY_SHARE`` of a core, and at least one step every ``busy_pause_s``. Repair that a lagging or stale replica waits for
-does not yield, because clients pay for that wait with quorum reads.
+The load is the share of its time that the node has lately used for anything else. That includes waiting for a CPU,
+because a node that shares a core can be saturated with little CPU time. Above ``pause_load``, sessions get
+``BUSY_SHARE`` of the time, and at least one step every ``busy_pause_s``. Repair that a lagging or stale replica waits
+for does not yield, because clients pay for that wait with quorum reads.
 """
 
 import math
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -26,6 +27,12 @@ _HURRY_S: Final = 3.0
 """A lagging node asks again well within this time."""
 
 
+class _Totals(NamedTuple):
+    cpu_s: float = 0.0
+    waited_s: float = 0.0
+    spent_s: float = 0.0
+
+
 @attrs.define(eq=False)
 class Pace:
     """One node's rate limiter. Times are monotonic seconds."""
@@ -35,6 +42,9 @@ class Pace:
     busy_pause_s: float
     cpu_s: Callable[[], float] = lambda: 0.0
     """Returns the CPU time that the node has used so far."""
+
+    cpu_wait_s: Callable[[], float] = lambda: 0.0
+    """Returns the time for which it has waited for a CPU."""
 
     spent_s: float = 0.0
     """The CPU time of the sessions that this node started."""
@@ -50,7 +60,9 @@ class Pace:
 
     _hurried_until_s: float = -math.inf
     _measured_s: float = -math.inf
-    _other_cpu_s: float = 0.0
+    _totals: _Totals = attrs.field(factory=_Totals)
+    _slowdown: float = 1.0
+    """How long it has lately taken to get a second of CPU time."""
 
     def __attrs_post_init__(self) -> None:
         self._bucket = TokenBucket(self.bytes_per_s, burst_s=1.0, least_bytes=0)
@@ -59,9 +71,12 @@ class Pace:
         """Update ``load`` if that is due."""
         elapsed_s = now_s - self._measured_s
         if elapsed_s >= _LOAD_WINDOW_S:
-            other_cpu_s = self.cpu_s() - self.spent_s
-            self.load = (other_cpu_s - self._other_cpu_s) / elapsed_s
-            self._other_cpu_s = other_cpu_s
+            before = self._totals
+            self._totals = after = _Totals(self.cpu_s(), self.cpu_wait_s(), self.spent_s)
+            cpu_s = after.cpu_s - before.cpu_s
+            other_cpu_s = cpu_s - (after.spent_s - before.spent_s)
+            self._slowdown = 1 + (after.waited_s - before.waited_s) / cpu_s if cpu_s else 1.0
+            self.load = other_cpu_s * self._slowdown / elapsed_s
             self._measured_s = now_s
 
     def hurry(self, now_s: float) -> None:
@@ -78,7 +93,7 @@ class Pace:
             cost_s = self.cpu_s() - before_s
             self.spent_s += cost_s
             if self._yields(now_s):
-                paid_s = max(self._paid_s, now_s - _BURST_S) + cost_s / BUSY_SHARE
+                paid_s = max(self._paid_s, now_s - _BURST_S) + cost_s * self._slowdown / BUSY_SHARE
                 self._paid_s = min(paid_s, now_s + self.busy_pause_s)
 
     def _yields(self, now_s: float) -> bool:

@@ -5,8 +5,8 @@ link drops, because it may return empty. State is kept in bitmaps, because there
 peers.
 
 The puller backs off after a slower reply than usual, which suggests that one of the nodes is busy with clients (as in
-LEDBAT, RFC 6817). It never backs off below the least share of its rate. A saturated node answers once in a long turn,
-so its pages grow with the delay instead, and take the same small part of each turn.
+LEDBAT, RFC 6817). It never backs off below the least share of its rate. A distant or saturated node answers seldom,
+so its pages grow with the delay instead.
 """
 
 from collections.abc import Callable, Iterator
@@ -32,6 +32,8 @@ _LEAST_PAGE_BYTES = 4_096
 _JITTER_S = 0.02
 """Extra delay that is treated as noise."""
 _GROWTH_LIMIT = 4.0
+_SATURATED_S = 0.2
+"""Pages grow with a longer delay than this. A shorter one may be their own work, which growth would add to."""
 _BACKOFF_FACTOR = 2.0
 """The back-off, as a multiple of the extra delay."""
 _BACKOFF_LIMIT_S = 1.0
@@ -166,7 +168,7 @@ class Source:
         self._baseline_s = min(elapsed_s, self._baseline_s * _BASELINE_GROWTH)
         late_s = elapsed_s - self._baseline_s
         spare_s = cost_bytes / (self.bucket.rate_per_s * LEAST_SHARE) - elapsed_s
-        self.growth = min(_GROWTH_LIMIT, max(1.0, elapsed_s / _JITTER_S))
+        self.growth = min(_GROWTH_LIMIT, max(1.0, self._baseline_s / _JITTER_S, late_s / _SATURATED_S))
         if late_s > _JITTER_S and spare_s > 0:
             self.not_before_s = now_s + min(_BACKOFF_LIMIT_S, _BACKOFF_FACTOR * late_s, spare_s)
 

@@ -61,3 +61,20 @@ def test_the_rate_holds_over_any_interval(steps: list[tuple[float, int]]) -> Non
             largest = max(largest, size_bytes)
     assert moved <= 1000 * now_s + 1000 + largest
     assert pace.moved_bytes == moved
+
+
+def test_a_node_that_is_saturated_on_a_third_of_a_core_gives_repair_a_tenth_of_that() -> None:
+    steps = []
+    now_s = 0.0
+
+    def cpu_s():
+        return 0.3 * now_s + 0.001 * len(steps)
+
+    pace = Pace(10**9, 0.5, 1.0, cpu_s, lambda: 2 * cpu_s())
+    for tick in range(1500):
+        now_s = tick / 100
+        pace.measure_load(now_s)
+        if pace.ready_s(now_s) <= now_s:
+            with pace.working(now_s):
+                steps.append(now_s)
+    assert 0.001 * sum(at_s >= 5 for at_s in steps) / 10 == pytest.approx(0.1 / 3, rel=0.11)
