@@ -81,12 +81,12 @@ class Minting:
         now_ms = self._turn.now_ms
         old = self._store.get(partition, key, now_ms)
         self._clock.last = time = self._clock.last + 1
-        context = None
         if old is None and is_found and checked is not None:
             old = packed.strip_local(checked)
-        elif old is None and self._cluster.version in features.HORIZONS:
-            context = with_horizon(None, local.horizon_for(partition, key, time))
-        new, sent = packed.delete(old, local.issuer, time, now_ms, context, blind=True)
+        if old is None and self._cluster.version in features.HORIZONS:
+            new, sent = packed.delete_anew(local.issuer, time, now_ms, local.horizon_for(partition, key, time))
+        else:
+            new, sent = packed.delete(old, local.issuer, time, now_ms, blind=True)
         local.count_resolved(old)
         self._store.put(partition, key, new)
         if is_found and self._key_events.is_observed:

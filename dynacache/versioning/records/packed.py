@@ -70,7 +70,7 @@ from dynacache.versioning.layout import (
 from dynacache.versioning.records.fast_merge import dominating
 from dynacache.versioning.records.horizons import replaces
 from dynacache.versioning.records.validation import is_well_formed
-from dynacache.versioning.records.writing import delete, mint, split, write, write_anew
+from dynacache.versioning.records.writing import delete, delete_anew, mint, split, write, write_anew
 
 __all__ = [
     "BLIND",
@@ -89,6 +89,7 @@ __all__ = [
     "VALUE",
     "clean",
     "delete",
+    "delete_anew",
     "has_one_live_version",
     "held",
     "is_collected",

@@ -145,6 +145,15 @@ def delete(
     return _supersede(TOMBSTONE, old, issuer, time, 0, flags, b"", now_ms, False)
 
 
+def delete_anew(issuer: ActorIssuer, time: int, now_ms: int, horizon: int) -> tuple[bytes, bytes]:
+    """As a blind ``delete`` of an absent key, with a context of only a horizon, which is before ``time`` or 0."""
+    if not horizon:
+        return delete(None, issuer, time, now_ms, blind=True)
+    issuer.last_birth = birth = max(time, issuer.last_birth + 1)
+    sent = _pack_anew(TOMBSTONE, BLIND, 2, 1, time, 0, now_ms, horizon, HORIZON_MARK, birth, issuer.writer, 1)
+    return sent.replace(_WIRE, _OWN, 1), sent
+
+
 def mint(old: bytes | None, state: State, context: dict[Actor, int] | None, issuer: ActorIssuer, time: int) -> Dot:
     """Return a new dot, from our actor if we still hold it, or else from a new one. ``state`` is ``old`` decoded."""
     clock = state.context if context is None else kernel.join_context(state.context, context)

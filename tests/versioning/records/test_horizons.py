@@ -73,3 +73,9 @@ def test_a_replica_stores_no_malformed_record_directly():
         for byte in (b"\0", b"\xff"):
             changed = record[:position] + byte + record[position + 1 :]
             assert packed.is_well_formed(changed) or not stored_directly(changed)
+
+
+@pytest.mark.parametrize("horizon", [0, HORIZON])
+def test_delete_anew_equals_a_delete_with_that_context(horizon):
+    general = packed.delete(None, ActorIssuer(2), 900, 1, with_horizon(None, horizon), blind=True)
+    assert packed.delete_anew(ActorIssuer(2), 900, 1, horizon) == general
