@@ -4,7 +4,8 @@ It is not atomic. The node sends itself an ordinary request for each key, so eve
 that a key held elsewhere is refused and not forwarded. Each one's operation id is the request's followed by the key's
 position, which lets a client retry any key by itself.
 
-If a key's write has to wait, for example for a read, the connection's later requests on that key wait for the reply.
+It waits for its connection's earlier requests on any of its keys. If a key's write then has to wait, for example for a
+read, the later requests on that key wait for the reply.
 """
 
 from collections.abc import Callable
@@ -86,14 +87,16 @@ class ManyWriter:
             raise InvalidRequest("values: expected payload flags and a payload for each key, or nil to delete them")
         if type(operation_id) is not bytes:
             raise InvalidRequest("operation_id: expected bytes")
-        lanes = self.key_order.lanes.get(connection)
-        if lanes and not lanes.keys().isdisjoint(keys):
-            raise Overloaded("earlier requests on some of these keys have not finished; send the writes one by one")
         if self.router.misroutes(connection, keys[0]):
             raise Overloaded("this client cannot compute the owners of these keys; send the writes one by one")
+        distinct = tuple(dict.fromkeys(keys))
+        lanes = self.key_order.lanes.get(connection)
+        must_wait = lanes and not lanes.keys().isdisjoint(keys) and not self.key_order.is_starting(message)
+        if must_wait and self.key_order.enqueue(connection, message, hops, self.in_flight.turn.now_s, distinct):
+            return
         self.in_flight.require_room()
         replies = ManyReplies(self.in_flight, connection, message[RID_AT], len(keys))
         self.serve_all(LOOPBACK, single_writes(message, replies.first_id), NO_FORWARDING)
         own_lanes = self.key_order.lanes.get(LOOPBACK)
-        if own_lanes and (waiting := tuple(key for key in dict.fromkeys(keys) if key in own_lanes)):
+        if own_lanes and (waiting := tuple(key for key in distinct if key in own_lanes)):
             self.key_order.begin(connection, message[RID_AT], waiting, WRITING)

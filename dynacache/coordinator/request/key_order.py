@@ -25,6 +25,7 @@ from dynacache.coordinator.request.origin import Origin, Sender
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
+from dynacache.wire.messages import WRITE_MANY
 from dynacache.wire.requests import RID_AT, keys_of, only_reads
 
 READING, WRITING, FORWARDED, PROPOSED = range(4)
@@ -178,10 +179,15 @@ class KeyOrder:
                 elif not lane.running:
                     del lanes[key]
 
-    def enqueue(self, connection: ConnectionId, message: Message, hops: int, now_s: float) -> bool:
-        """Queue a request if one of its keys is busy or locked, and return whether it was. Raises ``Overloaded``."""
+    def enqueue(
+        self, connection: ConnectionId, message: Message, hops: int, now_s: float, keys: tuple[bytes, ...] = ()
+    ) -> bool:
+        """Queue a request if one of its keys is busy or locked, and return whether it was. Raises ``Overloaded``.
+
+        ``keys`` are the distinct, checked keys of a ``WRITE_MANY``.
+        """
         lanes = self.lanes.get(connection, {})
-        keys = keys_of(message)
+        keys = keys or keys_of(message)
         is_read = only_reads(message)
         is_free = lanes.keys().isdisjoint(keys) and not self._is_locked(connection, keys, is_read)
         if is_free or type(message[RID_AT]) is not int:
@@ -291,6 +297,10 @@ class KeyOrder:
         lane = self.lanes[connection].get(key) if connection in self.lanes else None
         return lane is not None and lane.mode == PROPOSED and lane.running > 0
 
+    def is_starting(self, message: Message) -> bool:
+        """Return whether a request is leaving its queues now."""
+        return self._starting is not None and self._starting.message is message
+
     def is_running(self, connection: ConnectionId, rid: int) -> bool:
         """Return whether a request still holds its lanes. It loses them when its connection closes."""
         return rid in self._running.get(connection, ())
@@ -350,6 +360,8 @@ class KeyOrder:
             return False
         if not lane.running:
             return True
+        if queued.message[0] == WRITE_MANY:  # it is never forwarded or proposed as a whole
+            return False
         can_share = lane.mode == PROPOSED or (lane.mode == FORWARDED and lane.hops == queued.hops)
         return can_share and lane.turn == self.turn
 
