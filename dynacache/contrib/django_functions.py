@@ -1,8 +1,9 @@
-"""Gives the cached functions of Django's backend the keys that the backend would make, such as a tenant's."""
+"""Gives cached functions and patterns the keys that Django's backend would make, such as a tenant's."""
 
 import functools
 import hashlib
 import logging
+import re
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -19,6 +20,7 @@ from dynacache.errors import InvalidRequest
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 
 _LOG: Final = logging.getLogger("dynacache")
+_GLOB_SYNTAX: Final = re.compile(r"[*?\[\\]")
 _UNSCOPED: Final = (
     "cache.client.cached ignores KEY_FUNCTION, so all tenants share the results of %s; use cache.cached instead"
 )
@@ -59,6 +61,22 @@ def scoped(make_key: Callable[[str], str], name: object) -> Key:
         return key.decode()
     except UnicodeDecodeError:
         return key
+
+
+def scoped_pattern(make_key: Callable[[str], str], pattern: str) -> str:
+    """Return a glob as ``make_key`` names it. Whatever that adds, such as a tenant's name, matches only itself.
+
+    A wildcard belongs to the pattern if it disappears from the key when the pattern has a letter in its place.
+    """
+    key = make_key(pattern)
+    with_letters = make_key(_GLOB_SYNTAX.sub("x", pattern))
+    keeps_wildcards = len(key) == len(with_letters)
+
+    def escape_if_added(found: re.Match[str]) -> str:
+        is_from_pattern = keeps_wildcards and with_letters[found.start()] != found[0]
+        return found[0] if is_from_pattern else "\\" + found[0]
+
+    return _GLOB_SYNTAX.sub(escape_if_added, key)
 
 
 def driver_for(client: Client, function: object, make_key: Callable[[str], str], *, has_key_function: bool) -> Driver:

@@ -65,3 +65,22 @@ def test_an_async_function_follows_a_context_variable(backend):
 
     asyncio.run(visit())
     assert tenant.statistics().hits == 2
+
+
+@pytest.mark.parametrize("name", ["a*", "a?", "a[b]", "a\\b"])
+@pytest.mark.parametrize("layout", ["{tenant}:{prefix}:{key}", "{prefix}:{key}:{tenant}"])
+def test_a_pattern_reaches_only_its_own_tenant(backend, name, layout):
+    def cache_of(tenant):
+        def make_key(key, prefix, version):
+            return layout.format(tenant=tenant, prefix=prefix, key=key.lower())
+
+        return backend(KEY_FUNCTION=make_key, KEY_PREFIX="[site]")
+
+    ours, theirs = cache_of(name), cache_of("ab")
+    values = {"job:1": 1, "job:2": 2, "job:*": 3, "job:33": 4, "user:1": 5}
+    ours.set_many(values)
+    theirs.set_many(values)
+    assert len(ours.keys("JOB:?")) == 3
+    assert [ours.delete_pattern(each) for each in ("job:1", "job:\\*", "job:[0-9]", "J?B:*")] == [1, 1, 1, 1]
+    assert ours.get_many(values) == {"user:1": 5}
+    assert theirs.get_many(values) == values
