@@ -13,6 +13,7 @@ import dynacache
 from dynacache.bench.load.resp import encode_command
 from dynacache.client.io.link import Link
 from dynacache.client.io.patterns import plain_loads
+from dynacache.client.patterns.keys.call_keys import KeyMaker
 from dynacache.client.patterns.loading import batch_hits, load
 from dynacache.redis.parser import Parser
 from tests.measure.fast_paths import CALLS, KEYS, ROUNDS, VALUE
@@ -48,6 +49,10 @@ def hits_of(cache):
     return lambda: function(next(numbers))
 
 
+def user(number: int):
+    return VALUE
+
+
 def main():
     sets = b"".join(encode_command(b"SET", key, VALUE) for key in KEYS[:16])
     report("Parser._split", partial(Parser(1 << 24).feed, sets), Parser, "_split", lambda _, data, __: data)
@@ -62,6 +67,8 @@ def main():
             report("lookups.fresh_result", hit, load, "fresh_result", lambda *_: batch_hits.MISSING)
         batch = partial(cache.get_or_load_many, KEYS[:16], lambda keys: dict.fromkeys(keys, VALUE), ttl=900)
         report("batch_hits.fresh_results", batch, batch_hits, "_LEAST_KEYS", len(KEYS))
+        invalidate = partial(cache.cached(ttl=900)(user).invalidate, 7)
+        report("KeyMaker._has_one_key", invalidate, KeyMaker, "_has_one_key", lambda *_: False)
 
 
 if __name__ == "__main__":

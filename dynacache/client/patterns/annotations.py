@@ -71,9 +71,12 @@ def cells_of(function: Any) -> dict[str, Any]:
 
 def with_subclasses(kind: type) -> list[type]:
     """Return a class and all its subclasses that this process has defined."""
-    children: list[type] = type.__subclasses__(kind)
-    below = [each for child in children for each in with_subclasses(child)]
-    return list(dict.fromkeys([kind, *below]))
+    found = []
+    pending = [kind]
+    while pending:
+        found.append(pending.pop())
+        pending += reversed(type.__subclasses__(found[-1]))
+    return list(dict.fromkeys(found))
 
 
 def own_annotations(kind: type) -> dict[str, Any]:

@@ -100,6 +100,8 @@ class KeyMaker:
         self._ignores_self = key is None and bool(self.owner and names) and names[0] in self.ignored
         """If so, a key still names the object's class if that is a subclass, which may return other results."""
         self._owner_class: type | None = None
+        self._enums: dict[str, Sequence[type]] = {}
+        """The declared enums of each parameter whose annotation has been evaluated."""
 
     def foreseen_problems(self) -> str:
         """Return a message about the parameters whose annotations show that calls will give no key, if any do."""
@@ -152,6 +154,8 @@ class KeyMaker:
 
         ``warn`` gets advice if guesses have led to many keys.
         """
+        if not instance and self._has_one_key(args, kwargs) and fast_paths.enabled:
+            return [self.key(args, kwargs)]
         keys: list[Key] = []
         errors = []
         given = self.signature.bind_partial(*instance, *args, **kwargs).arguments
@@ -170,6 +174,15 @@ class KeyMaker:
                 names = " and ".join(map(repr, guessed))
                 warn(f"one call sent {len(keys)}; annotate {names} with the exact type, or choose the key with key=")
         return keys
+
+    def _has_one_key(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        """Return whether a call is plain, and none of its arguments can have another form."""
+        if self.owner or self._shift is not None or not self.is_plain(args, kwargs):
+            return False
+        return not any(
+            self._declared_enums(name) or self._undeclared_forms_of(name, [value], is_given=True)
+            for name, value in zip(self._names, args, strict=True)
+        )
 
     def _equivalent_calls(
         self, args: tuple[Any, ...], kwargs: dict[str, Any], given: Collection[str]
@@ -193,12 +206,17 @@ class KeyMaker:
             yield _calls_with(forms, list(kwargs)), list(dict.fromkeys(itertools.compress(names, guessed)))
 
     def _forms_of(self, name: str, value: Any) -> list[Any]:
-        if name not in self.keyed:
-            return [value]
-        enums = []
-        with contextlib.suppress(Exception):  # an annotation can be any expression
-            enums = enums_in(evaluated(self.signature.parameters[name].annotation, self._function))
-        return forms_of(value, enums or enums_in(type(self._defaults.get(name))))
+        return forms_of(value, self._declared_enums(name)) if name in self.keyed else [value]
+
+    def _declared_enums(self, name: str) -> Sequence[type]:
+        """Return the enums of a parameter's annotation, or else of its default."""
+        if name in self._enums:
+            return self._enums[name]
+        enums = enums_in(type(self._defaults.get(name)))
+        with contextlib.suppress(Exception):  # a failure is not remembered, because a name may be defined later
+            enums = enums_in(evaluated(self.signature.parameters[name].annotation, self._function)) or enums
+            self._enums[name] = enums
+        return enums
 
     def _undeclared_forms_of(self, name: str, declared: list[Any], is_given: bool) -> list[Any]:
         """Return an argument as the classes that this process has seen in calls, and as the enums that have it."""

@@ -13,6 +13,7 @@ from django.utils.safestring import mark_safe
 from werkzeug.local import LocalProxy
 
 import dynacache
+from dynacache import fast_paths
 from dynacache.client.patterns.keys.call_keys import KeyMaker
 
 OPTIONS = {"ttl": 600, "timeout": 60}
@@ -182,3 +183,53 @@ def test_a_script_has_the_same_digest_in_every_process():
         for seed in (1, 2)
     )
     assert first == second != b"\n"
+
+
+def annotated(value: int | str):
+    return value
+
+
+def colored(value: Color):
+    return value
+
+
+def red_by_default(value=Color.RED):
+    return value
+
+
+@pytest.mark.parametrize("function", [unannotated, annotated, colored, red_by_default])
+@pytest.mark.parametrize(("key", "ignore"), [(None, ()), (None, "value"), ("{value}", ()), ("k:{value:d}", ())])
+def test_a_plain_call_is_invalidated_as_on_the_general_path(monkeypatch, function, key, ignore):
+    keys = KeyMaker(function, key, (), ignore)
+
+    def outcome(value, *, is_fast):
+        monkeypatch.setattr(fast_paths, "enabled", is_fast)
+        try:
+            return keys.keys_to_invalidate((), (value,), {})
+        except Exception as error:
+            return repr(error)
+
+    for value in (1, 987_654, 10**500, True, None, -0.0, float("nan"), "", "paid", "red", "é'", "x" * 2000, b"\xff"):
+        assert outcome(value, is_fast=True) == outcome(value, is_fast=False)
+
+
+def test_an_annotation_is_evaluated_until_it_resolves_and_then_never_again():
+    evaluations = []
+    module = {"__name__": "shop", "noted": lambda kind: evaluations.append(kind) or kind}
+    exec("def paint(color: 'noted(Later)'): ...", module)
+    keys = KeyMaker(module["paint"], None, (), ())
+    plain, member = keys.key(("red",), {}), KeyMaker(module["paint"], None, (), ()).key((Color.RED,), {})
+    assert member not in keys.keys_to_invalidate((), ("red",), {})
+    module["Later"] = Color
+    for _ in range(3):
+        assert {plain, member} <= set(keys.keys_to_invalidate((), ("red",), {}))
+    assert evaluations == [Color]
+
+
+def test_an_enum_that_is_defined_after_an_invalidation_is_still_guessed():
+    keys = KeyMaker(annotated, None, (), ())
+    value = uuid.uuid4().hex
+    assert keys.keys_to_invalidate((), (value,), {}) == [keys.key((value,), {})]
+    late = enum.StrEnum("Late", {"ONLY": value})
+    invalidated = keys.keys_to_invalidate((), (value,), {})
+    assert keys.key((late.ONLY,), {}) in invalidated
