@@ -42,9 +42,9 @@ from dynacache.bench.server_overhead import measure_servers
 from dynacache.bench.systems import rival_programs
 from dynacache.bench.throughput import filled_jobs
 from dynacache.cli.output import plural
-from dynacache.errors import DynacacheError
 from dynacache.extensions.loading import build_name
-from dynacache.harness.processes import StartFailed, terminate_as_exit
+from dynacache.harness.processes import terminate_as_exit
+from dynacache.node.admin.release import RELEASE
 from dynacache.types import Level
 
 _TRACES = {"web07": "Web application", "cdn": "CDN", "sprite": "File system", "two-pools": "Two pools", "loop": "Loop"}
@@ -95,8 +95,8 @@ def machine(_: Run) -> _Tables:
         said = run_tool(program, "--version", timeout_s=10)
         versions.append(f"{TITLES[name]} {re.findall(r'v=([0-9.]+)', said)[0]}")
     versions.append(f"redis-py {importlib.metadata.version('redis')}")
-    versions += [f"{name} {importlib.metadata.version(name)}" for name in ("hiredis", "cashews", "dynacache")]
-    versions[-1] += f" ({build_name()} build)"
+    versions += [f"{name} {importlib.metadata.version(name)}" for name in ("hiredis", "cashews")]
+    versions.append(f"dynacache {RELEASE} ({build_name()} build)")
     yield (
         "machine",
         f"Measured on {os.cpu_count()} cores of {(*models, platform.machine())[0]}, with {', '.join(versions)}.",
@@ -105,7 +105,7 @@ def machine(_: Run) -> _Tables:
 
 def application(run: Run) -> _Tables:
     """Single calls from Python."""
-    options = run.options(rounds=5, seconds=1)
+    options = run.options(rounds=15, seconds=0.3)
     found, _ = run_calls(options, with_near_cache=True)
     rates = {
         call: {side: [each.rate for each in rounds] for side, rounds in sides.items()} for call, sides in found.items()
@@ -119,7 +119,7 @@ def aged(run: Run) -> _Tables:
     rows = measure_aged(run.options(limit="128MiB", **size)).record["aged"]
     systems = [TITLES.get(row["system"], row["system"]) for row in rows]
     cells = [[title, *(number(row[name]) if row[name] else 0 for row in rows)] for name, title in _AGED.items()]
-    yield "aged", markdown(["Figure", *systems], cells)
+    yield "aged", markdown(["Figure", *systems], cells) + "\n\nResults of one run."
 
 
 def native(run: Run) -> _Tables:
@@ -225,7 +225,8 @@ def protocols(run: Run) -> _Tables:
     small_us, large_us = (measure_protocols(attrs.evolve(options, nodes=size)) for size in (small, large))
     rows = [(request, number(small_us[request]), number(large_us[request])) for request in small_us]
     table = markdown(["Request", f"µs on {small} nodes", f"µs on {large} nodes"], rows)
-    yield "protocols", _with_rounds(table, options)
+    method = "As in the previous table, background work is included, and values have 1 KB on average."
+    yield "protocols", f"{_with_rounds(table, options)} {method}"
 
 
 def memory(run: Run) -> _Tables:
@@ -328,9 +329,9 @@ def main() -> None:
                     if changes_pages:
                         write_block(name, text)
                         _derive()
-            except (DynacacheError, OSError, StartFailed, ValueError) as error:
+            except Exception as error:  # the other systems' clients have errors of their own
                 failed.append(section)
-                log(f"{section} failed: {error}")
+                log(f"{section} failed: {error!r}")
             log(f"{section} took {time.monotonic() - began_s:.0f} s")
     sys.exit(f"failed; repeat with --only {' '.join(failed)}" if failed else 0)
 

@@ -15,9 +15,16 @@ USUAL_LOAD = "16 connections per node"
 _EXAMPLE_RATE = 10_000
 _EXAMPLE_NODES_FOR_MEMORY = 5
 _EXAMPLE_MACHINES = 3
-_SPEEDS = {
+SPEEDS = {
     "Python `get`": ("application", "get"),
+    "Python `get`, skewed keys": ("application", "get, skewed keys"),
     "Python `set`": ("application", "set"),
+    "Python `add`": ("application", "add"),
+    "Python `delete`": ("application", "delete"),
+    "Python `get_many` of five": ("application", "get_many of 5"),
+    "Python `set_many` of five": ("application", "set_many of 5"),
+    "Python `get`, full cache with TLS": ("application", "get; token, TLS, full cache"),
+    "Python `set`, full cache with TLS": ("application", "set of a new key; token, TLS, full cache"),
     "Python, ten gets to a set": ("application", "ten gets to a set"),
     "Python cached function, 90% hits": ("application", CACHED_MIX),
     "Python asyncio `get`, 50 tasks": ("application", "asyncio get, 50 tasks"),
@@ -26,7 +33,7 @@ _SPEEDS = {
     "Redis protocol `GET`, pipelines of 16": ("resp", "GET, depth 16"),
     "Redis protocol `HSET`, pipelines of 16": ("resp", "HSET, depth 16"),
 }
-"""The table and row behind each row of the README."""
+"""The table and row behind each row of the README. A new row appears there once it has been measured."""
 _PROTOCOLS = {
     "Native": ("Native `get`", "Native `set`"),
     "Redis Cluster": ("Redis Cluster `GET`", "Redis Cluster `SET`"),
@@ -62,17 +69,23 @@ def derived_blocks() -> dict[str, str]:
     }
 
 
+def _case_of(row: Row) -> str:
+    return next(iter(row.values()))
+
+
 def _row(table: str, case: str) -> Row:
-    (row,) = (row for row in read_rows(table) if case == next(iter(row.values())))
+    (row,) = (row for row in read_rows(table) if _case_of(row) == case)
     return row
 
 
 def _speed() -> str:
-    rows = []
-    for load, source in _SPEEDS.items():
-        row = _row(*source)
-        rows.append([load, row["dynacache"], row["Redis"], quotient(row["dynacache"], row["Redis"])])
-    return markdown(["Requests per second", "dynacache", "Redis", "Ratio to Redis"], rows)
+    rows = [
+        [load, row["dynacache"], row["Redis"], row["Ratio to Redis"].split()[0]]
+        for load, (table, case) in SPEEDS.items()
+        for row in read_rows(table)
+        if _case_of(row) == case
+    ]
+    return markdown(["Calls per second", "dynacache", "Redis", "Ratio to Redis"], rows)
 
 
 def _latency() -> str:

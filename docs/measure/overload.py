@@ -9,9 +9,9 @@ from dynacache.bench.report import Record
 from dynacache.bench.rounds import spread_of
 
 _FIGURES = {
-    "capacity_keys_per_s": "Capacity, keys per second",
-    "offered_percent": "Load offered, % of capacity",
-    "kept_percent": "Throughput, % of capacity",
+    "capacity_keys_per_s": "Rate with 50 callers, keys per second",
+    "offered_percent": "Load offered, % of that rate",
+    "kept_percent": "Throughput, % of that rate",
     "failed_writes_percent": "Failed writes, %",
     "read_p99_ms": "Another client's reads, p99 in ms",
     "failed_reads": "Failed reads",

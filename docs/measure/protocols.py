@@ -1,4 +1,4 @@
-"""The CPU time of all nodes for one request of each protocol, less that of idle nodes.
+"""The CPU time of all nodes for one request of each protocol, counted as `dynacache bench --capacity` does.
 
 One caller sends one request at a time. Native and Redis Cluster clients send it to the key's owner. The other
 protocols send it to a random node, as a load balancer does.
@@ -28,13 +28,12 @@ from dynacache.harness.resources import cpu_seconds
 HOST: Final = "127.0.0.1"
 HTTP_PORT: Final = "http.port"
 _CLUSTER_PORT: Final = "resp.cluster_port"
-_VALUE: Final = b"v" * 512
+_VALUE: Final = b"v" * 1024
 _FIELDS: Final = {b"field%d" % number: b"x" * 20 for number in range(5)}
 _TTL_S: Final = 3600
 _BATCH_SIZE: Final = 20
 _SETTLING_S: Final = 4.0
 """For three seconds, a Redis connection reads a key that it has written from the key's coordinator."""
-_IDLE: Final = "idle"
 
 _Call = Callable[[], object]
 """Makes one request, and returns whether it had the right result."""
@@ -63,13 +62,6 @@ class _Calls:
 
     reads: dict[str, _Call]
     writes: dict[str, _Call]
-
-
-@attrs.frozen
-class _Round:
-    cpu_s: float
-    elapsed_s: float
-    count: int
 
 
 def measure_protocols(options: BenchOptions) -> dict[str, float]:
@@ -164,31 +156,20 @@ def _was_closed(idle: socket.socket) -> bool:
 
 def _costs(cluster: LocalCluster, calls: dict[str, _Call], options: BenchOptions) -> dict[str, float]:
     pids = [child.pid for child in cluster.children]
-    seconds = options.seconds_wanted
-    every_call = {_IDLE: partial(_wait, seconds)} | calls
-    sides = {name: partial(_run, name, call, seconds, pids) for name, call in every_call.items()}
+    sides = {name: partial(_cost_us, name, call, options.seconds_wanted, pids) for name, call in calls.items()}
     rounds = compare(f"{cluster.count} nodes", sides, options.rounds_wanted)
-    idle_share = statistics.median(each.cpu_s / each.elapsed_s for each in rounds.pop(_IDLE))
-    return {
-        name: statistics.median((each.cpu_s - idle_share * each.elapsed_s) / each.count * 1e6 for each in found)
-        for name, found in rounds.items()
-    }
+    return {name: statistics.median(costs_us) for name, costs_us in rounds.items()}
 
 
-def _wait(seconds: float) -> bool:
-    time.sleep(seconds)
-    return True
-
-
-def _run(name: str, call: _Call, seconds: float, pids: Sequence[int]) -> _Round:
+def _cost_us(name: str, call: _Call, seconds: float, pids: Sequence[int]) -> float:
     def used_s() -> float:
         return sum(cpu_seconds(pid) or 0.0 for pid in pids)
 
     before_s = used_s()
     began_s = time.monotonic()
     count = 0
-    while (elapsed_s := time.monotonic() - began_s) < seconds:
+    while time.monotonic() - began_s < seconds:
         if not call():
             raise ValueError(f"{name} had a wrong result")
         count += 1
-    return _Round(used_s() - before_s, elapsed_s, count)
+    return (used_s() - before_s) / count * 1e6

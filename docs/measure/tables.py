@@ -1,7 +1,6 @@
 """Formats the manual's measured tables, and reads and replaces them in its pages.
 
-A table stands between ``<!-- measured: NAME -->`` and ``<!-- end -->``. Every ratio is the quotient of two numbers as
-they are printed, so that a reader can check it.
+A table stands between ``<!-- measured: NAME -->`` and ``<!-- end -->``.
 """
 
 import operator
@@ -43,12 +42,15 @@ def markdown(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
 
 
 def compared(unit: str, found: Mapping[str, Mapping[str, Sequence[float]]], baseline: str = REDIS) -> str:
-    """Format the rounds of each case and system: the medians, their ratio, and the range of the rounds' ratios."""
+    """Format the rounds of each case and system: the medians, their ratio, and the range of the rounds' ratios.
+
+    Nothing is rounded before it is printed, so the ratio lies within its range.
+    """
     rows = []
     for case, sides in found.items():
         medians = {side: number(statistics.median(rounds)) for side, rounds in sides.items()}
         by_round = list(map(operator.truediv, sides[OURS], sides[baseline]))
-        ratio = quotient(medians[OURS], medians[baseline])
+        ratio = number(statistics.median(sides[OURS]) / statistics.median(sides[baseline]))
         rows.append([case, *medians.values(), f"{ratio} ({number(min(by_round))} to {number(max(by_round))})"])
     systems = [TITLES.get(side, side) for side in next(iter(found.values()))]
     return markdown([unit, *systems, f"Ratio to {TITLES.get(baseline, baseline)}"], rows)

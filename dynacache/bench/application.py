@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import importlib
 import importlib.util
+import math
 import operator
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -18,6 +19,8 @@ from dynacache.bench.application_calls import (
     CACHED_HIT,
     CACHED_MISS,
     CACHED_MIX,
+    DELETE,
+    SET_HUNDRED,
     SET_NEW,
     CallsByName,
     Data,
@@ -42,10 +45,15 @@ _SECURED: Final = {"get; token, TLS, full cache": "get", "set of a new key; toke
 
 TARGETS: Final = {
     "get": 1.25,
+    "get, skewed keys": 1.2,
     "get, miss": 1.2,
     "set": 0.65,
+    "add": None,
+    DELETE: 0.4,
+    "get_many of 5": 0.6,
+    "set_many of 5": 0.5,
     "get_many of 100": 0.8,
-    "set_many of 100": 0.4,
+    SET_HUNDRED: 0.4,
     "increment": 0.6,
     "hash set": 0.5,
     "hash get_all": 0.6,
@@ -60,7 +68,7 @@ TARGETS: Final = {
     "get; token, TLS, full cache": 1.1,
     "set of a new key; token, TLS, full cache": 0.65,
 }
-"""The ratio to Redis that each row aims for."""
+"""The rows, and the ratio to Redis that each aims for, if any. Only JSON output has these ratios."""
 
 _Run = Callable[[str, float], Calls]
 """Makes the call of a row for some seconds."""
@@ -77,7 +85,8 @@ def measure_application(options: BenchOptions) -> Result:
         for name, sides in found.items()
     ]
     title = describe(versions | {"redis-py": importlib.import_module("redis").__version__})
-    return Result({"application": rows, **versions}, tables=(table(title, rows),))
+    shown = [{name: value for name, value in row.items() if name != "target"} for row in rows]
+    return Result({"application": rows, **versions}, tables=(table(title, shown),))
 
 
 def run_calls(options: BenchOptions, *, with_near_cache: bool = False) -> tuple[_Rounds, Record]:
@@ -147,6 +156,11 @@ def _run(
 ) -> Calls:
     if row in _TASKS:
         return measure_calls(lambda: asyncio.run(_in_tasks(asynchronous(), data, _TASKS[row], seconds)), pids)
+    if row == DELETE:
+        deletes = measure_calls(partial(_repeat, calls[row], seconds, calls_limit=len(data.keys)), pids)
+        for _ in data.hundreds:  # restores the keys
+            calls[SET_HUNDRED]()
+        return deletes
     if row in (CACHED_HIT, CACHED_MIX):
         for _ in data.keys:  # stores the results in the first round
             calls[CACHED_HIT]()
@@ -157,13 +171,15 @@ def _run(
     return measure_calls(partial(_repeat, calls[_SECURED.get(row, row)], seconds), pids)
 
 
-def _repeat(call: Callable[[], object], seconds: float) -> tuple[int, float]:
+def _repeat(call: Callable[[], object], seconds: float, calls_limit: float = math.inf) -> tuple[int, float]:
     count = 0
     began_s = time.perf_counter()
-    while (spent_s := time.perf_counter() - began_s) < seconds or not count:
+    while True:
         call()
         count += 1
-    return count, spent_s
+        spent_s = time.perf_counter() - began_s
+        if spent_s >= seconds or count >= calls_limit:
+            return count, spent_s
 
 
 async def _in_tasks(opened: Any, data: Data, tasks: int, seconds: float) -> tuple[int, float]:

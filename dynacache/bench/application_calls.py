@@ -5,18 +5,24 @@ Calls go round many keys. Values have a TTL, and their size changes from one wri
 
 import itertools
 import pickle
+import random
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from dynacache.client.io.blocking.client import Client
 
 PREFIX: Final = "user:"
 SET_NEW: Final = "set of a new key"
+SET_HUNDRED: Final = "set_many of 100"
+DELETE: Final = "delete"
 MIXED: Final = {"ten gets to a set": 10, "four gets to a set": 4}
 CACHED_HIT: Final = "cached function, hit"
 CACHED_MISS: Final = "cached function, miss"
 CACHED_MIX: Final = "cached function, 90% hits"
 _TTL_S: Final = 900
+_ZIPF_EXPONENT: Final = 1.4
+_SKEWED_DRAWS: Final = 10_000
 _SIZE_COUNT: Final = 37
 """A prime, so that the cycles of keys and sizes do not coincide."""
 _FIELDS: Final = {f"f{number}": "x" * 20 for number in range(20)}
@@ -38,10 +44,13 @@ class Data:
         self.next_counter = itertools.cycle([f"{key}:count" for key in self.keys[::2]]).__next__
         self.hundreds = [self.keys[first : first + 100] for first in range(0, key_count, 100)]
         self.next_hundred = itertools.cycle(self.hundreds).__next__
+        self.next_five = itertools.cycle([self.keys[first : first + 5] for first in range(0, key_count, 5)]).__next__
+        weights = [rank**-_ZIPF_EXPONENT for rank in range(1, key_count + 1)]
+        self.next_skewed_key = itertools.cycle(random.Random(1).choices(self.keys, weights, k=_SKEWED_DRAWS)).__next__
 
-    def next_entries(self) -> dict[str, bytes]:
-        """Return the next hundred keys, with values."""
-        return {key: self.next_value() for key in self.next_hundred()}
+    def entries(self, keys: list[str]) -> dict[str, bytes]:
+        """Return some keys with the next values."""
+        return {key: self.next_value() for key in keys}
 
     def load(self, key: str) -> dict[str, object]:
         """The function to cache. It costs nothing, so the time is the cache's alone."""
@@ -54,7 +63,7 @@ def our_calls(cache: Client, data: Data) -> CallsByName:
         cache.hash(key).set_many(_FIELDS)
         cache.increment(data.next_counter())
     for _ in data.hundreds:
-        cache.set_many(data.next_entries(), ttl=_TTL_S)
+        cache.set_many(data.entries(data.next_hundred()), ttl=_TTL_S)
     scores = cache.sorted_set(f"{PREFIX}scores")
 
     @cache.cached(ttl=_TTL_S)
@@ -63,11 +72,16 @@ def our_calls(cache: Client, data: Data) -> CallsByName:
 
     calls: CallsByName = {
         "get": lambda: cache.get(data.next_key()),
+        "get, skewed keys": lambda: cache.get(data.next_skewed_key()),
         "get, miss": lambda: cache.get(data.next_key() + ":absent"),
         "set": lambda: cache.set(data.next_key(), data.next_value(), ttl=_TTL_S),
         SET_NEW: lambda: cache.set(data.next_new_key(), data.next_value(), ttl=_TTL_S),
+        "add": lambda: _expect_change(cache.add(data.next_new_key(), data.next_value(), ttl=_TTL_S)),
+        DELETE: lambda: _expect_change(cache.delete(data.next_key())),
+        "get_many of 5": lambda: cache.get_many(data.next_five()),
+        "set_many of 5": lambda: cache.set_many(data.entries(data.next_five()), ttl=_TTL_S),
         "get_many of 100": lambda: cache.get_many(data.next_hundred()),
-        "set_many of 100": lambda: cache.set_many(data.next_entries(), ttl=_TTL_S),
+        SET_HUNDRED: lambda: cache.set_many(data.entries(data.next_hundred()), ttl=_TTL_S),
         "increment": lambda: cache.increment(data.next_counter()),
         "hash set": lambda: cache.hash(data.next_hash()).set("f1", "y"),
         "hash get_all": lambda: cache.hash(data.next_hash()).get_all(),
@@ -80,7 +94,7 @@ def redis_calls(redis: Any, data: Data) -> CallsByName:
     """As ``our_calls``. Each write is followed by ``WAIT 1`` in the same round trip."""
 
     def waited(*words: object) -> object:
-        return redis.pipeline(False).execute_command(*words).wait(1, 1000).execute()
+        return redis.pipeline(False).execute_command(*words).wait(1, 1000).execute()[0]
 
     def page(key: str) -> object:
         """As it is usually written by hand: with no lock, and without waiting for a replica."""
@@ -90,9 +104,9 @@ def redis_calls(redis: Any, data: Data) -> CallsByName:
         redis.set(f"page:{key}", pickle.dumps(result), ex=_TTL_S)
         return result
 
-    def set_many() -> object:
+    def set_many(next_keys: Callable[[], list[str]]) -> object:
         pipeline = redis.pipeline(False)  # MSET takes no TTL
-        for key, value in data.next_entries().items():
+        for key, value in data.entries(next_keys()).items():
             pipeline.execute_command("SET", key, value, "EX", _TTL_S)
         return pipeline.wait(1, 1000).execute()
 
@@ -100,20 +114,30 @@ def redis_calls(redis: Any, data: Data) -> CallsByName:
         redis.hset(key, mapping=_FIELDS)
         redis.incr(data.next_counter())
     for _ in data.hundreds:
-        set_many()
+        set_many(data.next_hundred)
     calls: CallsByName = {
         "get": lambda: redis.get(data.next_key()),
+        "get, skewed keys": lambda: redis.get(data.next_skewed_key()),
         "get, miss": lambda: redis.get(data.next_key() + ":absent"),
         "set": lambda: waited("SET", data.next_key(), data.next_value(), "EX", _TTL_S),
         SET_NEW: lambda: waited("SET", data.next_new_key(), data.next_value(), "EX", _TTL_S),
+        "add": lambda: _expect_change(waited("SET", data.next_new_key(), data.next_value(), "NX", "EX", _TTL_S)),
+        DELETE: lambda: _expect_change(waited("DEL", data.next_key())),
+        "get_many of 5": lambda: redis.mget(data.next_five()),
+        "set_many of 5": partial(set_many, data.next_five),
         "get_many of 100": lambda: redis.mget(data.next_hundred()),
-        "set_many of 100": set_many,
+        SET_HUNDRED: partial(set_many, data.next_hundred),
         "increment": lambda: waited("INCR", data.next_counter()),
         "hash set": lambda: waited("HSET", data.next_hash(), "f1", "y"),
         "hash get_all": lambda: redis.hgetall(data.next_hash()),
         "sorted set increment": lambda: waited("ZINCRBY", f"{PREFIX}scores", 1, data.next_key()),
     }
     return calls | _mixed_calls(calls) | _cached_calls(page, data)
+
+
+def _expect_change(result: object) -> None:
+    if not result:
+        raise ValueError("an add or a delete changed nothing")
 
 
 def _mixed_calls(calls: CallsByName) -> CallsByName:

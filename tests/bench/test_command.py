@@ -129,8 +129,10 @@ def test_capacity(bench):
 
 
 @slow
-def test_application(bench, redis_server_path):
-    rows = bench(f"--application {SMALL}")[0]["application"]
+def test_application(redis_server_path):
+    result = BENCHMARKS["application"](BenchOptions(nodes=1, rounds=2, seconds=0.05, keys=20))
+    rows = result.record["application"]
+    assert "target" not in result.tables[0].columns
     assert {row["call"]: row["target"] for row in rows} == TARGETS
     assert all(row["calls_per_s"] > 0 and row["redis_calls_per_s"] > 0 for row in rows)
     assert all(row["client_cpu_us"] > 0 and row["server_cpu_us"] >= 0 for row in rows)

@@ -49,14 +49,15 @@ def measure_overload(options: BenchOptions) -> Result:
             plan = Round(target, workload, options.connections, seconds)
             with _on_cores(_CLIENT_CORES):
                 rows += [{"system": name, **figures_of(*plan.run())} for _ in range(options.rounds or 1)]
-    title = f"Writes of {KEYS_PER_WRITE} keys at {PEAK_LOAD:g} times the capacity for {seconds:g} s, then at half of it"
+    base = f"the rate with {options.connections} callers"
+    title = f"Writes of {KEYS_PER_WRITE} keys at {PEAK_LOAD:g} times {base} for {seconds:g} s, then at half of it"
     pool = f"Redis clients wait up to {POOL_TIMEOUT_S:g} s for one of {options.connections} connections."
     shown = [_shown(row, AFTER * seconds) for row in rows]
     return Result({"overload": rows}, tables=(table(title, shown),), notes=(pool,))
 
 
 def _shown(row: Record, watched_s: float) -> Record:
-    shown = {name.replace("percent", "%"): value for name, value in row.items()}
+    shown = {name.replace("percent", "%").replace("capacity", "base"): value for name, value in row.items()}
     if row["recovery_s"] is None:
         shown["recovery_s"] = f"over {watched_s:g}"
     return shown
