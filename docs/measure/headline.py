@@ -1,4 +1,4 @@
-"""Derives the figures of the README and of the capacity guide from the tables of docs/benchmarks.md.
+"""Derives the figures of the README and of the sizing guides from the tables of docs/benchmarks.md.
 
 Nothing is measured here, so the pages cannot disagree.
 """
@@ -15,6 +15,8 @@ USUAL_LOAD = "16 connections per node"
 _EXAMPLE_RATE = 10_000
 _EXAMPLE_NODES_FOR_MEMORY = 5
 _EXAMPLE_MACHINES = 3
+_PRODUCTION_NODES = 192
+_LARGEST_ZONE_NODES = 72
 SPEEDS = {
     "Python `get`": ("application", "get"),
     "Python `get`, skewed keys": ("application", "get, skewed keys"),
@@ -65,6 +67,7 @@ def derived_blocks() -> dict[str, str]:
         "failures": _failures(),
         "recommended": f"{_cores()}\n\n{_example()}",
         "nodes": _nodes(),
+        "production-rate": _production_rate(),
         "protocol-factors": _protocol_factors(),
     }
 
@@ -154,6 +157,16 @@ def _nodes() -> str:
     costs_us |= {f"Native, {row['Load']}": _native_us(row["Load"], 16) for row in read_rows("cpu")}
     rows = [[load, *(f"{nodes_for(rate, cost_us):,}" for rate in rates)] for load, cost_us in costs_us.items()]
     return markdown(["Load", *(f"Nodes for {rate:,}/s" for rate in rates)], rows)
+
+
+def _production_rate() -> str:
+    per_node = _rate_per_core(_native_us(USUAL_LOAD, 16))
+    sizes = (_PRODUCTION_NODES, _PRODUCTION_NODES - _LARGEST_ZONE_NODES)
+    whole, reduced = (nodes * per_node // 10_000 * 10_000 for nodes in sizes)
+    return (
+        f"Plan for {whole:,} [native requests per second](../operations/memory.md#cpu), "
+        f"or {reduced:,} without one zone."
+    )
 
 
 def _protocol_factors() -> str:

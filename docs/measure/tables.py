@@ -13,7 +13,7 @@ from dynacache.bench.rounds import OURS, REDIS
 
 ROOT = Path(__file__).parents[2]
 BENCHMARKS = ROOT / "docs/benchmarks.md"
-PAGES = [ROOT / "README.md", BENCHMARKS, ROOT / "docs/operations/memory.md"]
+PAGES = [ROOT / "README.md", BENCHMARKS, ROOT / "docs/operations/memory.md", ROOT / "docs/deploy/index.md"]
 TITLES = {"redis": "Redis", "valkey": "Valkey"}
 
 Row = dict[str, str]
