@@ -130,7 +130,7 @@ def test_capacity(bench):
 
 @slow
 def test_application(redis_server_path):
-    result = BENCHMARKS["application"](BenchOptions(nodes=1, rounds=2, seconds=0.05, keys=20))
+    result = BENCHMARKS["application"](BenchOptions(nodes=1, rounds=2, seconds=0.1, keys=100))
     rows = result.record["application"]
     assert "target" not in result.tables[0].columns
     assert {row["call"]: row["target"] for row in rows} == TARGETS
