@@ -5,11 +5,12 @@ import attrs
 from dynacache.admission.pacing import DIRECT_CREDIT
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.events import HTTP_ROUTING, NATIVE_ROUTING, Connected, Effects
+from dynacache.namespaces.names import qualify
 from dynacache.persistence.core import PersistentNode
 from dynacache.redis.pins import Pins
 from dynacache.types import Role
 from dynacache.versioning.layout import decode
-from dynacache.wire.messages import FORWARD
+from dynacache.wire.messages import FORWARD, SET
 from sim.world.loop_call import LoopCall, NoDirectWrites
 from tests.fake_cluster import CLIENT, FakeCluster
 
@@ -98,3 +99,17 @@ class DirectCluster(FakeCluster):
                         versions = decode(record).dots.values()
                         found[name, place, key] = sorted((v.kind, v.flags, v.expire_ms, v.payload) for v in versions)
         return found
+
+
+def plain(key, value=b"v", ttl_ms=0, operation_id=None):
+    return [SET, key, 1, value, 0, 0, ttl_ms, 0, 0, None, operation_id]
+
+
+def key_of(cluster, namespace="", place=0):
+    """Return a key of which n1 is the first owner, or a later one."""
+    keys = (qualify(namespace, b"k%d" % number) for number in range(99))
+    return next(key for key in keys if cluster.owners(key)[place] == "n1")
+
+
+def is_taken(cluster, *requests, **limits):
+    return not cluster.offer("n1", CLIENT, [[kind, 900, *fields] for kind, *fields in requests], **limits)

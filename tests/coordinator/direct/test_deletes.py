@@ -10,8 +10,7 @@ from dynacache.types import KeyChange
 from dynacache.versioning.layout import KIND_AT, TOMBSTONE
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import DELETE, GET, INCREMENT, MISS, READ, SET, WRITE_MANY
-from tests.coordinator.direct.rig import DirectCluster
-from tests.coordinator.direct.test_runs import is_taken, key_of, plain
+from tests.coordinator.direct.rig import DirectCluster, is_taken, key_of, plain
 
 
 def delete(key):

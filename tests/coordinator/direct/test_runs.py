@@ -15,7 +15,7 @@ from dynacache.versioning.records import packed
 from dynacache.wire import messages as wire
 from dynacache.wire.messages import COMMAND, DONE, ERROR, GET, SET, STAMP, WRITE_MANY
 from dynacache.wire.metadata import META_FILL_TOKEN
-from tests.coordinator.direct.rig import POLICIES, DirectCluster
+from tests.coordinator.direct.rig import POLICIES, DirectCluster, is_taken, key_of, plain
 from tests.fake_cluster import CLIENT
 from tests.node.read_cases import load
 
@@ -38,10 +38,6 @@ def new_cluster(**options):
         assert cluster.ask("n1", [COMMAND, "namespace_set", {"name": name, "options": settings}])[0] != ERROR
     cluster.run(1.0003)
     return cluster
-
-
-def plain(key, value=b"v", ttl_ms=0, operation_id=None):
-    return [SET, key, 1, value, 0, 0, ttl_ms, 0, 0, None, operation_id]
 
 
 def draw_write(random, cluster, keys):
@@ -95,16 +91,6 @@ def test_any_writes_have_the_results_of_a_turn(seed, protocol):
 @pytest.fixture
 def cluster():
     return new_cluster()
-
-
-def key_of(cluster, namespace="", place=0):
-    """Return a key of which n1 is the first owner, or a later one."""
-    keys = (qualify(namespace, b"k%d" % number) for number in range(99))
-    return next(key for key in keys if cluster.owners(key)[place] == "n1")
-
-
-def is_taken(cluster, *requests, **limits):
-    return not cluster.offer("n1", CLIENT, [[kind, 900, *fields] for kind, *fields in requests], **limits)
 
 
 def test_what_production_sends_is_direct(cluster):
