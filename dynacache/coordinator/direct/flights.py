@@ -11,6 +11,7 @@ from typing import Any, Final
 from dynacache.coordinator.direct.runs import Item, Run
 from dynacache.coordinator.read.reply import metadata_of
 from dynacache.coordinator.request.key_order import KeyOrder
+from dynacache.coordinator.write.operation_ids import FOUND_NOTHING
 from dynacache.coordinator.write.writer import Writer
 from dynacache.datatypes.reading import read
 from dynacache.events import ConnectionId, Message
@@ -125,6 +126,8 @@ class Flights:
             item.metadata = metadata_of(item.record, read(item.record, now_ms), item.key, now_ms)
         if item.operation_id is not None:
             self._operations.remember(item.operation_id, item.key)
+            if not item.result:
+                self._operations.remember(item.operation_id + FOUND_NOTHING, item.key)
         if item.rule.first:  # the first owner may repeat it, so later requests on its key must wait
             if run.connection not in self._ordered_sets:
                 self._ordered_sets[run.connection] = {}

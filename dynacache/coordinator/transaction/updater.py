@@ -18,6 +18,7 @@ from dynacache.coordinator.transaction.read_policy import overwrites
 from dynacache.coordinator.transaction.sliced_calls import SlicedCall
 from dynacache.coordinator.transaction.transaction import Read, Transaction, TransactionContext
 from dynacache.coordinator.transaction.update import Additions, OperationResult, Update
+from dynacache.coordinator.write.operation_ids import FOUND_NOTHING
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId
 from dynacache.wire.messages import DELETE, FLAG_STATES, SET
@@ -92,6 +93,8 @@ class Single(Transaction):
             return
         if is_overwrite and request.operation_id is not None:
             context.writer.operations.remember(request.operation_id, request.key)
+            if request.operation == DELETE and not update.found:
+                context.writer.operations.remember(request.operation_id + FOUND_NOTHING, request.key)
         if sliced is None and change.rest is not None:
             self._continue_in_slices(payload, change)
             return
@@ -144,8 +147,11 @@ class Single(Transaction):
         writer = self.context.writer
         if request.operation == SET and (request.flags & ~FLAG_STATES or request.seen):
             return False
-        return writer.operations.recall(operation_id, request.key) and writer.repeat(
-            self.connection, self.rid, request.key, self.partition, self.route, self.level, self.timeout_ms
+        if not writer.operations.recall(operation_id, request.key):
+            return False
+        result = not writer.operations.recall(operation_id + FOUND_NOTHING, request.key)
+        return writer.repeat(
+            self.connection, self.rid, request.key, self.partition, self.route, self.level, self.timeout_ms, result
         )
 
 

@@ -10,6 +10,9 @@ from mmh3 import mmh3_x64_128_digest as _digest
 
 from dynacache.storage import primitives
 
+FOUND_NOTHING: Final = b" found nothing"
+"""A delete of an absent key is remembered under its id with this suffix too, so that its retry does not answer true."""
+
 _IDS_PER_BUCKET: Final = 32
 
 

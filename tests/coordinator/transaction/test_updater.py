@@ -231,6 +231,15 @@ def test_a_retried_delete_under_one_operation_id_is_applied_once() -> None:
     assert cluster.record("n1", b"key") == record
 
 
+@pytest.mark.parametrize("level", [Level.QUORUM, Level.ALL], ids=["direct", "in a turn"])
+def test_only_the_delete_that_found_the_value_answers_true_when_retried(level: Level) -> None:
+    cluster = FakeCluster(3)
+    first = cluster.owners(b"key")[0]
+    cluster.ask(first, _set(b"key", b"token"))
+    deletes = [[DELETE, b"key", int(level), 0, 0, 0, None, caller] for caller in (b"winner", b"loser") * 2]
+    assert [cluster.ask(first, delete)[2] for delete in deletes] == [True, False, True, False]
+
+
 def test_an_isolated_replica_does_not_touch_so_replaced_values_stay_deleted() -> None:
     """The old value must not outlive its successor, which expires without a tombstone."""
     cluster = FakeCluster(3)
