@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from types import TracebackType
@@ -26,6 +27,8 @@ PORTS = range(20_000, 32_000)
 """Where `free_ports` looks."""
 _ATTEMPTS_LIMIT = 2_000
 _LOG_TAIL_BYTES = 2_000
+_recent_ports: deque[int] = deque(maxlen=64)
+"""The latest results of `free_ports`. They still look free until their servers have started."""
 
 
 class StartFailed(Exception):
@@ -160,9 +163,10 @@ def free_ports(count: int, source: random.Random | None = None) -> list[int]:
     found: list[int] = []
     for _ in range(_ATTEMPTS_LIMIT):
         if len(found) == count:
+            _recent_ports.extend(found)
             return found
         port = source.randrange(PORTS.start, PORTS.stop, PORTS.step)
-        if port not in found and _bindable(port):
+        if port not in found and port not in _recent_ports and _bindable(port):
             found.append(port)
     raise StartFailed(f"found {len(found)} free ports between {PORTS.start} and {PORTS.stop}, needed {count}")
 

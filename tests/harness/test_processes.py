@@ -122,6 +122,10 @@ def test_free_ports_are_different_and_bindable() -> None:
     assert all(20_000 <= port < 32_000 for port in ports)
 
 
+def test_a_port_is_not_given_out_again_before_its_server_has_started() -> None:
+    assert set(free_ports(3, random.Random(1))).isdisjoint(free_ports(3, random.Random(1)))
+
+
 def test_free_ports_are_those_of_this_worker(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(processes, "PORTS", range(20_000, 32_000, 100))
     assert {port % 100 for port in free_ports(8)} == {0}
