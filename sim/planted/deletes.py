@@ -62,25 +62,21 @@ def _never_reported(original: Callable[..., Any]) -> Callable[..., Any]:
     return lambda self, route, partition, key, held, _: original(self, route, partition, key, held, False)
 
 
-def _has_tokens(scenario: Scenario) -> bool:
-    return any(operation.key.startswith(PREFIX) for operation in scenario.operations)
-
-
 BUGS = (
     Bug(
         "any owner takes a direct delete", "I36",
         "two nodes each tell a caller that it has deleted the value",
-        (Patch(PlainDeletes, "result_of", _at_any_owner),), partial(token_races, 1), _has_tokens,
+        (Patch(PlainDeletes, "result_of", _at_any_owner),), partial(token_races, 1),
     ),
     Bug(
         "a direct delete misses alone", "I36",
         "a first owner that lacks a key answers false without a read",
-        (Patch(PlainDeletes, "result_of", _never_reported),), partial(token_races, 1), _has_tokens,
+        (Patch(PlainDeletes, "result_of", _never_reported),), partial(token_races, 1),
     ),
     Bug(
         "an unread delete leaves a value", "I36",
         "a replica does not report the value that the delete of an absent key has missed",
-        (Patch(conflicts, "_is_first_version", lambda _: lambda state: False),), partial(token_races, 2), _has_tokens,
+        (Patch(conflicts, "_is_first_version", lambda _: lambda state: False),), partial(token_races, 2),
     ),
 )  # fmt: skip
 """Bugs in direct deletes."""

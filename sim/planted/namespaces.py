@@ -210,7 +210,6 @@ BUGS = (
         "muted partitions are not taken over", "I35",
         "the other owners leave expiries to a first owner that is still refilling",
         (Patch(Reporters, "handle", _nothing),), _expiring_in_a_restart,
-        lambda scenario: any(each.key.startswith(PREFIX) for each in scenario.operations),
     ),
     Bug(
         "group share not enforced", "I10",

@@ -5,7 +5,6 @@ from collections.abc import Callable
 from dynacache.coordinator.dispatch.slot_order import SlotOrder
 from dynacache.coordinator.request.sequences import Sequences
 
-from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from ..workload import slot_pipelines
 from .bug import Bug, Patch, Script
@@ -28,19 +27,15 @@ def _dropping(original: Callable[[SlotOrder, int], None]) -> Callable[[SlotOrder
     return disconnected
 
 
-def _has_pipelines(scenario: Scenario) -> bool:
-    return any(operation.kind is OperationKind.SLOT_PIPELINE for operation in scenario.operations)
-
-
 BUGS = (
     Bug(
         "a sequence is forwarded without its number", "I34",
         "the coordinator runs the forwarded writes to one slot concurrently",
-        (Patch(Sequences, "begin", lambda original: lambda *_: None),), pipelines_in_one_slot, _has_pipelines,
+        (Patch(Sequences, "begin", lambda original: lambda *_: None),), pipelines_in_one_slot,
     ),
     Bug(
         "a slot's queue ends with its connection", "I34",
         "the waiting writes of a sender that does not read its replies are dropped",
-        (Patch(SlotOrder, "disconnected", _dropping),), pipelines_in_one_slot, _has_pipelines,
+        (Patch(SlotOrder, "disconnected", _dropping),), pipelines_in_one_slot,
     ),
 )  # fmt: skip
