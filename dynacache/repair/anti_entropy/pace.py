@@ -49,6 +49,9 @@ class Pace:
     spent_s: float = 0.0
     """The CPU time of the sessions that this node started."""
 
+    slowdown: float = 1.0
+    """How long it has lately taken to get a second of CPU time."""
+
     load: float = 0.0
     moved_bytes: int = 0
     pauses: int = 0
@@ -61,8 +64,6 @@ class Pace:
     _hurried_until_s: float = -math.inf
     _measured_s: float = -math.inf
     _totals: _Totals = attrs.field(factory=_Totals)
-    _slowdown: float = 1.0
-    """How long it has lately taken to get a second of CPU time."""
 
     def __attrs_post_init__(self) -> None:
         self._bucket = TokenBucket(self.bytes_per_s, burst_s=1.0, least_bytes=0)
@@ -75,8 +76,8 @@ class Pace:
             self._totals = after = _Totals(self.cpu_s(), self.cpu_wait_s(), self.spent_s)
             cpu_s = after.cpu_s - before.cpu_s
             other_cpu_s = cpu_s - (after.spent_s - before.spent_s)
-            self._slowdown = 1 + (after.waited_s - before.waited_s) / cpu_s if cpu_s else 1.0
-            self.load = other_cpu_s * self._slowdown / elapsed_s
+            self.slowdown = 1 + (after.waited_s - before.waited_s) / cpu_s if cpu_s else 1.0
+            self.load = other_cpu_s * self.slowdown / elapsed_s
             self._measured_s = now_s
 
     def hurry(self, now_s: float) -> None:
@@ -93,7 +94,7 @@ class Pace:
             cost_s = self.cpu_s() - before_s
             self.spent_s += cost_s
             if self._yields(now_s):
-                paid_s = max(self._paid_s, now_s - _BURST_S) + cost_s * self._slowdown / BUSY_SHARE
+                paid_s = max(self._paid_s, now_s - _BURST_S) + cost_s * self.slowdown / BUSY_SHARE
                 self._paid_s = min(paid_s, now_s + self.busy_pause_s)
 
     def _yields(self, now_s: float) -> bool:

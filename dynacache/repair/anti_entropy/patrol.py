@@ -21,6 +21,7 @@ from dynacache.repair.anti_entropy.scheduler import Runner, Steps
 from dynacache.repair.anti_entropy.session import Session
 
 CPU_SHARE: Final = 0.02
+"""Waiting for a CPU counts too, so nodes that saturate one core divide this among them."""
 
 SLICE_ENTRIES: Final = 1_024
 """A slice ends with the partition that brings it to so many entries."""
@@ -74,7 +75,8 @@ class Patrol:
 
     def _rest(self, session: Session, spent_before_s: float, finished: bool) -> None:
         self._ended(session, finished)
-        cost_s = _COST_FACTOR * (self.context.pace.spent_s - spent_before_s)
+        pace = self.context.pace
+        cost_s = _COST_FACTOR * (pace.spent_s - spent_before_s) * pace.slowdown
         self.due_s = self.context.port.now_s + max(_LEAST_REST_S, cost_s / CPU_SHARE)
 
 

@@ -102,6 +102,19 @@ def test_the_patrol_keeps_to_its_share_and_reaches_every_partition(monkeypatch: 
     assert statistic(world, "oldest_comparison_s") < 130
 
 
+def test_waiting_for_a_cpu_counts_toward_the_share_of_the_patrol(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(patrol, "SLICE_ENTRIES", 1)
+    world = watermarked()
+    forget_on_one_side(world, KEY, 200)
+    anti_entropy = world.owners["a"].anti_entropy
+    pace = anti_entropy.context.pace
+    pace.cpu_s = lambda: world.counters("a").entries_listed * 0.005 + anti_entropy.port.now_s / 10
+    pace.cpu_wait_s = lambda: 2 * pace.cpu_s()
+    anti_entropy.patrol.due_s = 0.0
+    world.run(200)
+    assert 0.1 < statistic(world, "cpu_s") / 200 / patrol.CPU_SHARE < 0.25
+
+
 def test_a_round_lists_only_the_doubts_in_few_messages_and_a_failed_one_loses_none() -> None:
     world = watermarked()
     forget_on_one_side(world, b"cold", 400)
