@@ -6,9 +6,13 @@ Those that have begun thus go first, and no backlog builds up that would outlast
 Writes and costly reads then fail at once. Deletes wait instead, and only for other deletes, because giving one up
 would leave stale data. Writes of many keys wait too, because they are probably part of a bulk load. Invalidations,
 locks and a bulk call of several rounds, which paces itself, are always sent.
+
+A node that has stalled for a moment refuses its backlog too, and then has room again. So the limit at which calls fail
+is `BURST_FACTOR` times as high until the refusals have gone on for `BURST_S`.
 """
 
 import enum
+import math
 from collections.abc import Sequence
 from typing import Final
 
@@ -21,6 +25,10 @@ from dynacache.wire.messages import BATCH, CALL, DELETE, GET_HITS, INCREMENT, SE
 from dynacache.wire.requests import field_of
 
 RETRYING_LIMIT: Final = 32
+BURST_FACTOR: Final = 16
+BURST_S: Final = 1.0
+QUIET_S: Final = 2.0
+"""An overload is over after so long without a refusal."""
 BULK_KEYS: Final = 100
 NOT_SENT: Final = "the cluster is busy with this client's earlier requests, so this one was not sent"
 
@@ -52,10 +60,22 @@ class Backpressure:
     retrying: set[object] = attrs.field(factory=set)
     """A ticket for each batch. While there is none, calls skip this class."""
     _by_urgency: dict[Urgency, set[object]] = attrs.field(factory=lambda: {each: set() for each in Urgency})
+    _first_refusal_s: float = 0.0
+    _last_refusal_s: float = -math.inf
 
     def is_full(self, urgency: Urgency) -> bool:
         """Return whether new calls of a kind must not be sent now."""
-        return urgency is not Urgency.ALWAYS_SENT and len(self._by_urgency[urgency]) >= RETRYING_LIMIT
+        count = len(self._by_urgency[urgency])
+        if count < RETRYING_LIMIT or urgency is Urgency.ALWAYS_SENT:
+            return False
+        is_lasting = self._last_refusal_s - self._first_refusal_s >= BURST_S
+        return is_lasting or urgency.waits or count >= BURST_FACTOR * RETRYING_LIMIT
+
+    def note_refusal(self, now_s: float) -> None:
+        """Record that a node has refused a call as busy."""
+        if now_s - self._last_refusal_s > QUIET_S:
+            self._first_refusal_s = now_s
+        self._last_refusal_s = now_s
 
     def enter(self, ticket: object, urgency: Urgency) -> None:
         """Count a batch until it leaves."""

@@ -33,6 +33,8 @@ BYTE_S = 0.000_001
 CAPACITY = 1 / (KEYS * WRITE_S + 200 * BYTE_S)
 SPIKE_S = 5
 RECOVERY_S = 3
+STALLS_S = []
+"""For how long the node stops after its next turn."""
 
 
 async def run_with_costs(loop):
@@ -52,6 +54,8 @@ async def run_with_costs(loop):
             before_s = work_s()
             loop.turn(poller.poll(EVENT_LIMIT, 0.0))
             await trio.sleep(work_s() - before_s + 1e-5)
+            if STALLS_S:
+                await trio.sleep(STALLS_S.pop())
     finally:
         loop._close_everything()
 
@@ -139,6 +143,26 @@ async def test_service_does_not_return_without(autojump_clock, address, monkeypa
         monkeypatch.setattr(backpressure, "RETRYING_LIMIT", math.inf)
     async with dynacache.connect(address) as cache:
         assert not has_recovered(await spike(lambda keys: cache.set_many(dict.fromkeys(keys, 1))))
+
+
+@pytest.mark.parametrize("allows_bursts", [True, False])
+async def test_a_stall_of_under_a_second_only_delays_writes(autojump_clock, address, monkeypatch, allows_bursts):
+    if not allows_bursts:
+        monkeypatch.setattr(backpressure, "BURST_FACTOR", 1)
+    failures = []
+
+    async def write(key):
+        try:
+            await cache.set(key, 1)
+        except dynacache.Overloaded:
+            failures.append(key)
+
+    async with dynacache.connect(address) as cache, trio.open_nursery() as nursery:
+        STALLS_S.append(0.8)
+        for number in range(1_000):
+            nursery.start_soon(write, f"key:{number}")
+            await trio.sleep(2.5 * WRITE_S)
+    assert bool(failures) != allows_bursts
 
 
 async def test_a_spike_of_deletes_keeps_the_throughput(autojump_clock, address):

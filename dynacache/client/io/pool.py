@@ -142,6 +142,7 @@ class Pool:
         try:
             while True:
                 if any(is_busy(call.reply) for call in calls):
+                    self.backpressure.note_refusal(self.host.monotonic())
                     self.backpressure.enter(ticket, urgency_of(calls))
                 calls, delay_s = self._settle(calls)
                 if delay_s and not self.closed:

@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 
 import dynacache
-from dynacache.client.backpressure import RETRYING_LIMIT, Urgency
+from dynacache.client.backpressure import BURST_FACTOR, RETRYING_LIMIT, Backpressure, Urgency
 from dynacache.client.io import hooks
 from dynacache.client.routing import Router
 
@@ -16,7 +16,7 @@ VALUES = {f"key:{number}": b"value" for number in range(20)}
 @pytest.fixture
 def cache():
     with dynacache.Client("memory://") as cache:
-        for ticket in range(RETRYING_LIMIT):
+        for ticket in range(BURST_FACTOR * RETRYING_LIMIT):
             cache.carrier.callers_pool.backpressure.enter(ticket, Urgency.WRITE)
         yield cache
 
@@ -42,3 +42,19 @@ def test_a_set_many_of_many_keys_or_several_rounds_is_still_sent(cache, count, s
     values = {f"key:{number}": bytes(size) for number in range(count)}
     cache.set_many(values)
     assert cache.get_many(values) == values
+
+
+@pytest.mark.parametrize(
+    ("refusals_s", "is_overload"),
+    [([10, 10.9], False), ([10, 10.5, 11], True), ([10, 11, 12.5], True), ([10, 11, 14, 14.5], False)],
+)
+def test_a_burst_of_refusals_fails_no_new_call(refusals_s, is_overload):
+    backpressure = Backpressure()
+    for urgency in Urgency:
+        for _ in range(RETRYING_LIMIT):
+            backpressure.enter(object(), urgency)
+    for now_s in refusals_s:
+        backpressure.note_refusal(now_s)
+    assert backpressure.is_full(Urgency.WRITE) == backpressure.is_full(Urgency.READ) == is_overload
+    assert backpressure.is_full(Urgency.DELETE)
+    assert not backpressure.is_full(Urgency.ALWAYS_SENT)
