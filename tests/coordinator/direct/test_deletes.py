@@ -105,6 +105,19 @@ def test_a_value_whose_tombstones_were_evicted_is_not_deleted_twice(cluster, key
     assert not any(race(cluster, key))
 
 
+@pytest.mark.parametrize("place", [0, 1, 2])
+def test_a_race_has_one_winner_while_an_owner_is_warming(cluster, key, place):
+    cluster.ask("n1", plain(key), 2.0)
+    partition = cluster.partition(key)
+    node = cluster.nodes[cluster.owners(key)[place]]
+    node.engine.replica.clear(partition)
+    node.engine.warming.add(partition)
+    node.cluster.routes.refresh()
+    assert race(cluster, key).count(True) == 1
+    assert partition in node.engine.warming
+    assert is_deleted(cluster, key)
+
+
 def test_the_writes_of_one_input_see_each_other(cluster, key):
     cluster.ask("n1", plain(key))
     replies = cluster.ask_many("n1", [delete(key), delete(key), plain(key), delete(key)])
