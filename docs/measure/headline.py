@@ -124,7 +124,9 @@ def _native_us(load: str, nodes: int) -> float:
 
 
 def _rate_per_core(cost_us: float) -> int:
-    return 100 * math.floor(rate_per_node(cost_us) / 100)
+    rate = rate_per_node(cost_us)
+    step = 100 if rate >= 1000 else 10
+    return step * math.floor(rate / step)
 
 
 def _cores() -> str:
