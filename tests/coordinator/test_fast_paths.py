@@ -35,19 +35,13 @@ from dynacache.wire.messages import (
     SET,
     USER_KEY_LIMIT_BYTES,
 )
-from sim.world.loop_call import NoDirectWrites
+from tests.coordinator.direct.rig import without_direct_writes
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
 from tests.storage.builders import NoOverwrites
 
 NUMBERS = {each.name: number for number, each in OPERATIONS.items()}
 KEYS = [b"count", b"fields", b"value"]
-
-
-def without_direct_writes(cluster):
-    for node in cluster.nodes.values():
-        node.direct_writes.log = NoDirectWrites()
-    return cluster
 
 
 def draw(random, requests):

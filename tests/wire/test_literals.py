@@ -29,15 +29,17 @@ from dynacache.wire.messages import (
 from dynacache.wire.peers import Forward, ForwardReply, Read, ReadReply, Write, WriteAck
 from dynacache.wire.replies import Done, Error, Hits, Miss, Number, Value
 from dynacache.wire.rows import build, with_field
+from tests.coordinator.direct.rig import without_direct_writes
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import named, set_message
 
 KEY = b"key"
 
 
-@pytest.fixture
-def cluster():
-    return FakeCluster(size=4)
+@pytest.fixture(params=["flights", "groups"])
+def cluster(request):
+    cluster = FakeCluster(size=4)
+    return cluster if request.param == "flights" else without_direct_writes(cluster)
 
 
 def sent(cluster, kind):
@@ -85,6 +87,7 @@ def test_a_write_and_its_acknowledgement(cluster):
     assert reply == build(WriteAck, **head(cluster, reply), exceptions=None)
 
 
+@pytest.mark.parametrize("cluster", ["groups"], indirect=True)
 def test_a_write_whose_acknowledgement_may_be_held(cluster):
     for _ in range(2):  # the first batch finds the faster replica
         cluster.seen.clear()

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.direct.deletes import PlainDeletes
-from dynacache.coordinator.dispatch.fast_path import PLANS_LIMIT, FastPath
+from dynacache.coordinator.dispatch.fast_path import PLANS_LIMIT, SET_DEFAULTS, FastPath
 from dynacache.coordinator.dispatch.plain_fills import FILL_LENGTH
 from dynacache.coordinator.local.fills import PlainFill
 from dynacache.coordinator.request.key_order import LOOPBACK
@@ -286,9 +286,9 @@ class Runs:
     def _add_set(self, run: Run, message: Any) -> bool:
         length = len(message)
         is_fill = length == FILL_LENGTH
-        if not (is_fill or _TAGS_AT <= length <= _TAGS_AT + 1):
+        if length > _TAGS_AT + 1 and not is_fill:
             return False
-        fields = message if length == _TAGS_AT else message[:_TAGS_AT]
+        fields = message if length == _TAGS_AT else (*message[:_TAGS_AT], *SET_DEFAULTS[length:_TAGS_AT])
         _, rid, key, flags, payload, level, timeout_ms, ttl_ms, request_flags, condition, context, operation_id = fields
         has_numbers = type(rid) is type(flags) is type(level) is type(timeout_ms) is type(ttl_ms) is int
         if not has_numbers or type(request_flags) is not int or type(condition) is not int:

@@ -49,7 +49,7 @@ _LARGE_BYTES: Final = BULK_BYTES // 2
 _TAGS: Final = position(SET, "tags")
 _LAST: Final = {GET: position(GET, "flags"), SET: _TAGS}
 """The last field that a plain request may have."""
-_SET_DEFAULTS: Final = (SET, 0, *[None if each is ... else each for each in REQUESTS[SET].fields.values()])[: _TAGS + 1]
+SET_DEFAULTS: Final = (SET, 0, *[None if each is ... else each for each in REQUESTS[SET].fields.values()])[: _TAGS + 1]
 
 
 @attrs.frozen
@@ -166,7 +166,7 @@ class FastPath:
         if len(message) != _TAGS:
             if len(message) > _TAGS + 1 and len(message) != FILL_LENGTH:
                 return False
-            *fields, tags = tuple(message[: _TAGS + 1]) + _SET_DEFAULTS[len(message) :]
+            *fields, tags = tuple(message[: _TAGS + 1]) + SET_DEFAULTS[len(message) :]
         _, rid, key, flags, payload, its_level, its_ms, ttl_ms, request_flags, condition, context, write_id = fields
         if (
             not (type(key) is type(payload) is bytes and type(rid) is type(flags) is type(ttl_ms) is int)

@@ -101,6 +101,12 @@ class DirectCluster(FakeCluster):
         return found
 
 
+def without_direct_writes(cluster):
+    for node in cluster.nodes.values():
+        node.direct_writes.log = NoDirectWrites()
+    return cluster
+
+
 def plain(key, value=b"v", ttl_ms=0, operation_id=None):
     return [SET, key, 1, value, 0, 0, ttl_ms, 0, 0, None, operation_id]
 

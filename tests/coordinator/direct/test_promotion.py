@@ -171,6 +171,7 @@ def history(fault, seed, *, is_direct, deletes=False):
     if deletes:
         keys = list(dict.fromkeys(keys))
         cluster.ask_many("n1", [[SET, key, 1, b"old"] for key in keys])
+        node.counters.direct_sets = 0
     cluster.replies.clear()
     fault(Scene(cluster, entry, random, keys, peers, is_many, STEPS_S[seed % 3], deletes))
     for seconds in (0.03, 0.3, 0.3, 1.8):

@@ -1,5 +1,6 @@
 """Which sets the direct write takes, and that it gives them a turn's results."""
 
+from itertools import product
 from random import Random
 
 import pytest
@@ -101,6 +102,17 @@ def test_what_production_sends_is_direct(cluster):
         assert is_taken(cluster, fill), namespace
         assert not cluster.nodes["n1"].updater.leases.held
         assert is_taken(cluster, [*plain(key), [b"tag"]], [WRITE_MANY, [key], [1, b"v"], 0, 0, 0, b"id", None])
+
+
+def test_a_set_that_omits_trailing_fields_is_direct_and_has_the_result_of_a_turn(cluster):
+    turns, counters = new_cluster(is_direct=False), cluster.nodes["n1"].counters
+    for namespace, length in product(["", "app"], range(1, 12)):
+        key, value = key_of(cluster, namespace), b"%d fields" % length
+        request, before = plain(key, value, ttl_ms=9_000)[:length], counters.direct_sets
+        direct, ordinary = (each.ask("n1", list(request)) for each in (cluster, turns))
+        assert (direct[0], direct[2:]) == (ordinary[0], ordinary[2:])
+        assert cluster.versions([key]) == turns.versions([key])
+        assert counters.direct_sets - before == (value in request)
 
 
 def test_a_set_is_left_untouched_if_it_is_late_large_forbidden_or_beyond_the_credit(cluster):

@@ -55,6 +55,7 @@ def test_replicas_get_the_writes_of_a_turn_in_order(cluster, is_forwarded):
     node = cluster.nodes["n1"]
     keys = [key for key in (b"k%d" % number for number in range(30)) if cluster.owners(key)[0] == "n1"][:3]
     cluster.ask("n1", [SET, keys[1], 1, b"old"])
+    node.counters.direct_sets = 0
     delete = (CLIENT, [[DELETE, 901, keys[1]]])
     if is_forwarded:
         delete = (cluster.inbound("n1", "n3"), [[FORWARD, node.turn.clock.last, node.cluster.digest, 1, delete[1]]])

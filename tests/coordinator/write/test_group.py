@@ -9,6 +9,7 @@ from dynacache.coordinator.write.group import BULK_BYTES
 from dynacache.errors import NotEnoughReplicas, OutOfMemory, ReplicasFull, TimedOut, Unconfirmed
 from dynacache.types import Level
 from dynacache.wire.messages import DELETE, DONE, ERROR, GET, MISS, VALUE, WRITE, WRITE_ACK
+from tests.coordinator.direct.rig import without_direct_writes
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 
@@ -53,7 +54,7 @@ def test_a_batch_is_one_message_to_each_owner_and_one_acknowledgement() -> None:
 
 def _busy(size):
     """Return a cluster and keys whose first owner is n1, after a write to each has measured their replicas."""
-    cluster = FakeCluster(size)
+    cluster = without_direct_writes(FakeCluster(size))
     cluster.run(2.0)
     keys = [key for key in (b"key %d" % number for number in range(200)) if cluster.owners(key)[0] == "n1"]
     cluster.ask_many("n1", [_set(key, b"value") for key in keys], 0.15)
