@@ -46,6 +46,11 @@ _OPERATION_ID_LIMIT_BYTES = cython.declare(Py_ssize_t, OPERATION_ID_LIMIT_BYTES)
 _LEASE_LIMIT_MS = cython.declare(uint64_t, messages.LEASE_LIMIT_MS)
 _CLAIM_IF_MISSING = cython.declare(uint64_t, CLAIM_IF_MISSING)
 
+# The positions of the fields that a plain get may omit.
+_LEVEL_AT = cython.declare(Py_ssize_t, position(_GET, "level"))
+_TIMEOUT_AT = cython.declare(Py_ssize_t, position(_GET, "timeout_ms"))
+_FLAGS_AT = cython.declare(Py_ssize_t, position(_GET, "flags"))
+
 # The lengths of the requests that are answered.
 _BARE_GET = cython.declare(Py_ssize_t, position(_GET, "key") + 1)
 _PLAIN_GET = cython.declare(Py_ssize_t, position(_GET, "flags") + 1)
@@ -281,19 +286,16 @@ class Read:
         reply: Output = self._output
         rid: uint64_t = request.integer()
         key: Span = request.binary()
-        level: uint64_t = 0
-        flags: uint64_t = 0
+        level: uint64_t = request.integer() if field_count > _LEVEL_AT else 0
+        if field_count > _TIMEOUT_AT and request.integer() > self._longest_timeout_ms:
+            return False
+        flags: uint64_t = request.integer() if field_count > _FLAGS_AT else 0
         is_load: bint = field_count == _LOAD
-        if field_count != _BARE_GET:
-            level = request.integer()
-            if request.integer() > self._longest_timeout_ms:
+        if is_load:
+            if flags & ~_MAY_MISS != _METADATA or not self._claims_only_if_missing():
                 return False
-            flags = request.integer()
-            if is_load:
-                if flags & ~_MAY_MISS != _METADATA or not self._claims_only_if_missing():
-                    return False
-            elif field_count != _PLAIN_GET or flags & ~_METADATA:
-                return False
+        elif not _BARE_GET <= field_count <= _PLAIN_GET or flags & ~_METADATA:
+            return False
         found: p_Found = self._find(_EMPTY, key, level, not flags)
         if not found or found.outcome == Outcome.ABSENT:
             return False

@@ -121,6 +121,7 @@ def draw_frame(random):
             [
                 draw_read(random, keys),
                 [GET, some[0], random.randrange(2), 500, random.choice([0, 0, FLAG_METADATA])],
+                [GET, some[0], random.randrange(2), 500][: random.randint(3, 4)],
                 load(some[0], 0),
                 [GET_HITS, some, 0, 0, *random.choice([[True], [False], [False, True], [True, True]])],
             ]

@@ -44,6 +44,13 @@ def test_gets_between_sets_are_answered_once_whether_or_not_the_sets_must_wait(c
 
 
 @native
+@pytest.mark.parametrize("options", [[], [1], [1, 500], [1, 500, 0]])
+def test_requests_that_omit_trailing_fields_need_no_turn(caller, options):
+    requests = [SET, 1, b"other", 1, b"new"], [GET, 2, b"k", *options]
+    assert serve(caller, *requests) == (False, [[DONE, 1, True], [VALUE, 2, 1, b"v"]])
+
+
+@native
 def test_a_get_does_not_overtake_a_set_of_its_key(caller):
     _, replies = serve(caller, [GET, 1, b"k"], plain_set(2, b"k"), [GET, 3, b"k"])
     assert replies == [[VALUE, 1, 1, b"v"], [DONE, 2, True], [VALUE, 3, 1, b"new"]]
