@@ -25,6 +25,7 @@ class Paced:
             node.peer_messages.pacer = PeerReads(
                 node.turn, node.dispatcher, node.workspace, sizes, 8 * SIZE, lambda _: self.unsent_bytes
             )
+            node.direct.is_pacing = node.peer_messages.pacer.is_holding
         self.owners = cluster.owners(b"k")
         (self.entry,) = cluster.nodes.keys() - set(self.owners)
         assert self.ask(set_message(b"k", LARGE, level=Level.ALL))[0][0] == DONE
