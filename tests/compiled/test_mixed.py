@@ -59,3 +59,13 @@ def test_a_get_does_not_overtake_a_set_of_its_key(caller):
 @native
 def test_a_set_does_not_overtake_a_get_that_needs_a_peer(caller):
     assert serve(caller, [GET, 1, b"k", 2, 0, 0], plain_set(2, b"k")) == (True, [[VALUE, 1, 1, b"v"], [DONE, 2, True]])
+
+
+@native
+def test_the_gets_before_a_set_do_not_take_its_place_in_the_sampled_metrics(caller):
+    meter = caller.loop.meter
+    before = {operation: sum(counts) for operation, counts in meter.latency.items()}
+    meter.countdown = 3
+    needs_turn, _ = serve(caller, [GET, 1, b"k"], [GET, 2, b"k"], plain_set(3, b"k"))
+    assert not needs_turn
+    assert [operation for operation, counts in meter.latency.items() if sum(counts) > before[operation]] == ["set"]
