@@ -8,7 +8,7 @@ from typing import Final
 
 Feature = frozenset[int]
 
-NEWEST_VERSION: Final = 8
+NEWEST_VERSION: Final = 9
 
 
 def _since(version: int) -> Feature:
