@@ -13,6 +13,7 @@ RELEASES = {
     "0.5.0": "09baca47",
     "0.6.0": "a6ad2711",
     "0.7.0": "25aef1d0",
+    "0.8.0": "9c3f9e19",
 }
 OLDEST, *_, PREVIOUS = RELEASES
 
