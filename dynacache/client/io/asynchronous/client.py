@@ -467,7 +467,7 @@ def connect(
         code, so use it only if everyone who can write to the cache is trusted.
     :param near_cache: A `NearCache`, to answer repeated reads in this process.
     :param max_database_lag: The most seconds by which a database replica that loaders read can be behind. A result
-        that is loaded within that time of its invalidation expires when the time is over. The default is 0.
+        whose load begins within that time of its invalidation is neither stored nor shared. The default is 0.
 
     Raises InvalidRequest for a bad argument. Opening raises UnavailableError if no address can be reached, and
     AuthenticationFailed for a wrong secret, token or certificate.

@@ -5,7 +5,7 @@ did. So a caller that arrives after an invalidation cannot get a value loaded be
 
 `lifecycle` says what follows if the loader gives no result. A call does not fail because the cache is unavailable
 (`local_loads`) or, unless it is strict, because its result cannot be stored. `transactions.tracking` has the rules
-for a call inside a database transaction, and `lag` those for a loader that reads a database replica.
+for a call inside a database transaction.
 """
 
 import contextlib
@@ -21,7 +21,6 @@ from dynacache.client.calls import Call
 from dynacache.client.patterns.loading.exchanges import Exchange, exchange, repeat_if_late
 from dynacache.client.patterns.loading.fills import fill_of
 from dynacache.client.patterns.loading.invocations import Invocation, detached, fits_its_key
-from dynacache.client.patterns.loading.lag import Lag, LastChange
 from dynacache.client.patterns.loading.leases import Lease, keep_renewed
 from dynacache.client.patterns.loading.lifecycle import (
     AFTER,
@@ -55,8 +54,7 @@ from dynacache.client.tags import tags_field
 from dynacache.client.values import Key, encode_key
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.versioning.attachments import TAGS_LIMIT
-from dynacache.versioning.hybrid_clock import milliseconds
-from dynacache.versioning.records.fill_tokens import backdated, dated, time_of
+from dynacache.versioning.records.fill_tokens import backdated
 from dynacache.wire.leases import CLAIM_IF_MISSING, PAUSE, SHARE
 from dynacache.wire.requests import field_of
 
@@ -232,8 +230,6 @@ class Load:
     """When the loader began; None unless it is running."""
     _lead_s: float = attrs.field(default=0.0, init=False)
     """How much older than the miss the loader's data may be."""
-    _lag_left_s: float | None = attrs.field(default=None, init=False)
-    """How long the result may be cached, if its load began during the database's lag."""
     _encoded: Encoded | None = attrs.field(default=None, init=False)
     """The loader's result, if it may be cached."""
 
@@ -246,15 +242,9 @@ class Load:
         self.lookup = Lookup(
             self.runtime, requests, self.key, loader.function, policy, lease, self.may_miss, self.is_forced, self.send
         )
-        if self._lag_s and not self.is_forced:
-            self.lookup.lag = Lag(requests, lease, shape_tag(loader.function), self.tags)
 
     def _new_enclosing(self) -> Enclosing:
         return Enclosing((self.loader.function,), self.policy.uses_database)
-
-    @property
-    def _lag_s(self) -> float:
-        return self.requests.options.database_lag_s if self.policy.uses_database and not self._is_plain else 0
 
     def run(self, first_read: Call[Any] | None = None) -> Steps[Any]:
         """Return the cached or the loaded value."""
@@ -302,8 +292,6 @@ class Load:
             function.report_uncached(error)
             self.policy.counters.uncacheable += 1
             return False
-        if self.lookup.lag is not None:
-            self.lookup.lag.tags = self.tags
         return True
 
     @property
@@ -432,12 +420,7 @@ class Load:
     def succeed(self, value: Any) -> Steps[None]:
         """Store the loader's result, or else remove the old one. It is `MISSING` if a batch loader left it out."""
         found = self.found
-        lag = self.lookup.lag
-        if lag is None or value is MISSING or (change := (yield from self._date_within(lag))) is None:
-            self.is_outdated = not self._backdate()
-        elif not self._lag_left_s:
-            yield from self._hand_over(value, lag, change)
-            return
+        self.is_outdated = not self._backdate()
         if self.is_outdated or (self.enclosing.has_written and not self._is_plain):
             if value is not MISSING:
                 self._withhold(value)
@@ -501,53 +484,19 @@ class Load:
         """Return what counts the fate of this call's result."""
         return self.enclosing.tally(self.runtime, self.policy.counters, name_of(self.loader.function))
 
-    @property
-    def _transaction_age_s(self) -> float:
-        """How long before the loader its transaction began."""
-        assert self._began_s is not None
-        return 0 if self.enclosing.began_s is None else max(self._began_s - self.enclosing.began_s, 0)
-
     def _backdate(self) -> bool:
         """Date the fill as early as the loader's data may be. Return False if the key has changed since then."""
         found = self.found
-        age_s = self._lag_s + self._transaction_age_s
+        assert self._began_s is not None
+        may_read_replica = self.policy.uses_database and not self._is_plain
+        age_s = self.requests.options.database_lag_s if may_read_replica else 0
+        if self.enclosing.began_s is not None:
+            age_s += max(self._began_s - self.enclosing.began_s, 0)
         if not age_s or found.token is None:
             return True
         self._lead_s = age_s + found.clock_lead_ms / 1000
         found.token, began_ms = backdated(found.token, math.ceil(1000 * self._lead_s))
         return found.written_ms < began_ms
-
-    def _date_within(self, lag: Lag) -> Steps[LastChange | None]:
-        """If only the lag after a change keeps the result from being stored, prepare its fill and return the change."""
-        found = self.found
-        token = found.token
-        if token is None or found.version or self.enclosing.has_written:
-            return None
-        miss_ms = milliseconds(time_of(token))
-        age_ms = math.ceil(1000 * self._transaction_age_s)
-        earliest, began_ms = backdated(token, age_ms + found.clock_lead_ms)
-        if age_ms and found.written_ms >= began_ms:
-            return None
-        asked_s = self.runtime.now_s()
-        change = yield from self.lookup.last_change(lag, earliest if age_ms else token)
-        if change is None or began_ms > (end_ms := lag.end_ms(change)):
-            return None
-        if miss_ms > end_ms:  # only clock skew can put the miss within the lag
-            end_ms += found.clock_lead_ms
-        round_trip_ms = math.ceil(1000 * (self.runtime.now_s() - asked_s))  # a TTL counts from the fill's arrival
-        self._lag_left_s = max(end_ms - change.now_ms - round_trip_ms, 0) / 1000
-        self._lead_s = (miss_ms - milliseconds(change.time)) / 1000
-        found.token = dated(token, min(change.time + 1, time_of(token)))
-        return change
-
-    def _hand_over(self, value: Any, lag: Lag, change: LastChange) -> Steps[None]:
-        """Give a result only to the callers that have waited for it since before the lag ended."""
-        self.policy.counters.discarded += 1
-        self._fill(value)
-        self._end()
-        if self._encoded is not None:
-            yield from self._send(lag.hand_over(self.lookup.key, change, self._encoded))
-        yield from self.give_up(SHARE if self._encoded is None else RELEASE)
 
     def fail(self, error: Exception) -> Steps[Any]:
         """Return the old result that hides the loader's exception, or `MISSING`."""
@@ -602,9 +551,6 @@ class Load:
         is_variant = self.lookup.is_variant
         tags = list(self.tags)
         ttl_s, grace_s = self.policy.lifetime_of(value, self.runtime.random)
-        if self._lag_left_s:
-            ttl_s = min(self._lag_left_s, math.inf if ttl_s is None else ttl_s - (grace_s or 0))
-            grace_s = None if grace_s is None else 0
         shape = shape_tag(self.loader.function)
         can_do_without = self.policy.refresh_share and not is_variant and len(tags) + bool(shape) >= TAGS_LIMIT
         if ttl_s and grace_s is not None and not can_do_without:

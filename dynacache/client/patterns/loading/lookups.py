@@ -4,7 +4,6 @@ While another caller holds the lease, one caller per process and key polls the c
 Ages are measured by the node's clock, which it reports to a read that carries a session mark.
 """
 
-import contextlib
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -12,7 +11,6 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.patterns.loading.exchanges import Exchange
-from dynacache.client.patterns.loading.lag import Lag, LastChange
 from dynacache.client.patterns.loading.leases import Lease
 from dynacache.client.patterns.loading.lifecycle import SERVED, State
 from dynacache.client.patterns.loading.policy import Policy
@@ -33,9 +31,8 @@ from dynacache.errors import (
     RequestError,
     WrongType,
 )
-from dynacache.versioning.hybrid_clock import COUNTER_BITS, milliseconds
+from dynacache.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.versioning.marks import make_mark, parse_mark
-from dynacache.versioning.records.fill_tokens import time_of
 from dynacache.wire.leases import CLAIM_ALWAYS, CLAIM_FALLBACK, CLAIM_IF_MISSING, CLAIM_STALE
 from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_METADATA, GET, MISS, VALUE
 from dynacache.wire.metadata import (
@@ -177,14 +174,11 @@ class Lookup:
     asks_for_lease: bool = True
     """False for a node of a release without leases."""
     has_read: bool = False
-    lag: Lag | None = None
-    """None unless the call shares loads during ``max_database_lag``."""
     is_variant: bool = attrs.field(default=False, init=False)
     may_hold_lease: bool = attrs.field(default=False, init=False)
     """The lease has been granted, or asked for without an answer."""
     has_waited: bool = attrs.field(default=False, init=False)
     _has_failed: bool = attrs.field(default=False, init=False)
-    _first_miss_ms: int = attrs.field(default=0, init=False)
 
     def run(self, patience_s: float) -> Steps[Found]:
         """Read until there is a value, this caller is to load it, or it has waited for ``patience_s``."""
@@ -224,8 +218,6 @@ class Lookup:
             claimed = yield from self._read(CLAIM_ALWAYS if self.is_forced else _CLAIMS.get(found.state, CLAIM_ALWAYS))
             if not (claimed.is_unavailable and self.is_answer(found)):
                 found = claimed
-        if self.lag is not None and found.token is not None and not found.version:
-            yield from self._take_over(self.lag, found, found.token)
         if found.is_holder and not found.is_due:
             yield from self.exchange(self.runtime, [self.lease.release()], is_urgent=True)
             found.is_holder = self.may_hold_lease = False
@@ -235,26 +227,6 @@ class Lookup:
         self.key = found.variant
         self.lease.key = encode_key(self.key, self.requests.head)
         return (yield from self.read_and_claim())
-
-    def _take_over(self, lag: Lag, found: Found, token: bytes) -> Steps[None]:
-        """After a miss, find the result of a load that this caller has waited for, and that has outlasted the lag."""
-        self._first_miss_ms = self._first_miss_ms or milliseconds(time_of(token))
-        change = (yield from self.last_change(lag, token)) if self.has_waited else None
-        if change is None or self._first_miss_ms >= lag.end_ms(change):
-            return
-        read = lag.take_over(self.key, change)
-        yield from self.exchange(self.runtime, (read,), is_urgent=True)
-        if read.error is None and (encoded := read.result(0).value) is not None:
-            with contextlib.suppress(ProtocolError):  # the other caller may have another serializer
-                found.result = decode_result(self.requests.codec, self.loader, *encoded)
-                found.state = State.FRESH
-
-    def last_change(self, lag: Lag, token: bytes) -> Steps[LastChange | None]:
-        """Return the last change of the key or its tags, if the node says that it came before a token's date."""
-        probe = lag.probe(token)
-        yield from self.exchange(self.runtime, (probe,), is_urgent=True)
-        change = probe.result(0) if probe.error is None else None
-        return change if change is not None and change.time <= time_of(token) else None
 
     def read_again(self, key: Key) -> Steps[Found]:
         """Read the call's own key once more, without asking for the lease."""

@@ -284,7 +284,7 @@ def test_an_error_of_ours_does_not_reach_sqlalchemy(engine, read, monkeypatch, c
 def test_the_database_lag_adds_to_the_age_of_a_transaction(engine, cache, how):
     def is_stored(client):
         client.get_or_load("key", lambda: "row", tags=["tag"], **OPTIONS)
-        return cache.ttl("key") > 200  # and not only until the lag ends
+        return cache.exists("key")
 
     cache.invalidate("key") if how == "key" else cache.invalidate_tag("tag")
     with dynacache.Client(f"{URL}/{cache.requests.namespace}?max_database_lag=200s") as lagging:
