@@ -52,7 +52,7 @@ class Conditions:
         changes_s = [each.at_s for each in evidence.tables]
         changes_s += [at_s for at_s, _, name, _ in evidence.notes if name in ("memory.warming", "memory.complete")]
         changes_s = [each for each in changes_s if each > start_s]
-        switches_s = _late_agreements_s(evidence) | _switches_s(evidence)
+        switches_s = _switches_s(evidence)
         return cls(faults, changes_s, _disturbances(evidence), _owners(evidence), _skew_s(evidence), switches_s)
 
     def active(self, begin_s: float, end_s: float | None, *kinds: str) -> list[Fault]:
@@ -114,19 +114,6 @@ def _disturbances(evidence: Evidence) -> dict[str, list[tuple[float, float]]]:
         for node_id, at_s in (*suspected, *hinted):
             spans.setdefault(node_id, []).append((at_s, at_s + RECOVERY_S))
     return {host: _joined(each) for host, each in spans.items()}
-
-
-def _late_agreements_s(evidence: Evidence) -> dict[int, float]:
-    """A founder speaks version 1 until it has heard every member's version, which a fault at startup can delay."""
-    changes = evidence.version_changes
-    founders = {each.node_id for each in changes if each.at_s < evidence.start_s}
-    late_s = {}
-    for version in range(2, (evidence.options.first_version or PROTOCOL_VERSION_MAX) + 1):
-        reached = [each for each in changes if each.node_id in founders and each.after >= version]
-        first_s = {each.node_id: each.at_s for each in reversed(reached)}
-        if (last_s := max(first_s.values(), default=-inf)) > evidence.start_s:
-            late_s[version] = last_s
-    return late_s
 
 
 def _switches_s(evidence: Evidence) -> dict[int, float]:

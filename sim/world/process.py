@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import attrs
 
+from dynacache import features
 from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Bootstrap
 from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
 from dynacache.node import Node
@@ -41,6 +42,8 @@ class Settings:
     peer_high_water_bytes: int
     prepare: Callable[[Node], None] = lambda _: None
     """Called with each node that was made."""
+    supported_version: Callable[[str], int] = lambda _: features.NEWEST_VERSION
+    """Returns the highest protocol version of a machine's release."""
     has_redis: bool = False
     has_admission: bool = False
     has_direct_writes: bool = True
@@ -116,4 +119,5 @@ def bootstrap_of(settings: Settings, incarnation: int) -> Bootstrap:
         partition_count=settings.partition_count,
         replication_factor=settings.replication_factor,
         rejoin_wait_s=REJOIN_WAIT_S,
+        supported_version=settings.supported_version(settings.name),
     )

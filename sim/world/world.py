@@ -140,6 +140,7 @@ class World:
                 secret=secret,
                 peer_high_water_bytes=options.peer_high_water_bytes,
                 prepare=self._prepare,
+                supported_version=self.releases.supported,
                 has_admission=options.pacing_credit > 0,
                 has_redis=bool(options.redis_per_s or options.tracked_clients),
                 has_direct_writes=options.direct_writes,

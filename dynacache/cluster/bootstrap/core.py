@@ -22,6 +22,7 @@ from contextlib import suppress
 
 import attrs
 
+from dynacache import features
 from dynacache.cluster.bootstrap.founding import Founding
 from dynacache.cluster.bootstrap.messages import (
     REASON_LIMIT_CHARACTERS,
@@ -97,13 +98,14 @@ class Bootstrap:
     founding_refusal: DynacacheError | None = None  # the node may join a cluster, but fails with this before founding
     rejoin_wait_s: float = 0.0  # how long a sole founder without seeds listens for former members
     is_durable: bool = False  # it has a data directory, which only an operator may discard
+    supported_version: int = features.NEWEST_VERSION
     outcome: BootstrapOutcome | None = attrs.field(default=None, init=False)
     next_cluster: Known | None = attrs.field(default=None, init=False)
     """The cluster that this node must change to. The runtime discards its node and calls ``rejoin``."""
     wants_to_join: bool = attrs.field(default=False, init=False)
     """It was in the ring of the cluster that it gave up, so it joins the new ring."""
     cluster_version: int = attrs.field(default=1, init=False)
-    """The cluster's protocol version. A joining node learns it here, so that it never serves with an older one."""
+    """The cluster's protocol version. A node learns it here, so that it never serves with an older one."""
     needs_slots: bool = attrs.field(default=False, init=False)
     """A namespace is partitioned by hash slot. A node without that feature would misplace its keys, and is refused."""
     split: Split = attrs.field(factory=Split, init=False)
@@ -139,7 +141,7 @@ class Bootstrap:
         integer(self.founders, "founders", 1, MAX_FOUNDERS)
         if self.expected_cluster_id is None:
             numbers = Numbers(self.founders, self.partition_count, self.replication_factor)
-            self._founding = Founding(self._me, numbers)
+            self._founding = Founding(self._me, numbers, self.supported_version)
             if self.founders == 1 and not self.seeds and self.rejoin_wait_s:
                 self._listens_until_s = float("inf")  # until the first tick
             else:
@@ -418,6 +420,7 @@ class Bootstrap:
         elif founding.decided is not None:
             numbers = (self.partition_count, self.replication_factor)
             record = BootstrapRecord.of_candidates(founding.decided, *numbers)
+            self.cluster_version = founding.common_version
             self._settle(record, record.first_table(founding.decided))
 
     def _adopt(self, address: Address | None, known: Known) -> None:

@@ -55,6 +55,7 @@ class Founding:
 
     me: Candidate
     numbers: Numbers
+    supported_version: int = 1
     decided: tuple[Candidate, ...] | None = None
     name_taken_by: Candidate | None = None
     """Another process with this node id. This one must exit."""
@@ -64,11 +65,19 @@ class Founding:
     _answered: dict[NodeId, int] = attrs.field(factory=dict)  # incarnation that answered and knows of us
     _promises: dict[NodeId, Promise] = attrs.field(factory=dict)
     _locks: dict[NodeId, Lock] = attrs.field(factory=dict)
+    _versions: dict[NodeId, int] = attrs.field(factory=dict)
     _latest_lock: Lock | None = None
     _renumberings: int = 0
 
     def __attrs_post_init__(self) -> None:
         self._known[self.me.node_id] = self.me
+        self._versions[self.me.node_id] = self.supported_version
+
+    @property
+    def common_version(self) -> int:
+        """The highest protocol version of all the decided founders. Each has sent its own with its lock."""
+        assert self.decided is not None
+        return min(self._versions.get(founder.node_id, 1) for founder in self.decided)
 
     @property
     def candidates(self) -> tuple[Candidate, ...]:
@@ -118,7 +127,8 @@ class Founding:
     def standing(self) -> Standing:
         """Return this candidate's whole state."""
         own = self.me.node_id
-        return Standing(own, self.numbers, self.candidates, self._promises.get(own), self._locks.get(own))
+        promise = self._promises.get(own)
+        return Standing(own, self.numbers, self.candidates, promise, self._locks.get(own), self.supported_version)
 
     def absorb(self, standing: Standing) -> None:
         """Merge a candidate's state. Messages may be reordered or repeated, and may be our own."""
@@ -129,6 +139,7 @@ class Founding:
         sender = next((item for item in standing.candidates if item.node_id == standing.node_id), None)
         if sender is None or sender.node_id == self.me.node_id or sender != self._known.get(sender.node_id):
             return
+        self._versions[sender.node_id] = standing.supported_version
         if self.me in standing.candidates:
             self._answered[sender.node_id] = sender.incarnation
         if standing.promise is not None and (sender.node_id, sender.incarnation) in standing.promise.round:
@@ -178,7 +189,9 @@ class Founding:
         self._known[candidate.node_id] = candidate
         if len(self._known) > MAX_CANDIDATES:
             # Rounds are made of the lowest ids, so the highest are the ones to forget.
-            del self._known[max(node_id for node_id in self._known if node_id != self.me.node_id)]
+            highest = max(node_id for node_id in self._known if node_id != self.me.node_id)
+            del self._known[highest]
+            self._versions.pop(highest, None)
 
     def _renumber(self, rival: Candidate) -> None:
         """Take an incarnation above the rival's, as a process started later would have."""

@@ -58,6 +58,8 @@ class Standing:
     candidates: tuple[Candidate, ...]
     promise: Promise | None
     lock: Lock | None
+    supported_version: int = 1
+    """The sender's highest protocol version. Releases before 0.9.0 do not send it."""
 
 
 @attrs.frozen
@@ -97,6 +99,7 @@ def encode(message: BootstrapMessage) -> dict[str, object]:
             "candidates": [candidate.to_wire() for candidate in message.candidates],
             "promise": _promise_to_wire(message.promise),
             "lock": _lock_to_wire(message.lock),
+            "version": message.supported_version,
         }
     if isinstance(message, Known):
         record = message.record.to_wire()
@@ -122,6 +125,10 @@ def _node_id(wire: Mapping[object, object]) -> NodeId:
     return text(wire.get("node"), "node id", 1, NODE_ID_LIMIT_CHARACTERS)
 
 
+def _version(wire: Mapping[object, object]) -> int:
+    return integer(wire.get("version", 1), "protocol version", 1, 255)
+
+
 def _standing(wire: Mapping[object, object]) -> Standing:
     numbers = sequence(wire.get("numbers"), "numbers", 3, 3)
     partition_shift(numbers[1])
@@ -135,6 +142,7 @@ def _standing(wire: Mapping[object, object]) -> Standing:
         candidates=_known_candidates(wire.get("candidates")),
         promise=_promise_from_wire(wire.get("promise")),
         lock=_lock_from_wire(wire.get("lock")),
+        supported_version=_version(wire),
     )
 
 
@@ -148,7 +156,7 @@ def _known(wire: Mapping[object, object]) -> Known:
     numbers = (record.cluster_id, record.partition_count, record.replication_factor)
     if numbers != (table.cluster_id, table.partition_count, table.replication_factor):
         raise WireValueError(f"member table: got cluster {table.cluster_id.hex()}, expected {record.cluster_id.hex()}")
-    return Known(_node_id(wire), record, table, integer(wire.get("version", 1), "protocol version", 1, 255))
+    return Known(_node_id(wire), record, table, _version(wire))
 
 
 def _refused(wire: Mapping[object, object]) -> Refused:

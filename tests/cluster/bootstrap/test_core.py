@@ -52,6 +52,17 @@ def test_founders_find_each_other_through_one_seed() -> None:
     assert tables == tables[:1] * 5
 
 
+@pytest.mark.parametrize("versions", [(9,), (9, 9, 9), (10, 9, 10), (9, 9, 1)])
+def test_founders_begin_with_their_common_protocol_version(versions) -> None:
+    processes = [
+        bootstrap(name, len(versions), "a", supported_version=version)
+        for name, version in zip("abc", versions, strict=False)
+    ]
+    settle(*processes)
+    assert all(isinstance(process.outcome, Founded) for process in processes)
+    assert {process.cluster_version for process in processes} == {min(versions)}
+
+
 def test_surplus_candidates_join_as_later_nodes() -> None:
     processes = [bootstrap(name, 3, *"abcde") for name in "ebdca"]
     settle(*processes)

@@ -31,7 +31,7 @@ RECORD = BootstrapRecord.of_candidates([A, B], 1024, 3)
 MESSAGES: list[BootstrapMessage] = [
     Standing("a", NUMBERS, (A,), None, None),
     Standing("a", NUMBERS, (A, B), Promise(ROUND, None), None),
-    Standing("a", NUMBERS, (A, B), Promise(ROUND, LOCK), LOCK),
+    Standing("a", NUMBERS, (A, B), Promise(ROUND, LOCK), LOCK, 9),
     Asking("c"),
     Known("a", RECORD, RECORD.first_table([A, B])),
     Refused("no"),
@@ -52,6 +52,12 @@ def test_messages_round_trip(message: BootstrapMessage) -> None:
 @pytest.mark.parametrize("message", MESSAGES)
 def test_a_later_release_may_add_keys(message: BootstrapMessage) -> None:
     assert decode({**encode(message), "more": 1}) == message
+
+
+def test_a_founder_that_names_no_version_has_the_first() -> None:
+    wire = encode(Standing("a", NUMBERS, (A,), None, None, 9))
+    del wire["version"]
+    assert decode(wire) == Standing("a", NUMBERS, (A,), None, None, 1)
 
 
 @given(objects)
