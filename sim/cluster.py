@@ -6,6 +6,7 @@ is raised by the call that is advancing time.
 """
 
 import contextlib
+import math
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Literal
@@ -198,7 +199,7 @@ class SimulatedCluster:
             groups = (URL,) if kind in ("partition", "split", "cut", "isolate") else ()
             cast = Cast(self.options, (*self.world.trouble.clients, *groups), name_of=self._hosts.name_of)
         try:
-            faults = requested(cast, values.duration(after_s, "after_s"), kind, arguments)
+            faults = requested(cast, max(0.0, values.duration(after_s, "after_s", -math.inf)), kind, arguments)
         except Mistake as mistake:
             raise Mistake(f"fault {kind}: {mistake}") from None
         with self._scheduler.exclusive():

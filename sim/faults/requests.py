@@ -1,5 +1,7 @@
 """Faults that users ask for. Each works or is refused, because one that does nothing lets a test pass in vain.
 
+A control, such as a rate of zero or an empty list of nodes, says that it does nothing, and is accepted.
+
 `requested` checks the arguments, and `inject` checks the state of the nodes when the fault begins.
 """
 
@@ -9,6 +11,8 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache.cluster.placement.table import NOT_IN_RING
+from dynacache.node import Node
 from dynacache.parsing import parse_duration, parse_duration_ms, parse_size
 
 from ..options import Options
@@ -26,9 +30,11 @@ _OF_LINKS: Final = frozenset({"partition", "split", "cut", "isolate", "delay", "
 """These can name clients too."""
 _COMMANDS: Final = frozenset({"drain", "leave", "repair_now"})
 _PAUSING: Final = frozenset({"pause", "standstill"})
-_AMOUNTS: Final = ("duration_s", "extra_s", "factor_s", "rate", "offset_ms", "parts_per_million")
-_DAY_S: Final = 86_400
-_OFFSET_LIMIT_MS: Final = 100 * 365 * _DAY_S * 1000
+_YEAR_MS: Final = 365 * 86_400 * 1000
+_YEARS_BEHIND_LIMIT: Final = 53
+_YEARS_AHEAD_LIMIT: Final = 8_000
+"""A timestamp begins in 1970 and has 48 bits of milliseconds."""
+_DRIFT_LIMIT_PPM: Final = 10**9
 
 
 @attrs.frozen
@@ -69,9 +75,6 @@ def requested(cast: Cast, at_s: float, kind: str, given: Mapping[str, Any]) -> l
     arguments |= {name: _read(cast, kind, name, given[key], key) for name, key in keys.items()}
     if missing := [short_name(name) for name in wanted if name not in arguments]:
         raise Mistake(f"expected a value for {' and '.join(missing)}")
-    for name in _AMOUNTS:
-        if arguments.get(name) == 0:
-            raise unexpected(keys[name], given[keys[name]], "an amount that has an effect")
     if reason := _why_idle(cast, kind, arguments):
         raise Mistake(reason, keys.get(wanted[0], ""))
     if "node" in arguments:
@@ -81,9 +84,10 @@ def requested(cast: Cast, at_s: float, kind: str, given: Mapping[str, Any]) -> l
 
 def inject(trouble: Trouble, fault: Fault) -> None:
     """Apply a fault now. Raises Mistake if a node is in no state for it."""
-    for node in nodes_of(fault) if fault.kind not in _OF_LINKS else ():
-        if obstacle := _obstacle(trouble, fault.kind, node):
-            raise Mistake(f"{fault.kind} would do nothing, because {node} {obstacle}")
+    nodes = [] if fault.kind in _OF_LINKS else nodes_of(fault)
+    obstacles = [_obstacle(trouble, fault, node) for node in nodes]
+    if obstacles and all(obstacles):
+        raise Mistake(f"{fault.kind} would do nothing, because {nodes[0]} {obstacles[0]}")
     trouble.apply(fault)
     if fault.kind == "leave" and fault.arguments["node"] not in trouble.gone:
         raise Mistake(f"{fault.arguments['node']} refused to leave the ring")
@@ -112,6 +116,8 @@ def _keys(kind: str, given: Mapping[str, Any]) -> dict[str, str]:
 
 def _read(cast: Cast, kind: str, name: str, value: object, key: str) -> Any:
     match name:
+        case "nodes" | "side" | "sources" | "targets" if kind != "wipe" and _is_empty(value):
+            return []
         case "node" | "nodes" | "side" | "sources" | "targets":
             return cast.names(kind, value, key)
         case "first" | "second":
@@ -124,12 +130,17 @@ def _read(cast: Cast, kind: str, name: str, value: object, key: str) -> Any:
         case "rate":
             return values.share(value, key)
         case "limit_bytes":
-            return values.parsed(parse_size, value, key)
+            size = int(value) if isinstance(value, float) and math.isfinite(value) else value
+            return values.parsed(parse_size, size, key)
         case "parts_per_million":
-            return values.number(value, key, -1_000_000, 1_000_000)
+            return values.number(value, key, -_DRIFT_LIMIT_PPM, _DRIFT_LIMIT_PPM)
         case "offset_ms":
             return _offset_ms(value, key)
-    return values.duration(value, key, most_s=math.inf if name == KINDS[kind].length else _DAY_S)
+    return values.duration(value, key)
+
+
+def _is_empty(value: object) -> bool:
+    return isinstance(value, list | tuple | set | frozenset) and not value
 
 
 def _offset_ms(value: object, key: str) -> int:
@@ -139,9 +150,11 @@ def _offset_ms(value: object, key: str) -> int:
     offset_ms = values.parsed(parse_duration, size, key) * 1000
     if key.endswith("_ms"):
         offset_ms = size if isinstance(size, float) else values.parsed(parse_duration_ms, size, key)
-    if abs(offset_ms) > _OFFSET_LIMIT_MS:
-        raise unexpected(key, value, "at most 100 years")
-    return round(-offset_ms if is_negative else offset_ms)
+    if is_negative:
+        offset_ms = -offset_ms
+    if not -_YEARS_BEHIND_LIMIT <= offset_ms / _YEAR_MS <= _YEARS_AHEAD_LIMIT:
+        raise unexpected(key, value, f"at most {_YEARS_BEHIND_LIMIT} years behind, or {_YEARS_AHEAD_LIMIT:,} ahead")
+    return round(offset_ms)
 
 
 def _sides(cast: Cast, value: object, key: str) -> list[list[str]]:
@@ -162,10 +175,10 @@ def _why_idle(cast: Cast, kind: str, arguments: Mapping[str, Any]) -> str:
         return 'the nodes have no disks; set fsync to "always", "everysec" or "no"'
     if kind == "upgrade" and not options.first_version:
         return "the nodes already have the newest protocol version; only the fixture's first_version changes that"
-    if kind == "memory" and arguments["limit_bytes"] >= options.storage_limit_bytes:
-        return f"expected a limit below the store's size of {options.storage_limit_bytes:,} bytes"
     if kind == "remove" and arguments["after_s"] >= arguments["down_s"]:
         return "the node would return before its removal; expected a longer duration"
+    if [] in arguments.values():
+        return ""
     links = _links(cast, kind, arguments)
     if links is not None and not any(one != other and {one, other} & set(cast.nodes) for one, other in links):
         return "this separates no node from another node or a client"
@@ -191,9 +204,11 @@ def _links(cast: Cast, kind: str, arguments: Mapping[str, Any]) -> list[tuple[st
     return [(one, other) for one in here for other in there]
 
 
-def _obstacle(trouble: Trouble, kind: str, node: str) -> str:
+def _obstacle(trouble: Trouble, fault: Fault, node: str) -> str:
+    kind = fault.kind
     machine = trouble.machines[node]
     process = machine.process
+    size_bytes = machine.config.storage.limit_bytes
     needs_node = kind in _COMMANDS or kind == "memory"
     obstacles = {
         "is not running": process is None and (needs_node or kind in KILLING or kind in _PAUSING),
@@ -202,7 +217,12 @@ def _obstacle(trouble: Trouble, kind: str, node: str) -> str:
         "is paused": machine.paused and (kind in _COMMANDS or kind in _PAUSING),
         "is leaving": kind == "leave" and node in trouble.gone,
         "is already running; the option joiners adds the new nodes j1, j2 and so on": (
-            kind == "join" and process is not None and node not in trouble.gone
+            kind == "join" and process is not None and node not in trouble.gone and not _is_outside(machine.node)
+        ),
+        f"has a store of only {size_bytes:,} bytes; expected a limit below that": (
+            kind == "memory"
+            and fault.arguments["limit_bytes"] > size_bytes
+            and not _is_limited(machine.node, size_bytes)
         ),
         "is already upgraded": kind == "upgrade" and node not in trouble.releases.old,
         "already has a slow disk": kind == "disk_slow" and machine.disk_extra_s > 0,
@@ -210,3 +230,12 @@ def _obstacle(trouble: Trouble, kind: str, node: str) -> str:
         "already has a failing disk": kind == "disk_error" and machine.disk is not None and machine.disk.fails_syncs,
     }
     return next((text for text, applies in obstacles.items() if applies), "")
+
+
+def _is_outside(node: Node | None) -> bool:
+    entry = None if node is None else node.members.table.entries.get(node.node_id)
+    return entry is not None and entry.state in NOT_IN_RING
+
+
+def _is_limited(node: Node | None, size_bytes: int) -> bool:
+    return node is not None and node.engine.store.ceiling.wanted_bytes < size_bytes

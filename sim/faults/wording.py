@@ -35,7 +35,7 @@ def _shown(name: str, value: Any) -> str:
     if name == "sides":
         return " | ".join(", ".join(side) for side in value)
     if isinstance(value, list | tuple):
-        return ", ".join(value)
+        return ", ".join(value) or "no node"
     if name == "rate":
         return f"{value * 100:.3g}%"
     if name == "limit_bytes":

@@ -135,6 +135,41 @@ def test_a_client_that_is_created_during_a_fault_meets_it(cluster: SimulatedClus
     assert not cluster.world.network.cuts
 
 
+def test_a_zero_ends_an_earlier_fault(cluster: SimulatedCluster) -> None:
+    machine = cluster.world.machines["n1"]
+    size_bytes = cluster.options.storage_limit_bytes
+    cluster.fault("clock_offset", node="n1", offset_ms=400)
+    cluster.fault("clock_drift", node="n1", parts_per_million=5e6)
+    cluster.fault("memory", node="n1", limit_bytes=size_bytes / 3)
+    cluster.fault("clock_offset", node="n1", offset_ms=0)
+    cluster.fault("clock_drift", node="n1", parts_per_million=0, after_s=-1)
+    cluster.fault("memory", node="n1", limit_bytes=2 * size_bytes)
+    assert machine.clock.offset_ms == machine.clock.drift_ppm == 0
+    assert machine.node is not None
+    assert machine.node.engine.store.ceiling.wanted_bytes == size_bytes
+
+
+def test_a_control_is_accepted_and_harms_nothing(cluster: SimulatedCluster) -> None:
+    for kind in ("loss", "duplicate", "reorder", "corrupt"):
+        cluster.fault(kind, rate=0)
+    cluster.fault("delay", node="n1", extra_s=0)
+    cluster.fault("slow", node="n1", factor_s=0)
+    cluster.fault("pause", node="n1", duration_s=0)
+    cluster.fault("clock_wrong", node="n1", offset_ms=0)
+    cluster.fault("memory", node="n1", limit_bytes=cluster.options.storage_limit_bytes)
+    cluster.fault("split", side=[])
+    cluster.fault("cut", sources=(), targets=["n1"])
+    cluster.fault("standstill", nodes=[])
+    assert cluster.client(timeout=0.1).set("k", 1, level="all")
+
+
+def test_a_fault_of_several_nodes_hits_those_that_it_can(cluster: SimulatedCluster) -> None:
+    cluster.fault("stop", node="n1", within_s=float("inf"))
+    cluster.fault("crash", node="n2")
+    cluster.fault("standstill", nodes=["n2", "n3"])
+    assert cluster.world.machines["n3"].paused
+
+
 def test_an_outside_node_joins() -> None:
     cluster = SimulatedCluster.start(1, joiners=1)
     assert cluster.nodes == ("n1", "n2", "n3", "j1")
@@ -151,10 +186,10 @@ def test_an_outside_node_joins() -> None:
         ("crash", {"node": "n9"}, "got node 'n9', expected one of n1"),
         ("cut", {"sources": ["n1"], "targets": ["nobody"]}, "got targets 'nobody'"),
         ("cut", {"sources": "n1", "targets": "n1"}, "separates no node"),
-        ("split", {"side": []}, r"got side \[\]"),
+        ("crash", {"node": []}, r"got node \[\]"),
         ("split", {"side": "n1, n2, n3, n4, n5"}, "separates no node"),
         ("partition", {"sides": [["n1"], ["n1", "n2"]]}, "n1 is on two sides"),
-        ("loss", {"rate": 0}, "has an effect"),
+        ("clock_offset", {"node": "n1", "offset": "-21900d"}, "53 years behind"),
         ("loss", {"rate": 10}, "a share from 0 to 1"),
         ("pause", {"node": "n1", "duration_s": -1}, "0 s or more"),
         ("disk_full", {"node": "n1"}, "no disks"),
