@@ -210,7 +210,8 @@ class Access:
         is_login = isinstance(error, AuthenticationFailed)
         self.counts["authentication_failures"] += is_login
         fields = {"error": type(error).__name__, "text": str(error), "address": address}
-        self._log(Note("connection.refused", fields, "warning"))
+        is_expected = isinstance(error, NotReady)  # this node is starting or stopping
+        self._log(Note("connection.refused", fields, "info" if is_expected else "warning"))
 
     def _denied(self, grant: Grant, operation: str, address: str) -> None:
         self.counts["requests_denied"] += 1

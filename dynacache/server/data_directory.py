@@ -1,5 +1,6 @@
 """A data directory on a real file system, locked for one process."""
 
+import errno
 import fcntl
 import os
 import sys
@@ -41,6 +42,8 @@ class DataDirectory:
             raise
         if not os.access(path, os.W_OK | os.X_OK):
             self.close()
+            if os.statvfs(path).f_flag & os.ST_RDONLY:
+                raise OSError(errno.EROFS, os.strerror(errno.EROFS))
             raise DataDirectoryRefused("is not writable")
 
     def close(self) -> None:

@@ -1,5 +1,6 @@
 """Runs persistence in a server: opens and loads the data directory, and writes batches in a worker thread."""
 
+import errno
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -33,6 +34,10 @@ PROGRESS_INTERVAL_S: Final = 1.0
 _YIELD_INTERVAL_S = 0.02
 _CHECKING_SHARE = 0.15
 """About this share of a start is spent on checking the directory."""
+_REASONS: Final[dict[int | None, str]] = {
+    errno.EEXIST: "it is not a directory",
+    errno.EROFS: "the file system is read-only; under systemd, add the directory to the unit's ReadWritePaths=",
+}
 
 
 class Disk:
@@ -62,6 +67,8 @@ class Disk:
         self.is_restart = False
         self.is_loading = True
         """The directory is being read, or rewritten after that."""
+        self.progress = "opening the data directory"
+        """Changes once a second while the loading advances."""
         with self._refusing():
             self._directory = DataDirectory(self._path)
 
@@ -109,6 +116,7 @@ class Disk:
     def _log_progress(self, stage: str, share: float, entries: int) -> None:
         if (now_s := monotonic_now()) >= self._progress_due_s:
             self._progress_due_s = now_s + PROGRESS_INTERVAL_S
+            self.progress = f"{stage} the data directory: {int(100 * share)}% after {now_s - self._began_s:.0f} s"
             self._note(Note("disk.loading", {"stage": stage, "percent": int(100 * share), "entries": entries}))
 
     def take_tables(self) -> DurableTables:
@@ -275,5 +283,5 @@ class Disk:
         except DataDirectoryRefused as error:
             raise DataDirectoryRefused(f"the data directory {self._path} {error}") from error
         except OSError as error:
-            reason = "it is not a directory" if isinstance(error, FileExistsError) else error.strerror or error
+            reason = _REASONS.get(error.errno) or error.strerror or error
             raise DataDirectoryRefused(f"cannot use the data directory {self._path}: {reason}") from error

@@ -2,10 +2,13 @@
 
 A full stderr pipe would block the event loop, so notes go through a bounded queue. When that is full they are dropped,
 and the next line counts them. Cache keys may be secret, so fields named like a key are logged as a short hash.
+
+In systemd's journal, each line begins with its syslog priority, which the journal removes. See sd-daemon(3).
 """
 
 import hashlib
 import json
+import os
 import queue
 import sys
 import threading
@@ -20,6 +23,7 @@ QUEUE_LIMIT: Final = 10_000
 """The most notes that may wait to be written."""
 CLOSE_TIMEOUT_S: Final = 1.0
 LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}
+_PRIORITIES: Final = {"debug": "<7>", "info": "<6>", "warning": "<4>", "error": "<3>"}
 _KEY_FIELDS: Final = frozenset({"key", "keys"})
 
 _Item = tuple[int, Note]
@@ -38,10 +42,12 @@ class LogWriter:
     _queue: "queue.SimpleQueue[_Item | None]" = attrs.field(factory=queue.SimpleQueue, init=False)
     _thread: threading.Thread = attrs.field(init=False)
     _threshold: int = attrs.field(init=False)
+    _is_journal: bool = attrs.field(init=False)
     _dropped_logged: int = attrs.field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
         self._threshold = LEVELS[self.level]
+        self._is_journal = _is_journal(self.stream)
         self._thread = threading.Thread(target=self._work, name="dynacache-log", daemon=True)
         self._thread.start()
 
@@ -83,8 +89,18 @@ class LogWriter:
         fields["event"] = note.event
         for name in _KEY_FIELDS & fields.keys():
             fields[name] = _hashed(fields[name])
-        self.stream.write(json.dumps(fields, default=str) + "\n")
+        priority = _PRIORITIES[level] if self._is_journal else ""
+        self.stream.write(priority + json.dumps(fields, default=str) + "\n")
         self.stream.flush()
+
+
+def _is_journal(stream: TextIO) -> bool:
+    """The variable alone proves nothing, because a process whose output was redirected inherits it too."""
+    try:
+        status = os.fstat(stream.fileno())
+    except (AttributeError, OSError, ValueError):  # without a standard error, the stream is None
+        return False
+    return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
 
 
 def _hashed(key: object) -> str:

@@ -101,6 +101,8 @@ class PeerLinks:
     """Creates a handshake with a fresh nonce."""
     note: Callable[[Note], None]
     random_source: random.Random
+    expects_loss: Callable[[NodeId], bool] = lambda _: False
+    """Whether a failure to reach this peer needs no warning."""
     _links: dict[NodeId, list[_Link]] = attrs.field(factory=dict, init=False)
     _turns: trio.StrictFIFOLock = attrs.field(factory=trio.StrictFIFOLock, init=False)
     _next_turn_s: float = attrs.field(default=0.0, init=False)
@@ -144,7 +146,8 @@ class PeerLinks:
                     connection = await self._open(link)
                 except DynacacheError as error:
                     link.failures += 1
-                    self._log(link, Note("peer.unreachable", link.describe(error), "warning"))
+                    level = "info" if self.expects_loss(link.node_id) else "warning"
+                    self._log(link, Note("peer.unreachable", link.describe(error), level))
                     if link.role is Role.PEER:
                         self.loop.add_input(Disconnected(0, link.node_id))
                 else:

@@ -235,6 +235,11 @@ class Server:
         """The credentials that this node accepts."""
         return self._reloader.access
 
+    @property
+    def is_stopping(self) -> bool:
+        """Whether a graceful stop has begun."""
+        return self._stop.is_set()
+
     def why_starting(self) -> str:
         """Return why there is no node yet."""
         if self.disk is not None and self.disk.is_loading:
@@ -346,7 +351,7 @@ class Server:
         self.access.node = node
         self.access.apply()
         hello = _Hello(self.bootstrap, self.access)
-        self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random())
+        self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random(), self._expects_loss)
         self.access.changed.append(self._links.follow_credentials)
         self.loop.replace_core(disk or node)
         self.monitor.watch(node)
@@ -370,6 +375,11 @@ class Server:
         cluster_id = outcome.record.cluster_id.hex()
         self.log.write(Note("node.serving", {"cluster": cluster_id, "complete": outcome.complete}))
         self.ready.set()
+
+    def _expects_loss(self, peer: NodeId) -> bool:
+        """Return whether a graceful stop, here or there, explains that a peer cannot be reached."""
+        assert self.node is not None
+        return self.is_stopping or self.node.members.liveness(peer) == "stopped"
 
     def _warn_of_zone(self, outcome: Founded | Joined) -> None:
         configured = self.config.network.zone

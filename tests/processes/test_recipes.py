@@ -69,6 +69,13 @@ def test_the_systemd_unit_is_valid(tmp_path, missing):
     assert (result.returncode, "dynacache.service" in result.stdout + result.stderr) == (0, False), result
 
 
+@pytest.mark.slow
+def test_the_systemd_unit_is_hardened(missing):
+    analyze = shutil.which("systemd-analyze") or missing("systemd", "systemd-analyze is not installed")
+    result = run(analyze, "security", "--offline=true", "--threshold=25", FOLDER / "dynacache.service")
+    assert result.returncode == 0, result
+
+
 def test_the_recipes_wait_longer_for_a_stop_than_the_supervisor_does():
     limit_s = _stop_limit_s(Config(persistence=PersistenceConfig("data")))
     for name, option in [

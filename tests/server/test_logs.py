@@ -17,6 +17,18 @@ def lines_of(stream: io.StringIO) -> list[dict[str, object]]:
     return [json.loads(line) for line in stream.getvalue().splitlines()]
 
 
+@pytest.mark.parametrize(("other", "prefixes"), [(0, ["<7>", "<6>", "<4>", "<3>"]), (1, [""] * 4)])
+def test_only_the_journal_gets_priorities(tmp_path, monkeypatch, other, prefixes):
+    with (tmp_path / "log").open("w") as stream:
+        status = os.fstat(stream.fileno())
+        monkeypatch.setenv("JOURNAL_STREAM", f"{status.st_dev}:{status.st_ino + other}")
+        log = LogWriter(stream, "debug")
+        for level in ("debug", "info", "warning", "error"):
+            log.write(Note("event", {}, level))
+        log.close()
+    assert [line.partition("{")[0] for line in (tmp_path / "log").read_text().splitlines()] == prefixes
+
+
 def test_a_note_is_one_json_line() -> None:
     stream = io.StringIO()
     log = LogWriter(stream, context={"node": "a"})

@@ -16,6 +16,7 @@ from dynacache.server.credential_files import read_secrets
 from dynacache.server.memory_limits import parse_memory, within_cgroup
 
 if TYPE_CHECKING:
+    from dynacache.config import Config
     from dynacache.events import Note
 
 
@@ -153,13 +154,20 @@ def serve(*, options: ServeOptions = _DEFAULTS) -> int:
     if not (config.cluster.founders or config.cluster.seeds or config.persistence.data_dir):
         raise NoSeedNorFounders(NO_CLUSTER)  # once, and not by every worker
     _log(check_directory(config))
-    if config.cluster.workers is not None:
-        from dynacache.server.workers.supervisor import supervise
+    return _run(config)
 
-        return supervise(config, "dynacache.cli.node")
-    from dynacache.cli.node import run_node
 
-    return run_node(config)
+def _run(config: "Config") -> int:
+    from dynacache.server.systemd import notification_socket
+
+    with notification_socket() as systemd:
+        if config.cluster.workers is not None:
+            from dynacache.server.workers.supervisor import supervise
+
+            return supervise(config, "dynacache.cli.node", systemd)
+        from dynacache.cli.node import run_node
+
+        return run_node(config, systemd=systemd)
 
 
 def _log(notes: Sequence["Note"]) -> None:

@@ -257,6 +257,8 @@ class PeerWatch:
         links.is_isolated = is_isolated
         self.members.topology_changed = True
         if is_isolated:
-            self.turn.note("node.isolated", "warning", reached=count, members=len(ring))
+            stopped = sum(self.members.liveness(node) == "stopped" for node in ring if node not in reached)
+            is_expected = self.turn.state.is_ending or 2 * (count + stopped) >= len(ring)
+            self.turn.note("node.isolated", "info" if is_expected else "warning", reached=count, members=len(ring))
         else:
             self.turn.note("node.reconnected", "info", reached=count, members=len(ring))

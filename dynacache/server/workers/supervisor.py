@@ -3,9 +3,10 @@
 import os
 import pickle
 import signal
+import socket
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from typing import Final
 
@@ -18,8 +19,10 @@ from dynacache.events import Note
 from dynacache.server.logs import LogWriter
 from dynacache.server.memory import ResidentMemory
 from dynacache.server.server import SIGNALS
+from dynacache.server.systemd import STOPPING, Reporter, Send, State
 from dynacache.server.workers.division import divide
 from dynacache.server.workers.lifeline import EXIT_RESTART, RELOAD
+from dynacache.server.workers.states import WorkerStates
 
 _FIRST_DELAY_S: Final = 0.5
 _LONGEST_DELAY_S: Final = 30.0
@@ -32,12 +35,12 @@ _EXIT_WAIT_S: Final = 5.0
 """How long to wait for a killed worker. One that is blocked on a dead disk does not exit."""
 
 
-def supervise(config: Config, module: str) -> int:
+def supervise(config: Config, module: str, systemd: Send | None = None) -> int:
     """Run ``module`` as the workers until they are stopped or have all left the cluster, and return the exit code."""
     with closing(ResidentMemory()) as memory:
         configs = divide(config, memory.bytes() or 0)
     with closing(LogWriter(context={"logged_by": "supervisor"})) as log:
-        return trio.run(_Supervisor(configs, (sys.executable, "-P", "-m", module), log.write).run)
+        return trio.run(_Supervisor(configs, (sys.executable, "-P", "-m", module), log.write, systemd).run)
 
 
 @attrs.define(eq=False)
@@ -45,19 +48,35 @@ class _Supervisor:
     configs: list[Config]
     command: tuple[str, ...]
     note: Callable[[Note], None]
+    systemd: Send | None = None
+    _states: WorkerStates = attrs.field(init=False)
     _stop: trio.Event = attrs.field(factory=trio.Event, init=False)
     _reload: trio.Event = attrs.field(factory=trio.Event, init=False)
     """Set and replaced at each SIGHUP."""
     _exit_code: int = attrs.field(default=0, init=False)
 
+    def __attrs_post_init__(self) -> None:
+        self._states = WorkerStates(config.network.name for config in self.configs)
+
     async def run(self) -> int:
         async with trio.open_nursery() as outer:
             await outer.start(self._watch_signals, outer.cancel_scope)
+            if self.systemd is not None:
+                outer.start_soon(self._report, Reporter(self.systemd, self._state, self.note))
             async with trio.open_nursery() as workers:
                 for config in self.configs:
                     workers.start_soon(self._keep_running, config)
             outer.cancel_scope.cancel()
         return self._exit_code
+
+    def _state(self) -> State:
+        return STOPPING if self._stop.is_set() else self._states.combined()
+
+    async def _report(self, reporter: Reporter) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(reporter.run)
+            await self._stop.wait()
+            reporter.update()
 
     async def _watch_signals(self, everything: trio.CancelScope, task_status: "trio.TaskStatus[None]") -> None:
         with trio.open_signal_receiver(*SIGNALS) as signals:
@@ -77,7 +96,7 @@ class _Supervisor:
         is_first = True
         while not self._stop.is_set():
             began_s = trio.current_time()
-            code = await self._run_once(config)
+            code = await self._run_and_follow(config)
             if self._stop.is_set():
                 if code > EXIT_RESTART:
                     self._exit_code = self._exit_code or code
@@ -96,12 +115,30 @@ class _Supervisor:
             delay_s = min(2 * delay_s, _LONGEST_DELAY_S)
             is_first = False
 
-    async def _run_once(self, config: Config) -> int:
+    async def _run_and_follow(self, config: Config) -> int:
+        """Run a worker once. Under systemd, it gets a socket for its state."""
+        if self.systemd is None:
+            return await self._run_once(config)
+        ours, theirs = socket.socketpair(type=socket.SOCK_DGRAM)
+        with ours, theirs:
+            ours.setblocking(False)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._states.follow, config.network.name, ours)
+                code = await self._run_once(config, [theirs.fileno()])
+                nursery.cancel_scope.cancel()
+        self._states.exited(config.network.name, code)
+        return code
+
+    async def _run_once(self, config: Config, descriptors: Sequence[int] = ()) -> int:
         try:
             # It imports the same code. It has its own session, so that Ctrl-C reaches only the supervisor.
             environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
             process = await trio.lowlevel.open_process(
-                self.command, stdin=subprocess.PIPE, env=environment, start_new_session=True
+                [*self.command, *map(str, descriptors)],
+                stdin=subprocess.PIPE,
+                env=environment,
+                start_new_session=True,
+                pass_fds=descriptors,
             )
         except OSError as error:
             sys.stderr.write(f"dynacache: cannot start {config.network.name}: {error}\n")

@@ -127,6 +127,18 @@ def test_an_isolated_node_says_so_and_answers_reads_without_waiting():
     assert states_from(cluster, "n1")["n1"] == 0
 
 
+@pytest.mark.parametrize(("killed", "level"), [((), "info"), (("n3",), "info"), (("n2", "n3"), "warning")])
+def test_isolation_is_no_warning_if_graceful_stops_have_caused_it(killed, level):
+    cluster = FakeCluster()
+    for name in ("n2", "n3"):
+        if name in killed:
+            cluster.kill(name)
+        else:
+            cluster.stop(name, 1)
+        cluster.run(4.2)
+    assert [note.level for name, note in cluster.notes if (name, note.event) == ("n1", "node.isolated")] == [level]
+
+
 def test_sets_skip_a_slow_first_owner_which_still_returns_them():
     cluster = FakeCluster()
     first, second, _ = cluster.owners(KEY)
