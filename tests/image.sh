@@ -54,6 +54,8 @@ build_and_run() {
         test "$(id -u):$(id -g)" = 10001:10001
         test -w /var/lib/dynacache
         python -c "import obstore"
+        python -v -c "import dynacache.cli.node" 2>/tmp/imports
+        if grep "^# code object from .*[.]py$" /tmp/imports; then exit 1; fi # These had no valid bytecode.
         dynacache demo --nodes 3 --seconds 9 --rate 200'
 }
 

@@ -11,6 +11,10 @@ RUN python -m venv /opt/dynacache && /opt/dynacache/bin/pip install --no-cache-d
 
 FROM python:3.11-slim
 COPY --from=build /opt/dynacache /opt/dynacache
+# Bytecode that is checked by the time of its source is stale wherever a builder changes file times. The base image has
+# none for the standard library, and the node's user cannot write any.
+RUN python -m compileall -q -f --invalidation-mode checked-hash -x '/tests?/' \
+    /opt/dynacache/lib "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 RUN install --directory --owner 10001 --group 10001 /var/lib/dynacache
 ENV PATH=/opt/dynacache/bin:$PATH
 USER 10001:10001
