@@ -1,7 +1,7 @@
 """Stores the records of a state transfer.
 
-Anti-entropy leaves some of the store free, so that full nodes do not keep refilling each other. A transfer happens
-once, so it may fill the store as far as writes do. Beyond that, only a key that is in use at the source evicts others.
+A transfer happens once, so it may fill the store as far as writes do, even with keys that were evicted here. Beyond
+that, only a key that is in use at the source evicts others.
 """
 
 from collections.abc import Sequence

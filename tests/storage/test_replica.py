@@ -267,18 +267,30 @@ def test_a_full_store_accepts_tombstones_existing_keys_and_expired_records() -> 
     assert sound(store)
 
 
-def test_without_room_for_a_ghost_a_version_is_refused_and_nothing_is_forgotten_for_it() -> None:
+def test_a_full_table_of_ghosts_forgets_its_oldest_for_a_newer_one() -> None:
+    store = store_of(limit_bytes=60_000, ghost_share=0.1)
+    full(store)
+    room = store.store.ghosts.shard_limit
+    long_ago = START_MS - 60_000 << 16
+    assert store.replica.witness_many(1, [(1 + n << 40, 16, long_ago + n, 0, False) for n in range(room)]) == room
+    assert store.absence.missing(1, b"never") is None
+    assert store.merge_cold(1, b"one more", value(), START_MS) == WITNESSED
+    assert store.absence.missing(1, b"one more") >= START_MS << 16
+    assert long_ago <= store.absence.watermark(1) < long_ago + room // 2
+    assert store.absence.missing(1, b"never") == 0, "a miss may be an eviction now"
+    assert store.absence.missing(2, b"never") is None
+    assert sound(store)
+
+
+def test_a_full_table_of_ghosts_forgets_nothing_for_one_behind_the_watermark() -> None:
     store = store_of(limit_bytes=60_000, ghost_share=0.1)
     full(store)
     room = store.store.ghosts.shard_limit
     for number in range(room):
         assert store.merge_cold(1, key_of(number), value(), START_MS) == WITNESSED
-    assert store.absence.missing(1, b"never") is None
+    store.absence.inherit_watermark(1, START_MS + 1 << 16)
     assert store.merge_cold(1, b"one more", value(), START_MS) == REFUSED
     assert store.statistics().ghosts == room
-    assert store.absence.missing(1, b"never") == 0, "a miss may be an eviction now"
-    assert store.absence.missing(2, b"never") is None
-    assert store.replica.witness_many(1, [(5, 16, 7, 0, True), (6, 16, 7, 0, False)]) == 0
     assert sound(store)
 
 

@@ -1,7 +1,7 @@
 """Admission control: makes room for a write before it is stored, or refuses it.
 
 A refusal changes nothing but may follow some evictions. If evicting everything would not be enough, the write is
-refused before anything is evicted. Deletes of held keys are never refused, and repair never evicts to make room.
+refused before anything is evicted. Deletes of held keys are never refused. Repair evicts only for missed writes.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -20,7 +20,7 @@ from dynacache.storage.store import Store
 from dynacache.storage.tables import Table
 
 ADMIT_SHARE: Final = 0.85
-"""Above this share of the limit, records from anti-entropy and read repair are kept only as ghosts."""
+"""Above this share of the limit, repair brings back no value that this node may have evicted."""
 
 FILL_SHARE: Final = 0.95
 """One record from repair may fill the store up to this share of the limit."""
@@ -216,6 +216,11 @@ class Admission:
             return False
         groups = self._store.groups
         return (groups.routed and groups.without_room(self.entries_limit_bytes * ADMIT_SHARE)) or True
+
+    def admits_key(self, key: bytes) -> bool:
+        """As ``admits``, and the key's namespace must not be close to its share either."""
+        room = self.room()
+        return not key.startswith(tuple(room)) if isinstance(room, list) else room
 
     def admits_record(self, partition: int, key: bytes, record: bytes) -> bool:
         """Return whether a record from repair, of a key that is not held, fits without any eviction."""

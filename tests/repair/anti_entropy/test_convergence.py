@@ -249,7 +249,7 @@ def test_eviction_of_different_entries_transfers_nothing() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("missing", [40, 400])
 def test_two_full_stores_do_not_refill_each_other(missing: int) -> None:
-    """A missing value becomes a ghost while there is room for one, and is settled after that."""
+    """A missed value is sent once, and evicts others. Those are not sent back."""
     world = World(storage=TIGHT)
     for index in range(1500):
         at = "ab"[index % 2]
@@ -262,23 +262,24 @@ def test_two_full_stores_do_not_refill_each_other(missing: int) -> None:
     world.run(300)
     assert set(world.kinds) == {COMPARE, COMPARED}
     assert world.total("records_sent") == sent
-    assert world.total("witnessed") > 0 or world.total("settled_leaves") > 0
+    assert sent <= 2 * missing
 
 
-def test_a_node_without_room_for_ghosts_keeps_no_other_owners_busy(monkeypatch) -> None:
-    """One owner has a value, one has its ghost, and one has neither."""
-    world = World(("a", "b", "c"), storage=ROOMY)
-    roomy = world.owners["a"].engine.admission
-    monkeypatch.setattr(type(roomy), "admits", lambda admission: admission is roomy)
-    for name in "bc":
-        replace_method(world.owners[name].engine.admission, "admits", lambda: False)
-    world.owners["c"].engine.store.ghosts.shard_limit = 0
-    for index in range(20):
-        world.write(b"key%d" % index, b"value", "a", ())
-    world.run(300)
-    assert world.counters("b").witnessed >= 20
+@pytest.mark.parametrize("ghost_share", [1e-6, 0.1])
+@pytest.mark.parametrize("eviction", ["s3fifo", "noeviction"])
+def test_repair_comes_to_rest_when_a_small_node_has_missed_more_than_it_holds(eviction, ghost_share) -> None:
+    storage = StorageSettings(limit_bytes=200_000, eviction=eviction, ghost_share=ghost_share)
+    world = World(storage=storage, partitions=16)
+    small = world.owners["b"].engine
+    small.store.set_limit(80_000)
+    for index in range(800):
+        world.write(b"key%d" % index, bytes(60), "a", ())
+        world.now_s += 0.01
+    world.run(100)
+    assert 100 < small.statistics().entries < 800
+    assert world.owners["a"].engine.statistics().entries > small.statistics().entries
     world.forget_traffic()
-    world.run(300)
+    world.run(100)
     assert set(world.kinds) == {COMPARE, COMPARED}
 
 
@@ -321,6 +322,8 @@ def test_settled_differences_cost_nothing_under_writes_either() -> None:
     world.run(300)
     settled = sum(view.settled.count for name in "ab" for view in _exchange(world, name).context.peers.values())
     assert settled > 10
+    for owner in world.owners.values():  # without ghosts, each eviction would be a new difference for the patrol
+        owner.engine.store.set_limit(TIGHT.limit_bytes + 5_000)
     listed = world.total("entries_listed")
     keys = [key for p in range(16) for key, _ in world.owners["a"].engine.store.items(p)]
     samples = [keys[at : at + 3] for at in (0, 300, 600, 900)]

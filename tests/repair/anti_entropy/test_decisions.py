@@ -4,11 +4,11 @@ import attrs
 import pytest
 
 from dynacache.repair.anti_entropy.decisions import Decisions, Side
-from dynacache.repair.anti_entropy.differences import Entry, unpack_entries
+from dynacache.repair.anti_entropy.differences import Entry
 from dynacache.repair.anti_entropy.session import Session
 from dynacache.storage.merkle.listing import GHOST, RESIDENT, TOMBSTONE
 from dynacache.versioning.collections.write import Edit
-from tests.repair.anti_entropy.world import Owner, World
+from tests.repair.anti_entropy.world import Owner, World, replace_method
 from tests.versioning.builders import collect
 
 PARTITION = 5
@@ -17,7 +17,7 @@ PARTITION = 5
 class _Case:
     """An owner with some keys of one partition, and decisions about them."""
 
-    def __init__(self, count: int = 3, *, their_room: object = True, one_way: bool = False) -> None:
+    def __init__(self, count: int = 3, *, one_way: bool = False) -> None:
         world = World()
         self.owner: Owner = world.owners["a"]
         keys = (b"key%d" % index for index in range(100_000))
@@ -27,7 +27,7 @@ class _Case:
         world.now_s += 10
         context = self.owner.anti_entropy.context
         self.session = Session(context, context.peers["b"], self.owner.now_ms, one_way=one_way)
-        self.decisions = Decisions(self.session, their_room, set())
+        self.decisions = Decisions(self.session, set())
 
     def fingerprint(self, key: bytes) -> int:
         """Return a key's fingerprint."""
@@ -58,25 +58,26 @@ def test_the_newer_record_is_sent_and_ours_breaks_a_tie() -> None:
     assert len(case.decisions.records) == 1
 
 
-def test_a_key_whose_prefix_has_no_room_is_sent_once_as_a_ghost() -> None:
-    case = _Case(their_room=[b"other", b"key"])
-    case.decisions.decide(PARTITION, 3, case.side(case.keys[0]), {})
-    assert not case.decisions.records
-    assert len(case.decisions.orders()) == 1
-    case = _Case(their_room=[b"other"])
-    case.decisions.decide(PARTITION, 3, case.side(case.keys[0]), {})
-    assert len(case.decisions.records) == 1
-
-
-def test_a_full_peer_is_sent_a_ghost_once() -> None:
-    case = _Case(their_room=False)
-    case.decisions.decide(PARTITION, 3, case.side(case.keys[0]), {})
-    [[partition, ghosts, drops]] = case.decisions.orders()
-    assert partition == PARTITION
-    assert [entry.fingerprint for entry in unpack_entries(ghosts)] == [case.fingerprint(case.keys[0])]
-    assert drops == b""
+@pytest.mark.parametrize(("watermark_age_ms", "is_sent"), [(5_001, True), (5_000, False), (4_999, False)])
+def test_only_a_value_above_the_peers_watermark_was_missed(watermark_age_ms, is_sent) -> None:
+    case = _Case()
+    watermark = case.owner.now_ms - watermark_age_ms << 16
+    case.decisions.decide(PARTITION, 3, case.side(case.keys[0], age_ms=5_000), {}, watermark)
+    assert len(case.decisions.records) == is_sent
     assert case.decisions.orders() == []
-    assert not case.decisions.records
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+def test_a_value_below_our_watermark_is_read_only_if_there_is_room_for_it(has_room) -> None:
+    case = _Case()
+    engine = case.owner.engine
+    engine.absence.inherit_watermark(PARTITION, case.owner.hybrid)
+    replace_method(engine.admission, "admits", lambda: has_room)
+    verified: list[bytes] = []
+    case.session.context.verify = lambda key: not verified.append(key)
+    case.decisions.decide(PARTITION, 3, {}, case.side(case.keys[0]))
+    assert len(verified) == has_room
+    assert not case.decisions.wanted
 
 
 def test_a_ghost_against_nothing_is_left_alone() -> None:

@@ -134,13 +134,12 @@ def test_a_full_store_that_was_stale_keeps_what_the_others_hold_too() -> None:
 
 
 def test_values_that_a_full_store_refuses_survive_when_both_replicas_are_stale() -> None:
-    full = attrs.evolve(SHORT, limit_bytes=300_000, ghost_share=1e-6)
+    full = attrs.evolve(SHORT, limit_bytes=300_000, ghost_share=1e-6, eviction="noeviction")
     world = World(("a", "b"), storage=full)
     world.cut.add(frozenset("ab"))
     world.write(b"only here", b"value", "b", reaches=())
     owner = world.owners["a"]
-    for index in range(65):
-        owner.make(b"key%d" % index, b"v" * 4_000)
+    owner.engine.store.set_limit(1)
     assert not owner.engine.admission.admits()
     world.run(180)
     partition = owner.partition(b"only here")
