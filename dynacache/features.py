@@ -133,3 +133,8 @@ MUTED_PARTITIONS: Final = _since(8)
 """While an owner's replica is incomplete, the next complete owner reports expiries and evictions."""
 UNREAD_DELETES: Final = _since(8)
 """Replicas report a value that the delete of an absent key has missed, so a ``WRITE_MANY`` need not read it first."""
+
+CHECKED_HINTS: Final = _since(9)
+"""Before a hint is replayed, the owners say whether they may have evicted a newer version."""
+RIVAL_DELETES: Final = _since(9)
+"""Replicas report a delete whose value another coordinator has deleted, so that only one answers true."""

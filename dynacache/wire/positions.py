@@ -61,6 +61,7 @@ READ_PAYLOAD_AT: Final = position(peers.Read, "payload")
 
 # WRITE
 WRITE_PAYLOAD_AT: Final = position(peers.Write, "payload")
+WRITE_OPERATION_IDS_AT: Final = position(peers.Write, "operation_ids")
 
 # WRITE_ACK
 ACK_EXCEPTIONS_AT: Final = position(peers.WriteAck, "exceptions")

@@ -102,7 +102,7 @@ class Single(Transaction):
             change.reply = reply = list(change.reply)
             failed_read.on_late_record = partial(_correct_result, context, update, reply)
         must_win = is_overwrite and request.context is None
-        may_go_on = self.replicate(payload, (self.connection, change.reply), must_win)
+        may_go_on = self.replicate(payload, (self.connection, change.reply), must_win, request.operation_id)
         if sliced is not None:
             sliced.rest = change.rest
         elif may_go_on:
@@ -149,9 +149,11 @@ class Single(Transaction):
             return False
         if not writer.operations.recall(operation_id, request.key):
             return False
-        result = not writer.operations.recall(operation_id + FOUND_NOTHING, request.key)
+        was_found = None
+        if request.operation == DELETE:
+            was_found = not writer.operations.recall(operation_id + FOUND_NOTHING, request.key)
         return writer.repeat(
-            self.connection, self.rid, request.key, self.partition, self.route, self.level, self.timeout_ms, result
+            self.connection, self.rid, request.key, self.partition, self.route, self.level, self.timeout_ms, was_found
         )
 
 

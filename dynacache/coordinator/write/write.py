@@ -18,7 +18,7 @@ from dynacache.events import ConnectionId, Message
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
 from dynacache.wire.peers import BELOW_WATERMARK, TAKEN_UNCOUNTED, TAKEN_UNSYNCED
-from dynacache.wire.requests import RID_AT
+from dynacache.wire.requests import RESULT_AT, RID_AT
 
 Answer = tuple[ConnectionId, Message]
 """A client's connection, and the reply that it gets if the write succeeds."""
@@ -54,6 +54,10 @@ class Write:
     """The nodes that it was sent to later: fallback nodes, and owners that needed a whole collection."""
     transaction: object
     """What made it, if replicas check its additions. That holds whole records, so it is dropped with the answer."""
+    operation_id: bytes | None
+    """That of a delete which may be its client's second attempt (``rival_deletes``)."""
+    opponents: tuple[NodeId, ...]
+    """The owners that hold the tombstone of a rival delete."""
 
     def __init__(self, quorum: Quorum, partition: int, payload: list[bytes], answer: Answer) -> None:
         self.quorum = quorum
@@ -67,6 +71,8 @@ class Write:
         self.refusals = ()
         self.retries = ()
         self.transaction = None
+        self.operation_id = None
+        self.opponents = ()
 
     def records(self) -> list[tuple[bytes, bytes]]:
         """Return the payload as (key, record) pairs."""
@@ -83,7 +89,16 @@ class Write:
                 return
         connection, reply = self.answer
         self.answer = self.transaction = None
+        if self.opponents and self._is_outvoted():
+            reply = (*reply[:RESULT_AT], False, *reply[RESULT_AT + 1 :])
         turn.effects.send(connection, reply)
+
+    def _is_outvoted(self) -> bool:
+        """Return whether a rival delete may have reached a majority of the owners first."""
+        votes = self.covered
+        for node_id in self.opponents:
+            votes &= ~self.quorum.bits.get(node_id, 0)
+        return any(2 * (votes & bits).bit_count() <= bits.bit_count() for bits, _ in self.quorum.requirements)
 
     def fail(self, turn: Turn) -> None:
         """Report an unknown outcome, if the client still waits."""

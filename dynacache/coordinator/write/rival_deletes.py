@@ -1,0 +1,44 @@
+"""Lets at most one of several concurrent deletes of a value answer true.
+
+Each coordinator takes its answer from its own replica, so two of them can both find the value. Every owner therefore
+votes: it reports a delete if it already holds another tombstone for the same value. A delete answers true only if a
+majority of the owners has acknowledged it without such a report.
+
+A client that repeats its delete at a second owner is no rival of itself. That owner sends the operation id with the
+tombstone, and the coordinator of the first attempt, which remembers the id, does not report it.
+"""
+
+from typing import Any
+
+from dynacache.coordinator.write.operation_ids import FOUND_NOTHING, OperationIds
+from dynacache.storage.records import is_tombstone
+from dynacache.versioning import kernel
+from dynacache.versioning.actors import Dot
+from dynacache.versioning.layout import KIND_AT, TOMBSTONE, decode
+from dynacache.versioning.records.horizons import is_horizon
+
+
+def is_already_deleted(stored: bytes | None, record: bytes) -> bool:
+    """Return whether a record is a tombstone, and a concurrent one here has removed all that it removes."""
+    if record[KIND_AT] != TOMBSTONE or stored is None or not is_tombstone(stored):
+        return False
+    ours = decode(stored)
+    theirs = decode(record)
+    if all(kernel.covers(theirs, dot) for dot in ours.dots):
+        return False
+    removed = _removed_by(theirs)
+    return bool(removed) and all(kernel.covers(ours, dot) for dot in removed)
+
+
+def is_repetition(operations: OperationIds, operation_id: Any, key: bytes) -> bool:
+    """Return whether this node has coordinated an earlier attempt of a delete, and found the value."""
+    if type(operation_id) is not bytes or not operations.recall(operation_id, key):
+        return False
+    return not operations.recall(operation_id + FOUND_NOTHING, key)
+
+
+def _removed_by(tombstone: kernel.State) -> list[Dot]:
+    """Return the last version of each actor that a tombstone has seen, apart from itself."""
+    writers = [dot for dot in tombstone.context.items() if not is_horizon(*dot)]
+    seen = [(actor, count - 1 if (actor, count) in tombstone.dots else count) for actor, count in writers]
+    return [(actor, count) for actor, count in seen if count]
