@@ -40,6 +40,7 @@ class Codec:
     encode: Callable[[Any], tuple[int, bytes]] = encode_value
     encode_element: Callable[[Any], bytes] = encode_element
     decode: Callable[[int, bytes], Any] = decode_value
+    is_pickle: bool = False
     read_value: results.Decoder = attrs.field(init=False)
     read_fetched: results.Decoder = attrs.field(init=False)
     read_written: results.Decoder = attrs.field(init=False)
@@ -71,7 +72,8 @@ def codec_of(serializer: Any) -> Codec:
     else:
         shown = f"{serializer!r:.40}" if isinstance(serializer, str) else type(serializer).__name__
         raise InvalidRequest(f'serializer: got {shown}, expected "json", "pickle" or an object with dumps and loads')
-    return Codec(own.encode, own.encode_element, functools.partial(decode_value, serializer=(own.code, own.load)))
+    decode = functools.partial(decode_value, serializer=(own.code, own.load))
+    return Codec(own.encode, own.encode_element, decode, is_pickle=own.code == PICKLE)
 
 
 @attrs.frozen

@@ -1,102 +1,159 @@
-"""Gives cached functions and patterns the keys that Django's backend would make, such as a tenant's."""
+"""Cached functions of Django's backend. Each call uses the backend that the function's alias has at that moment."""
 
+import copy
 import functools
-import hashlib
-import logging
-import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 import attrs
-from asgiref.sync import sync_to_async
+from django.core.cache import InvalidCacheBackendError, caches
+from django.core.cache.backends.base import BaseCache, default_key_func
+from django.core.cache.backends.dummy import DummyCache
 
+from dynacache.client.calls import Call
 from dynacache.client.io.blocking.client import Client
 from dynacache.client.io.patterns import blocking
+from dynacache.client.io.patterns.callers import in_event_loop
+from dynacache.client.io.patterns.runtime import LOG
 from dynacache.client.patterns.annotations import is_async
-from dynacache.client.patterns.decorator import Driver, Start
+from dynacache.client.patterns.decorator import Caching, Driver
 from dynacache.client.patterns.results.codec import name_of
 from dynacache.client.values import Key
-from dynacache.errors import InvalidRequest
-from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
+from dynacache.contrib.django_keys import scoped
+from dynacache.contrib.django_tenancy import InEventLoop, LoopReport
 
-_LOG: Final = logging.getLogger("dynacache")
-_GLOB_SYNTAX: Final = re.compile(r"[*?\[\\]")
 _UNSCOPED: Final = (
     "cache.client.cached ignores KEY_FUNCTION, so all tenants share the results of %s; use cache.cached instead"
-)
-_THREAD_BOUND: Final = (
-    "%s is not cached, because KEY_FUNCTION gives another key in the event loop than in the request's thread; cache a"
-    " function that is not async, and call it with sync_to_async"
 )
 
 
 class BackendClient(Client):
     """The client of the aliases that have one location and the same options."""
 
-    has_key_function = False
-    """One of the aliases makes its own keys."""
+    has_tenants = False
+    """One of the aliases has."""
     _has_warned = False
 
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.loop_report = LoopReport("cache.invalidate_tag")
+
     def _driver_for(self, function: object) -> Driver:
-        if self.has_key_function and not self._has_warned:
+        if self.has_tenants and not self._has_warned:
             self._has_warned = True
-            _LOG.warning(_UNSCOPED, name_of(function))
+            LOG.warning(_UNSCOPED, name_of(function))
         return blocking.driver_for(self, function)
 
 
-def fitted(key: str) -> bytes:
-    """Return the cache key. Django allows any length, so the end of a long one is replaced by a digest."""
-    name = key.encode(errors="surrogatepass")
-    if len(name) < USER_KEY_LIMIT_BYTES:
-        return name
-    return name[: USER_KEY_LIMIT_BYTES - 64] + hashlib.sha256(name).hexdigest().encode()
+class Backend(BaseCache):  # type: ignore[misc]
+    """What a cached function needs of `DynacacheCache`."""
+
+    client: BackendClient
+    _has_tenants: bool
+    """Its keys may depend on the calling thread."""
+
+    @property
+    def _has_key_function(self) -> bool:
+        return self.key_func is not default_key_func or type(self).make_key is not BaseCache.make_key
+
+    def _bare_tags(self, tags: Iterable[Key], version: int | None = None) -> list[Key]:
+        """Return tags as the client and the command line name them, if the backend has Django's default keys."""
+        version = self.version if version is None else version
+        if self._has_key_function or self.key_prefix or str(version) != "1":
+            return []
+        return [tag.encode(errors="surrogatepass") if isinstance(tag, str) else tag for tag in tags]
 
 
-def scoped(make_key: Callable[[str], str], name: object) -> Key:
-    """Return a key or tag as a backend's ``make_key`` names it. Raises InvalidRequest."""
-    if not isinstance(name, str | bytes) or not name:
-        raise InvalidRequest(f"got {name!r:.80} as a key or tag, expected str or bytes that is not empty")
-    key = fitted(make_key(name.decode(errors="surrogateescape") if isinstance(name, bytes) else name))
-    try:
-        return key.decode()
-    except UnicodeDecodeError:
-        return key
+def driver_for(backend: Backend, alias: str | None, function: object) -> Driver:
+    """Return the driver of a cached function. A backend that the application has made itself has no alias."""
+    scope = _AliasScope(backend, alias, LoopReport(name_of(function)))
+    return attrs.evolve(blocking.driver_for(backend.client, function), scope=scope, caching=_OfAlias)
 
 
-def scoped_pattern(make_key: Callable[[str], str], pattern: str) -> str:
-    """Return a glob as ``make_key`` names it. Whatever that adds, such as a tenant's name, matches only itself.
+@attrs.frozen
+class _AliasScope:
+    """Each thread or task has its own backend, whose prefix or version the application may change."""
 
-    A wildcard belongs to the pattern if it disappears from the key when the pattern has a letter in its place.
-    """
-    key = make_key(pattern)
-    with_letters = make_key(_GLOB_SYNTAX.sub("x", pattern))
-    keeps_wildcards = len(key) == len(with_letters)
+    _first: Backend
+    _alias: str | None
+    _loop_report: LoopReport
 
-    def escape_if_added(found: re.Match[str]) -> str:
-        is_from_pattern = keeps_wildcards and with_letters[found.start()] != found[0]
-        return found[0] if is_from_pattern else "\\" + found[0]
+    def backend(self) -> BaseCache:
+        try:
+            return self._first if self._alias is None else caches[self._alias]
+        except InvalidCacheBackendError:  # a test's settings lack the alias
+            return DummyCache("", {})
 
-    return _GLOB_SYNTAX.sub(escape_if_added, key)
+    def name(self, key: Key) -> Key:
+        backend = self.backend()
+        if isinstance(backend, Backend) and backend._has_tenants:
+            self._loop_report.check()
+        return scoped(backend.make_key, key)
+
+    def bare_tags(self, tags: Iterable[Key]) -> list[Key]:
+        backend = self.backend()
+        return backend._bare_tags(tags) if isinstance(backend, Backend) else []
 
 
-def driver_for(client: Client, function: object, make_key: Callable[[str], str], *, has_key_function: bool) -> Driver:
-    """Return the driver of a function whose keys and tags pass through ``make_key``."""
-    driver = blocking.driver_for(client, function)
-    driver = attrs.evolve(driver, scope=functools.partial(scoped, make_key), allows_background=not has_key_function)
-    return _with_thread_check(driver, function, make_key) if has_key_function and is_async(function) else driver
+class _Uncached(Caching):
+    """A function's operations under a backend of another kind."""
+
+    def key_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        return None
+
+    def refresh(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
+        return self.call(*instance, *args, **kwargs)
+
+    def remove(self, build: Callable[[Key], Call[Any]], names: Iterable[Key]) -> Any:
+        return self.driver.remove()
 
 
-def _with_thread_check(driver: Driver, function: object, make_key: Callable[[str], str]) -> Driver:
-    """Run an async function uncached if its key would not be that of the thread in which its queries run.
+@attrs.define(eq=False)
+class _OfAlias(Caching):
+    """Passes each operation to a variant for the alias's backend. All variants share keys, statistics and warnings."""
 
-    django-tenants keeps the tenant on that thread's connection. In the event loop, all tenants have the same keys.
-    """
-    warn_once = functools.cache(lambda: _LOG.warning(_THREAD_BOUND, name_of(function)))
+    _variants: dict[tuple[type[Caching], Client | None, bool], Caching] = attrs.field(init=False, factory=dict)
 
-    async def load(start: Start) -> Any:
-        if make_key("key") == await sync_to_async(make_key)("key"):
-            return await driver.load(start)
-        warn_once()
-        return await driver.load(lambda runtime: start(None))
+    @functools.cached_property
+    def is_async(self) -> bool:
+        return is_async(self.function)
 
-    return attrs.evolve(driver, load=load, wrap=lambda key_of, near, load: driver.wrap(key_of, None, load))
+    def _current(self) -> Caching:
+        scope = self.keys.scope
+        assert isinstance(scope, _AliasScope)
+        backend = scope.backend()
+        if not isinstance(backend, Backend):
+            return self._variant(_Uncached, None, has_tenants=False)
+        is_untrusted = backend._has_tenants and (self.is_async or in_event_loop())  # its loop may not have begun yet
+        return self._variant(InEventLoop if is_untrusted else Caching, backend.client, has_tenants=backend._has_tenants)
+
+    def _variant(self, kind: type[Caching], client: Client | None, *, has_tenants: bool) -> Caching:
+        variant = self._variants.get((kind, client, has_tenants))
+        if variant is None:
+            driver = self.driver if client is None else blocking.driver_for(client, self.function)
+            policy = copy.copy(self.policy)
+            policy.background &= not has_tenants  # another thread would have no tenant
+            variant = kind(self.function, self.keys, driver, policy, self.expectation, self.warned_of)
+            self._variants[kind, client, has_tenants] = variant
+        return variant
+
+    def wrapper(self) -> Any:
+        async def of_async(*args: Any, **kwargs: Any) -> Any:
+            return await self._current().call(*args, **kwargs)
+
+        def of_plain(*args: Any, **kwargs: Any) -> Any:
+            return self._current().call(*args, **kwargs)
+
+        return of_async if self.is_async else of_plain
+
+    def refresh(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
+        return self._current().refresh(instance, *args, **kwargs)
+
+    def many(self, instance: tuple[Any, ...], items: Any, loader: Callable[..., Any], /, **shared: Any) -> Any:
+        return self._current().many(instance, items, loader, **shared)
+
+    def invalidate(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
+        return self._current().invalidate(instance, *args, **kwargs)
+
+    def invalidate_all(self) -> Any:
+        return self._current().invalidate_all()

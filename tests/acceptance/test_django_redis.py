@@ -87,6 +87,52 @@ def test_random_calls_agree(caches):
         assert ours == theirs, (name, args, options)
 
 
+TIMEOUTS = [(), (None,), (0,), (-1,), (2 * HOUR_S,)]
+CALLS = [
+    *[(name, ("k",), {}) for name in ("get", "has_key", "delete", "ttl", "pttl", "persist", "keys", "delete_pattern")],
+    *[(name, ("k",), {}) for name in ("incr", "decr", "incr_version", "decr_version")],
+    *[(name, (["k"],), {}) for name in ("get_many", "delete_many")],
+    *[(name, ("k", 9, *timeout), {}) for name in ("set", "add", "get_or_set") for timeout in TIMEOUTS],
+    *[("set", ("k", 9, *timeout), {flag: True}) for flag in ("nx", "xx") for timeout in TIMEOUTS],
+    *[("get_or_set", ("k", lambda: 9, *timeout), {}) for timeout in TIMEOUTS],
+    *[("set_many", ({"k": 9}, *timeout), {}) for timeout in TIMEOUTS],
+    *[("touch", ("k", *timeout), {}) for timeout in TIMEOUTS],
+    *[(name, ("k", timeout), {}) for name in ("expire", "pexpire") for timeout in (0, timedelta(hours=2))],
+    *[(name, ("k", 1), {}) for name in ("expire_at", "pexpire_at")],
+    ("incr", ("k", 0.5), {}),
+    ("incr", ("k",), {"ignore_key_check": True}),
+]
+
+
+def outcome(cache, timeout, value, name, args, options):
+    """Return what a call gives, and the value and timeout that it leaves in each version. The key may be missing."""
+    for version in range(3):
+        cache.delete("k", version=version)
+    cache.set("k", value, timeout)
+    try:
+        result = getattr(cache, name)(*args, **options)
+    except ValueError:
+        result = ValueError
+    if name.endswith("ttl"):
+        result = comparable(name, result)
+    left = [(cache.get("k", version=version), cache.ttl("k", version=version)) for version in range(3)]
+    return result, [(value, ttl and round(ttl / 300)) for value, ttl in left]
+
+
+@pytest.mark.parametrize("caches", [{"read_level": "one"}], indirect=True)
+@pytest.mark.parametrize(("timeout", "value"), [(0, 1), (None, 1), (HOUR_S, 1), (None, 1.5), (HOUR_S, 1.5)])
+def test_each_method_agrees_or_differs_as_the_guide_says(caches, timeout, value):
+    for name, args, options in CALLS:
+        (expected, theirs), (result, ours) = (outcome(each, timeout, value, name, args, options) for each in caches)
+        if name in ("set", "delete_many") and not options:
+            expected = None
+        elif name == "set_many":
+            expected = []
+        elif (name, args, timeout) == ("touch", ("k", None), None):
+            expected = True
+        assert (result, ours) == (expected, theirs), (name, args, options)
+
+
 def test_incr_can_create_its_key(cache):
     assert [cache.incr("n", 2, ignore_key_check=True) for _ in range(2)] == [2, 4]
     assert [cache.get("n"), cache.ttl("n")] == [4, None]

@@ -1,4 +1,4 @@
-"""A site with django-tenants, on PostgreSQL. `test_django_tenants` runs these cases in a process of their own."""
+"""A site with django-tenants, on PostgreSQL. `test_django_sites` runs these cases in a process of their own."""
 
 import django
 import pytest
@@ -100,7 +100,7 @@ def test_an_async_function_does_not_cross_tenants(caplog):
         return await sync_to_async(load_name)(user_id)
 
     assert for_each_tenant(async_to_sync(name), 1) == TENANTS
-    assert caplog.text.count("another key in the event loop") == 1
+    assert caplog.text.count("sync_to_async") == 1
 
 
 def test_the_clients_decorator_keeps_its_keys_and_warns_once(caplog):

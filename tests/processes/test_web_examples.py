@@ -4,7 +4,6 @@ import collections
 import contextlib
 import os
 import signal
-import socket
 import sqlite3
 import subprocess
 import sys
@@ -15,6 +14,7 @@ import pytest
 import requests
 
 from tests.processes.nodes import HOST, ROOT, free_ports, until
+from tests.processes.web_servers import serving
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow, pytest.mark.xdist_group("patterns")]
 EXAMPLES = ROOT / "docs/examples/web"
@@ -62,21 +62,6 @@ def browser():
     with requests.Session() as session:
         session.trust_env = False
         yield session
-
-
-@contextlib.contextmanager
-def serving(arguments, port, options):
-    def listens():
-        assert server.poll() is None, "the server has exited"
-        with socket.socket() as probe:
-            return probe.connect_ex((HOST, port)) == 0
-
-    with subprocess.Popen([sys.executable, *arguments], start_new_session=True, **options) as server:
-        try:
-            until(listens, 120, "the server listens")
-            yield f"http://{HOST}:{port}"
-        finally:
-            os.killpg(server.pid, signal.SIGKILL)  # with its workers
 
 
 def test_fastapi(options, browser, tmp_path):

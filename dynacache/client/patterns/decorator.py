@@ -165,8 +165,8 @@ class Driver:
     wrap: Callable[..., Any] = _wrap
     first_reader: Callable[[Requests, Policy, Invocation], ReadFirst | None] = lambda requests, policy, loader: None
     scope: Scope | None = None
-    allows_background: bool = True
-    """False if a function depends on its caller's thread."""
+    caching: "type[Caching] | None" = None
+    """A subclass to use instead of `Caching`."""
 
 
 def decorated(
@@ -185,60 +185,67 @@ def decorated(
     driver = driver_for(function)
     keys = KeyMaker(function, key, tags, ignore, driver.scope)
     policy = Policy(**options)
-    policy.background &= driver.allows_background
-    requests = policy.applied_to(driver.requests)
+    requests = driver.requests
     if key is None:
         keys.classes = requests.functions.claim(requests.namespace, function, keys.ignored)
         for warning in capture_warnings(function, requests.namespace):
             driver.warn(warning)
-    caching = _Caching(function, keys, driver, policy, requests, Expectation(function))
+    caching = (driver.caching or Caching)(function, keys, driver, policy, Expectation(function))
     if problems := keys.foreseen_problems():
         caching.warn_once(_NOT_CACHED, problems)
-    wrapper = driver.wrap(caching.key_of, None if requests.near is None else caching.peek, caching.load)
-    wrapper = caching.equip(functools.update_wrapper(wrapper, function))
+    wrapper = caching.equip(functools.update_wrapper(caching.wrapper(), function))
     return as_method(wrapper, caching.equip, keys) if keys.is_method or keys.owner else wrapper
 
 
 @attrs.define(eq=False)
-class _Caching:
+class Caching:
     """The operations of one cached function. A call whose key is None runs without the cache."""
 
     function: Any
     keys: KeyMaker
     driver: Driver
     policy: Policy
-    requests: Requests
     expectation: Expectation
-    _warned_of: set[str] = attrs.field(factory=set)
+    warned_of: set[str] = attrs.field(factory=set)
+    requests: Requests = attrs.field(init=False)
+    call: Callable[..., Any] = attrs.field(init=False)
+    """Returns the cached result, or calls the function."""
     _any_call: Invocation = attrs.field(init=False)
     """Stands for the function where only the shape of its results matters."""
     _read_first: ReadFirst | None = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self.requests = self.policy.applied_to(self.driver.requests)
         self._any_call = self._invocation("", (), {})
         self._read_first = self.driver.first_reader(self.requests, self.policy, self._any_call)
+        self.call = self.driver.wrap(self.key_of, None if self.requests.near is None else self._peek, self._load)
+
+    def wrapper(self) -> Any:
+        """Return the function that takes the place of the decorated one."""
+        return self.call
 
     def equip(self, target: Any, *instance: object) -> Any:
         """Add the methods of `CachedFunction` to a wrapper, which may be bound to an instance."""
         target.key = functools.partial(self.keys.key_of_some, instance)
-        target.invalidate = functools.partial(self._invalidate, instance)
-        target.refresh = functools.partial(self._refresh, instance)
-        target.many = functools.partial(self._many, instance)
-        target.invalidate_all = self._invalidate_all
+        target.invalidate = functools.partial(self.invalidate, instance)
+        target.refresh = functools.partial(self.refresh, instance)
+        target.many = functools.partial(self.many, instance)
+        target.invalidate_all = self.invalidate_all
         target.statistics = self.policy.statistics
         return target
 
     def key_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Key | None:
+        """Return the key of a call, if it has one."""
         try:
             return self.keys.key(args, kwargs)
         except Exception as error:  # a template or a key function can raise anything
             self._report_uncached(error)
             return None
 
-    def peek(self, key: Key | None) -> Any:
+    def _peek(self, key: Key | None) -> Any:
         return MISSING if key is None else peek(self.requests, key, self.policy, self._any_call)
 
-    def load(self, key: Key | None, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+    def _load(self, key: Key | None, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         if key is None:
             self.policy.counters.uncacheable += 1
             self.policy.counters.misses += 1
@@ -256,12 +263,14 @@ class _Caching:
     def _invocation(self, key: Key, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Invocation:
         return Invocation(self.function, self.keys, key, args, kwargs, self.expectation, self._report_uncached)
 
-    def _refresh(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
+    def refresh(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
+        """As `CachedFunction.refresh`. ``instance`` holds what a method is bound to, if it is."""
         args = (*instance, *args)
         invocation = self._invocation(self.keys.key(args, kwargs), args, kwargs)
         return self.driver.load(functools.partial(refresh_steps, self.requests, invocation, self.policy))
 
-    def _many(self, instance: tuple[Any, ...], items: Any, loader: Callable[..., Any], /, **shared: Any) -> Any:
+    def many(self, instance: tuple[Any, ...], items: Any, loader: Callable[..., Any], /, **shared: Any) -> Any:
+        """As `CachedFunction.many`."""
         items = checked_items("items", items, loader)
         arguments = ItemArguments(self.keys.signature, self.keys.keyed, instance, shared)
         keys = {item: self.key_of(*arguments.of(item)) for item in items}
@@ -275,24 +284,26 @@ class _Caching:
         batch = BatchLoad(self.requests, self.policy, keys, functools.partial(loader, **shared), single)
         return self.driver.load(batch.run)
 
-    def _invalidate(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
+    def invalidate(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
+        """As `CachedFunction.invalidate`."""
         try:
             keys = self.keys.keys_to_invalidate(instance, args, kwargs, functools.partial(self.warn_once, _GUESSES))
         except InvalidRequest as error:
             if self.keys.prefix:  # the arguments may stand for any of its results
                 self._report(_ALL_INVALIDATED, error)
-                return self._invalidate_all()
+                return self.invalidate_all()
             self._report(_NOT_INVALIDATED, error)
             keys = []
-        return self._remove([self.requests.invalidate(key) for key in keys])
+        return self.remove(self.requests.invalidate, keys)
 
-    def _invalidate_all(self) -> Any:
+    def invalidate_all(self) -> Any:
+        """As `CachedFunction.invalidate_all`."""
         if not self.keys.prefix:
             raise InvalidRequest("invalidate_all: this function has its own key; give it a tag, and invalidate that")
         if self.keys.scope is not None:
-            return self._remove([self.requests.invalidate_tag(self.keys.scope(self.keys.prefix))])
+            return self.remove(self.requests.invalidate_tag, [self.keys.scope.name(self.keys.prefix)])
         escaped = re.sub(r"([*?\[\\])", r"\\\1", self.keys.prefix)
-        return self._remove([self.requests.invalidate_pattern(escaped + "*")])
+        return self.remove(self.requests.invalidate_pattern, [escaped + "*"])
 
     def _report_uncached(self, error: Exception) -> None:
         self._report(_NOT_CACHED, error)
@@ -304,10 +315,12 @@ class _Caching:
         self.warn_once(effect, str(error) if isinstance(error, InvalidRequest) else f"{error!r:.300}")
 
     def warn_once(self, effect: str, cause: str) -> None:
-        if effect not in self._warned_of:
-            self._warned_of.add(effect)
+        """Log a problem, unless one with this effect has been logged."""
+        if effect not in self.warned_of:
+            self.warned_of.add(effect)
             name = getattr(self.function, "__qualname__", type(self.function).__qualname__)
             self.driver.warn(f"{name} {effect}: {cause}")
 
-    def _remove(self, calls: list[Call[Any]]) -> Any:
-        return self.driver.remove(*map(self.policy.invalidation, calls))
+    def remove(self, build: Callable[[Key], Call[Any]], names: Iterable[Key]) -> Any:
+        """Build and send the invalidations of some keys, tags or patterns."""
+        return self.driver.remove(*[self.policy.invalidation(build(name)) for name in names])

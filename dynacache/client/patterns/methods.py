@@ -4,6 +4,7 @@ import functools
 import inspect
 import sys
 from collections.abc import Callable
+from types import FunctionType
 from typing import Any
 
 from dynacache.client.patterns.annotations import signature_of
@@ -32,6 +33,14 @@ class _Method(functools.partial[Any]):
     __module__ = "functools"  # Pydantic takes any other descriptor in a model for a field without a type
     _equip: Callable[..., Any]
     _keys: KeyMaker
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> Any:
+        """Pass for a function. Django copies only those from a QuerySet to its manager."""
+        return FunctionType
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.func, name)
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
         if instance is None:

@@ -6,6 +6,7 @@ import functools
 import inspect
 import pickle
 import weakref
+from unittest import mock
 
 import pytest
 
@@ -29,6 +30,9 @@ def test_a_cached_method_binds_like_a_real_one(cache, monkeypatch):
     shop = Shop()
     assert shop.sales.alters_data
     assert list(inspect.signature(shop.sales).parameters) == ["day"]
+    assert inspect.isfunction(Shop.sales)
+    assert inspect.getfullargspec(Shop.sales).varargs == "args"
+    assert mock.create_autospec(Shop)().sales(day=1)
     assert len({shop.sales, shop.sales, Shop().sales}) == 2
     assert weakref.WeakMethod(shop.sales)()(1) == 1  # as signals hold their receivers
     assert pickle.loads(pickle.dumps(shop.sales))(2) == copy.deepcopy(shop.sales)(2) == 2

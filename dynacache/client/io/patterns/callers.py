@@ -17,6 +17,12 @@ def current_task() -> object | None:
     return None
 
 
+def in_event_loop() -> bool:
+    """Return whether this thread is in a task, or in a callback of asyncio."""
+    asyncio = sys.modules.get("asyncio")
+    return (asyncio is not None and asyncio._get_running_loop() is not None) or current_task() is not None
+
+
 def current_caller() -> Hashable:
     """Return what identifies the running task, or else the thread, without keeping it alive."""
     return weakref.ref(current_task() or threading.current_thread())

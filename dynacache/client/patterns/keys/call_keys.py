@@ -8,7 +8,7 @@ import inspect
 import itertools
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from dynacache import fast_paths
 from dynacache.client.patterns.annotations import evaluated, signature_of, with_subclasses
@@ -35,8 +35,6 @@ KeySpec = str | Callable[..., Key] | None
 """A template such as ``"user:{user_id}"``, or a function of the same arguments that returns the key."""
 TagsSpec = Iterable[str] | Callable[..., Iterable[Key]]
 """Templates, or a function of the same arguments that returns the tags."""
-Scope = Callable[[Key], Key]
-"""Turns a key or tag into the caller's own, such as a tenant's."""
 _Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 
 _READABLE_LIMIT: Final = 200
@@ -47,6 +45,16 @@ _QUIET_GUESSES: Final = 8
 """An invalidation that guesses its way to more keys logs a warning."""
 _COMBINATIONS_LIMIT: Final = 256
 """If the forms of an invalidation's arguments have more combinations, the arguments change their form together."""
+
+
+class Scope(Protocol):
+    """Keeps one caller's keys and tags apart from those of others, such as other tenants."""
+
+    def name(self, key: Key, /) -> Key:
+        """Return a key or tag as the caller's own."""
+
+    def bare_tags(self, tags: Iterable[Key], /) -> list[Key]:
+        """Return the tags that also apply without the scope."""
 
 
 class KeyMaker:
@@ -262,11 +270,11 @@ class KeyMaker:
         if len(text) > _READABLE_LIMIT:
             text = "#" + hashlib.sha256(text.encode()).hexdigest()
         key = f"{self.prefix}{text})" if subclass is None else f"{self.prefix}{text})@{name_of(subclass)}"
-        return key if self.scope is None else self.scope(key)
+        return key if self.scope is None else self.scope.name(key)
 
     def _chosen_key(self, rule: Template | Callable[..., Key], args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Key:
         key = rule.render(self._bind(args, kwargs)) if isinstance(rule, Template) else rule(*args, **kwargs)
-        key = shortened(key, USER_KEY_LIMIT_BYTES) if self.scope is None else self.scope(key)
+        key = shortened(key, USER_KEY_LIMIT_BYTES) if self.scope is None else self.scope.name(key)
         encode_key(key)  # refuses an empty key, for example
         return key
 
@@ -331,7 +339,8 @@ class KeyMaker:
         else:
             tags = []
         if self.scope is not None:
-            tags = [self.scope(tag) for tag in (*tags, *shared)]
+            own = [self.scope.name(tag) for tag in (*tags, *shared)]
+            tags = own + self.scope.bare_tags(tags)[: max(0, TAGS_LIMIT - _OWN_TAGS - len(own))]
         if not tags:
             return ()
         return tags_field([shortened(tag) for tag in tags]) or ()

@@ -1,7 +1,8 @@
 """Encodes a loader's result so that a hit returns the same types as the miss did.
 
 A plain ``set`` stores a tuple as a list, which would change what a cached function returns. Here tuples stay tuples.
-Whatever the serializer, the encoded result is decoded again, and refused if any part comes back as another type.
+The encoded result is decoded again, and refused if any part comes back as another type. Under pickle, each class
+decides what it comes back as.
 """
 
 from collections.abc import Callable
@@ -17,13 +18,32 @@ from dynacache.errors import InvalidRequest, ProtocolError
 _SCALARS: Final = frozenset({str, int, float, bool, type(None), bytes})
 
 
+class _Text(str):
+    """A string that is pickled, and comes back as a plain one."""
+
+    __slots__ = ()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return str, (str.__str__(self),)
+
+
+def storable(value: Any) -> Any:
+    """Strings bypass the serializer as UTF-8, which cannot hold the lone surrogates of an undecodable file name."""
+    if type(value) is str and not value.isascii():
+        try:
+            value.encode()
+        except UnicodeEncodeError:
+            return _Text(value)
+    return value
+
+
 def encode_exact(value: object) -> tuple[int, bytes]:
     """Return (payload flags, payload). Raises InvalidRequest."""
     flags, payload = encode_value(value)
     if type(value) not in _SCALARS and not _is_native(value):
         if (marked := _marked(value)) is not value:
             payload = pack_checked(marked)
-        _check_types(value, decode_value, flags, payload)
+        _check_types(value, _read_back(value, decode_value, flags, payload))
     return flags, payload
 
 
@@ -31,8 +51,10 @@ def encode_checked(codec: Codec, value: object) -> tuple[int, bytes]:
     """Like `encode_exact`, with any serializer."""
     if codec is BUILT_IN:
         return encode_exact(value)
-    flags, payload = codec.encode(value)
-    _check_types(value, codec.decode, flags, payload)
+    flags, payload = codec.encode(storable(value) if codec.is_pickle else value)
+    decoded = _read_back(value, codec.decode, flags, payload)
+    if not codec.is_pickle:
+        _check_types(value, decoded)
     return flags, payload
 
 
@@ -47,12 +69,16 @@ def _is_native(value: Any) -> bool:
     return all(map(_is_native, [each for each in value if type(each) not in _SCALARS]))
 
 
-def _check_types(value: Any, decode: Callable[[int, bytes], Any], flags: int, payload: bytes) -> None:
-    """Raise InvalidRequest unless every part of a value has the same type after decoding."""
+def _read_back(value: Any, decode: Callable[[int, bytes], Any], flags: int, payload: bytes) -> Any:
     try:
-        pairs: list[tuple[Any, Any, tuple[Any, ...]]] = [(value, decode(flags, payload), ())]
+        return decode(flags, payload)
     except ProtocolError as error:
         raise InvalidRequest(f"a {type(value).__name__} could not be read back from the cache: {error}") from error
+
+
+def _check_types(value: Any, decoded: Any) -> None:
+    """Raise InvalidRequest unless every part of a value has the same type after decoding."""
+    pairs: list[tuple[Any, Any, tuple[Any, ...]]] = [(value, decoded, ())]
     while pairs:
         old, new, outer = pairs.pop()
         is_container = isinstance(old, dict | list | tuple | set | frozenset)

@@ -105,10 +105,10 @@ def encode_result(codec: Codec, loader: object, value: Any) -> Encoded:
     except InvalidRequest as refusal:
         if is_too_large(refusal):
             raise
-        return _encode(loader, value, refusal)
+        return _encode(loader, value, refusal, str(refusal) if codec.is_pickle else _ADVICE)
 
 
-def _encode(loader: object, value: Any, refusal: InvalidRequest) -> Encoded:
+def _encode(loader: object, value: Any, refusal: InvalidRequest, advice: str) -> Encoded:
     try:
         digest, shape = _shape_for(loader)
         return PAYLOAD_MSGPACK, pack_checked(msgpack.ExtType(TYPED, encode_exact([digest, shape.encode(value)])[1]))
@@ -117,7 +117,7 @@ def _encode(loader: object, value: Any, refusal: InvalidRequest) -> Encoded:
     except Exception as error:
         if isinstance(error, InvalidRequest) and is_too_large(error):
             raise
-        raise InvalidRequest(f"cannot store this {type(value).__name__}: {error!s:.300}; {_ADVICE}") from error
+        raise InvalidRequest(f"cannot store this {type(value).__name__}: {error!s:.300}; {advice}") from error
 
 
 def set_encoded(requests: Requests, key: Key, encoded: Encoded, *, timeout: float, **options: Any) -> Call[Written]:
