@@ -101,12 +101,15 @@ class LocalCluster:
     def add(self) -> int:
         """Start one more node, which joins by itself; return its position. Raises StartFailed."""
         seeds = self.addresses
-        for ports in self._port_lists():
-            ports.append(self._unused_port())
+        self._add_ports()
         self.count += 1
         position = self.count - 1
         self.children.append(self._start(position, ["--set", "cluster.join=true"], seeds))
         return position
+
+    def _add_ports(self) -> None:
+        for ports in self._port_lists():
+            ports.append(self._unused_port())
 
     def _unused_port(self) -> int:
         used = [self.http_port, *itertools.chain(*self._port_lists())]

@@ -92,12 +92,15 @@ class ProcessGroup:
                 )
         except OSError as error:
             raise StartFailed(f"cannot start {name}: {error}") from error
-        child = Child(name, process, log)
+        return self.adopt(Child(name, process, log))
+
+    def adopt(self, child: Child) -> Child:
+        """Add a child that was started elsewhere, and return it."""
         self.children = [other for other in self.children if other.running] + [child]
         return child
 
     def release(self) -> None:
-        """Keep the children and their folder after the block exits."""
+        """Keep the children running after the block exits."""
         self._released = True
 
     def stop(self) -> None:
@@ -120,9 +123,9 @@ class ProcessGroup:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Stop the children and remove their folder, unless released."""
+        """Stop the children, unless released, and remove the folder."""
         if self._released and error is None:
-            return
+            self.children.clear()
         try:
             self.stop()
         finally:

@@ -65,6 +65,25 @@ def test_a_killed_node_is_shown_down_with_its_alert_until_it_restarts(page, node
     assert [url for url in requests if not url.startswith(f"{web.url}/")] == []
 
 
+def test_a_member_that_answers_is_not_shown_down_while_gossip_lags(page, nodes):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0")
+    web = Web.of(node)
+    page.driver.get(web.url)
+    (answering,) = web("GET", "/api/v1/cluster").json["members"]
+    members = [
+        answering | {"state": state} | change
+        for change in ({"ready": True}, {"ready": False}, {"ready": False, "metrics": None})
+        for state in ("dead", "left")
+    ]
+    script = """
+        const [members, done] = arguments;
+        const main = document.querySelector("script[type=module]").src;
+        import(new URL("nodes.js", main)).then(({ stateOf }) => done(members.map((each) => stateOf(each).label)));
+    """
+    labels = page.driver.execute_async_script(script, members)
+    assert labels == ["Returning", "Returning", "Not ready", "Not ready", "Down", "Stopped"]
+
+
 def test_a_node_that_redis_clients_saturate_is_shown_everywhere_until_they_stop(page, nodes, capsys):
     port, redis_port = free_ports(2)
     quick_alerts = ("--set", "alerts.window_s=2", "--set", "alerts.for_s=0")

@@ -80,11 +80,9 @@ def test_released_children_live_on() -> None:
         group.release()
     try:
         assert child.running
-        assert group.folder.exists()
+        assert not group.folder.exists()
     finally:
-        group.stop()
-        child.log.unlink()
-        group.folder.rmdir()
+        child.kill()
 
 
 def test_release_does_not_outlive_an_error() -> None:

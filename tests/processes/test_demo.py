@@ -8,18 +8,20 @@ from typing import Any
 
 import pytest
 
+from dynacache.cli import main
 from dynacache.harness import processes
 from tests.traces import generated_trace
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 MAIN = "from dynacache import cli; from dynacache.harness import processes; processes.PORTS = {}; exit(cli.main())"
-"""The command with the ports of this worker."""
+PORTS = range(19_000, 19_700)
+"""The demo takes consecutive ports, so they must lie below those that other tests draw from."""
 
 
-def demo(tmp_path: Path, *options: str) -> tuple[dict[str, Any], str]:
+def demo(tmp_path: Path, *options: str, seconds: int = 6) -> tuple[dict[str, Any], str]:
     """Run the demo with its temporary folders in `tmp_path`; return its figures and what it printed."""
-    command = [sys.executable, "-c", MAIN.format(processes.PORTS), "demo"]
-    command += ["--nodes", "3", "--seconds", "6", "--rate", "300"]
+    command = [sys.executable, "-c", MAIN.format(PORTS), "demo"]
+    command += ["--nodes", "3", "--seconds", str(seconds), "--rate", "300"]
     environment = processes.child_environment() | {"TMPDIR": str(tmp_path)}
     ran = subprocess.run(
         [*command, "--json", str(tmp_path / "out.json"), *options],
@@ -50,3 +52,19 @@ def test_nothing_fails_and_nothing_is_lost(tmp_path: Path, tmp_path_factory: pyt
     assert "one node killed" in shown
     assert "VERDICT: nothing failed, nothing was lost" in shown
     assert [path.name for path in tmp_path.iterdir()] == ["out.json"]
+
+
+def test_a_kept_cluster_obeys_the_other_commands(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    try:
+        _, shown = demo(tmp_path, "--keep", seconds=3)
+        assert "dynacache demo down" in shown
+        assert main(["demo", "status", "--output", "json"]) == 0
+        listed = json.loads(capsys.readouterr().out)["nodes"]
+        assert [(node["state"], node["address"] in shown) for node in listed] == [("up", True)] * 3
+        assert main(["demo", "--keep"]) == 1
+        assert "already up" in capsys.readouterr().err
+    finally:
+        main(["demo", "down"])
+    assert capsys.readouterr().out == "stopped n1, n2, n3\n"
+    assert sorted(path.name for path in tmp_path.rglob("*")) == ["dynacache-demo", "out.json"]

@@ -11,7 +11,7 @@ import attrs
 from cyclopts import Parameter
 
 from dynacache.cli.options import Flag, Repeated
-from dynacache.errors import InvalidOption, NoSeedNorFounders
+from dynacache.errors import AddressInUse, InvalidOption, NoSeedNorFounders
 from dynacache.server.credential_files import read_secrets
 from dynacache.server.memory_limits import parse_memory, within_cgroup
 
@@ -154,7 +154,16 @@ def serve(*, options: ServeOptions = _DEFAULTS) -> int:
     if not (config.cluster.founders or config.cluster.seeds or config.persistence.data_dir):
         raise NoSeedNorFounders(NO_CLUSTER)  # once, and not by every worker
     _log(check_directory(config))
-    return _run(config)
+    try:
+        return _run(config)
+    except AddressInUse as error:
+        from dynacache.cli.demo.cluster import demo_node_on
+
+        if node := demo_node_on([config.network.port, config.http.port, config.resp.port, config.resp.cluster_port]):
+            raise AddressInUse(
+                f"{error}; demo node {node.name} is running, and `dynacache demo down` stops it"
+            ) from error
+        raise
 
 
 def _run(config: "Config") -> int:

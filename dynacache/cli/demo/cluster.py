@@ -1,21 +1,27 @@
-"""The cluster of `dynacache demo up`, which each later command finds again in the state folder."""
+"""The cluster of `dynacache demo up` or `demo --keep`, which each later command finds again in the state folder."""
 
 import contextlib
 import json
+import os
 import signal
-from collections.abc import Iterator, Sequence
+import sys
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Final, Self
 
 import attrs
 
 from dynacache.cli.demo.node import DemoNode
+from dynacache.cli.demo.process import DemoProcess
+from dynacache.cli.demo.state import state_path
 from dynacache.errors import InvalidOption
 from dynacache.harness.local_cluster import agreed
-from dynacache.harness.processes import StartFailed, wait_until
+from dynacache.harness.processes import StartFailed, free_ports, wait_until
 
 NODES_LIMIT: Final = 64
 _FILE: Final = "cluster.json"
+_LOAD: Final = "load"
+_PORT_ATTEMPTS: Final = 50
 _START_TIMEOUT_S: Final = 120.0
 _STOP_TIMEOUT_S: Final = 60.0
 
@@ -44,7 +50,16 @@ class DemoCluster:
     @property
     def nodes(self) -> list[DemoNode]:
         """All nodes, running or not."""
-        return [DemoNode(f"n{index + 1}", self.first_port + index, self.folder) for index in range(self.count)]
+        return [self.node(index) for index in range(self.count)]
+
+    @property
+    def load(self) -> DemoProcess:
+        """The process of ``--load``, running or not."""
+        return DemoProcess(_LOAD, self.folder)
+
+    def node(self, index: int) -> DemoNode:
+        """Return a node by its position, which may be that of one to be added."""
+        return DemoNode(f"n{index + 1}", self.folder, self.first_port + index)
 
     def named(self, names: Sequence[str]) -> list[DemoNode]:
         """Return the nodes with these names. Raises InvalidOption."""
@@ -55,24 +70,29 @@ class DemoCluster:
                 raise InvalidOption(f"NODES: got {name!r:.40}, expected one or more of {', '.join(by_name)}")
         return [node for name, node in by_name.items() if name in wanted]
 
-    def create(self) -> None:
-        """Start a new cluster, or leave nothing of it behind."""
+    def claim_folder(self) -> None:
+        """Replace the files of an earlier cluster, unless that is still running."""
         if any(node.pid() for node in _recorded_nodes(self.folder)):
             raise StartFailed("a demo cluster is already up; see `dynacache demo status`, or run `dynacache demo down`")
         remove_cluster(self.folder)
         self._save()
+
+    def create(self, *, with_load: bool) -> None:
+        """Start a new cluster, or leave nothing of it behind."""
+        self.claim_folder()
         try:
             self.start(self.nodes)
             wait_until(self._is_agreed, "the nodes did not agree on their members", _START_TIMEOUT_S)
+            if with_load:
+                addresses = [node.address for node in self.nodes]
+                self.load.launch([sys.executable, "-m", "dynacache.cli.demo.load", *addresses])
         except BaseException:
             remove_cluster(self.folder)
             raise
 
     def start(self, nodes: Sequence[DemoNode]) -> None:
         """Start nodes that are down, and wait until they serve. If all are down, these found a new cluster."""
-        running = [node for node in self.nodes if node.pid()]
-        if running and all(node.is_paused() for node in running):
-            raise StartFailed(f"all running nodes are paused; first run `dynacache demo resume {running[0].name}`")
+        running = self._seeds_for(nodes)
         for node in nodes:
             if port := node.busy_port():
                 raise StartFailed(
@@ -82,8 +102,17 @@ class DemoCluster:
         with _killed_on_failure(nodes):
             for node in nodes:
                 seeds = [f"--seed={seed.address}" for seed in running or nodes if seed != node]
-                node.launch(["--memory", self.memory, *role, *seeds])
+                node.launch(node.command(["--memory", self.memory, *role, *seeds]))
             wait_until(lambda: _all_serve(nodes), f"{names_of(nodes)} did not become ready", _START_TIMEOUT_S, 0.25)
+
+    def restart(self, nodes: Sequence[DemoNode]) -> None:
+        """Stop and start one node at a time. Each gets its data back before the next one stops."""
+        for node in nodes:
+            self._seeds_for([node])
+            end_nodes([node], signal.SIGTERM)
+            self.start([node])
+            if node != nodes[-1]:
+                _await_data(node)
 
     def add(self) -> DemoNode:
         """Start one more node, which joins the ring by itself."""
@@ -93,6 +122,13 @@ class DemoCluster:
         self.start(self.nodes[-1:])
         self._save()
         return self.nodes[-1]
+
+    def _seeds_for(self, nodes: Sequence[DemoNode]) -> list[DemoNode]:
+        """Return the other nodes that are running. Raises StartFailed if there are some, but none can answer."""
+        running = [node for node in self.nodes if node not in nodes and node.pid()]
+        if running and all(node.is_paused() for node in running):
+            raise StartFailed(f"all running nodes are paused; first run `dynacache demo resume {running[0].name}`")
+        return running
 
     def _is_agreed(self) -> bool:
         return agreed([node.report("status") for node in self.nodes], self.count)
@@ -104,12 +140,30 @@ class DemoCluster:
         draft.replace(self.folder / _FILE)
 
 
-def names_of(nodes: Sequence[DemoNode]) -> str:
+def free_first_port(count: int) -> int:
+    """Return a port for n1 at which all the ports of this many nodes are free. Raises StartFailed."""
+    for _ in range(_PORT_ATTEMPTS):
+        (port,) = free_ports(1)
+        if not any(node.busy_port() for node in DemoCluster(Path(), port, count, "").nodes):
+            return port
+    raise StartFailed(f"found no free ports for {count} nodes")
+
+
+def demo_node_on(ports: Collection[int | None]) -> DemoNode | None:
+    """Return a running demo node, other than this process, that listens on one of these ports."""
+    with contextlib.suppress(OSError, RuntimeError, StartFailed):  # a service may have no home folder
+        if cluster := DemoCluster.find(state_path()):
+            holders = (node for node in cluster.nodes if any(port in ports for port in node.ports))
+            return next((node for node in holders if node.pid() not in (None, os.getpid())), None)
+    return None
+
+
+def names_of(nodes: Sequence[DemoProcess]) -> str:
     """List nodes for a message."""
     return ", ".join(node.name for node in nodes)
 
 
-def end_nodes(nodes: Sequence[DemoNode], number: signal.Signals) -> None:
+def end_nodes(nodes: Sequence[DemoProcess], number: signal.Signals) -> None:
     """Signal nodes, also paused ones, and wait until they have exited. Raises StartFailed."""
     for node in nodes:
         node.send(number)
@@ -117,19 +171,24 @@ def end_nodes(nodes: Sequence[DemoNode], number: signal.Signals) -> None:
     wait_until(lambda: not any(node.pid() for node in nodes), f"{names_of(nodes)} did not exit", _STOP_TIMEOUT_S)
 
 
-def remove_cluster(folder: Path) -> list[DemoNode]:
-    """Kill all nodes, and delete their files. Return those that were running."""
+def remove_cluster(folder: Path) -> list[DemoProcess]:
+    """Kill the load and all nodes, and delete their files. Return the nodes that were running."""
     running = [node for node in _recorded_nodes(folder) if node.pid()]
-    end_nodes(running, signal.SIGKILL)
-    for pattern in (_FILE, "n*.pid", "n*.log"):
+    end_nodes([DemoProcess(_LOAD, folder), *running], signal.SIGKILL)
+    for pattern in (_FILE, "n*.pid", "n*.log", f"{_LOAD}.pid", f"{_LOAD}.log"):
         for path in folder.glob(pattern):
             path.unlink()
     return running
 
 
-def _recorded_nodes(folder: Path) -> list[DemoNode]:
+def _recorded_nodes(folder: Path) -> list[DemoProcess]:
     """Find the nodes by their process ids alone, because the cluster's file may be missing or damaged."""
-    return [DemoNode(path.stem, 0, folder) for path in sorted(folder.glob("n*.pid"))]
+    return [DemoProcess(path.stem, folder) for path in sorted(folder.glob("n*.pid"))]
+
+
+def _await_data(node: DemoNode) -> None:
+    failure = f"the other nodes were not restarted, because {node.name} did not get its data back"
+    wait_until(lambda: node.state() == "up", failure, _START_TIMEOUT_S, 0.25)
 
 
 def _all_serve(nodes: Sequence[DemoNode]) -> bool:

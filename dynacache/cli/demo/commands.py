@@ -11,11 +11,12 @@ import attrs
 from cyclopts import App, Parameter
 
 from dynacache.cli.demo.cluster import NODES_LIMIT, DemoCluster, end_nodes, names_of, remove_cluster
-from dynacache.cli.demo.node import HOST, REDIS_OFFSET, DemoNode
+from dynacache.cli.demo.listing import describe, describe_cluster, introduce
+from dynacache.cli.demo.node import REDIS_OFFSET, DemoNode
 from dynacache.cli.demo.run import demo
 from dynacache.cli.demo.state import locked, state_folder
-from dynacache.cli.options import OutputOption, check_minimum, check_ranges
-from dynacache.cli.output import Result, Table, escape_controls, format_cell, show
+from dynacache.cli.options import Flag, OutputOption, check_minimum, check_ranges
+from dynacache.cli.output import escape_controls, show
 from dynacache.extensions.loading import slow_build_warning
 from dynacache.harness.processes import StartFailed, terminate_as_exit, wait_until
 from dynacache.parsing import parse_size
@@ -39,6 +40,8 @@ class UpOptions:
     """Port of n1. The others follow it. Each node serves HTTP 100 above its port, and the Redis protocol 200 above."""
     memory: str = "256MiB"
     """Memory limit of each node."""
+    load: Flag = False
+    """Keep sending about 100 requests per second, so that the dashboard has something to show."""
 
     def __attrs_post_init__(self) -> None:
         parse_size(self.memory, "--memory")
@@ -65,27 +68,19 @@ def _command(function: Callable[_Arguments, None]) -> Callable[_Arguments, int]:
 
 @_command
 def up(*, options: UpOptions = _UP_DEFAULTS, output: OutputOption = "table") -> None:
-    """Start a cluster in the background, with no load, and print its addresses once it is ready."""
+    """Start a cluster in the background, and print its addresses once it is ready."""
     if warning := slow_build_warning():
         print(f"dynacache demo: warning: {warning}", file=sys.stderr)
     cluster = DemoCluster(state_folder(), options.port, options.nodes, options.memory)
     with locked(cluster.folder):
-        cluster.create()
-    notes = (
-        "Try:",
-        f"  export DYNACACHE_SERVER={','.join(node.address for node in cluster.nodes)}",
-        "  dynacache set greeting hello",
-        *(["  dynacache demo kill n2"] if cluster.count >= 3 else []),
-        "  dynacache get greeting",
-        "  dynacache demo down",
-    )
-    show(attrs.evolve(_describe(cluster.nodes), notes=notes), output)
+        cluster.create(with_load=options.load)
+    show(introduce(cluster), output)
 
 
 @_command
 def status(*, output: OutputOption = "table") -> None:
     """Show the state and the addresses of each node."""
-    show(_describe(_cluster().nodes), output)
+    show(describe_cluster(_cluster()), output)
 
 
 @_command
@@ -120,6 +115,16 @@ def start(*nodes: _Name) -> None:
 
 
 @_command
+def restart(*nodes: _Name) -> None:
+    """Stop nodes and start them again, one at a time. Each gets its data back before the next one stops."""
+    with locked(state_folder()):
+        cluster = _cluster()
+        chosen = cluster.named(nodes)
+        cluster.restart(chosen)
+    print(f"restarted {names_of(chosen)}")
+
+
+@_command
 def pause(*nodes: _Name) -> None:
     """Freeze nodes with SIGSTOP. Their connections stay open, and they do not answer."""
     with _running(nodes) as chosen:
@@ -143,7 +148,7 @@ def add(*, output: OutputOption = "table") -> None:
     """Start one more node, and wait until it serves. It then joins the ring, and takes its share of the keys."""
     with locked(state_folder()):
         node = _cluster().add()
-    show(_describe([node]), output)
+    show(describe([node]), output)
 
 
 @_command
@@ -163,7 +168,7 @@ def logs(*nodes: _Name, lines: Annotated[int, Parameter(name=["--lines", "-n"])]
 
 @_command
 def down() -> None:
-    """Stop all nodes, and delete their data and logs."""
+    """Stop all nodes and the load, and delete their data and logs."""
     folder = state_folder()
     with locked(folder):
         stopped = remove_cluster(folder)
@@ -185,20 +190,3 @@ def _running(names: Sequence[str]) -> Iterator[list[DemoNode]]:
             if not node.pid():
                 raise StartFailed(f"{node.name} is down; `dynacache demo start {node.name}` starts it")
         yield chosen
-
-
-def _describe(nodes: Sequence[DemoNode]) -> Result:
-    records = [
-        {
-            "node": node.name,
-            "state": node.state(),
-            "address": node.address,
-            "http": f"http://{HOST}:{node.http_port}/",
-            "redis": f"redis://{HOST}:{node.redis_port}",
-            "pid": node.pid(),
-        }
-        for node in nodes
-    ]
-    columns = ("node", "state", "address", "HTTP and dashboard", "Redis", "pid")
-    rows = tuple(tuple(map(format_cell, record.values())) for record in records)
-    return Result({"nodes": records}, tables=(Table("", columns, rows),))

@@ -41,7 +41,7 @@ class DemoOptions:
     seed: int = 1
     """Random seed."""
     keep: Flag = False
-    """Leave the cluster running afterwards."""
+    """Leave the cluster running afterwards, until `dynacache demo down`."""
     json: Path | None = None
     """Write the results to this file as JSON."""
 

@@ -9,8 +9,6 @@ from typing import Any
 
 from dynacache.cli.demo.options import DemoOptions
 from dynacache.harness.checker import Verdict
-from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import ProcessGroup
 from dynacache.harness.workload import Counts
 
 
@@ -77,16 +75,3 @@ def print_verdict(figures: Mapping[str, Any]) -> None:
     for text in (*figures["losses"], *figures["crashes"]):
         print(f"  {text}")
     print("VERDICT: nothing failed, nothing was lost" if passed(figures) else "VERDICT: FAILED")
-
-
-def print_how_to_use(cluster: LocalCluster, group: ProcessGroup) -> None:
-    """Print how to use and stop the cluster after ``--keep``."""
-    address = cluster.addresses[0]
-    pids = " ".join(str(child.pid) for child in cluster.children)
-    print(f"\nThe cluster keeps running on {', '.join(cluster.addresses)}; logs are in {group.folder}. Try:")
-    print(f"  dynacache cluster status --server {address}")
-    print(f"  dynacache set greeting hello --server {address}")
-    print(f"  dynacache get greeting --server {cluster.addresses[1]}")
-    print(f'  python -c \'import dynacache; print(dynacache.Client("{address}").get("greeting"))\'')
-    print(f"  curl {cluster.url}api/v1/cache/greeting")
-    print(f"  kill {pids} && rm -r {group.folder}    # stops it")

@@ -14,16 +14,19 @@ from typing import Any
 
 import attrs
 
+from dynacache.cli.demo.listing import introduce
 from dynacache.cli.demo.options import DemoOptions
-from dynacache.cli.demo.report import figures_of, passed, print_how_to_use, print_verdict
+from dynacache.cli.demo.report import figures_of, passed, print_verdict
 from dynacache.cli.demo.scaling import Scaling
 from dynacache.cli.demo.screen import NodeRow, Screen, Snapshot
+from dynacache.cli.demo.scripted import scripted_cluster
+from dynacache.cli.output import show
 from dynacache.client.io.blocking.client import Client
 from dynacache.errors import InvalidOption
 from dynacache.extensions.loading import slow_build_warning
 from dynacache.harness.checker import acknowledged_keys, check_writes
 from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import ProcessGroup, StartFailed, terminate_as_exit, wait_until
+from dynacache.harness.processes import StartFailed, terminate_as_exit, wait_until
 from dynacache.harness.read_back import read_back
 from dynacache.harness.resources import resident_bytes
 from dynacache.harness.traces import read_trace
@@ -46,22 +49,19 @@ def demo(*, options: DemoOptions = _DEFAULTS) -> int:
         raise InvalidOption(f"--json: got {options.json}, expected a file in an existing directory")
     if warning := slow_build_warning():
         print(f"dynacache demo: warning: {warning}", file=sys.stderr)
-    with terminate_as_exit(), ProcessGroup() as group:
-        cluster = LocalCluster(group, options.nodes, options.memory, http=True, resp=True)
-        try:
+    try:
+        with terminate_as_exit(), scripted_cluster(options) as cluster:
             with Screen() as screen:
                 figures = _Demo(options, shape, cluster, screen).play()
-        except StartFailed as error:
-            print(f"dynacache demo: {error}", file=sys.stderr)
-            return 1
-        finally:
-            cluster.close()
-        print_verdict(figures)
-        if options.json is not None:
-            options.json.write_text(json.dumps(figures, indent=2) + "\n", encoding="utf-8")
-        if options.keep:
-            group.release()
-            print_how_to_use(cluster, group)
+            print_verdict(figures)
+            if options.json is not None:
+                options.json.write_text(json.dumps(figures, indent=2) + "\n", encoding="utf-8")
+    except StartFailed as error:
+        print(f"dynacache demo: {error}", file=sys.stderr)
+        return 1
+    if options.keep:
+        print(f"\nThe cluster keeps running on {', '.join(cluster.addresses)}; logs are in {cluster.demo.folder}.")
+        show(introduce(cluster.demo), "table")
     return 0 if passed(figures) else 1
 
 

@@ -64,7 +64,7 @@ class Scaling:
 
     def _ask_to_leave(self, elapsed: float, position: int) -> None:
         address = self.cluster.addresses[position]
-        self.cluster.order(position, "leave", node=address)
+        self.cluster.order(position, "leave", node=self.cluster.children[position].name)
         self.phase = "one node leaving"
         self.events["leave_asked_at_s"] = round(elapsed, 3)
         self.say(f"decommissioning {address}")

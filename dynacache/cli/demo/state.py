@@ -1,21 +1,27 @@
-"""The folder in which `dynacache demo up` keeps its cluster's ports, process ids and logs."""
+"""The folder in which the demo cluster keeps its ports, process ids and logs."""
 
 import contextlib
 import fcntl
 import os
 import stat
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 from dynacache.harness.processes import StartFailed
 
 
-def state_folder() -> Path:
-    """Return the folder, and create it if needed. Raises StartFailed if another user could write to it."""
+def state_path() -> Path:
+    """Return where the folder is, if it exists."""
     base = Path(os.environ.get("XDG_STATE_HOME", ""))
     if not base.is_absolute():
         base = Path.home() / ".local" / "state"
-    folder = base / "dynacache-demo"
+    return base / "dynacache-demo"
+
+
+def state_folder() -> Path:
+    """Return the folder, and create it if needed. Raises StartFailed if another user could write to it."""
+    folder = state_path()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     found = folder.lstat()
     is_own = stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid()
@@ -29,7 +35,11 @@ def locked(folder: Path) -> Iterator[None]:
     """Wait until no other command changes the cluster, and keep them out during the block."""
     descriptor = os.open(folder, os.O_RDONLY)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            print("dynacache demo: waiting for another demo command to finish", file=sys.stderr)
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
         yield
     finally:
         os.close(descriptor)

@@ -21,7 +21,7 @@ def before_reboot(folder):
     (folder / "cluster.json").write_text(json.dumps({"first_port": 7400, "count": 3, "memory": "256MiB"}))
 
 
-@pytest.mark.parametrize("words", ["status", "kill n1", "start n1", "add", "logs"])
+@pytest.mark.parametrize("words", ["status", "kill n1", "start n1", "restart n1", "add", "logs"])
 def test_without_a_cluster_the_error_names_up(command, words):
     ran = command(f"demo {words}")
     assert ran.code == 1
@@ -39,7 +39,7 @@ def test_a_process_that_has_reused_a_nodes_id_is_not_signaled(command, folder, b
     assert not list(folder.iterdir())
 
 
-@pytest.mark.parametrize("words", ["kill", "kill n4", "logs ../n1"])
+@pytest.mark.parametrize("words", ["kill", "kill n4", "restart", "logs ../n1"])
 def test_an_unknown_node_gets_the_valid_names(command, before_reboot, words):
     ran = command(f"demo {words}")
     assert ran.code == 2

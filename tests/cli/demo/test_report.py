@@ -9,8 +9,6 @@ import pytest
 from dynacache.cli.demo import report
 from dynacache.cli.demo.options import DemoOptions
 from dynacache.harness.checker import Verdict
-from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import ProcessGroup
 from dynacache.harness.workload import Counts
 
 VERDICT = Verdict(10, 5, 0, 0, 0, 0, ())
@@ -46,12 +44,3 @@ def test_the_verdict_quotes_errors_and_losses(capsys: Any) -> None:
     shown = capsys.readouterr().out
     for text in ("7 x NotEnoughReplicas: 1 of 2", "b'k': 2 lost", "a worker crashed", "99.0000%", "FAILED", "2 lost"):
         assert text in shown
-
-
-def test_how_to_go_on_names_every_node(capsys: Any) -> None:
-    with ProcessGroup() as group:
-        cluster = LocalCluster(group, 3)
-        report.print_how_to_use(cluster, group)
-    shown = capsys.readouterr().out
-    assert all(address in shown for address in cluster.addresses)
-    assert "kill" in shown

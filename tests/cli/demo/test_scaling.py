@@ -68,7 +68,7 @@ def test_a_node_comes_and_goes() -> None:
     cluster.state = "normal"
     scaling.step(26.0)
     scaling.step(27.0)
-    assert cluster.done[-1] == (3, "leave", {"node": "d"})
+    assert cluster.done[-1] == (3, "leave", {"node": "node-4"})
     scaling.step(35.0)
     assert "left_at_s" not in scaling.events, "it is waited for beyond the end"
     cluster.children[3].process.returncode = 0

@@ -21,6 +21,12 @@ const isTroubled = (group) => ["critical", "warning"].includes(group.state.tone)
 /** A member's liveness, conditions, ring membership and readiness in one word. */
 export function stateOf(member) {
   const { silent, hidden, isolated, saturated, slow, lagging, standby } = member.conditions ?? {};
+  const isAbsent = ["dead", "left"].includes(member.state);
+  // A member answers before gossip has spread its return. One that is stopping answers too, but is not ready.
+  if (isAbsent && isUp(member)) {
+    const isReady = member.ready || hasMetricsOff(member);
+    return isReady ? { tone: "info", label: "Returning" } : { tone: "warning", label: "Not ready" };
+  }
   if (member.state === "dead") return { tone: "critical", label: "Down" };
   if (member.state === "left") return { tone: "warning", label: "Stopped" };
   if (isolated) return { tone: "critical", label: "Isolated" };
