@@ -4,9 +4,10 @@ The last line of a single run is ``seed K trace HEX held|violated|unknown``.
 """
 
 import json
+import shlex
 import sys
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Annotated, Any, Literal
 
 import attrs
@@ -14,7 +15,7 @@ import cyclopts
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
-from dynacache.errors import DynacacheError
+from dynacache.errors import DynacacheError, InvalidOption
 from dynacache.types import Level
 
 from .checkers import shares
@@ -24,6 +25,7 @@ from .directed import DIRECTED, PROMOTIONS, Directed
 from .faults.schedule import to_json
 from .faults.wording import counted, described, seconds
 from .planted.command import register as register_planted
+from .play.command import examples
 from .play.command import register as register_play
 from .ring.command import register as register_model
 from .runner.coverage import SEEDS_ENOUGH, unreached
@@ -43,7 +45,8 @@ _SHOWN_LIMIT = 20
 
 app = cyclopts.App(
     name="sim",
-    help="Run deterministic cluster simulations with injected faults.",
+    help="Show what network partitions and other faults do to a cluster's clients, in virtual time.\n\n"
+    "Begin with: dynacache sim play split-brain",
     version_flags=[],
 )
 register_play(app)
@@ -57,7 +60,9 @@ register_speed(app)
 @app.default
 def one(
     *,
-    seed: Annotated[int, cyclopts.Parameter(help="The seed, which determines the whole run.")],
+    seed: Annotated[
+        int | None, cyclopts.Parameter(help="Run the random faults of one seed, and check every invariant.")
+    ] = None,
     output: Output = "table",
     faults_shown: Annotated[bool, cyclopts.Parameter(name="--schedule", help="Print the fault schedule.")] = False,
     verbose: Annotated[bool, cyclopts.Parameter(help="Print how often the checkers used each exemption.")] = False,
@@ -68,6 +73,10 @@ def one(
     Options that are not given are drawn from the seed. Exits with 0 if all invariants held, 1 if one was violated, and
     2 if the outcome is unknown.
     """
+    if seed is None:
+        raise InvalidOption(
+            "to play a scenario, run `dynacache sim play split-brain`; to run random faults, give --seed"
+        )
     scenario = draw_scenario(seed, **(fixed or Fixed()).values())
     if faults_shown:
         _say(to_json(scenario.faults))
@@ -136,6 +145,27 @@ def many(
     if verdicts["violated"] or (missing and is_complete):
         return _EXIT["violated"]
     return _EXIT["unknown" if verdicts["unknown"] or not is_complete else "held"]
+
+
+def _point_to_play(name: str) -> Callable[..., None]:
+    def refuse(*words: Annotated[str, cyclopts.Parameter(allow_leading_hyphen=True)]) -> None:
+        raise InvalidOption(f"{name} is a scenario; run `dynacache sim {shlex.join(['play', name, *words])}`")
+
+    return refuse
+
+
+def _arrange_help() -> None:
+    """List the users' commands first, and answer an example's name with the command that plays it."""
+    users = cyclopts.Group.create_ordered("Scenarios")
+    maintainers = cyclopts.Group.create_ordered("For the maintainers of dynacache")
+    for name in app:
+        app[name].group = users if name in ("play", "example", "--help", "-h") else maintainers
+    app.group_parameters = cyclopts.Group.create_ordered("Options of a single seed, for the maintainers")
+    for name in examples():
+        app.command(_point_to_play(name), name=name, show=False)
+
+
+_arrange_help()
 
 
 def _run_directed(scenarios: Sequence[Directed], tally: Tally) -> Counter[str]:

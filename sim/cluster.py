@@ -22,6 +22,7 @@ from dynacache.errors import DynacacheError, UnavailableError
 
 from .cluster_client import HostedClient, SimulatedClient
 from .cluster_client import Pending as Pending
+from .cluster_settings import FixtureSettings, arrange, zone_named
 from .cluster_threads import Scheduler
 from .cluster_url import URL, Hosts
 from .faults import draw as fault_draw
@@ -38,18 +39,18 @@ STORY_LIMIT: Final = 200
 _BOOTSTRAP_LIMIT_S = 60.0
 _ADVANCE_LIMIT_S = 365 * 86_400
 _STEP_S = 0.05
-_OF_WHOLE_RUNS = frozenset({"seed", "page_members", "looked_at_one_in", "compressing", "pacing_credit"})
-"""Options that a test cannot set. The seed is separate, and the patches of ``replaced`` would outlast the test."""
 
 
 @attrs.define(eq=False, repr=False)
 class SimulatedCluster:
     """A cluster in virtual time. ``seed`` determines every random choice."""
 
-    options: Options
+    settings: FixtureSettings
     world: World
     story: deque[str] = attrs.field(factory=lambda: deque(maxlen=STORY_LIMIT))
     """A log of the test's calls and their results, with virtual timestamps."""
+    clients: dict[str, SimulatedClient] = attrs.field(factory=dict, init=False)
+    """Those of the setting ``clients``, by name."""
     _clients: list[HostedClient] = attrs.field(factory=list)
     _healed: int = 0
     _scheduler: Scheduler = attrs.field(init=False)
@@ -66,18 +67,13 @@ class SimulatedCluster:
     def start(cls, seed: int = 1, **options: Any) -> "SimulatedCluster":
         """Return a bootstrapped cluster whose nodes know each other.
 
-        ``options`` are fields of ``sim.options.Options``, such as ``nodes``, ``zones``, ``replication_factor``,
-        ``storage_limit_bytes`` and ``loss_rate``. The defaults inject no faults. Raises ValueError for an unknown
-        option.
+        ``options`` are the settings of a scenario file that describe its cluster and clients, such as ``nodes``,
+        ``zones`` and ``latency``, and fields of ``sim.options.Options``, such as ``storage_limit_bytes``. The defaults
+        inject no faults. Raises ValueError for an unknown option or a wrong value.
         """
-        names = [field.name for field in attrs.fields(Options) if field.name not in _OF_WHOLE_RUNS]
-        unknown = sorted(set(options) - set(names))
-        if unknown:
-            raise ValueError(f"simulated cluster: got {', '.join(unknown)}, expected some of {', '.join(names)}")
-        drawn = Options(**{"seed": seed, **options, "clients": 0})
-        if drawn.replication_factor > drawn.nodes:
-            drawn = attrs.evolve(drawn, replication_factor=drawn.nodes)
-        cluster = cls(drawn, World(drawn))
+        settings = FixtureSettings.of(seed, options)
+        cluster = cls(settings, World(settings.options))
+        arrange(cluster.world, settings.zones, settings.zone_latency_s)
         cluster.world.begin()
         born = cluster.wait_until(
             lambda: cluster.world.founders_serve() and cluster.world.is_linked(), _BOOTSTRAP_LIMIT_S
@@ -87,10 +83,19 @@ class SimulatedCluster:
                 f"seed {seed}: the cluster was not born within {_BOOTSTRAP_LIMIT_S:.0f} virtual seconds"
             )
         cluster._hosts.serve_url()
+        for name, own in settings.clients.items():
+            cluster.clients[name] = cluster._add_client(
+                name, own.zone, write_level=own.write_level, read_level=own.read_level
+            )
         return cluster
 
     def __repr__(self) -> str:
         return f"<simulated cluster, seed {self.seed}, {len(self.running)} of {len(self.nodes)} nodes serving>"
+
+    @property
+    def options(self) -> Options:
+        """The simulator's options."""
+        return self.settings.options
 
     @property
     def seed(self) -> int:
@@ -131,20 +136,22 @@ class SimulatedCluster:
         *,
         read_level: LevelName | None = None,
         write_level: LevelName | None = None,
-        timeout: float = 5.0,
+        timeout: float | None = None,
         max_staleness: float | None = None,
         namespace: str | None = None,
         retries: RetryPolicy | None = None,
         fail_fast: bool | None = None,
         serializer: Serializer | Literal["json", "pickle"] | None = None,
         near_cache: NearCache | None = None,
+        zone: str | None = None,
     ) -> SimulatedClient:
-        """Return a new client, which connects on first use. The options are those of `dynacache.Client`."""
-        given = parse_settings(
-            URL,
-            1,
-            1,
-            lazy=True,
+        """Return a new client, which connects on first use. The options are those of `dynacache.Client`.
+
+        The levels and the timeout default to the cluster's settings. ``zone`` puts the client into one of its zones.
+        """
+        return self._add_client(
+            "",
+            "" if zone is None else zone_named(zone, self.settings.zones),
             read_level=read_level,
             write_level=write_level,
             timeout=timeout,
@@ -155,10 +162,6 @@ class SimulatedCluster:
             serializer=serializer,
             near_cache=near_cache,
         )
-        settings = self._hosts.add(given)
-        client = HostedClient(settings)
-        self._clients.append(client)
-        return SimulatedClient(client, settings.host, self._tell)
 
     def close(self) -> None:
         """Close the clients and end their background threads. The pytest fixture does this after each test."""
@@ -197,7 +200,9 @@ class SimulatedCluster:
         """
         with self._scheduler.exclusive():
             groups = (URL,) if kind in ("partition", "split", "cut", "isolate") else ()
-            cast = Cast(self.options, (*self.world.trouble.clients, *groups), name_of=self._hosts.name_of)
+            clients = self.world.trouble.clients
+            client_zones = {name: zone for name, zone in self.world.network.zones.items() if name in clients}
+            cast = Cast(self.options, (*clients, *groups), self.settings.zones, self._hosts.name_of, client_zones)
         try:
             faults = requested(cast, max(0.0, values.duration(after_s, "after_s", -math.inf)), kind, arguments)
         except Mistake as mistake:
@@ -212,8 +217,8 @@ class SimulatedCluster:
     def partition(self, *sides: Any, after_s: float = 0.0, **arguments: Any) -> None:
         """Separate two or more sides, for a ``duration`` or until ``heal``.
 
-        A side lists nodes by name, and clients. `url` stands for all of its clients that no side names. Whoever is on
-        no side reaches all of them.
+        A side lists nodes, zones and clients, including Django's ``cache``. `url` stands for all of its clients that no
+        side names. Whoever is on no side reaches all of them.
         """
         self.fault("partition", after_s=after_s, sides=sides, **arguments)
 
@@ -249,18 +254,31 @@ class SimulatedCluster:
             self.world.end_faults()
 
     def settle(self, limit_s: float = 120.0) -> None:
-        """Heal, then wait for gossip, state transfers and hint delivery. Raises UnavailableError if they stall."""
+        """Heal, then wait until the nodes and the clients have recovered. Raises UnavailableError if they do not.
+
+        That covers gossip, state transfers, hint delivery and the clients' circuit breakers.
+        """
         self.heal()
+        end_s = self.now_s + limit_s
         world = self.world
 
         def settled() -> bool:
             with self._scheduler.exclusive():
                 return world.founders_serve() and world.is_linked() and world.is_drained() and world.is_filled()
 
-        if not self.wait_until(settled, limit_s):
+        if not (self.wait_until(settled, limit_s) and self._hosts.wait_for_clients(end_s)):
             raise UnavailableError(f"the cluster has not settled within {limit_s:g} virtual seconds")
 
     # Internals
+
+    def _add_client(self, name: str, zone: str, **given: Any) -> SimulatedClient:
+        shared = self.settings
+        options = {"write_level": shared.write_level, "read_level": shared.read_level, "timeout": shared.timeout_s}
+        options |= {key: value for key, value in given.items() if value is not None}
+        settings = self._hosts.add(parse_settings(URL, 1, 1, lazy=True, **options), name, zone=zone)
+        client = HostedClient(settings)
+        self._clients.append(client)
+        return SimulatedClient(client, settings.host, self._tell)
 
     def _apply(self, apply: Callable[[Trouble, Fault], None], fault: Fault, healed: int) -> None:
         if healed == self._healed:

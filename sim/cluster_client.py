@@ -12,7 +12,8 @@ import attrs
 
 from dynacache.client.bindings import AtOnce, Function, bind
 from dynacache.client.calls import Call
-from dynacache.client.io.blocking.client import CacheSession, Client, Namespace, Operations
+from dynacache.client.io.blocking.client import CacheSession, Namespace, Operations
+from dynacache.client.io.blocking.client import Client as Client
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.operations import ClientOperations
 from dynacache.client.options import Duration

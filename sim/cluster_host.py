@@ -6,7 +6,7 @@ import select
 import socket
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 import attrs
 
@@ -21,6 +21,9 @@ from .world.network import Address, End, Network
 from .world.world import World
 
 T = TypeVar("T")
+
+PING_THREAD: Final = "dynacache-ping"
+"""A client runs this thread exactly while it suspects a fault."""
 
 _Run = Callable[[Sequence[Call[Any]]], None]
 
@@ -37,6 +40,8 @@ class SimHost(Host):
         self._clock = WallClock()
         self._random = world.draws.random("client", name)
         self._descriptors = itertools.count()
+        self.is_pinging: Callable[[], bool] = lambda: False
+        """Whether the client still suspects a node, or an outage."""
 
     # For the client
 
@@ -64,7 +69,10 @@ class SimHost(Host):
         return SimEvent(self.scheduler)
 
     def start_thread(self, work: Callable[[], object], name: str) -> SimThread:
-        return self.scheduler.start(work)
+        thread = self.scheduler.start(work)
+        if name == PING_THREAD:
+            self.is_pinging = lambda: not thread.finished.is_set()
+        return thread
 
     def for_task(self, run: _Run, steps: Steps[T]) -> Steps[T]:
         """Run the calls in the task itself, because worker threads would run in no fixed order."""

@@ -4,7 +4,8 @@ import contextlib
 import itertools
 import select
 import socket
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import attrs
@@ -14,7 +15,7 @@ from dynacache.client.io.host import Host
 from dynacache.client.io.lookup import Lookup
 from dynacache.client.settings import Settings
 
-from .cluster_host import SimHost
+from .cluster_host import PING_THREAD, SimHost
 from .cluster_threads import Scheduler
 from .faults.draw import node_names
 from .world.network import Address
@@ -24,6 +25,7 @@ URL: Final = simulated.URL
 _CONNECTIONS: Final = 1_000_000
 """More than a test can use, because a pool waits for a free connection in real time."""
 _READ_BYTES: Final = 256 * 1024
+_STEP_S: Final = 0.05
 
 
 @attrs.define(eq=False, repr=False)
@@ -34,6 +36,7 @@ class Hosts:
     scheduler: Scheduler
     numbered: list[str] = attrs.field(factory=list)
     """``client0``, ``client1`` and so on, which are the synchronous clients."""
+    _all: list[SimHost] = attrs.field(factory=list)
     _numbers: Iterator[int] = attrs.field(factory=itertools.count)
     _async_numbers: Iterator[int] = attrs.field(factory=itertools.count)
 
@@ -46,13 +49,17 @@ class Hosts:
         """Disconnect the clients of the URL."""
         simulated.release(self)
 
-    def add(self, settings: Settings, name: str = "", group: str = "") -> Settings:
+    def add(self, settings: Settings, name: str = "", group: str = "", zone: str = "") -> Settings:
         """Return the settings of a synchronous client on a new host."""
         world = self.world
         if not name:
             name = f"client{next(self._numbers)}"
             self.numbered.append(name)
+        if zone:
+            world.network.zones[name] = zone
         self.scheduler.soon(world.trouble.add_client, name, group)
+        host = SimHost(name, world, self.scheduler)
+        self._all.append(host)
         seeds = [(node, PORT) for node in node_names(world.options)]
         return attrs.evolve(
             settings,
@@ -60,7 +67,7 @@ class Hosts:
             secret=next(iter(world.machines.values())).settings.secret,
             connections_per_node=_CONNECTIONS,
             memory=None,
-            host=SimHost(name, world, self.scheduler),
+            host=host,
         )
 
     def place(self, settings: Settings, *, is_async: bool) -> Settings:
@@ -70,8 +77,17 @@ class Hosts:
         placed = self.add(settings, f"async{next(self._async_numbers)}", URL)
         return attrs.evolve(placed, host=_LoopHost(placed.host), connections_per_node=settings.connections_per_node)
 
+    def wait_for_clients(self, until_s: float) -> bool:
+        """Let time pass until no client suspects a fault. Return False if one still does at a given time."""
+        while any(host.is_pinging() for host in self._all):
+            if self.scheduler.heap.now_s >= until_s:
+                return False
+            self.scheduler.sleep(_STEP_S)  # not a jump, because an asynchronous client pings in real time
+        return True
+
     def name_of(self, client: object) -> str | None:
-        """Return the host of a client, namespace or session, or None if it does not use this cluster."""
+        """Return the host of a client, namespace, session or Django cache, or None if it does not use this cluster."""
+        client = getattr(client, "client", client)
         host = getattr(getattr(client, "carrier", None), "_host", None)
         return getattr(host, "name", None) if getattr(host, "scheduler", None) is self.scheduler else None
 
@@ -87,6 +103,13 @@ class _LoopHost(Host):
 
     def wall_ns(self) -> int:
         return self._inner.wall_ns()
+
+    def start_thread(self, work: Callable[[], object], name: str) -> Any:
+        thread = threading.Thread(target=work, name=name, daemon=True)
+        thread.start()
+        if name == PING_THREAD:
+            self._inner.is_pinging = thread.is_alive
+        return thread
 
     def lookup(self, address: Address, alias: Address | None = None) -> Lookup:
         return Lookup(address, found=[(socket.AF_UNIX, address)])

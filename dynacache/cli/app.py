@@ -80,7 +80,7 @@ _SECTIONS: dict[str, dict[str, Any]] = {
     },
     "Testing": {
         "bench": ("dynacache.bench.command:bench", "Run benchmarks; by default, throughput and latency."),
-        "sim": ("dynacache.simulator.cli:app", "Run deterministic cluster simulations with injected faults."),
+        "sim": ("dynacache.simulator.cli:app", "Play network partitions and other faults in a simulated cluster."),
     },
 }
 """The sections of ``--help``. A command is a function, an App, or an import path with its summary."""

@@ -64,6 +64,9 @@ OF_DISKS: Final = {
 
 KINDS: Final = CHOSEN | DRAWN | OF_DISKS
 
+ALIASES: Final = {"kill": "crash"}
+"""Other names that users may give."""
+
 KILLING: Final = frozenset({"crash", "unplug", "stop", "remove", "wipe", "power", "disk_damage"})
 """These end a process, whose memory is lost."""
 

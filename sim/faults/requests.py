@@ -19,7 +19,7 @@ from ..options import Options
 from . import values
 from .apply import Trouble
 from .draw import joiner_names, node_names
-from .kinds import KILLING, KINDS, short_name
+from .kinds import ALIASES, KILLING, KINDS, short_name
 from .schedule import Fault
 from .values import Mistake, unexpected
 
@@ -28,6 +28,8 @@ DEFAULTS: Final = {"duration_s": math.inf, "down_s": math.inf, "within_s": 5.0, 
 
 _OF_LINKS: Final = frozenset({"partition", "split", "cut", "isolate", "delay", "reset"})
 """These can name clients too."""
+_OF_SIDES: Final = frozenset({"partition", "split", "cut"})
+"""In these, a zone includes its clients."""
 _COMMANDS: Final = frozenset({"drain", "leave", "repair_now"})
 _PAUSING: Final = frozenset({"pause", "standstill"})
 _YEAR_MS: Final = 365 * 86_400 * 1000
@@ -46,6 +48,8 @@ class Cast:
     zones: Mapping[str, Sequence[str]] = attrs.field(factory=dict)
     name_of: Callable[[object], str | None] = lambda _: None
     """Returns the name of a client object."""
+    client_zones: Mapping[str, str] = attrs.field(factory=dict)
+    """The zones of the clients that have one."""
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -53,7 +57,7 @@ class Cast:
         return node_names(self.options) + joiner_names(self.options)
 
     def names(self, kind: str, value: object, key: str) -> list[str]:
-        """Return the hosts in an argument of a fault. A zone stands for its nodes."""
+        """Return the hosts in an argument of a fault. A zone stands for its nodes, and on a side its clients."""
         valid = [*self.nodes, *self.zones, *(self.clients if kind in _OF_LINKS else ())]
         spellings = {name.lower(): name for name in valid}
         found: list[str] = []
@@ -62,13 +66,21 @@ class Cast:
             if name is None or (kind not in _OF_LINKS and name not in valid):
                 raise unexpected(key, item, values.choices(item, valid))
             found += self.zones.get(name, [name])
+            if kind in _OF_SIDES:
+                found += [client for client, zone in self.client_zones.items() if zone == name]
         return list(dict.fromkeys(found))
+
+    def zones_in(self, value: object) -> list[str]:
+        """Return the zones that an argument names."""
+        named = {item.strip().lower() for item in values.listed(value) if isinstance(item, str)}
+        return [zone for zone in self.zones if zone.lower() in named]
 
 
 def requested(cast: Cast, at_s: float, kind: str, given: Mapping[str, Any]) -> list[Fault]:
     """Return a fault, or one for each node if ``node`` names several. Raises Mistake."""
+    kind = ALIASES.get(kind, kind)
     if kind not in KINDS:
-        raise unexpected("kind", kind, values.choices(kind, sorted(KINDS)))
+        raise unexpected("kind", kind, values.choices(kind, sorted(KINDS | ALIASES)))
     wanted = KINDS[kind].arguments
     keys = _keys(kind, given)
     arguments: dict[str, Any] = {name: DEFAULTS[name] for name in wanted if name in DEFAULTS}
@@ -77,6 +89,8 @@ def requested(cast: Cast, at_s: float, kind: str, given: Mapping[str, Any]) -> l
         raise Mistake(f"expected a value for {' and '.join(missing)}")
     if reason := _why_idle(cast, kind, arguments):
         raise Mistake(reason, keys.get(wanted[0], ""))
+    if kind == "split" and cast.client_zones and cast.zones_in(given[keys["side"]]):
+        return [Fault(at_s, "partition", _between_zones(cast, **arguments))]
     if "node" in arguments:
         return [Fault(at_s, kind, arguments | {"node": node}) for node in arguments["node"]]
     return [Fault(at_s, kind, arguments)]
@@ -98,11 +112,18 @@ def nodes_of(fault: Fault) -> list[str]:
     return [fault.arguments["node"]] if "node" in fault.arguments else list(fault.arguments.get("nodes", ()))
 
 
+def _between_zones(cast: Cast, side: list[str], duration_s: float) -> dict[str, Any]:
+    """When a zone is split off, every client that has a zone stays with it."""
+    rest = [name for name in (*cast.nodes, *cast.client_zones) if name not in side]
+    return {"sides": [side, rest], "duration_s": duration_s}
+
+
 def _keys(kind: str, given: Mapping[str, Any]) -> dict[str, str]:
     """Return the key under which each argument was given. The kind's own name stands for its first argument."""
     wanted = KINDS[kind].arguments
     short = {short_name(name): name for name in wanted}
     spellings = short | {name: name for name in wanted} | {kind: wanted[0]}
+    spellings |= {alias: wanted[0] for alias, meant in ALIASES.items() if meant == kind}
     if "down_s" in wanted:
         spellings["duration_s"] = "down_s"
     keys: dict[str, str] = {}
@@ -162,6 +183,11 @@ def _sides(cast: Cast, value: object, key: str) -> list[list[str]]:
     if not is_nested or len(values.listed(value)) < 2:
         raise unexpected(key, value, 'two or more sides, such as [["n1"], ["n2", "n3"]]')
     sides = [cast.names("partition", side, key) for side in values.listed(value)]
+    named = [cast.names("isolate", side, key) for side in values.listed(value)]  # without the clients of zones
+    moved = {name for side in named for name in side}
+    sides = [
+        [name for name in side if name in own or name not in moved] for side, own in zip(sides, named, strict=True)
+    ]
     everyone = [name for side in sides for name in side]
     if twice := [name for name in everyone if everyone.count(name) > 1]:
         raise Mistake(f"{twice[0]} is on two sides, expected each name on one", key)

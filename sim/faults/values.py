@@ -2,8 +2,9 @@
 
 import difflib
 import math
-from collections.abc import Callable, Collection, Iterable
-from typing import TypeVar
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any, TypeVar
 
 from dynacache.errors import InvalidOption
 from dynacache.parsing import parse_duration
@@ -30,6 +31,29 @@ def choices(given: object, valid: Collection[str]) -> str:
     """List the valid choices, and name the one that was probably meant."""
     close = difflib.get_close_matches(str(given)[:80].lower(), valid, 1, 0.7)
     return f"one of {', '.join(valid)}" + "".join(f" (did you mean {each}?)" for each in close)
+
+
+def plain_key(key: str) -> str:
+    """Return a key in lower case and with underscores."""
+    return re.sub("[- ]", "_", key.strip().lower())
+
+
+def table(
+    value: object, name: str, valid: Collection[str] | None = None, homes: Mapping[str, str] | None = None
+) -> dict[str, Any]:
+    """Return a table with plain keys. ``homes`` says where the keys of other tables belong."""
+    if not isinstance(value, dict):
+        raise unexpected(name, value, "a table" + (f" with {', '.join(valid)}" if valid else ""))
+    found = {}
+    for written, item in value.items():
+        key = plain_key(written)
+        if key in found:
+            raise Mistake(f"{key!r:.80} is given twice", key)
+        if valid is not None and key not in valid:
+            home = f"; it belongs {homes[key]}" if homes and key in homes else ""
+            raise Mistake(f"unknown setting {written!r:.80}, expected {choices(key, valid)}{home}", key)
+        found[key] = item
+    return found
 
 
 def parsed(parse: Callable[[object, str], T], value: object, key: str) -> T:

@@ -18,9 +18,10 @@ def counted(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
-def effect_of(fault: Fault) -> str:
-    """Say what a fault does."""
-    return KINDS[fault.kind].effect.format(**{name: _shown(name, value) for name, value in fault.arguments.items()})
+def effect_of(fault: Fault, node: str = "") -> str:
+    """Say what a fault does. ``node`` stands for the nodes of several such faults."""
+    shown = {name: _shown(name, value) for name, value in fault.arguments.items()}
+    return KINDS[fault.kind].effect.format(**shown | ({"node": node} if node else {}))
 
 
 def described(fault: Fault) -> str:

@@ -23,11 +23,12 @@ from dynacache.types import Level
 from ..faults.values import choices
 from . import stage
 from .counts import Run
+from .load import KEYS_AT_REST
 from .places import Source
 from .reading import scenario_of
 from .report import report
 from .results import Result, Series
-from .scenario import Scenario
+from .scenario import Levels, Scenario
 from .timeline import timeline as timeline_of
 from .timeline import timeline_text
 
@@ -57,11 +58,14 @@ def play(
 ) -> int:
     """Play a network partition or other faults, and report what the clients saw.
 
-    Exits with 1 if a guarantee was violated or an expectation of the file was not met, and with 2 for a mistake.
+    Exits with 1 if a guarantee was violated, an expectation of the file was not met or no call succeeded, and with 2
+    for a mistake.
     """
     scenario = load(file)
     needs_history = plot is not None or timeline is not None
-    _check_flags(scenario, seeds, plot, timeline)
+    _check_flags(seeds, plot, timeline)
+    if timeline is not None:
+        _check_key(scenario, seed, timeline)
     variants = _at_each_level(scenario) if compare else [scenario]
     columns = [Series(variant, []) for variant in variants]
     runs: list[Run] = []
@@ -128,13 +132,11 @@ def _example_name(text: str) -> str:
     return text.lower().replace("_", "-").replace(" ", "-")
 
 
-def _check_flags(scenario: Scenario, seeds: int, plot: Path | None, key: str | None) -> None:
+def _check_flags(seeds: int, plot: Path | None, key: str | None) -> None:
     if not 1 <= seeds <= _SEEDS_LIMIT:
         raise InvalidOption(f"--seeds: got {seeds}, expected 1 to {_SEEDS_LIMIT:,}")
     if seeds > 1 and (plot is not None or key is not None):
         raise InvalidOption("--plot and --timeline show one run; choose it with --seed instead of --seeds")
-    if key is not None and key not in scenario.keys:
-        raise InvalidOption(f"--timeline: got {key!r:.80}, expected one of {scenario.keys[0]} to {scenario.keys[-1]}")
     if plot is None:
         return
     if plot.suffix.lower() not in _PLOT_SUFFIXES:
@@ -145,12 +147,19 @@ def _check_flags(scenario: Scenario, seeds: int, plot: Path | None, key: str | N
         raise InvalidOption("--plot needs matplotlib: pip install 'dynacache[sim]'")
 
 
+def _check_key(scenario: Scenario, seed: int, key: str) -> None:
+    used = {call.key for client in scenario.clients for call in scenario.load.calls(client, seed, scenario.duration_s)}
+    if key not in {*scenario.keys, *KEYS_AT_REST, *used}:
+        plain = f"{scenario.keys[0]} to {scenario.keys[-1]}"
+        raise InvalidOption(f"--timeline: got {key!r:.80}, expected one of {plain}, or another key of this run")
+
+
 def _at_each_level(scenario: Scenario) -> list[Scenario]:
     """The file's own levels are played too, and only they have to meet its expectations."""
-    by_levels = {
-        (level, level): attrs.evolve(scenario, write_level=level, read_level=level, expected={}) for level in _COMPARED
-    }
-    by_levels[scenario.write_level, scenario.read_level] = scenario
+    by_levels = {Levels(level, level): scenario.at_level(level) for level in _COMPARED}
+    if scenario.common_levels is None:
+        return [*by_levels.values(), scenario]
+    by_levels[scenario.common_levels] = scenario
     return [by_levels[levels] for levels in sorted(by_levels)]
 
 

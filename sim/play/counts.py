@@ -2,27 +2,47 @@
 
 import math
 from bisect import bisect_left
-from collections import defaultdict
-from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
 import attrs
 
-from .history import Call, History
+from . import updates
+from .history import History
+from .load import KEYS_AT_REST, Call, Kind
+from .reads import Reads, judged
 from .scenario import Scenario
 from .versions import Value, Versions
+
+_ROUNDING_S: Final = 0.002
+"""Clocks and TTLs count whole milliseconds."""
 
 
 class Totals(NamedTuple):
     """The counts of a run, by their names in JSON and under ``[expect]``."""
 
-    calls: int
-    failed_calls: int
-    stale_reads: int
-    lost_writes: int
-    lost_to_concurrent: int
-    concurrent_versions: int
-    hints: int
+    calls: int = 0
+    failed_calls: int = 0
+    failed_gets: int = 0
+    failed_sets: int = 0
+    failed_deletes: int = 0
+    failed_increments: int = 0
+    failed_adds: int = 0
+    failed_member_additions: int = 0
+    failed_invalidations: int = 0
+    stale_reads: int = 0
+    deleted_reads: int = 0
+    invalidated_reads: int = 0
+    misses: int = 0
+    lost_writes: int = 0
+    lost_at_rest: int = 0
+    lost_increments: int = 0
+    lost_members: int = 0
+    adds_with_two_winners: int = 0
+    lost_to_concurrent: int = 0
+    concurrent_versions: int = 0
+    hints: int = 0
 
 
 class Figures(NamedTuple):
@@ -31,6 +51,7 @@ class Figures(NamedTuple):
     calls: int
     failed_calls: int
     stale_reads: int
+    misses: int
     latency_median_s: float | None
     latency_p99_s: float | None
     latency_max_s: float | None
@@ -44,19 +65,36 @@ class Run:
     seed: int
     history: History
     versions: Versions
-    stale: set[Call]
+    reads: Reads
     lost: set[Call]
+    """Acknowledged writes of plain values, including those of the keys at rest."""
     hidden: set[Call]
-    """Acknowledged writes that lost to a concurrent one."""
+    """Those that lost to a concurrent one."""
+    lost_increments: Counter[str]
+    lost_members: set[Call]
+    second_winners: set[Call]
 
     @classmethod
     def of(cls, scenario: Scenario, seed: int, history: History) -> "Run":
         """Examine a history."""
+        calls = history.calls
         versions = Versions(history)
-        writes = {Value(call.key, call.value): call for call in history.calls if call.is_acknowledged}
-        lost = {writes[value] for value in versions.lost()}
-        hidden = {writes[value] for value in versions.hidden if value in writes} - lost
-        return cls(scenario, seed, history, versions, stale_reads(history.calls), lost, hidden)
+        writes = {Value(call.key, call.value): call for call in calls if call.stores_value and call.is_acknowledged}
+        unread = {Value(key, 0) for key in KEYS_AT_REST if key not in history.remains.at_rest}
+        lost = {writes[value] for value in versions.lost(set(writes)) | unread}
+        clock_error_s = scenario.clock_skew_ms / 1000 + _ROUNDING_S
+        return cls(
+            scenario,
+            seed,
+            history,
+            versions,
+            reads=judged(calls, scenario.load, clock_error_s),
+            lost=lost,
+            hidden={writes[value] for value in versions.hidden if value in writes} - lost,
+            lost_increments=updates.lost_increments(calls, history.remains),
+            lost_members=updates.lost_members(calls, history.remains),
+            second_winners=updates.second_winners(calls, (scenario.load.ttl_s or math.inf) - clock_error_s),
+        )
 
     @property
     def calls(self) -> list[Call]:
@@ -65,11 +103,20 @@ class Run:
 
     def totals(self) -> Totals:
         """Return the counts."""
+        failed = Counter(call.kind.failures for call in self.calls if call.error)
         return Totals(
             calls=len(self.calls),
-            failed_calls=sum(bool(call.error) for call in self.calls),
-            stale_reads=len(self.stale),
+            failed_calls=failed.total(),
+            **failed,
+            stale_reads=len(self.reads.stale),
+            deleted_reads=len(self.reads.deleted),
+            invalidated_reads=len(self.reads.invalidated),
+            misses=len(self.reads.misses),
             lost_writes=len(self.lost),
+            lost_at_rest=sum(call.key in KEYS_AT_REST for call in self.lost),
+            lost_increments=self.lost_increments.total(),
+            lost_members=len(self.lost_members),
+            adds_with_two_winners=len({call.key for call in self.second_winners}),
             lost_to_concurrent=len(self.hidden),
             concurrent_versions=len(self.versions.concurrent),
             hints=self.history.hints,
@@ -86,32 +133,15 @@ class Run:
         latencies_s = sorted(call.end_s - call.begin_s for call in calls)
         quantiles_s = [latencies_s[math.ceil(share * len(calls)) - 1] if calls else None for share in (0.5, 0.99, 1)]
         failed = sum(bool(call.error) for call in calls)
-        return Figures(len(calls), failed, len(self.stale.intersection(calls)), *quantiles_s)
+        stale = len(self.reads.stale.intersection(calls))
+        return Figures(len(calls), failed, stale, len(self.reads.misses.intersection(calls)), *quantiles_s)
+
+    def of_kind(self, kind: Kind) -> list[Call]:
+        """Return the clients' calls of one kind."""
+        return [call for call in self.calls if call.kind is kind]
 
     def over_time(self, client: str, begins_s: Sequence[float]) -> list[Figures]:
         """Return what a client saw in consecutive periods. A call belongs to the period in which it began."""
         calls = [call for call in self.history.calls if call.client == client]
         edges = [bisect_left(calls, begin_s, key=lambda call: call.begin_s) for begin_s in begins_s]
         return [self.figures(calls[first:last]) for first, last in zip(edges, [*edges[1:], len(calls)], strict=True)]
-
-
-def stale_reads(calls: Iterable[Call]) -> set[Call]:
-    """Return the reads that missed a newer write which was acknowledged before they began.
-
-    A write is newer than another if it began after that one's call had ended, and any write is newer than a miss.
-    """
-    ended_s: dict[Value, float] = {}
-    newest_began_s: dict[str, float] = defaultdict(lambda: -math.inf)
-    in_order = sorted(calls, key=lambda call: call.end_s if call.is_write else call.begin_s)
-    stale = set()
-    for call in in_order:
-        value = Value(call.key, call.value)
-        if call.is_write:
-            ended_s[value] = call.end_s
-            if call.is_acknowledged:
-                newest_began_s[call.key] = max(newest_began_s[call.key], call.begin_s)
-        elif not call.error:
-            written_s = -math.inf if call.value is None else ended_s.get(value, math.inf)
-            if written_s < newest_began_s[call.key]:
-                stale.add(call)
-    return stale

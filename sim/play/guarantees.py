@@ -2,24 +2,27 @@
 
 import enum
 import math
-from itertools import pairwise
+from itertools import combinations
 from typing import Final, NamedTuple
 
+from dynacache.config import CoordinationConfig
 from dynacache.types import Level
 
 from ..checkers.conditions import RECOVERY_S
-from ..faults.draw import CLOCK_LIMIT_MS
 from ..faults.kinds import KILLING
 from ..faults.requests import nodes_of
 from ..faults.wording import counted, seconds
 from .counts import Run
+from .load import REMOVALS, Kind
 from .scenario import Event, Scenario
 from .stage import SETTLE_LIMIT_S
+from .updates import applied_refusals
 from .versions import Value
 
 _STRICT: Final = frozenset({Level.STRICT_QUORUM, Level.ALL, Level.STRONG})
 _HEALTHY_LATENCY_S: Final = 0.025
 """Above this, some round trips take so long that nodes count as slow."""
+_SKEW_LIMIT_MS: Final = CoordinationConfig().max_clock_skew_ms
 _EVICTION: Final = "eviction can remove a key at any level"
 
 
@@ -42,25 +45,38 @@ class Finding(NamedTuple):
 
 def findings(run: Run) -> list[Finding]:
     """Return the verdict on each guarantee."""
+    return [_durability(run), _refusals(run), *_freshness(run), _convergence(run)]
+
+
+def _durability(run: Run) -> Finding:
+    """Deletes and invalidations leave nothing to find, so only the reads show whether they held."""
+    writes = [call for call in run.history.calls if call.kind not in REMOVALS and call.is_acknowledged]
+    lost = len(run.lost) + run.lost_increments.total() + len(run.lost_members)
+    return _finding("no acknowledged write is lost", _why_lossy(run.scenario), lost, len(writes), "write")
+
+
+def _refusals(run: Run) -> Finding:
+    refused = [call for call in run.calls if call.is_write and call.is_refused and call.kind not in REMOVALS]
+    stored = sum(call.stores_value and Value(call.key, call.value) in run.versions.stored for call in refused)
+    applied = stored + applied_refusals(run.calls, run.history.remains)
+    return _finding("a refused write changes nothing", "", applied, len(refused), "refused write")
+
+
+def _freshness(run: Run) -> tuple[Finding, Finding]:
     scenario = run.scenario
-    writes = [call for call in run.calls if call.is_write]
-    refused = [Value(call.key, call.value) for call in writes if call.is_refused]
-    uncertain = {Value(call.key, call.value) for call in writes if call.error and not call.is_refused}
-    # A write with an unknown outcome may take effect at any later time, so no guarantee orders it.
-    reads = {call for call in run.calls if not (call.is_write or call.error or (call.key, call.value) in uncertain)}
+    reads = {call for call in run.of_kind(Kind.GET) if not call.error} - run.reads.excused
+    wrong = run.reads.stale | run.reads.misses
     first_fault_s = min((event.begin_s for event in scenario.events), default=math.inf)
     early = {call for call in reads if call.end_s < first_fault_s}
-    late = reads - early
-    acknowledged = len({call for call in writes if call.is_acknowledged} | run.lost)  # a first value can be lost too
-    applied = len(run.versions.stored.intersection(refused))
-    why_late = _why_stale_in_faults(scenario) if scenario.events else ""
-    return [
-        _finding("no acknowledged write is lost", _why_lossy(scenario), len(run.lost), acknowledged, "write"),
-        _finding("a refused write changes nothing", "", applied, len(refused), "refused write"),
-        _finding("reads are fresh before any fault", _why_stale(run), len(early & run.stale), len(early), "read"),
-        _finding("reads stay fresh through faults", why_late, len(late & run.stale), len(late), "read"),
-        _convergence(run),
-    ]
+    strict = _strict_readers(scenario)
+    late = {call for call in reads - early if call.client in strict}
+    why_late = _why_lossy(scenario) if strict else "that needs strict_quorum for writes and reads"
+    return (
+        _finding("reads are fresh before any fault", _why_stale(run), len(early & wrong), len(early), "read"),
+        _finding(
+            "reads stay fresh through faults", why_late if scenario.events else "", len(late & wrong), len(late), "read"
+        ),
+    )
 
 
 def _finding(guarantee: str, why_not_covered: str, wrong: int, examined: int, noun: str) -> Finding:
@@ -85,34 +101,44 @@ def _why_lossy(scenario: Scenario) -> str:
     """Return why the fault model allows a scenario to lose writes, or nothing."""
     if _evicts(scenario):
         return _EVICTION
-    harmful = [event for event in scenario.events if _loses_data(scenario, event) or _breaks_clock(event)]
-    if not harmful:
+    reasons = (_why_harmful(scenario, event) for event in scenario.events)
+    return next(filter(None, reasons), "")
+
+
+def _why_harmful(scenario: Scenario, event: Event) -> str:
+    if event.clock_error_ms and scenario.clock_skew_ms_at(event) > _SKEW_LIMIT_MS:
+        cause = f"clocks are more than {seconds(_SKEW_LIMIT_MS / 1000)} apart"
+    elif _loses_data(scenario, event):
+        cause = "a node loses its data"
+    else:
         return ""
     factor = scenario.cluster.replication_factor
-    copies = {Level.ONE: 1, Level.ALL: factor}.get(scenario.write_level, factor // 2 + 1)
+    levels = (scenario.levels_of(client).write_level for client in scenario.clients)
+    copies = min({Level.ONE: 1, Level.ALL: factor}.get(level, factor // 2 + 1) for level in levels)
     if copies == 1:
-        return "a write that one node acknowledged can be lost with that node"
-    if any(_replicas_hit(scenario, event) >= copies for event in harmful):
-        return f"one fault can hit all {copies} nodes that acknowledged a write"
-    if any(later.begin_s < earlier.end_s + RECOVERY_S for earlier, later in pairwise(scenario.events)):
-        return f"the faults overlap, or are less than {seconds(RECOVERY_S)} apart"
+        return f"{cause}, and one node alone acknowledges a write"
+    if _replicas_hit(scenario, event) >= copies:
+        return f"{cause}, in a fault that can hit all {copies} nodes that acknowledged a write"
+    if any(later.begin_s < earlier.end_s + RECOVERY_S for earlier, later in combinations(scenario.events, 2)):
+        return f"{cause}, and the faults overlap or are less than {seconds(RECOVERY_S)} apart"
     return ""
 
 
 def _why_stale(run: Run) -> str:
-    if _is_strict(run.scenario):
+    scenario = run.scenario
+    if len(_strict_readers(scenario)) == len(scenario.clients):
         return ""
     if run.history.had_hot_keys:
         return "the reads of hot keys are spread over their replicas"
-    return "at this latency, nodes can count as slow" if run.scenario.latency_s > _HEALTHY_LATENCY_S else ""
+    return "at this latency, nodes can count as slow" if scenario.zone_latency_s > _HEALTHY_LATENCY_S else ""
 
 
-def _why_stale_in_faults(scenario: Scenario) -> str:
-    return _why_lossy(scenario) if _is_strict(scenario) else "that needs strict_quorum for writes and reads"
-
-
-def _is_strict(scenario: Scenario) -> bool:
-    return {scenario.write_level, scenario.read_level} <= _STRICT
+def _strict_readers(scenario: Scenario) -> set[str]:
+    """Return the clients whose reads are strict, if all writes of their keys are."""
+    levels = {client: scenario.levels_of(client) for client in scenario.clients}
+    if scenario.load.shared and any(each.write_level not in _STRICT for each in levels.values()):
+        return set()
+    return {client for client, each in levels.items() if _STRICT.issuperset(each)}
 
 
 def _evicts(scenario: Scenario) -> bool:
@@ -124,12 +150,6 @@ def _loses_data(scenario: Scenario, event: Event) -> bool:
     has_bad_disk = any(each.kind in ("disk_full", "disk_error") for each in scenario.events)
     is_durable = scenario.cluster.fsync == "always" and keeps_disk and not has_bad_disk
     return event.kind in KILLING and not is_durable
-
-
-def _breaks_clock(event: Event) -> bool:
-    arguments = event.faults[0].arguments
-    drift_ms = arguments.get("parts_per_million", 0) * (event.end_s - event.begin_s) / 1000
-    return bool(abs(arguments.get("offset_ms", drift_ms)) > CLOCK_LIMIT_MS)
 
 
 def _replicas_hit(scenario: Scenario, event: Event) -> int:

@@ -5,30 +5,19 @@ from collections.abc import Mapping, Sequence
 import attrs
 
 from ..recording.history import StoreEvent
+from .load import Call
 
 _PADDING = b"."
 
 
-@attrs.define(eq=False)
-class Call:
-    """One get or set, with its retries."""
+@attrs.frozen
+class Remains:
+    """What a client read after the run."""
 
-    client: str
-    """Empty for the write of a key's initial value."""
-    key: str
-    is_write: bool
-    begin_s: float
-    end_s: float = 0.0
-    value: int | None = None
-    """The number of the value that was written or read, counted for each key from 0. None is a miss."""
-    error: str = ""
-    is_refused: bool = False
-    """Its error said that nothing was changed."""
-
-    @property
-    def is_acknowledged(self) -> bool:
-        """Whether it is a write that succeeded."""
-        return self.is_write and not self.error
+    at_rest: set[str]
+    """The keys at rest that still had their value."""
+    counters: Mapping[str, int]
+    members: Mapping[str, set[int]]
 
 
 @attrs.frozen
@@ -39,7 +28,8 @@ class History:
     """In the order in which they began."""
     changes: Sequence[StoreEvent]
     owners: Mapping[str, Sequence[str]]
-    """By key, at the end."""
+    """At the end, for each key of a plain value."""
+    remains: Remains
     hints: int = 0
     """As the nodes counted them. Hints that hold only a key are not among the changes."""
     unfinished: str = ""

@@ -8,15 +8,10 @@ import attrs
 
 from dynacache.errors import InvalidOption
 
-from ..faults.values import Mistake
+from ..faults.values import Mistake, plain_key
 
-_HEADER = re.compile(r"\s*\[\[?\s*([\w-]+)\s*\]\]?\s*(#.*)?")
+_HEADER = re.compile(r"""\s*\[\[?\s*([\w-]+)\s*(?:\.\s*["']?([\w -]+)["']?\s*)?\]\]?\s*(#.*)?""")
 _KEY = re.compile(r"""\s*["']?([\w -]+)["']?\s*[=.]""")
-
-
-def plain_key(key: str) -> str:
-    """Return a key in lower case and with underscores."""
-    return re.sub("[- ]", "_", key.strip().lower())
 
 
 @attrs.frozen
@@ -27,9 +22,13 @@ class Source:
     text: str
 
     def place(self, table: str, index: int = 0, key: str = "") -> str:
-        """Name the line of a key in the top level or in one of the tables of a name, or else that of the table."""
+        """Name the line of a key in the top level or in one of the tables of a name, or else that of the table.
+
+        A key of an inner table is written as ``mix.get``.
+        """
         lines = self._lines()
-        line = lines.get((table, index, key)) or lines.get((table, index, "")) or lines.get(("", 0, table))
+        nearest = [(table, index, key), (table, index, key.partition(".")[0]), (table, index, ""), ("", 0, table)]
+        line = next((lines[each] for each in nearest if each in lines), 0)
         return f"{self.name}, line {line}" if line else self.name
 
     @contextmanager
@@ -43,13 +42,14 @@ class Source:
     def _lines(self) -> dict[tuple[str, int, str], int]:
         lines: dict[tuple[str, int, str], int] = {}
         indexes = {"": 0}
-        table = ""
+        table = inner = ""
         for number, line in enumerate(self.text.split("\n"), 1):
             if header := _HEADER.fullmatch(line):
                 table = plain_key(header[1])
-                indexes[table] = indexes.get(table, -1) + 1
-                lines[table, indexes[table], ""] = number
+                inner = plain_key(header[2] or "")
+                indexes[table] = indexes.get(table, -1) + 1 if "[[" in line else indexes.get(table, 0)
+                lines[table, indexes[table], inner] = number
                 lines.setdefault(("", 0, table), number)
             elif key := _KEY.match(line):
-                lines.setdefault((table, indexes[table], plain_key(key[1])), number)
+                lines.setdefault((table, indexes[table], f"{inner}.{plain_key(key[1])}".lstrip(".")), number)
         return lines

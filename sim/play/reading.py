@@ -1,8 +1,6 @@
 """Checks the document of a scenario file, and makes a `Scenario` of it."""
 
 import math
-import re
-import string
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
@@ -11,16 +9,18 @@ import attrs
 from dynacache.cluster.placement.partitions import DEFAULT_PARTITION_COUNT
 from dynacache.parsing import parse_bool, parse_level, parse_size
 
+from ..cluster_settings import clients_of, delays_of, fsync_of, zone_latency_s_of, zones_of
 from ..faults import values
-from ..faults.kinds import KINDS
+from ..faults.kinds import ALIASES, KINDS
 from ..faults.requests import Cast, requested
 from ..faults.schedule import Fault
-from ..faults.values import Mistake, unexpected
-from ..faults.wording import seconds
+from ..faults.values import Mistake, plain_key, unexpected
+from ..faults.wording import effect_of, seconds
 from ..options import Options
-from .counts import Totals
-from .places import Source, plain_key
-from .scenario import Bound, Event, Load, Scenario
+from .expectations import needs_success, read_bounds
+from .load import Kind, Load
+from .places import Source
+from .scenario import Event, Scenario
 
 SETTINGS: Final[Mapping[str, Any]] = {
     "nodes": 3,
@@ -29,17 +29,30 @@ SETTINGS: Final[Mapping[str, Any]] = {
     "joiners": 0,
     "fsync": None,
     "latency": "0.5ms",
+    "zone_latency": None,
     "duration": "60s",
     "clients": ["a", "b"],
     "write_level": "quorum",
     "read_level": "one",
     "timeout": "5s",
 }
-LOAD: Final[Mapping[str, Any]] = {"rate": 20, "reads": 0.5, "keys": 20, "shared": True, "value_size": 32}
+LOAD: Final[Mapping[str, Any]] = {
+    "rate": 20,
+    "mix": None,
+    "reads": None,
+    "ttl": None,
+    "keys": 20,
+    "shared": True,
+    "value_size": 32,
+}
 
+_HOMES: Final = {
+    **dict.fromkeys(SETTINGS, "at the top"),
+    **dict.fromkeys(LOAD, "under [load]"),
+    **dict.fromkeys(Kind, "under [load.mix]"),
+}
 _NODES_LIMIT: Final = 32
 _JOINERS_LIMIT: Final = 8
-_CLIENTS_LIMIT: Final = 26
 _FAULTS_LIMIT: Final = 100
 _DURATION_LIMIT_S: Final = 3_600
 _KEYS_LIMIT: Final = 10_000
@@ -49,7 +62,7 @@ _WAITING_LIMIT: Final = 2_000
 _WRITTEN_LIMIT_BYTES: Final = 32 * 1024 * 1024
 """The history keeps every version, and no store should have to evict."""
 _VALUE_LIMIT_BYTES: Final = 64 * 1024
-_FSYNC: Final = ("always", "everysec", "no")
+_TTL_LIMIT_S: Final = 365 * 86_400
 
 
 def scenario_of(source: Source, document: Mapping[str, Any]) -> Scenario:
@@ -64,7 +77,9 @@ def scenario_of(source: Source, document: Mapping[str, Any]) -> Scenario:
         if len(tables) > _FAULTS_LIMIT:
             raise Mistake(f"got {len(tables)} faults, expected at most {_FAULTS_LIMIT}", "fault")
     with source.within("zones"):
-        zones = _zones(given["zones"], cluster)
+        zones = zones_of(given["zones"], cluster)
+    with source.within("clients"):
+        clients = clients_of(given["clients"], zones)
     with source.within("load"):
         load = _load({**LOAD, **_table(given.get("load", {}), "load", LOAD)})
     with source.within(""):
@@ -72,8 +87,9 @@ def scenario_of(source: Source, document: Mapping[str, Any]) -> Scenario:
             name=source.name,
             cluster=cluster,
             zones=zones,
+            zone_latency_s=zone_latency_s_of(given["zone_latency"], cluster, zones),
             duration_s=values.duration(given["duration"], "duration", 1, _DURATION_LIMIT_S),
-            clients=_clients(given["clients"], zones),
+            clients=clients,
             write_level=values.parsed(parse_level, given["write_level"], "write_level"),
             read_level=values.parsed(parse_level, given["read_level"], "read_level"),
             timeout_s=values.duration(given["timeout"], "timeout", 0.01, 60),
@@ -86,91 +102,70 @@ def scenario_of(source: Source, document: Mapping[str, Any]) -> Scenario:
         with source.within("fault", index):
             events.append(_event(scenario, _table(table, "fault"), source.place("fault", index)))
     with source.within("expect"):
-        bounds = _table(given.get("expect", {}), "expect", Totals._fields)
-        expected = {name: _bound(value, name) for name, value in bounds.items()}
-    return attrs.evolve(scenario, events=tuple(sorted(events, key=lambda event: event.begin_s)), expected=expected)
+        expected = read_bounds(given.get("expect", {}), load)
+    events.sort(key=lambda event: event.begin_s)
+    return attrs.evolve(scenario, events=tuple(events), expected=expected, needs_success=needs_success(expected))
 
 
 def _table(value: object, name: str, valid: Collection[str] | None = None) -> dict[str, Any]:
-    if not isinstance(value, dict):
-        raise unexpected(name, value, "a table" + (f" with {', '.join(valid)}" if valid else ""))
-    table = {}
-    for written, item in value.items():
-        key = plain_key(written)
-        if key in table:
-            raise Mistake(f"{key!r:.80} is given twice", key)
-        if valid is not None and key not in valid:
-            home = "; it belongs under [load]" if key in LOAD else "; it belongs at the top" if key in SETTINGS else ""
-            raise Mistake(f"unknown setting {written!r:.80}, expected {values.choices(key, valid)}{home}", key)
-        table[key] = item
-    return table
+    return values.table(value, name, valid, _HOMES)
 
 
 def _cluster(given: Mapping[str, Any]) -> Options:
     nodes = values.whole(given["nodes"], "nodes", 1, _NODES_LIMIT)
     factor = min(3, nodes) if given["replication_factor"] is None else given["replication_factor"]
-    latency_s = values.duration(given["latency"], "latency", 0, 0.1)
-    fsync = "" if given["fsync"] is None else str(given["fsync"]).strip().lower()
-    if fsync and fsync not in _FSYNC:
-        raise unexpected("fsync", given["fsync"], values.choices(fsync, _FSYNC))
     return Options(
         nodes=nodes,
         joiners=values.whole(given["joiners"], "joiners", 0, _JOINERS_LIMIT),
         replication_factor=values.whole(factor, "replication_factor", 1, min(nodes, 9)),
         partition_count=DEFAULT_PARTITION_COUNT,
         clients=0,
-        fsync=fsync,
-        delay_minimum_s=0.8 * latency_s,
-        delay_mean_s=0.2 * latency_s,
+        fsync=fsync_of(given["fsync"]),
+        **delays_of(given["latency"]),
     )
-
-
-def _zones(value: object, cluster: Options) -> dict[str, list[str]]:
-    """Read a number of zones, their names, or a table of their nodes."""
-    if value is None:
-        return {}
-    cast = Cast(cluster, ())
-    if not isinstance(value, dict):
-        names = _names(value, "zones", [f"z{number}" for number in range(1, cluster.nodes + 1)])
-        return {name: list(cast.nodes[index :: len(names)]) for index, name in enumerate(names)}
-    _names(list(value), "zones", list(cast.nodes))
-    zones = {name: cast.names("zones", nodes, plain_key(name)) for name, nodes in value.items()}
-    for node in cast.nodes:
-        if (count := sum(node in nodes for nodes in zones.values())) != 1:
-            raise Mistake(f"{node} is in {count} zones, expected one")
-    return zones
-
-
-def _clients(value: object, zones: Collection[str]) -> tuple[str, ...]:
-    names = _names(value, "clients", list(string.ascii_lowercase[:_CLIENTS_LIMIT]))
-    for name in names:
-        if name.lower() in map(str.lower, zones):
-            raise unexpected("clients", name, "a name that no zone has")
-    return tuple(names)
-
-
-def _names(value: object, key: str, defaults: list[str]) -> list[str]:
-    """Read a list of new names, or how many of the default names to use."""
-    if not isinstance(value, str | list) or str(value).strip().isdecimal():
-        return defaults[: values.whole(value, key, 1, len(defaults))]
-    names = [str(name).strip() for name in values.listed(value)]
-    if not 1 <= len(names) <= len(defaults) or len({name.lower() for name in names}) < len(names):
-        raise unexpected(key, value, f"1 to {len(defaults)} different names")
-    for name in names:
-        if not re.fullmatch(r"(?i)(?![nj]\d+$)\w[\w .-]{0,23}", name):
-            raise unexpected(key, name, "a name of up to 24 letters, digits and hyphens that is not a node's")
-    return names
 
 
 def _load(given: Mapping[str, Any]) -> Load:
     value_size = values.parsed(parse_size, given["value_size"], "value_size")
     return Load(
         rate=values.number(given["rate"], "rate", 1, 1_000),
-        reads=values.share(given["reads"], "reads"),
+        mix=_mix(given),
         keys=values.whole(given["keys"], "keys", 1, _KEYS_LIMIT),
         shared=values.parsed(parse_bool, given["shared"], "shared"),
         value_size=values.whole(value_size, "value_size", 8, _VALUE_LIMIT_BYTES),
+        ttl_s=None if given["ttl"] is None else values.duration(given["ttl"], "ttl", 0.01, _TTL_LIMIT_S),
     )
+
+
+def _mix(given: Mapping[str, Any]) -> dict[Kind, float]:
+    """Read the weight of each kind of call, or else the share of gets among gets and sets."""
+    if given["mix"] is None:
+        reads = 0.5 if given["reads"] is None else values.share(given["reads"], "reads")
+        weights = {Kind.GET: reads, Kind.SET: 1 - reads}
+    elif given["reads"] is not None:
+        raise Mistake("got both reads and mix, expected one of them", "reads")
+    else:
+        weights = _weights(given["mix"])
+    return {kind: weight / sum(weights.values()) for kind, weight in weights.items() if weight}
+
+
+def _weights(value: object) -> dict[Kind, float]:
+    try:
+        table = _table(value, "mix", [kind.value for kind in Kind])
+        has_percentages = any(str(each).strip().endswith("%") for each in table.values())
+        weights = {kind: _weight(table.get(kind, 0), kind.value, has_percentages) for kind in Kind}
+    except Mistake as mistake:
+        raise Mistake(str(mistake), f"mix.{mistake.key}") from None
+    total = sum(weights.values())
+    if not total:
+        raise Mistake("the mix has no calls, expected weights such as { get = 8, set = 2 }", "mix")
+    if has_percentages and not math.isclose(total, 1, abs_tol=0.011):
+        raise Mistake(f"the mix adds up to {total * 100:g}%, expected 100%", "mix")
+    return weights
+
+
+def _weight(value: object, key: str, is_share: bool) -> float:
+    return values.share(value, key) if is_share else values.number(value, key, 0, 1_000_000)
 
 
 def _check_size(scenario: Scenario) -> None:
@@ -178,7 +173,7 @@ def _check_size(scenario: Scenario) -> None:
     rate = len(scenario.clients) * load.rate
     calls = rate * scenario.duration_s
     keys = len(scenario.keys)
-    written_bytes = (calls * (1 - load.reads) + keys) * load.value_size
+    written_bytes = (calls * load.storing_share + keys) * load.value_size
     for key, what, amount, limit in (
         ("rate", "calls (clients × rate × duration)", calls, _CALLS_LIMIT),
         ("rate", "calls that can wait at once (clients × rate × timeout)", rate * scenario.timeout_s, _WAITING_LIMIT),
@@ -197,25 +192,38 @@ def _event(scenario: Scenario, table: dict[str, Any], place: str) -> Event:
     begin_s = values.duration(at, "at")
     if begin_s >= scenario.duration_s:
         raise unexpected("at", at, f"a time before the scenario ends at {seconds(scenario.duration_s)}")
-    faults = requested(Cast(scenario.cluster, scenario.clients, scenario.zones), begin_s, kind, table)
+    client_zones = {name: own.zone for name, own in scenario.clients.items() if own.zone}
+    cast = Cast(scenario.cluster, list(scenario.clients), scenario.zones, client_zones=client_zones)
+    faults = requested(cast, begin_s, kind, table)
     end_s = round(begin_s + _length_s(faults[0]), 9)
     if scenario.duration_s < end_s < math.inf:
         text = f"the fault ends at {seconds(end_s)}, after the scenario's duration of {seconds(scenario.duration_s)}"
         raise Mistake(text, "duration")
-    return Event(begin_s, min(end_s, scenario.duration_s), tuple(map(_on_time, faults)), place)
+    on_time = tuple(map(_on_time, faults))
+    effect = effect_of(on_time[0], _targets(cast, faults, table.get(kind, table.get("node"))))
+    return Event(begin_s, min(end_s, scenario.duration_s), on_time, place, effect)
+
+
+def _targets(cast: Cast, faults: list[Fault], given: object) -> str:
+    """Name the nodes of a table's faults together, by their zones if the file does."""
+    nodes = [fault.arguments["node"] for fault in faults if "node" in fault.arguments]
+    zones = cast.zones_in(given) if nodes else []
+    others = [node for node in nodes if not any(node in cast.zones[zone] for zone in zones)]
+    names = ", ".join([*(f"zone {zone} ({', '.join(cast.zones[zone])})" for zone in zones), *others])
+    return f"each of {names}" if len(zones) + len(others) > 1 else names
 
 
 def _take_kind(table: dict[str, Any]) -> str:
     """Read ``kind = "crash"``, ``crash = "n1"`` or ``blackout = true``, and leave only the arguments."""
     if "kind" in table:
         return plain_key(str(table.pop("kind")))
-    kinds = [key for key in table if key in KINDS]
+    kinds = [key for key in table if key in KINDS or key in ALIASES]
     if len(kinds) > 1:
         raise Mistake(f"got both {kinds[0]} and {kinds[1]}, expected a [[fault]] table for each", kinds[1])
     if not kinds:
         key = next((key for key in table if key not in ("at", "duration")), "")
         problem = f"unknown fault {key!r:.80}" if key else "the fault has no kind"
-        raise Mistake(f"{problem}, expected {values.choices(key, sorted(KINDS))}", key)
+        raise Mistake(f"{problem}, expected {values.choices(key, sorted(KINDS | ALIASES))}", key)
     if table[kinds[0]] is True:
         del table[kinds[0]]
     return kinds[0]
@@ -234,15 +242,3 @@ def _on_time(fault: Fault) -> Fault:
     length_s = fault.arguments["down_s"]
     within_s = min(fault.arguments["within_s"], length_s)
     return attrs.evolve(fault, arguments=fault.arguments | {"within_s": within_s, "down_s": length_s - within_s})
-
-
-def _bound(value: object, name: str) -> Bound:
-    """Read a maximum, or a table with ``min`` and ``max``."""
-    given = value if isinstance(value, dict) else {"max": value}
-    if not given or given.keys() - {"min", "max"}:
-        raise unexpected(name, value, "a maximum, or a range such as { min = 1, max = 10 }")
-    limits = {side: values.whole(limit, name, 0, 10**9) for side, limit in given.items()}
-    bound = Bound(limits.get("min", 0), limits.get("max", math.inf))
-    if bound.least > bound.most:
-        raise unexpected(name, value, "min to be at most max")
-    return bound

@@ -1,43 +1,57 @@
 """The results of a scenario as text."""
 
 import math
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from ..faults.requests import Cast
 from ..faults.wording import counted, seconds
+from .expectations import SLOWEST, counted_as
 from .guarantees import Status
+from .load import KEYS_AT_REST, Kind
 from .results import Expectation, Result, Series
 from .scenario import Event, Scenario
 
-_LABELS: Final = (
-    "Calls",
-    "Failed calls",
-    "Stale reads",
-    "Lost writes",
-    "Lost to a concurrent write",
-    "Concurrent versions",
-    "Hints",
+
+class _Count(NamedTuple):
+    name: str
+    label: str
+    meaning: str
+    kind: Kind | None = None
+    """It is shown only if the load has such calls."""
+
+
+_COUNTS: Final = (
+    _Count("stale_reads", "Stale reads", "returned a value after a newer write was acknowledged"),
+    _Count("deleted_reads", "  of deleted values", "", Kind.DELETE),
+    _Count("invalidated_reads", "  of invalidated values", "", Kind.INVALIDATE_TAG),
+    _Count("misses", "Misses", "found nothing, although the key should have had a value"),
+    _Count("lost_writes", "Lost writes", "acknowledged, and then gone without being overwritten"),
+    _Count("lost_at_rest", "  of keys at rest", f"of {len(KEYS_AT_REST)} keys that no client used during the run"),
+    _Count("lost_increments", "Lost increments", "acknowledged, but not in the final sum", Kind.INCREMENT),
+    _Count("lost_members", "Lost members", "acknowledged, but not in the final set", Kind.ADD_MEMBER),
+    _Count("adds_with_two_winners", "Adds with two winners", "keys that more than one client could add", Kind.ADD),
+    _Count("lost_to_concurrent", "Lost to a concurrent write", "kept as a sibling, but get returns the other value"),
+    _Count("concurrent_versions", "Concurrent versions", "values that a replica held side by side"),
+    _Count("hints", "Hints", "writes kept for an owner that was away"),
 )
-"""In the order of `Totals`."""
 _AGREED: Final = "Replicas agreed after"
+_MIXED: Final = "per client"
 
 
 def report(columns: Sequence[Series], own: Series) -> str:
     """Return the report on one or more pairs of levels. ``own`` is the pair in the file."""
+    first = own.results[0]
     if len(columns) > 1:
         parts = [_comparison(columns), _reasons(columns)]
     elif len(own.results) > 1:
-        parts = [_by_seed(own), _verdict(own)]
+        parts = [_by_seed(own), _by_kind(own), _totals(own), _verdict(own)]
     else:
-        parts = [_by_phase(own.results[0]), _totals(own.scenario, own.results[0]), _verdict(own)]
+        tip = [f"To follow an affected key, add --timeline {first.notable_key}"] if first.notable_key else []
+        parts = [_by_phase(first), _by_kind(own), _totals(own) + tip, _verdict(own)]
     parts = [_setup(own), *parts, _expectations(own)]
     return "\n\n".join("\n".join(part) for part in parts if part)
-
-
-def levels_of(scenario: Scenario) -> str:
-    """Name a scenario's consistency levels."""
-    return f"writes at {scenario.write_level}, reads at {scenario.read_level}"
 
 
 def _setup(series: Series) -> list[str]:
@@ -48,18 +62,29 @@ def _setup(series: Series) -> list[str]:
     seeds_text = f"seeds {seeds[0]} to {seeds[-1]}" if len(seeds) > 1 else f"seed {seeds[0]}"
     size = f"{counted(cluster.nodes, 'node')}, {counted(cluster.replication_factor, 'replica')} of each key"
     disks = f"disks with fsync={cluster.fsync}" if cluster.fsync else "no disks"
+    far = f", {seconds(scenario.zone_latency_s)} between zones" if scenario.zone_latency_s > scenario.latency_s else ""
     keys = counted(load.keys, "shared key" if load.shared else "private key")
+    ttl = "" if load.ttl_s is None else f", TTL {seconds(load.ttl_s)}"
     rows = [
         ["Scenario", f"{scenario.name}, {seconds(scenario.duration_s)}, {seeds_text}"],
-        ["Cluster", f"{size}, {disks}, latency {seconds(scenario.latency_s)}"],
+        ["Cluster", f"{size}, {disks}, latency {seconds(scenario.latency_s)}{far}"],
         ["Zones", "; ".join(f"{zone}: {', '.join(nodes)}" for zone, nodes in scenario.zones.items())],
-        ["Clients", f"{', '.join(scenario.clients)}: {levels_of(scenario)}, timeout {seconds(scenario.timeout_s)}"],
-        ["Load", f"{load.rate:g} calls/s per client on {keys}, {load.reads * 100:g}% reads"],
+        *(["" if index else "Clients", text] for index, text in enumerate(_clients(scenario))),
+        ["Load", f"{load.rate:g} calls/s per client on {keys}{ttl}"],
+        ["", ", ".join(f"{share * 100:.3g}% {kind}" for kind, share in load.mix.items())],
     ]
     for number, event in enumerate(scenario.events, 1):
         rows.append([f"Fault {number}" if len(scenario.events) > 1 else "Fault", event.text])
         rows.append(["", _bystanders(scenario, event)])
     return _table([row for row in rows if row[1]], "<<")
+
+
+def _clients(scenario: Scenario) -> list[str]:
+    by_levels = defaultdict(list)
+    for name, own in scenario.clients.items():
+        by_levels[scenario.levels_of(name)].append(f"{name} in {own.zone}" if own.zone else name)
+    timeout = seconds(scenario.timeout_s)
+    return [f"{', '.join(names)}: {levels}, timeout {timeout}" for levels, names in by_levels.items()]
 
 
 def _bystanders(scenario: Scenario, event: Event) -> str:
@@ -69,56 +94,96 @@ def _bystanders(scenario: Scenario, event: Event) -> str:
 
 
 def _by_phase(result: Result) -> list[str]:
-    rows = [["Phase", "Time", "Client", "Calls", "Failed", "Stale reads", "Median latency", "Slowest"]]
+    rows = [["Phase", "Time", "Client", "Calls", "Failed", "Stale reads", "Misses", "Median latency", "Slowest"]]
     for phase, client, seen in result.rows:
-        counts = [f"{count:,}" for count in (seen.calls, seen.failed_calls, seen.stale_reads)]
+        counts = [f"{count:,}" for count in (seen.calls, seen.failed_calls, seen.stale_reads, seen.misses)]
         latencies = [_time(seen.latency_median_s), _time(seen.latency_max_s)]
         rows.append([phase.name, f"{phase.begin_s:g}-{phase.end_s:g} s", client, *counts, *latencies])
     return _table(rows, "<<<")
 
 
-def _totals(scenario: Scenario, result: Result) -> list[str]:
-    meanings = (
-        "",
-        ", ".join(f"{count:,} {error}" for error, count in result.errors.most_common()),
-        "missed a newer, acknowledged write",
-        "acknowledged, and then gone without being overwritten",
-        "kept as a sibling, but get returns the other value",
-        "values that a replica held side by side",
-        "writes kept for an owner that was away",
-    )
-    rows = [[label, f"{count:,}", text] for label, count, text in zip(_LABELS, result.totals, meanings, strict=True)]
-    since = "the last fault" if scenario.events else "the load"
-    rows.append([_AGREED, _time(result.agreed_after_s, "never"), f"from the end of {since}"])
-    tip = [f"To follow an affected key, add --timeline {result.notable_key}"] if result.notable_key else []
-    return _table(rows, "<><") + tip
+def _by_kind(series: Series) -> list[str]:
+    rows = [["Call", "Calls", "Failed", "Slowest"]]
+    for kind in series.scenario.load.mix:
+        seen = [result.kinds[kind] for result in series.results]
+        counts = (sum(each.calls for each in seen), sum(each.failed_calls for each in seen))
+        slowest_s = max(each.latency_max_s or 0.0 for each in seen)
+        rows.append([kind, *(f"{count:,}" for count in counts), _time(slowest_s if counts[0] else None)])
+    untested = [kind for kind, calls, failed, _ in rows[1:] if calls == failed]
+    note = [f"No {' and no '.join(untested)} succeeded, so the counts below say nothing about them."]
+    return _table(rows, "<") + (note if untested else [])
+
+
+def _totals(series: Series) -> list[str]:
+    totals = series.totals
+    errors = sum((result.errors for result in series.results), Counter[str]())
+    since = "the last fault" if series.scenario.events else "the load"
+    rows = [
+        ["Calls", f"{totals.calls:,}", ""],
+        [
+            "Failed calls",
+            f"{totals.failed_calls:,}",
+            ", ".join(f"{count:,} {name}" for name, count in errors.most_common()),
+        ],
+        *([each.label, f"{getattr(totals, each.name):,}", each.meaning] for each in _counts(series.scenario)),
+        [_AGREED, _time(series.agreed_after_s, "never"), f"from the end of {since}"],
+    ]
+    return _table(rows, "<><")
+
+
+def _counts(scenario: Scenario) -> list[_Count]:
+    return [each for each in _COUNTS if each.kind is None or each.kind in scenario.load.mix]
 
 
 def _by_seed(series: Series) -> list[str]:
-    rows = [["Seed", "Calls", "Failed", "Stale reads", "Lost writes", "Lost to concurrent", "Hints", "Agreed after"]]
+    names = ("calls", "failed_calls", "stale_reads", "misses", "lost_writes", "lost_to_concurrent", "hints")
+    rows = [
+        [
+            "Seed",
+            "Calls",
+            "Failed",
+            "Stale reads",
+            "Misses",
+            "Lost writes",
+            "Lost to concurrent",
+            "Hints",
+            "Agreed after",
+        ]
+    ]
     named: dict[str, Result | Series] = {str(result.seed): result for result in series.results}
-    for name, each in (named | {"all": series}).items():
-        counts = [f"{count:,}" for field, count in each.totals._asdict().items() if field != "concurrent_versions"]
-        rows.append([name, *counts, _time(each.agreed_after_s, "never")])
+    for seed, each in (named | {"all": series}).items():
+        counts = [f"{getattr(each.totals, name):,}" for name in names]
+        rows.append([seed, *counts, _time(each.agreed_after_s, "never")])
     return _table(rows, "<")
 
 
 def _comparison(columns: Sequence[Series]) -> list[str]:
-    worst = " (worst run)" if len(columns[0].results) > 1 else ""
-    times = [label + worst for label in ("Median latency", "99th percentile", _AGREED)]
-    guarantees = [finding.guarantee.capitalize() for finding in columns[0].findings]
-    labels = ["Write level", "Read level", "", *_LABELS, *times, "", *guarantees]
-    return _table(list(zip(labels, *map(_column, columns), strict=True)), "<")
+    labels = [label for label, _ in _column(columns[0])]
+    cells = ([cell for _, cell in _column(series)] for series in columns)
+    return _table(list(zip(labels, *cells, strict=True)), "<")
 
 
-def _column(series: Series) -> Iterator[str]:
-    yield from (str(series.scenario.write_level), str(series.scenario.read_level), "")
-    yield from (f"{count:,}" for count in series.totals)
-    yield _time(max(result.overall.latency_median_s or 0.0 for result in series.results))
-    yield _time(max(result.overall.latency_p99_s or 0.0 for result in series.results))
-    yield _time(series.agreed_after_s, "never")
-    yield ""
-    yield from (finding.status for finding in series.findings)
+def _column(series: Series) -> Iterator[tuple[str, str]]:
+    """Yield the label and the cell of each row."""
+    totals = series.totals
+    results = series.results
+    levels = series.scenario.common_levels or (_MIXED, _MIXED)
+    yield from zip(("Write level", "Read level"), map(str, levels), strict=True)
+    yield "", ""
+    yield "Calls", f"{totals.calls:,}"
+    yield "Failed calls", f"{totals.failed_calls:,}"
+    for kind in series.scenario.load.mix:
+        calls = sum(result.kinds[kind].calls for result in results)
+        yield f"  of {calls:,} {kind.plural}", f"{getattr(totals, kind.failures):,}"
+    for count in _counts(series.scenario):
+        yield count.label, f"{getattr(totals, count.name):,}"
+    worst = " (worst run)" if len(results) > 1 else ""
+    yield f"Median latency{worst}", _time(max(result.overall.latency_median_s or 0.0 for result in results))
+    yield f"99th percentile{worst}", _time(max(result.overall.latency_p99_s or 0.0 for result in results))
+    yield "Slowest call", _time(series.slowest_s)
+    yield _AGREED + worst, _time(series.agreed_after_s, "never")
+    yield "", ""
+    yield from ((finding.guarantee.capitalize(), finding.status) for finding in series.findings)
 
 
 def _reasons(columns: Sequence[Series]) -> list[str]:
@@ -132,18 +197,26 @@ def _verdict(series: Series) -> list[str]:
 
 
 def _expectations(series: Series) -> list[str]:
-    return [_expectation(series, each) for each in series.expectations]
+    lines = [_expectation(series, each) for each in series.expectations]
+    if seeds := series.seeds_without_success:
+        remedy = "If that is intended, expect failed_calls = { min = 1 }"
+        lines.append(f"FAILED: no call succeeded at --seed {seeds[0]}, so nothing was tested. {remedy}")
+    return lines
 
 
 def _expectation(series: Series, expectation: Expectation) -> str:
-    least, most = series.scenario.expected[expectation.name]
-    bound = f"at least {least:,}" if most == math.inf else f"{least:,} to {most:,}" if least else f"at most {most:,}"
-    text = f"Expected {expectation.name} {bound}"
-    if not expectation.misses:
+    expected = series.scenario.expected
+    least, most = expected[expectation.name]
+    shown = _time if expectation.name == SLOWEST else "{:,}".format
+    bound = f"{shown(least)} to {shown(most)}" if least else f"at most {shown(most)}"
+    if most == math.inf:
+        bound = f"at least {shown(least)}"
+    text = f"Expected {' + '.join(counted_as(expectation.name, expected))} {bound}"
+    if not expectation.unmet:
         return f"{text}: met"
-    (seed, total), *others = expectation.misses.items()
+    (seed, figure), *others = expectation.unmet.items()
     more = f", and in {counted(len(others), 'more run')}" if others else ""
-    return f"{text}: NOT MET, with {total:,} at --seed {seed}{more}"
+    return f"{text}: NOT MET, with {shown(figure)} at --seed {seed}{more}"
 
 
 def _time(value_s: float | None, otherwise: str = "-") -> str:

@@ -7,7 +7,9 @@ from typing import Any, NamedTuple
 import attrs
 
 from .counts import Figures, Run, Totals
+from .expectations import measured
 from .guarantees import Finding, Status, findings
+from .load import Kind
 from .scenario import Phase, Scenario
 
 
@@ -20,10 +22,10 @@ class Row(NamedTuple):
 
 
 class Expectation(NamedTuple):
-    """One entry of ``[expect]``, and the totals of the runs that did not meet it, by seed."""
+    """One entry of ``[expect]``, and the figures of the runs that did not meet it, by seed."""
 
     name: str
-    misses: dict[int, int]
+    unmet: dict[int, float]
 
 
 @attrs.frozen
@@ -35,6 +37,7 @@ class Result:
     totals: Totals
     overall: Figures
     rows: list[Row]
+    kinds: dict[Kind, Figures]
     errors: Counter[str]
     agreed_after_s: float | None
     findings: list[Finding]
@@ -46,18 +49,25 @@ class Result:
         """Summarize a run."""
         phases = run.scenario.phases()
         seen = {client: run.over_time(client, [phase.begin_s for phase in phases]) for client in run.scenario.clients}
-        notable = Counter(call.key for call in run.lost or run.hidden or run.stale)
+        harmed = run.lost or run.lost_members or run.hidden or run.reads.stale or run.reads.misses
+        notable = run.lost_increments or Counter(call.key for call in harmed)
         return cls(
             seed=run.seed,
             trace=run.history.trace,
             totals=run.totals(),
             overall=run.figures(run.calls),
             rows=[Row(phase, client, seen[client][index]) for index, phase in enumerate(phases) for client in seen],
+            kinds={kind: run.figures(run.of_kind(kind)) for kind in run.scenario.load.mix},
             errors=Counter(call.error for call in run.calls if call.error),
             agreed_after_s=run.agreed_after_s(),
             findings=findings(run),
             notable_key=max(sorted(notable), key=notable.__getitem__, default=""),
         )
+
+    @property
+    def slowest_s(self) -> float:
+        """How long the slowest call took."""
+        return self.overall.latency_max_s or 0.0
 
     def as_json(self) -> dict[str, Any]:
         """Return its fields in JSON."""
@@ -73,6 +83,7 @@ class Result:
             "errors": dict(self.errors),
             "agreed_after_s": self.agreed_after_s,
             "phases": rows,
+            "kinds": {kind.value: figures._asdict() for kind, figures in self.kinds.items()},
         }
 
 
@@ -105,27 +116,46 @@ class Series:
     def expectations(self) -> list[Expectation]:
         """Each bound applies to every run by itself."""
         found = []
-        for name, (least, most) in self.scenario.expected.items():
-            totals = {result.seed: getattr(result.totals, name) for result in self.results}
-            misses = {seed: total for seed, total in totals.items() if not least <= total <= most}
-            found.append(Expectation(name, misses))
+        expected = self.scenario.expected
+        for name, (least, most) in expected.items():
+            figures = {each.seed: measured(name, expected, each.totals, each.slowest_s) for each in self.results}
+            found.append(Expectation(name, {seed: each for seed, each in figures.items() if not least <= each <= most}))
         return found
 
     @property
+    def seeds_without_success(self) -> list[int]:
+        """The runs that have tested nothing, because all their calls failed although the file does not expect that."""
+        in_vain = [each.seed for each in self.results if each.totals.failed_calls == each.totals.calls]
+        return in_vain if self.scenario.needs_success else []
+
+    @property
+    def slowest_s(self) -> float:
+        """How long the slowest call of all runs took."""
+        return max(result.slowest_s for result in self.results)
+
+    @property
     def has_passed(self) -> bool:
-        """Whether no guarantee was violated, and every expectation was met."""
+        """Whether each run tested something, violated no guarantee, and met every expectation."""
         is_violated = any(finding.status is Status.VIOLATED for finding in self.findings)
-        return not is_violated and not any(each.misses for each in self.expectations)
+        return not (is_violated or self.seeds_without_success or any(each.unmet for each in self.expectations))
 
     def as_json(self) -> dict[str, Any]:
         """Return its fields in JSON."""
+        clients = {
+            name: {"zone": own.zone or None}
+            | {key: str(level) for key, level in self.scenario.levels_of(name)._asdict().items()}
+            for name, own in self.scenario.clients.items()
+        }
         return {
             "write_level": str(self.scenario.write_level),
             "read_level": str(self.scenario.read_level),
+            "clients": clients,
             **self.totals._asdict(),
+            "slowest_call_s": self.slowest_s,
             "agreed_after_s": self.agreed_after_s,
             "guarantees": [finding._asdict() for finding in self.findings],
-            "unmet_expectations": {each.name: list(each.misses) for each in self.expectations if each.misses},
+            "unmet_expectations": {each.name: list(each.unmet) for each in self.expectations if each.unmet},
+            "seeds_without_success": self.seeds_without_success,
             "runs": [result.as_json() for result in self.results],
         }
 

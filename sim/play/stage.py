@@ -1,7 +1,6 @@
 """Runs a scenario: nodes with the default configuration, and the ordinary client with a thread for each call."""
 
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -10,18 +9,20 @@ import attrs
 from dynacache.client.settings import parse_settings
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config import MembershipConfig
-from dynacache.errors import DynacacheError, InvalidOption, UnavailableError
+from dynacache.errors import InvalidOption, UnavailableError
 from dynacache.node import Node
 from dynacache.runtime.counters import Counters
 
 from ..cluster_client import HostedClient
+from ..cluster_settings import arrange
 from ..cluster_threads import Scheduler
 from ..cluster_url import URL, Hosts
 from ..faults.requests import inject
 from ..faults.values import Mistake
-from ..scenario.draws import Draws
 from ..world.world import World
-from .history import Call, History, decode_value, encode_value
+from .calling import Caller, read_remains
+from .history import History
+from .load import Call
 from .scenario import Event, Scenario
 
 SETTLE_LIMIT_S: Final = 300.0
@@ -46,22 +47,11 @@ def play(scenario: Scenario, seed: int, progress: Progress = lambda _: None) -> 
         stage.scheduler.stop()
 
 
-def planned_calls(scenario: Scenario, seed: int, client: str) -> Iterator[Call]:
-    """Yield a client's calls, which depend on neither the levels nor the faults."""
-    load = scenario.load
-    keys = scenario.keys_of(client)
-    stream = Draws(seed).stream("load", client)
-    for number in range(int(load.rate * scenario.duration_s)):
-        at_s = (number + stream.uniform()) / load.rate
-        yield Call(client, stream.choice(keys), not stream.chance(load.reads), at_s)
-
-
 def _world_of(scenario: Scenario, seed: int) -> World:
     world = World(attrs.evolve(scenario.cluster, seed=seed))
     world.trouble.silent_share = 0.0
-    zone_of = {node: zone for zone, nodes in scenario.zones.items() for node in nodes}
-    for name, machine in world.machines.items():
-        machine.settings = attrs.evolve(machine.settings, zone=zone_of.get(name, ""))
+    arrange(world, scenario.zones, scenario.zone_latency_s)
+    for machine in world.machines.values():
         machine.config = attrs.evolve(machine.config, membership=MembershipConfig())
     return world
 
@@ -71,9 +61,10 @@ class _Stage:
         self._scenario = scenario
         self._world = world
         self.scheduler = Scheduler(world.heap, self._run_heap)
+        self._hosts = Hosts(world, self.scheduler)
         self._clients: dict[str, HostedClient] = {}
         self._calls: list[Call] = []
-        self._writes: Counter[str] = Counter()
+        self._caller = Caller(scenario.load)
         self._unanswered = 0
         self._start_s = 0.0
         self._had_hot_keys = False
@@ -90,16 +81,15 @@ class _Stage:
         if not self._wait_until(lambda: not world.unfinished(trees=False)):
             raise UnavailableError(f"the simulated cluster did not form: {world.unfinished(trees=False)}")
         self.scheduler.sleep(_WARM_UP_S)
-        hosts = Hosts(world, self.scheduler)
-        levels = {"write_level": scenario.write_level, "read_level": scenario.read_level}
-        settings = parse_settings(URL, 1, 1, lazy=True, timeout=scenario.timeout_s, **levels)
-        with HostedClient(hosts.add(parse_settings(URL, 1, 1, timeout=60), "(setup)")) as setup:
-            setup.set_many(dict.fromkeys(scenario.keys, encode_value(0, scenario.load.value_size)), level="all")
-        self._calls += [Call("", key, True, -1.0, -1.0, 0) for key in scenario.keys]
-        for name in scenario.clients:
-            self._clients[name] = client = HostedClient(hosts.add(settings, name))
+        with self._patient_client("(setup)") as setup:
+            self._calls += self._caller.fill(setup, scenario.keys)
+        for name, own in scenario.clients.items():
+            settings = parse_settings(
+                URL, 1, 1, lazy=True, timeout=scenario.timeout_s, **scenario.levels_of(name)._asdict()
+            )
+            self._clients[name] = client = HostedClient(self._hosts.add(settings, name, zone=own.zone))
             client.ping(timeout=60)
-            client.get_many(scenario.keys_of(name), timeout=60)
+            client.get_many(scenario.load.keys_of(name), timeout=60)
         self.scheduler.sleep(_STEP_S)
 
     def perform(self, progress: Progress) -> None:
@@ -109,7 +99,7 @@ class _Stage:
         for index, event in enumerate(self._scenario.events):
             heap.after(event.begin_s + index * _TIE_S, self._inject, event)
         for name in self._clients:
-            for call in planned_calls(self._scenario, self._world.options.seed, name):
+            for call in self._scenario.load.calls(name, self._world.options.seed, self._scenario.duration_s):
                 heap.after(call.begin_s, self.scheduler.start, partial(self._make, call))
                 self._unanswered += 1
         end_s = self._start_s + self._scenario.duration_s
@@ -123,17 +113,21 @@ class _Stage:
         self._wait_until(lambda: not self._world.unfinished())
 
     def history(self) -> History:
+        """Return the history. The last reads are not part of it, because they repair the replicas."""
         world = self._world
         placement = next(each.node.members.placement for each in world.machines.values() if each.node is not None)
-        return History(
-            self._calls,
-            [attrs.evolve(change, at_s=change.at_s - self._start_s) for change in world.recorder.store_events],
-            {key: placement.owners(partition_of_key(key.encode(), placement.shift)) for key in self._scenario.keys},
-            sum(counters.hints_stored for counters in self._counters),
-            world.unfinished(),
-            self._had_hot_keys,
-            world.recorder.digest(),
-        )
+        keys = dict.fromkeys(call.key for call in self._calls if call.stores_value)
+        owners = {key: placement.owners(partition_of_key(key.encode(), placement.shift)) for key in keys}
+        changes = [attrs.evolve(change, at_s=change.at_s - self._start_s) for change in world.recorder.store_events]
+        hints = sum(counters.hints_stored for counters in self._counters)
+        unfinished = world.unfinished()
+        with self._patient_client("(audit)") as auditor:
+            remains = read_remains(auditor, self._calls)
+        trace = world.recorder.digest()
+        return History(self._calls, changes, owners, remains, hints, unfinished, self._had_hot_keys, trace)
+
+    def _patient_client(self, name: str) -> HostedClient:
+        return HostedClient(self._hosts.add(parse_settings(URL, 1, 1, lazy=True, timeout=60), name))
 
     def _watch(self, prepare: Callable[[Node], None], node: Node) -> None:
         prepare(node)
@@ -143,16 +137,7 @@ class _Stage:
         client = self._clients[call.client]
         self._calls.append(call)
         self._had_hot_keys |= bool(client.shortcuts.spreader.hot)
-        try:
-            if call.is_write:
-                self._writes[call.key] += 1
-                call.value = self._writes[call.key]
-                client.set(call.key, encode_value(call.value, self._scenario.load.value_size))
-            elif (stored := client.get(call.key)) is not None:
-                call.value = decode_value(stored)
-        except DynacacheError as error:
-            call.error = type(error).__name__
-            call.is_refused = error.definite
+        self._caller.make(client, call)
         call.end_s = max(call.begin_s, self._world.heap.now_s - self._start_s)
         self._unanswered -= 1
 

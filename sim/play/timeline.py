@@ -7,16 +7,21 @@ from typing import NamedTuple
 from dynacache.versioning.actors import Actor
 from dynacache.versioning.kernel import resolve
 
-from ..faults.wording import seconds
+from ..faults.wording import counted, seconds
 from ..recording.history import HINT, StoreCause, StoreEvent
 from ..recording.states import decode
 from .counts import Run
-from .history import Call
+from .load import Call, Kind
 from .versions import value_of
 
 _TOGETHER_S = 0.05
 """Nodes that make the same change within this time share a line."""
-_REMOVALS = {StoreCause.LOST: "lost with the node's memory", StoreCause.EVICT: "evicted"}
+_REMOVALS = {
+    StoreCause.LOST: "lost with the node's memory",
+    StoreCause.EVICT: "evicted",
+    StoreCause.EXPIRE: "expired",
+    StoreCause.INVALIDATE: "invalidated",
+}
 
 
 class Entry(NamedTuple):
@@ -29,18 +34,31 @@ class Entry(NamedTuple):
 
 def timeline(run: Run, key: str) -> list[Entry]:
     """Return everything that concerns a key, in order."""
-    calls = [Entry(call.begin_s, call.client, _call_text(run, call)) for call in run.calls if call.key == key]
-    changes = _changes(key, [change for change in run.history.changes if change.key == key.encode()])
-    return sorted([*changes, *_faults(run), *calls], key=lambda entry: entry.at_s)
+    names = {key, run.scenario.load.tag_of(key)} if key in run.scenario.keys else {key}
+    calls = [Entry(call.begin_s, call.client, _call_text(run, call)) for call in run.calls if call.key in names]
+    events = [each for each in run.history.changes if each.key == key.encode()] if key in run.history.owners else []
+    entries = sorted([*_changes(key, events), *_faults(run), *calls], key=lambda entry: entry.at_s)
+    if remains := _remains_text(run, key):
+        entries.append(Entry(max([run.scenario.duration_s, *(entry.at_s for entry in entries)]), "END", remains))
+    return entries
 
 
 def timeline_text(run: Run, key: str) -> str:
     """Return a timeline with its heading."""
     entries = timeline(run, key)
     width = max(len(entry.who) for entry in entries)
-    owners = ", ".join(run.history.owners[key])
-    heading = f"Timeline of {key}, owned by {owners}. Vector clocks count the writes that each node coordinated."
+    heading = f"Timeline of {key}"
+    if key in run.history.owners:
+        owners = ", ".join(run.history.owners[key])
+        heading += f", owned by {owners}. Vector clocks count the writes that each node coordinated."
     return "\n".join([heading, *(f"{at_s:8.3f} s  {who:{width}}  {what}" for at_s, who, what in entries)])
+
+
+def _remains_text(run: Run, key: str) -> str:
+    remains = run.history.remains
+    if key in remains.counters:
+        return f"the counter is {remains.counters[key]:,}, with {counted(run.lost_increments[key], 'lost increment')}"
+    return f"the set has {counted(len(remains.members[key]), 'member')}" if key in remains.members else ""
 
 
 def _faults(run: Run) -> Iterator[Entry]:
@@ -52,9 +70,18 @@ def _faults(run: Run) -> Iterator[Entry]:
 
 def _call_text(run: Run, call: Call) -> str:
     value = "a miss" if call.value is None else f"v{call.value}"
-    action = f"set {value}" if call.is_write else "get"
-    outcome = call.error or ("ok" if call.is_write else value)
-    marks = {"STALE": run.stale, "LOST": run.lost, "loses to a concurrent write": run.hidden}
+    action = f"{call.kind} {value}" if call.is_write and call.value is not None else call.kind
+    result = "exists" if call.is_declined else "ok"
+    outcome = call.error or (value if call.kind is Kind.GET else result)
+    marks = {
+        "STALE": run.reads.stale,
+        "deleted": run.reads.deleted,
+        "invalidated": run.reads.invalidated,
+        "MISSING": run.reads.misses,
+        "LOST": run.lost_members if call.kind is Kind.ADD_MEMBER else run.lost,
+        "SECOND WINNER": run.second_winners,
+        "loses to a concurrent write": run.hidden,
+    }
     notes = "".join(f" ({mark})" for mark, calls in marks.items() if call in calls)
     return f"{action} -> {outcome} in {seconds(round(call.end_s - call.begin_s, 4))}{notes}"
 

@@ -3,17 +3,19 @@
 To a client, a lost write looks like one that was overwritten. Only the chain of versions tells them apart.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from dynacache.versioning.actors import Dot
-from dynacache.versioning.kernel import REGISTER, State, Version, resolve
+from dynacache.versioning.kernel import EXPIRED, REGISTER, State, Version, resolve
 
+from ..recording.history import StoreCause
 from ..recording.ledger import Ledger, Seen, covered
 from ..recording.states import decode
 from .history import History, decode_value
 
 _NOTHING = State({}, frozenset(), {})
+_ENDING = (StoreCause.EXPIRE, StoreCause.INVALIDATE)
 
 
 class Value(NamedTuple):
@@ -24,6 +26,7 @@ class Value(NamedTuple):
 
 
 class _Change(NamedTuple):
+    sequence: int
     at_s: float
     key: str
     node: str
@@ -36,25 +39,32 @@ class Versions:
 
     def __init__(self, history: History) -> None:
         self._history = history
+        events = [each for each in history.changes if each.key.decode(errors="replace") in history.owners]
+        self._ledger = Ledger.of(events)
         self._changes = [
-            _Change(each.at_s, key, each.node_id, each.place, decode(each.after) if each.after else _NOTHING)
-            for each in history.changes
-            if (key := each.key.decode(errors="replace")) in history.owners
+            _Change(each.sequence, each.at_s, each.key.decode(), each.node_id, each.place, _state_of(each.after))
+            for each in events
         ]
         self._final = {(each.key, each.node): each.state for each in self._changes if not each.hint_for}
         self.stored: set[Value] = set()
         self.concurrent: set[Value] = set()
         """Those that a replica held beside another value."""
         self.hidden: set[Value] = set()
-        """Those of them that a read would not have returned."""
+        """Those that a read would not have returned, among the siblings that no write had replaced yet."""
+        self._ended: set[tuple[str, Dot]] = set()
+        """The versions that expired or were invalidated."""
+        for event, change in zip(events, self._changes, strict=True):
+            if event.cause in _ENDING:
+                self._ended |= {(change.key, dot) for dot in _state_of(event.before).dots.keys() - change.state.dots}
         for change in self._changes:
             self._note(change)
 
-    def lost(self) -> set[Value]:
-        """Return the acknowledged values that no owner has, and that no acknowledged or surviving write replaced."""
-        acknowledged = {Value(call.key, call.value) for call in self._history.calls if call.is_acknowledged}
-        ledger = Ledger.of(self._history.changes)
-        explained = {value for key in self._history.owners for value in self._explained(ledger, key, acknowledged)}
+    def lost(self, acknowledged: set[Value]) -> set[Value]:
+        """Return the acknowledged values that no owner has, and that no write, invalidation or TTL has removed.
+
+        A write that failed explains a removal only if it has survived.
+        """
+        explained = {value for key in self._history.owners for value in self._explained(key, acknowledged)}
         return acknowledged - explained
 
     def differing(self) -> list[str]:
@@ -82,21 +92,34 @@ class Versions:
         return None if behind else agreed_s
 
     def _note(self, change: _Change) -> None:
+        key = change.key
         dots = change.state.dots
-        held = {value_of(change.key, version) for version in dots.values()}
+        held = _values(key, dots)
         self.stored |= held
-        if len(held) > 1 and (winner := resolve(dots, None).winner) is not None:
+        self._ended |= {(key, dot) for dot, version in dots.items() if version.flags & EXPIRED}
+        if len(held) > 1:
             self.concurrent |= held
-            self.hidden |= held - {value_of(change.key, dots[winner])}
+        # Replicas and hints that lag deliver versions which their own side has long since replaced.
+        current = {dot: version for dot, version in dots.items() if not self._is_replaced(key, dot, change.sequence)}
+        if len(current) > 1:
+            winner = resolve(current, None).winner
+            self.hidden |= _values(key, current) - _values(key, {} if winner is None else {winner: dots[winner]})
 
-    def _explained(self, ledger: Ledger, key: str, acknowledged: set[Value]) -> set[Value]:
+    def _is_replaced(self, key: str, dot: Dot, sequence: int) -> bool:
+        successors = self._ledger.superseders.get((key.encode(), dot), ())
+        return any(self._ledger.mints[key.encode(), each].event.sequence <= sequence for each in successors)
+
+    def _explained(self, key: str, acknowledged: set[Value]) -> set[Value]:
+        ledger = self._ledger
         stored_key = key.encode()
         values = {dot: value_of(key, ledger.mints[stored_key, dot].version) for dot in ledger.dots(stored_key)}
         explained = {dot for state in self._at_end(key) for dot in state.dots}
+        explained |= {dot for dot in values if (key, dot) in self._ended}
         for dot in reversed(values):  # a successor is created later, so it is decided first
             for successor in ledger.superseders.get((stored_key, dot), ()):
                 is_overwritten = values[successor] in acknowledged and values[successor] != values[dot]
-                if is_overwritten or successor in explained:
+                is_deleted = values[successor].number is None
+                if is_overwritten or is_deleted or successor in explained:
                     explained.add(dot)
         return {value for dot, value in values.items() if dot in explained}
 
@@ -107,6 +130,14 @@ class Versions:
 def value_of(key: str, version: Version) -> Value:
     """Return the value of a stored version."""
     return Value(key, decode_value(version.payload) if version.kind == REGISTER else None)
+
+
+def _values(key: str, dots: Mapping[Dot, Version]) -> set[Value]:
+    return {value_of(key, version) for version in dots.values() if version.kind == REGISTER}
+
+
+def _state_of(record: bytes | None) -> State:
+    return decode(record) if record else _NOTHING
 
 
 def _has_seen(state: State, dots: Iterable[Dot]) -> bool:

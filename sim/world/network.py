@@ -87,6 +87,9 @@ class Network:
     """The number of active faults that block each (source, target)."""
     extra_s: dict[str, float] = attrs.field(factory=dict)
     """Extra delay of all that a host sends or is sent."""
+    zones: dict[str, str] = attrs.field(factory=dict)
+    zone_extra_s: float = 0.0
+    """Extra delay between two hosts of different `zones`."""
     silent: set[str] = attrs.field(factory=set)
     """Hosts that are powered off and send nothing, not even a refusal."""
     lost: int = 0
@@ -230,7 +233,7 @@ class Network:
     def settle(self) -> None:
         """Recompute ``calm``."""
         streams = self.rates.get("loss", 0.0) or self.rates.get("corrupt", 0.0)
-        self.calm = not (self.cuts or streams or self.extra_s)
+        self.calm = not (self.cuts or streams or self.extra_s or self.zone_extra_s)
 
     def _hold(self, end: End, data: bytes | None) -> None:
         if not end.held:
@@ -283,7 +286,12 @@ class Network:
         delay_s = self.delay_minimum_s - log(1.0 - draws.uniform()) * self.delay_mean_s
         if self.extra_s:
             delay_s += self.extra_s.get(source, 0.0) + self.extra_s.get(target, 0.0)
+        if self.zone_extra_s and self._spans_zones(source, target):
+            delay_s += self.zone_extra_s
         return delay_s
+
+    def _spans_zones(self, source: str, target: str) -> bool:
+        return source in self.zones and target in self.zones and self.zones[source] != self.zones[target]
 
 
 def _flip_bit(data: bytes, draws: Stream) -> bytes:

@@ -3,6 +3,7 @@
 It needs root and iproute2: ``python -m tests.measure.split_brain [WRITE_LEVEL READ_LEVEL]``.
 """
 
+import math
 import sys
 import tempfile
 import time
@@ -10,16 +11,18 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from dynacache import Client, DynacacheError
+from dynacache import Client
 from dynacache.harness.network_lab import enter, lab_of
+from sim.play import updates
+from sim.play.calling import Caller, read_remains
 from sim.play.command import load
-from sim.play.counts import stale_reads
-from sim.play.history import Call
-from sim.play.stage import planned_calls
+from sim.play.load import KEYS_AT_REST
+from sim.play.reads import judged
 from tests.processes.nodes import until
 from tests.processes.partitioned import NODES, SECRET, START_LIMIT_S, Cluster
 
 SCENARIO = load("split-brain")
+CALLER = Caller(SCENARIO.load)
 THREADS = 100
 MACHINES = {node: node for node in NODES} | {name: f"client-{name}" for name in SCENARIO.clients}
 """`ip` would read an interface named "a" as the word "address"."""
@@ -34,20 +37,23 @@ class NamedCluster(Cluster):
 
 def connect(cluster, name, levels):
     enter(cluster.lab.namespace(MACHINES[name]))
-    client = Client(cluster.addresses, secret=SECRET, connections_per_node=THREADS, **levels)
-    client.set_many(dict.fromkeys(SCENARIO.keys, 0), level="all")
-    return client
+    return Client(cluster.addresses, secret=SECRET, connections_per_node=THREADS, **levels)
+
+
+def with_client(cluster, work, *arguments):
+    """A thread of its own enters the client's namespace."""
+
+    def run():
+        with connect(cluster, next(iter(SCENARIO.clients)), {}) as client:
+            return work(client, *arguments)
+
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(run).result()
 
 
 def make(client, call, start_s):
     call.begin_s = time.monotonic() - start_s
-    try:
-        if call.is_write:
-            client.set(call.key, call.value)
-        else:
-            call.value = client.get(call.key)
-    except DynacacheError as error:
-        call.error = type(error).__name__
+    CALLER.make(client, call)
     call.end_s = time.monotonic() - start_s
     return call
 
@@ -58,9 +64,9 @@ def sleep_until(at_s):
 
 def use(cluster, name, levels, start_s):
     with connect(cluster, name, levels) as client, ThreadPoolExecutor(THREADS) as threads:
+        client.get_many(SCENARIO.keys)
         made = []
-        for number, call in enumerate(planned_calls(SCENARIO, 1, name)):
-            call.value = f"{name}{number}"
+        for call in SCENARIO.load.calls(name, 1, SCENARIO.duration_s):
             sleep_until(start_s + call.begin_s)
             made.append(threads.submit(make, client, call, start_s))
         return [each.result() for each in made]
@@ -81,14 +87,18 @@ def play(cluster, levels):
         return [call for each in loads for call in each.result()]
 
 
-def report(calls):
-    stale = stale_reads([*(Call("", key, True, -1, -1, 0) for key in SCENARIO.keys), *calls])
-    for phase in SCENARIO.phases():
-        for name in SCENARIO.clients:
-            own = [call for call in calls if call.client == name and phase.begin_s <= call.begin_s < phase.end_s]
-            errors = dict(Counter(call.error for call in own if call.error))
-            slowest_s = max(call.end_s - call.begin_s for call in own)
-            say(f"{phase.name:7}{name} {len(own)} calls, {len(stale & set(own))} stale, {slowest_s:.2f} s, {errors}")
+def report(calls, remains):
+    for kind in SCENARIO.load.mix:
+        own = [call for call in calls if call.client and call.kind is kind]
+        errors = Counter(call.error for call in own if call.error)
+        slowest_s = max(call.end_s - call.begin_s for call in own)
+        say(f"{kind:15}{len(own):5} calls, slowest {slowest_s:.2f} s, {errors.total()} failed {dict(errors)}")
+    reads = judged(calls, SCENARIO.load)
+    say(f"{len(reads.stale)} stale reads, {len(reads.deleted)} deleted, {len(reads.invalidated)} invalidated")
+    say(f"{len(reads.misses)} misses, {len(KEYS_AT_REST) - len(remains.at_rest)} keys at rest lost")
+    say(f"{updates.lost_increments(calls, remains).total()} increments lost")
+    say(f"{len(updates.lost_members(calls, remains))} members lost")
+    say(f"{len(updates.second_winners(calls, SCENARIO.load.ttl_s or math.inf))} adds with two winners")
 
 
 def say(text):
@@ -101,7 +111,9 @@ def main(write_level="quorum", read_level="one"):
         try:
             cluster.start()
             until(cluster.agree, START_LIMIT_S, "five nodes see each other")
-            report(play(cluster, {"write_level": write_level, "read_level": read_level}))
+            calls = with_client(cluster, CALLER.fill, SCENARIO.keys)
+            calls += play(cluster, {"write_level": write_level, "read_level": read_level})
+            report(calls, with_client(cluster, read_remains, calls))
         finally:
             for child in cluster.children:
                 child.kill()

@@ -101,6 +101,18 @@ def test_a_usage_error_is_one_line_and_no_verdict(
     assert reported.err.startswith("sim: ")
 
 
+@pytest.mark.parametrize("arguments", [(), ("split-brain",), ("split-brain", "--compare")])
+def test_a_newcomer_is_pointed_to_play(arguments: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        main(arguments)
+    assert "dynacache sim play split-brain" in capsys.readouterr().err
+
+
+def test_the_help_lists_the_commands_of_maintainers_apart(capsys: pytest.CaptureFixture[str]) -> None:
+    users, _, maintainers = _run(capsys, "--help")[1].partition("For the maintainers")
+    assert ("example" in users, "planted" in users, "planted" in maintainers) == (True, False, True)
+
+
 def test_any_option_can_be_set(capsys: pytest.CaptureFixture[str]) -> None:
     settings = ("--set", "keys=1", "--set", "startup_faults=false", "--set", "fault_kinds=pause,reset")
     code, _ = _run(capsys, "--seed", "2", "--duration-s", "1", *settings)

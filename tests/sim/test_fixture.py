@@ -50,17 +50,15 @@ def test_the_examples_without_a_cluster(pytester: pytest.Pytester) -> None:
 
 @pytest.mark.slow
 def test_the_example_of_the_documentation(pytester: pytest.Pytester) -> None:
-    conftest, example = examples()[4:6]
-    pytester.makeconftest(conftest)
-    pytester.makepyfile(example)
-    pytester.runpytest("--sim-seeds", "1").assert_outcomes(passed=2)
+    (example,) = examples("../reference/testing.md")
+    ran(pytester, example).assert_outcomes(passed=1)
 
 
 @pytest.mark.slow
 def test_the_example_with_an_application(pytester: pytest.Pytester) -> None:
     conftest, test = examples("partition-testing.md")
     pytester.makepyfile(shop=examples()[1], conftest=conftest, test_partitions=test)
-    pytester.runpytest_subprocess("--sim-seeds", "2").assert_outcomes(passed=4)
+    pytester.runpytest_subprocess("--sim-seeds", "2").assert_outcomes(passed=6)
 
 
 def test_a_test_gets_a_cluster(pytester: pytest.Pytester) -> None:

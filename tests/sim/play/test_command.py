@@ -8,8 +8,9 @@ import pytest
 
 from sim.cli import main
 from sim.play import command
+from sim.play.load import Kind
 from tests import installed_wheel
-from tests.sim.play.scenarios import CALM, SPLIT
+from tests.sim.play.scenarios import CALM, MIXED, SPLIT
 
 wheel = installed_wheel.wheel
 installed = installed_wheel.installed
@@ -33,7 +34,7 @@ def test_the_report_has_a_row_for_each_client_and_phase(play):
     rows = re.findall(r"^(\w+) +\d+-\d+ s +(\w)", text, re.MULTILINE)
     assert rows == [(phase, client) for phase in ("before", "during", "after") for client in "ab"]
     assert "separates n1, n2, a | n3, n4, b" in text
-    assert "Expected stale_reads at most 0: NOT MET" in text
+    assert "Expected stale_reads + misses at most 0: NOT MET" in text
     assert "Expected hints at least 1: met" in text
     assert "Timeline of k1" in text
     assert code == 1
@@ -52,6 +53,44 @@ def test_seeds_are_summed_but_bounded_one_by_one(play):
     ]
     assert [run["seed"] for run in result["runs"]] == [7, 8]
     assert re.search(r"^all +80 ", play(scenario, "--seeds", "2")[1], re.MULTILINE)
+
+
+@pytest.mark.parametrize(("expect", "expected"), [("lost_writes = 0", 1), ("failed_calls = { min = 1 }", 0)])
+def test_a_run_without_any_success_fails_unless_that_is_expected(play, expect, expected):
+    code, text, _ = play(f"duration = 1\nlatency = '80ms'\ntimeout = '100ms'\nload.rate = 2\n[expect]\n{expect}")
+    assert (code, "no call succeeded" in text) == (expected, bool(expected))
+    assert "No get and no set succeeded" in text
+
+
+@pytest.mark.parametrize(
+    ("bounds", "unmet"), [("stale_reads = 0", "stale_reads"), ("stale_reads = 0\nmisses = 0", "misses")]
+)
+def test_misses_are_stale_reads_only_for_a_file_that_does_not_bound_them(play, bounds, unmet):
+    lost = "duration = 5\nload = { reads = 1, rate = 2 }\nfault = [{at = 0.5, duration = 0.1, kill = 'n1, n2, n3'}]"
+    result = json.loads(play(f"{lost}\n[expect]\n{bounds}", "--output", "json")[1])
+    assert result["misses"] > result["stale_reads"] == 0
+    assert result["unmet_expectations"] == {unmet: [1]}
+
+
+def test_the_report_has_each_kind_of_call_and_can_bound_the_slowest(play):
+    code, text, _ = play(MIXED + "[expect]\nslowest_call = '1ms'\nfailed_adds = 0", "--timeline", "c1")
+    assert re.search(r"^invalidate_tag +[1-9]\d* +0 ", text, re.MULTILINE)
+    assert re.search(r"^Lost members +0 ", text, re.MULTILINE)
+    assert "Expected slowest_call at most 1 ms: NOT MET" in text
+    assert "Expected failed_adds at most 0: met" in text
+    assert "with 0 lost increments" in text
+    assert code == 1
+
+
+@pytest.mark.slow
+def test_the_plot_shows_overlapping_faults_and_the_levels_of_each_client(play):
+    faults = "fault = [{at = 1, duration = 1, pause = 'n1'}, {at = 1, duration = 1, loss = '1%'}]"
+    _, text, _ = play(
+        f"clients.a.read_level = 'all'\nclients.b = {{}}\n{faults}\n{CALM}", "--compare", "--plot", "my.svg"
+    )
+    assert re.search(r"Read level +one +quorum +strict_quorum +per client\n", text)
+    picture = Path("my.svg").read_text(encoding="utf-8")
+    assert [label for label in ("1: pause", "2: loss", "n1 is paused", "1% of all") if label not in picture] == []
 
 
 @pytest.mark.slow
@@ -104,5 +143,5 @@ def test_every_example_plays_from_an_installed_wheel(installed, tmp_path, name):
     ran = installed_wheel.ran_elsewhere(installed, tmp_path, "-m", "dynacache", "sim", "play", name, "--output", "json")
     assert ran.returncode == 0, ran.stdout + ran.stderr
     (run,) = json.loads(ran.stdout)["runs"]
-    assert run["calls"] > 0
+    assert [kind for kind in Kind if not run["kinds"][kind]["calls"]] == []
     assert run["agreed_after_s"] is not None

@@ -6,8 +6,8 @@ import pytest
 from dynacache.errors import InvalidOption, Overloaded
 from dynacache.types import Level
 from sim.cluster_client import HostedClient
-from sim.play.counts import Run, Totals, stale_reads
-from sim.play.history import Call
+from sim.play.counts import Run, Totals
+from sim.play.load import KEYS_AT_REST
 from sim.play.timeline import timeline_text
 from tests.sim.play.scenarios import CALM, SPLIT, played, read, verdict
 
@@ -25,7 +25,7 @@ def split():
 
 
 def test_nothing_goes_wrong_without_faults(calm):
-    assert calm.totals() == Totals(40, 0, 0, 0, 0, 0, 0)
+    assert calm.totals() == Totals(calls=40)
     assert calm.agreed_after_s() < 0.01
     assert verdict(calm, "is lost") == verdict(calm, "before any") == verdict(calm, "agree") == "held"
     assert verdict(calm, "refused") == verdict(calm, "through faults") == "not checked"
@@ -49,8 +49,8 @@ def test_a_partition_costs_calls_at_strict_quorum():
     assert verdict(run, "through faults") == "held"
 
 
-def test_the_first_values_do_not_count_as_checked_writes():
-    assert verdict(played("duration = 1\nload = { reads = 1 }"), "is lost") == "not checked"
+def test_only_the_last_write_of_a_side_can_lose_to_a_concurrent_one(split):
+    assert 0 < len(split.hidden) == len({call.key for call in split.hidden})
 
 
 def test_a_seed_repeats_its_run(split):
@@ -66,15 +66,16 @@ def test_a_timeline_shows_siblings_with_their_vector_clock(split):
 
 def test_losing_every_node_loses_the_last_write_of_each_key():
     run = played(CALM + "[[fault]]\nat = 1.9\ncrash = ['n1', 'n2', 'n3']")
-    assert sorted(call.key for call in run.lost) == ["k1", "k2", "k3"]
+    assert {call.key for call in run.lost} == {"k1", "k2", "k3", *KEYS_AT_REST}
+    assert (run.totals().lost_writes, run.totals().lost_at_rest, run.totals().calls) == (203, 200, 40)
     assert verdict(run, "is lost") == "not covered"
 
 
 def test_a_planted_loss_is_a_lost_write_although_its_key_is_written_again(monkeypatch):
     store = HostedClient.set
 
-    def drop_one(client, key, value):
-        return (key == "k1" and value.startswith(b"v2.")) or store(client, key, value)
+    def drop_one(client, key, value, **options):
+        return (key == "k1" and value.startswith(b"v2.")) or store(client, key, value, **options)
 
     monkeypatch.setattr(HostedClient, "set", drop_one)
     run = played(CALM)
@@ -86,8 +87,8 @@ def test_a_planted_loss_is_a_lost_write_although_its_key_is_written_again(monkey
 def test_a_planted_refusal_of_an_applied_write_is_a_violation(monkeypatch):
     store = HostedClient.set
 
-    def refuse(client, key, value):
-        store(client, key, value)
+    def refuse(client, key, value, **options):
+        store(client, key, value, **options)
         raise Overloaded("planted")
 
     monkeypatch.setattr(HostedClient, "set", refuse)
@@ -115,6 +116,11 @@ def test_stale_reads_are_violations_where_a_guarantee_covers_them(split):
         ("nodes = 6\nzones = 3", "{at = 1, unplug = 'z1'}", "held"),
         ("nodes = 6\nzones = 2", "{at = 1, unplug = 'z1'}", "not covered"),
         ("", "{at = 1, crash = 'n1', duration = 1}, {at = 3, crash = 'n2'}", "not covered"),
+        ("clients.a.write_level = 'one'", "{at = 1, crash = 'n1'}", "not covered"),
+        ("write_level = 'one'", "{at = 1, clock_wrong = 'n1', offset = '400ms'}", "held"),
+        ("write_level = 'one'", "{at = 1, clock_wrong = 'n1', offset = '600ms'}", "not covered"),
+        ("", "{at = 1, clock_wrong = ['n1', 'n2'], offset = '400ms'}", "held"),
+        ("", "{at = 1, clock_wrong = 'n1', offset = 0.4}, {at = 2, clock_wrong = 'n2', offset = -0.4}", "not covered"),
         ("fsync = 'always'", "{at = 1, power = true}", "held"),
         ("fsync = 'everysec'", "{at = 1, power = true}", "not covered"),
     ],
@@ -124,20 +130,11 @@ def test_the_fault_model_decides_whether_writes_must_survive(calm, settings, fau
     assert verdict(attrs.evolve(calm, scenario=scenario), "is lost") == expected
 
 
-@pytest.mark.parametrize(
-    ("second", "value", "is_stale"),
-    [
-        (Call("b", "k", True, 2, 3, 2), 1, True),
-        (Call("b", "k", True, 2, 3, 2), None, True),
-        (Call("b", "k", True, 2, 3, 2), 2, False),
-        (Call("b", "k", True, 0.5, 3, 2), 1, False),
-        (Call("b", "k", True, 2, 4.5, 2), 1, False),
-        (Call("b", "k", True, 2, 3, 2, "TimedOut"), 1, False),
-    ],
-    ids=["older", "miss", "newest", "overlapping writes", "write under way", "failed write"],
-)
-def test_what_makes_a_read_stale(second, value, is_stale):
-    assert bool(stale_reads([Call("a", "k", True, 0, 1, 1), second, Call("a", "k", False, 4, 5, value)])) == is_stale
+def test_a_client_has_its_own_levels_and_zone():
+    clients = "clients = { a = { zone = 'z1', write_level = 'one' }, b = { zone = 'z1' }, c = { write_level = 'one' } }"
+    run = played(f"zones = 3\nzone_latency = '10ms'\n{clients}\nduration = 1\nload = {{ reads = 0 }}")
+    median_s = {name: run.over_time(name, [0])[0].latency_median_s for name in "abc"}
+    assert median_s["c"] < 0.01 < median_s["a"] < 0.03 < median_s["b"]
 
 
 def test_a_fault_can_begin_as_another_ends_but_not_before():

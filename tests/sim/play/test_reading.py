@@ -5,6 +5,8 @@ import re
 import pytest
 
 from dynacache.errors import InvalidOption
+from sim.play.expectations import NAMES
+from sim.play.load import Kind
 from sim.play.reading import LOAD, SETTINGS
 from tests.pages import ROOT
 from tests.sim.play.scenarios import read
@@ -17,7 +19,7 @@ FAULT = "[[fault]]\nat = 1\n"
     [
         "delay = 'n1'\nextra = '200ms'\nduration = '0.5 min'",
         "kind = 'Delay'\nnode = 'N1'\nextra_s = 0.2\nDuration-S = 30",
-        "delay = ['z1']\nextra = '0.2'\nduration = 30",
+        "delay = ['n1']\nextra = '0.2'\nduration = 30",
     ],
 )
 def test_spellings_of_a_fault(spelling):
@@ -29,6 +31,33 @@ def test_spellings_of_a_fault(spelling):
 def test_a_clock_can_be_behind(offset):
     (event,) = read(f"{FAULT}clock_wrong = 'n1'\n{offset}").events
     assert event.faults[0].arguments["offset_ms"] == -60_000
+
+
+@pytest.mark.parametrize(
+    ("fault", "effect"),
+    [
+        ("kill = 'z1'", "zone z1 (n1, n4) is killed"),
+        ("kind = 'kill'\nnode = ['z1', 'n2']", "each of zone z1 (n1, n4), n2 is killed"),
+        ("split = 'z1'", "a network partition separates n1, n4, a | n2, n3, b"),
+        ("split = 'z3'", "a network partition separates n3 | n1, n2, n4, a, b"),
+        ("partition = [['z1'], ['z2', 'a']]", "a network partition separates n1, n4 | n2, b, a"),
+    ],
+)
+def test_a_zone_is_named_once_and_takes_its_clients_along(fault, effect):
+    (event,) = read(f"nodes = 4\nzones = 3\nclients.a.zone = 'z1'\nclients.b.zone = 'Z2'\n{FAULT}{fault}").events
+    assert event.effect == effect
+
+
+@pytest.mark.parametrize(
+    "load", ["reads = '75%'", "mix = { set = 1, get = 3, add = 0 }", "[load.mix]\nGet = '75 %'\nset = '25%'"]
+)
+def test_spellings_of_a_mix(load):
+    assert list(read(f"[load]\n{load}").load.mix.items()) == [("get", 0.75), ("set", 0.25)]
+
+
+def test_a_fault_that_is_over_at_once_is_in_a_phase():
+    faults = "{at = 1, duration = 9, pause = 'n1'}, {at = 5, repair_now = 'n2'}"
+    assert read(f"fault = [{faults}]").phases()[2].name == "during 1, after 2"
 
 
 def test_phases_follow_the_faults():
@@ -54,6 +83,18 @@ def test_phases_follow_the_faults():
         ("[zones]\neast = ['n1']", 1, "n2 is in 0 zones"),
         ("[expect]\nstale = 0", 2, "stale_reads"),
         ("[expect]\nhints = {min = 2, max = 1}", 2, "min to be at most max"),
+        ("[expect]\nlost_members = 0", 2, "the load has no add_member"),
+        ("[expect]\nslowest_call = 500", 2, "0 s to 60 s"),
+        ("[load]\nreads = 1\nmix = { get = 1 }", 2, "both reads and mix"),
+        ("[load]\nget = 1", 2, "belongs under [load.mix]"),
+        ("[load]\nmix = { get = 0 }", 2, "has no calls"),
+        ("[load]\nmix = { get = '80%', set = '40%' }", 2, "adds up to 120%"),
+        ("[load]\nttl = 0", 2, "10 ms to"),
+        ("[load]\nkeys = 5\n[load.mix]\nget = 1\nincrements = 1", 5, "did you mean increment?"),
+        ("zone_latency = '5ms'", 1, "two or more zones"),
+        ("zones = 2\nlatency = '5ms'\nzone_latency = '1ms'", 3, "5 ms to 100 ms"),
+        ("zones = 2\n[clients.a]\nzone = 'z1'\n[clients.b]\nzone = 'z3'", 5, "client b: got zone 'z3'"),
+        ("[clients]\na = {}\nb = { level = 'one' }", 3, "write_level, read_level"),
         ("[[faults]]\nat = 1", 1, "did you mean fault?"),
         ("[[fault]]\ncrash = 'n1'", 1, "the time at which"),
         ("[[fault]]\nat = 60\ncrash = 'n1'", 2, "before the scenario ends"),
@@ -74,7 +115,7 @@ def test_a_mistake_names_its_line_and_the_choices(text, line, complaint):
 
 def test_the_manual_lists_every_setting_and_its_scenarios_are_valid():
     reference = (ROOT / "docs/reference/scenarios.md").read_text(encoding="utf-8")
-    assert [name for name in (*SETTINGS, *LOAD) if f"| `{name}` |" not in reference] == []
+    assert [name for name in (*SETTINGS, *LOAD, *Kind, *NAMES) if f"`{name}`" not in reference] == []
     guide = (ROOT / "docs/guides/partition-testing.md").read_text(encoding="utf-8")
     for block in re.findall(r"```toml\n(.*?)```", reference + guide, re.DOTALL):
         read(block)

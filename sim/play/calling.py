@@ -1,0 +1,98 @@
+"""Makes a scenario's calls with the ordinary client, on simulated nodes or on real ones."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from itertools import count
+from typing import Final, TypeVar
+
+import attrs
+
+from dynacache.errors import DynacacheError
+
+from ..cluster_client import Client
+from .history import Remains, decode_value, encode_value
+from .load import KEYS_AT_REST, Call, Kind, Load
+
+T = TypeVar("T")
+
+_LASTING_S: Final = 86_400
+"""The least TTL of counters and sets. If they expired during a run, that would hide what they had lost."""
+_AT_REST: Final = encode_value(0, 8)
+
+
+@attrs.define(eq=False)
+class Caller:
+    """Numbers the values of all clients of a run."""
+
+    load: Load
+    _numbers: dict[str, Iterator[int]] = attrs.field(factory=lambda: defaultdict(partial(count, 1)))
+
+    def fill(self, client: Client, keys: list[str]) -> list[Call]:
+        """Write the initial values and the keys at rest to all their owners, and return those writes."""
+        by_tag = defaultdict(list)
+        for key in keys:
+            by_tag[self.load.tag_of(key)].append(key)
+        for tag, tagged in by_tag.items():
+            values = dict.fromkeys(tagged, encode_value(0, self.load.value_size))
+            client.set_many(values, tags=[tag] if tag else (), level="all")
+        client.set_many(dict.fromkeys(KEYS_AT_REST, _AT_REST), level="all")
+        return [Call("", key, Kind.SET, -1.0, -1.0, 0) for key in (*keys, *KEYS_AT_REST)]
+
+    def make(self, client: Client, call: Call) -> None:
+        """Make a call, and record its outcome in it."""
+        try:
+            self._send(client, call)
+        except DynacacheError as error:
+            call.error = type(error).__name__
+            call.is_refused = error.definite
+
+    def _send(self, client: Client, call: Call) -> None:
+        key = call.key
+        ttl_s = self.load.ttl_s
+        lasting_s = ttl_s and max(ttl_s, _LASTING_S)
+        match call.kind:
+            case Kind.GET:
+                stored = client.get(key)
+                call.value = None if stored is None else decode_value(stored)
+            case Kind.SET:
+                tag = self.load.tag_of(key)
+                client.set(key, self._next_value(call), ttl=ttl_s, tags=[tag] if tag else ())
+            case Kind.DELETE:
+                client.delete(key)
+            case Kind.INCREMENT:
+                client.increment(key, ttl=lasting_s)
+            case Kind.ADD:
+                call.is_declined = not client.add(key, self._next_value(call), ttl=ttl_s)
+            case Kind.ADD_MEMBER:
+                call.value = next(self._numbers[key])
+                client.set_of(key).add(call.value, ttl=lasting_s)
+            case Kind.INVALIDATE_TAG:
+                client.invalidate_tag(key)
+
+    def _next_value(self, call: Call) -> bytes:
+        call.value = next(self._numbers[call.key])
+        return encode_value(call.value, self.load.value_size)
+
+
+def read_remains(client: Client, calls: Iterable[Call]) -> Remains:
+    """Read the keys at rest, and the counters and sets of some calls. What cannot be read counts as missing."""
+    kinds = {call.key: call.kind for call in calls}
+    counters = [key for key, kind in kinds.items() if kind is Kind.INCREMENT]
+    sets = [key for key, kind in kinds.items() if kind is Kind.ADD_MEMBER]
+    found = _read(partial(client.get_many, [*KEYS_AT_REST, *counters])) or {}
+    return Remains(
+        at_rest={key for key in KEYS_AT_REST if found.get(key) == _AT_REST},
+        counters={key: found.get(key, 0) for key in counters},
+        members={key: _read(client.set_of(key).members) or set() for key in sets},
+    )
+
+
+def _read(read: Callable[..., T]) -> T | None:
+    """Ask all owners, or fewer if the cluster has not recovered."""
+    for level in ("all", "quorum", "one"):
+        try:
+            return read(level=level)
+        except DynacacheError:
+            continue
+    return None

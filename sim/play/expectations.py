@@ -1,0 +1,64 @@
+"""The table ``[expect]``: its names, and what each of them bounds."""
+
+import math
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from ..faults import values
+from ..faults.values import Mistake, unexpected
+from .counts import Totals
+from .load import Kind, Load
+from .scenario import Bound
+
+SLOWEST: Final = "slowest_call"
+NAMES: Final = (*Totals._fields, SLOWEST)
+
+_NEEDS: Final = {kind.failures: (kind,) for kind in Kind} | {
+    "deleted_reads": (Kind.GET, Kind.DELETE),
+    "invalidated_reads": (Kind.GET, Kind.INVALIDATE_TAG),
+    "misses": (Kind.GET,),
+    "lost_increments": (Kind.INCREMENT,),
+    "lost_members": (Kind.ADD_MEMBER,),
+    "adds_with_two_winners": (Kind.ADD,),
+}
+"""Without these calls a count is always zero, so its bound would be met in vain."""
+
+
+def read_bounds(value: object, load: Load) -> dict[str, Bound]:
+    """Return the bounds by name. Raises Mistake."""
+    table = values.table(value, "expect", NAMES)
+    for name in table:
+        if missing := [kind for kind in _NEEDS.get(name, ()) if kind not in load.mix]:
+            raise Mistake(f"{name} is always 0, because the load has no {missing[0]}; add it to the mix", name)
+    return {name: _bound(each, name) for name, each in table.items()}
+
+
+def needs_success(expected: Mapping[str, Bound]) -> bool:
+    """Return whether a run fails if all its calls do. It does not if the file expects failed calls."""
+    return not any(name.startswith("failed_") and bound.least for name, bound in expected.items())
+
+
+def counted_as(name: str, expected: Collection[str]) -> tuple[str, ...]:
+    """Return the counts whose sum a bound applies to. Misses are stale reads unless they have their own bound."""
+    return (name, "misses") if name == "stale_reads" and "misses" not in expected else (name,)
+
+
+def measured(name: str, expected: Collection[str], totals: Totals, slowest_s: float) -> float:
+    """Return the figure of a run that a bound applies to."""
+    return slowest_s if name == SLOWEST else sum(getattr(totals, each) for each in counted_as(name, expected))
+
+
+def _bound(value: object, name: str) -> Bound:
+    """Read a maximum, or a table with ``min`` and ``max``."""
+    given = value if isinstance(value, dict) else {"max": value}
+    if not given or given.keys() - {"min", "max"}:
+        raise unexpected(name, value, "a maximum, or a range such as { min = 1, max = 10 }")
+    limits = {side: _limit(limit, name) for side, limit in given.items()}
+    bound = Bound(limits.get("min", 0), limits.get("max", math.inf))
+    if bound.least > bound.most:
+        raise unexpected(name, value, "min to be at most max")
+    return bound
+
+
+def _limit(value: object, name: str) -> float:
+    return values.duration(value, name, 0, 60) if name == SLOWEST else values.whole(value, name, 0, 10**9)

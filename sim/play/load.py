@@ -1,0 +1,134 @@
+"""What the clients of a scenario do: the kinds of call, their keys, and the calls of a seed."""
+
+import enum
+from collections.abc import Iterator, Mapping
+from itertools import count
+from typing import Final
+
+import attrs
+
+from ..scenario.draws import Draws
+
+KEYS_AT_REST: Final = tuple(f"r{number}" for number in range(1, 201))
+"""These are written before the load, and read after it. The load would rewrite a lost key before anyone missed it."""
+_TAGS: Final = 10
+
+
+class Kind(enum.StrEnum):
+    """A kind of call, by its name in the mix."""
+
+    GET = "get"
+    SET = "set"
+    DELETE = "delete"
+    INCREMENT = "increment"
+    ADD = "add"
+    ADD_MEMBER = "add_member"
+    INVALIDATE_TAG = "invalidate_tag"
+
+    @property
+    def plural(self) -> str:
+        """What a report calls several."""
+        return {Kind.ADD_MEMBER: "member additions", Kind.INVALIDATE_TAG: "invalidations"}.get(self, f"{self}s")
+
+    @property
+    def failures(self) -> str:
+        """The name of the count of its failed calls."""
+        return f"failed_{self.plural.replace(' ', '_')}"
+
+
+REMOVALS: Final = (Kind.DELETE, Kind.INVALIDATE_TAG)
+_STORING: Final = frozenset({Kind.SET, Kind.ADD})
+_LETTERS: Final = {Kind.GET: "k", Kind.SET: "k", Kind.DELETE: "k", Kind.INCREMENT: "c", Kind.ADD_MEMBER: "s"}
+
+
+@attrs.define(eq=False)
+class Call:
+    """One call, with its retries. Times are seconds since the load began."""
+
+    client: str
+    """Empty for the write of a key's initial value."""
+    key: str
+    """For an invalidation, the tag."""
+    kind: Kind
+    begin_s: float
+    end_s: float = 0.0
+    value: int | None = None
+    """The number of the value or member that was written or read, counted for each key. None is a miss."""
+    error: str = ""
+    is_refused: bool = False
+    """Its error said that nothing was changed."""
+    is_declined: bool = False
+    """It is an ``add`` that returned false."""
+
+    @property
+    def is_write(self) -> bool:
+        """Whether it tries to change something."""
+        return self.kind is not Kind.GET
+
+    @property
+    def stores_value(self) -> bool:
+        """Whether it writes a plain value."""
+        return self.kind in _STORING
+
+    @property
+    def is_acknowledged(self) -> bool:
+        """Whether it is a write that succeeded."""
+        return self.is_write and not self.error and not self.is_declined
+
+    @property
+    def is_uncertain(self) -> bool:
+        """Whether it is a write with an unknown outcome."""
+        return self.is_write and bool(self.error) and not self.is_refused
+
+
+@attrs.frozen
+class Load:
+    """What each client does."""
+
+    rate: float
+    """Calls per second. A call does not wait for earlier ones."""
+    mix: Mapping[Kind, float]
+    """The share of each kind that occurs, in the order of `Kind`."""
+    keys: int
+    shared: bool
+    value_size: int
+    ttl_s: float | None = None
+
+    @property
+    def storing_share(self) -> float:
+        """The share of the calls that write a plain value."""
+        return sum(share for kind, share in self.mix.items() if kind in _STORING)
+
+    def keys_of(self, client: str) -> list[str]:
+        """Return the keys that a client gets, sets and deletes."""
+        return [self._named(client, "k", number) for number in range(1, self.keys + 1)]
+
+    def tag_of(self, key: str) -> str:
+        """Return the tag of one of those keys, which is empty if the load invalidates none."""
+        if Kind.INVALIDATE_TAG not in self.mix:
+            return ""
+        prefix, _, number = key.rpartition("k")
+        return f"{prefix}t{(int(number) - 1) % _TAGS + 1}"
+
+    def calls(self, client: str, seed: int, duration_s: float) -> Iterator[Call]:
+        """Yield a client's calls, which depend on neither the levels nor the faults.
+
+        Each client tries to ``add`` the keys job1, job2 and so on in turn, as workers do that claim jobs.
+        """
+        stream = Draws(seed).stream("load", client)
+        jobs = count(1)
+        shares = list(self.mix.items())
+        for index in range(int(self.rate * duration_s)):
+            at_s = (index + stream.uniform()) / self.rate
+            number = stream.integer(1, self.keys)
+            kind = stream.weighted(shares)
+            if kind is Kind.ADD:
+                key = self._named(client, "job", next(jobs))
+            elif kind is Kind.INVALIDATE_TAG:
+                key = self.tag_of(self._named(client, "k", number))
+            else:
+                key = self._named(client, _LETTERS[kind], number)
+            yield Call(client, key, kind, at_s)
+
+    def _named(self, client: str, letters: str, number: int) -> str:
+        return f"{letters}{number}" if self.shared else f"{client}:{letters}{number}"
