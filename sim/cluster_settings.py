@@ -115,7 +115,9 @@ def zones_of(value: object, options: Options) -> Zones:
     if not isinstance(value, dict):
         names = _names(value, "zones", [f"z{number}" for number in range(1, options.nodes + 1)])
         zone_of = {node: names[machine_of(options, node) % len(names)] for node in cast.nodes}
-        return {name: [node for node in cast.nodes if zone_of[node] == name] for name in names}
+        return {
+            name: [node for node in cast.nodes if zone_of[node] == name] for name in names if name in zone_of.values()
+        }
     _names(list(value), "zones", list(cast.nodes))
     zones = {name.strip(): cast.names("zones", nodes, plain_key(name)) for name, nodes in value.items()}
     for node in cast.nodes:

@@ -46,10 +46,10 @@ LOAD: Final[Mapping[str, Any]] = {
     "value_size": 32,
 }
 
-_HOMES: Final = {
+_HOMES: Final[Mapping[str, str]] = {
     **dict.fromkeys(SETTINGS, "at the top"),
     **dict.fromkeys(LOAD, "under [load]"),
-    **dict.fromkeys(Kind, "under [load.mix]"),
+    **dict.fromkeys(map(str, Kind), "under [load.mix]"),
 }
 _NODES_LIMIT: Final = 32
 _JOINERS_LIMIT: Final = 8
