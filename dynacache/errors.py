@@ -177,9 +177,15 @@ class UnavailableError(DynacacheError):
 
 
 class NotEnoughReplicas(UnavailableError):
-    """Fewer replicas are reachable than the consistency level requires."""
+    """Fewer replicas are reachable than the consistency level requires.
+
+    ``are_owners_lost`` is True if most owners of the key are down or behind a network partition, so that retrying soon
+    will not help. ``works_at_one`` is True if a remaining owner would decide this ``quorum`` write at level ``one``.
+    """
 
     code = 31
+    are_owners_lost: bool = False
+    works_at_one: bool = False
 
 
 class Overloaded(UnavailableError):

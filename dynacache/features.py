@@ -138,3 +138,7 @@ CHECKED_HINTS: Final = _since(9)
 """Before a hint is replayed, the owners say whether they may have evicted a newer version."""
 RIVAL_DELETES: Final = _since(9)
 """Replicas report a delete whose value another coordinator has deleted, so that only one answers true."""
+LONE_OWNERS: Final = _since(9)
+"""When most owners of a key are lost, a complete one updates counters and collections alone, and refuses at once."""
+SLOPPY_INVALIDATIONS: Final = _since(9)
+"""An invalidation at ``quorum`` does not need the members that are lost."""

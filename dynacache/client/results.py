@@ -16,6 +16,7 @@ from dynacache.client.values import decode_value
 from dynacache.datatypes.operations import BITMAP, HYPERLOGLOG, TYPE_NAMES
 from dynacache.errors import DynacacheError, ProtocolError, UncertainError, WrongType, error_from_code
 from dynacache.types import NO_EXPIRY, Level, MissReason
+from dynacache.wire import lost_owners
 from dynacache.wire.codec import Message
 from dynacache.wire.messages import DONE, ERROR, MISS, NUMBER, PAYLOAD_COMPRESSED, PONG, REPORTED, VALUE
 from dynacache.wire.metadata import (
@@ -143,6 +144,8 @@ def error_of(reply: Reply) -> DynacacheError | None:
     """Return the error in a reply, or None. A malformed ERROR leaves the outcome unknown."""
     if reply[0] != ERROR:
         return None
+    if lost_owners.is_refusal(reply):
+        return lost_owners.error_in(reply)
     match reply:
         case [_, _, code, text, *_] if type(code) is int:
             return error_from_code(code, str(text))

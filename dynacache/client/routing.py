@@ -52,6 +52,8 @@ MEMBER_ALIVE: Final = 0
 _MEMBER_SUSPECT: Final = 1
 _GONE: Final = frozenset({MemberState.LEFT, MemberState.REMOVED})
 _TAG_OPENS: Final = ord("{")
+_LATE_SHARE: Final = 0.5
+"""A retry avoids a node whose pings have gone unanswered for this share of the time after which it is silent."""
 
 
 T = TypeVar("T")
@@ -75,6 +77,8 @@ class _Rank(NamedTuple):
     """How good an endpoint is for a call. The lowest wins, and among equals the earlier owner."""
 
     is_avoided: bool
+    is_late: bool
+    """The call is a retry, and pings of the node have gone unanswered for a while."""
     last_attempt: int
     """The call's last attempt there; -1 if there was none."""
     is_isolated: bool
@@ -192,16 +196,25 @@ class Router:
     def _around_slow(self, slow: Endpoint, key: bytes, call: Call[object]) -> Endpoint:
         """Return another owner for the first attempt of a call, if the healthy ones are a quorum and can serve it."""
         self.steering.note(key, call)
-        owners = self.owners_of(key_hash(key) >> self._shift if key[0] else self._numbered(key))
+        owners = self._owners_of_key(key)
         healthy = [each for each in owners if each.is_preferred]
         if call.tried or 2 * len(healthy) <= len(owners):
             return slow
         return healthy[0] if call.spread or self.steering.divert(key, call) else slow
 
-    def stalled(self, endpoint: Endpoint, now_s: float) -> None:
-        """Have a node pinged because calls wait for it, so that later calls can avoid it."""
-        if len(self._members) > 1:
-            self.on_suspect(endpoint, now_s)
+    def stalled(self, endpoint: Endpoint, key: bytes | None, now_s: float) -> None:
+        """Have a node pinged because a call waits for it, so that later calls can avoid it.
+
+        The other owners of its key are pinged too. Otherwise its retries could wait for each of them in turn.
+        """
+        if len(self._members) < 2:
+            return
+        owners = self._owners_of_key(key) if key else ()
+        for suspect in dict.fromkeys((endpoint, *owners)):
+            self.on_suspect(suspect, now_s)
+
+    def _owners_of_key(self, key: bytes) -> tuple[Endpoint, ...]:
+        return self.owners_of(key_hash(key) >> self._shift if key[0] else self._numbered(key))
 
     def reads_elsewhere(self, call: Call[object], now_s: float) -> bool:
         """Return whether to discard the answer of a node that turns out to be isolated, and ask another."""
@@ -284,8 +297,9 @@ class Router:
             may_test = endpoint not in tried and not reaches_isolated
             is_avoided = endpoint.is_avoided(now_s, may_test=may_test, is_repeatable=probe)
             until_s = endpoint.avoided_until_s if is_avoided else 0.0
-            ranks[endpoint] = _Rank(is_avoided, last_attempts.get(endpoint, -1), endpoint.is_isolated, until_s)
-            if endpoint.is_preferred and endpoint not in tried:  # no later one can be better
+            is_late = bool(tried) and endpoint.quiet_s >= _LATE_SHARE * self.silence_s
+            ranks[endpoint] = _Rank(is_avoided, is_late, last_attempts.get(endpoint, -1), endpoint.is_isolated, until_s)
+            if endpoint.is_preferred and endpoint not in tried and not is_late:  # no later one can be better
                 break
         best = min(ranks, key=ranks.__getitem__)
         if best.failures >= FAILURES_BEFORE_AVOIDING and not ranks[best].is_avoided:

@@ -88,6 +88,8 @@ def increment(
     history_unknown: bool = False,
     *,
     persist: bool = False,
+    ttl_yields: bool = False,
+    spares_expired: bool = False,
     protocol: int = features.NEWEST_VERSION,
     invalidated_until: Callable[[tuple[bytes, ...]], int] = lambda tags: 0,
 ) -> tuple[bytes, bytes, int | float]:
@@ -96,6 +98,10 @@ def increment(
     An ``expire_ms`` of 0 keeps the key's expiry, or removes it with ``persist``. Under ``protocol`` 1, a string of
     digits is not a number, and only a counter with one cell can have its TTL shortened. ``invalidated_until`` returns
     the key's newest invalidation time for some tags.
+
+    Two options are for a coordinator that cannot ask most owners. With ``ttl_yields`` the TTL gets no date, so that
+    the TTL of an existing counter wins. With ``spares_expired``, the cells that have expired here are not superseded,
+    because the other owners may have extended them.
 
     Raises InvalidRequest for a bad ``delta`` or an overflow, and WrongType if the value is not a number.
     """
@@ -110,7 +116,10 @@ def increment(
     if seen.winner in seen.collections and (state.cloud or not is_emptied(old)):
         raise WrongType("cannot increment: the key holds a collection")
     below = _base_number(state, seen, digits=protocol in features.COUNTING_DIGITS)
+    spared = _first_expired(state, now_ms) if spares_expired else {}
     dot = mint(old, state, None, issuer, time)
+    if spared and any(actor == dot[0] for actor, _ in spared):  # an actor has one cell, and this one's may return
+        dot = mint(None, state, None, issuer, time)
     parts = seen.parts
     keeps_ttl = expire_ms == 0 and not persist
     if keeps_ttl:
@@ -138,10 +147,24 @@ def increment(
         state = kernel.expire(state, now_ms)
     if protocol in features.DATED_TTL_CHANGES:
         flags |= STAMPED
-    state, ttl_time = _with_ttl(state, parts, expire_ms, time, keeps_ttl, protocol)
+    state, ttl_time = _with_ttl(state, parts, expire_ms, time, keeps_ttl or ttl_yields, protocol)
     cell = Version(COUNTER, flags, time, expire_ms, began_ms, tags + pack(cell_sum), ttl_time)
     is_in_place = protocol in features.SUBTOTALS and own is not None and time > own.time
-    return *split(_with_cell(state, dot, own_dot if own_dot and is_in_place else dot, cell)), value
+    return *split(_with_cell(state, dot, own_dot if own_dot and is_in_place else dot, cell, spared)), value
+
+
+def _first_expired(state: State, now_ms: int) -> dict[Dot, Version]:
+    """Return the tombstones of the earliest unconfirmed expiry.
+
+    A later expiry is that of a counter that was started anew since then, which only this side has seen.
+    """
+    unconfirmed = {
+        dot: version
+        for dot, version in kernel.expire(state, now_ms).dots.items()
+        if version.flags & EXPIRED and 0 < version.created_ms <= now_ms and not kernel.is_confirmed(version)
+    }
+    first_ms = min((version.created_ms for version in unconfirmed.values()), default=0)
+    return {dot: version for dot, version in unconfirmed.items() if version.created_ms == first_ms}
 
 
 def _with_ttl(
@@ -248,7 +271,7 @@ def _held_expiry(state: State, seen: Resolution) -> int:
     return reduce(kernel.longest, expiries) if expiries else 0
 
 
-def _with_cell(state: State, minted: Dot, dot: Dot, cell: Version) -> State:
+def _with_cell(state: State, minted: Dot, dot: Dot, cell: Version, spared: dict[Dot, Version]) -> State:
     """Advance the clock to ``minted``, replace the actor's cell, and drop the tombstones that no longer matter."""
     registers = any(version.kind == REGISTER for version in state.dots.values())
     fills = any(version.flags & FILL for version in state.dots.values())
@@ -258,7 +281,7 @@ def _with_cell(state: State, minted: Dot, dot: Dot, cell: Version) -> State:
         if not (version.kind == COUNTER and held[0] == dot[0]) and _is_needed(version, registers, fills)
     }
     dots[dot] = cell
-    return closed(State({**state.context, dot[0]: minted[1]}, state.cloud, dots))
+    return closed(State({**state.context, dot[0]: minted[1]}, state.cloud, spared | dots))
 
 
 def _is_needed(version: Version, registers: bool, fills: bool) -> bool:

@@ -311,7 +311,7 @@ class Node(NodeParts):
         self._slot_order.disconnected(-item.connection if item.connection in self._peers else item.connection)
         if self._peers.pop(item.connection, None) or not item.connection:
             self.handover.disconnected(item)
-        if self.links.disconnected(item.connection) is None:
+        if self.links.disconnected(item.connection, self.turn.now_s) is None:
             return
         self.members.links_changed()
         self.cluster.routes.refresh()

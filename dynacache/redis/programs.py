@@ -60,6 +60,23 @@ _CHANGE_WORK: Final = 48
 """What a request takes besides its members, and what a change to a collection adds to that."""
 _RUN_COUNT: Final = 1_024
 """Consecutive commands that are tried as one operation."""
+_MERGING_AFTER_READ: Final = frozenset(
+    (
+        "EXPIRE",
+        "PEXPIRE",
+        "EXPIREAT",
+        "PEXPIREAT",
+        "PERSIST",
+        "LPUSHX",
+        "RPUSHX",
+        "SMOVE",
+        "LMOVE",
+        "RPOPLPUSH",
+        "BLMOVE",
+        "BRPOPLPUSH",
+    )
+)
+"""Commands that read before they change a TTL or a collection. A stale read does them no more harm than a pop."""
 _RUN_NAMES: Final = frozenset(["INCR", "INCRBY", "DECR", "DECRBY", "LPUSH", "RPUSH", "SADD", "HSET", "HMSET", "ZADD"])
 _HARMLESS_NAMES: Final = frozenset(["EVAL_RO", "SELECT", "PING", "ECHO", "TIME"])
 """The commands of a program that change nothing, although they lack the ``READ`` flag."""
@@ -200,6 +217,7 @@ class Program(Caller):
         limit_bytes = self.reply_limit_bytes
         left_bytes = limit_bytes
         for command, run in _runs(commands):
+            self.scope.let_lone_owner_read(READ in command.flags or command.name in _MERGING_AFTER_READ)
             results = None
             if len(run) > 1 and command.name in _RUN_NAMES:
                 results = yield from self._together(command, run)
@@ -439,6 +457,7 @@ class Interpreter:
         is_sliced = scope.program.is_sliced
         is_alone = watched is None and len(commands) == 1 and not is_sliced
         watched = watched or ()
+        scope.let_lone_owner_read(False)
         versions = [scope.version(key) for key, _ in watched]
         if any(version is None for _, version in watched):
             return [versions, []]

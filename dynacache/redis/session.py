@@ -35,6 +35,7 @@ from dynacache.redis.plans import Ask, Deferred, Plan, Request, Script, Sleep, e
 from dynacache.redis.read_keys import GET_NAMES, LONE_GETS, MGET_NAMES
 from dynacache.redis.replies import ENCODED_NULL, OK, CommandError, encode, rows_of, translated
 from dynacache.redis.slots import Slots
+from dynacache.wire import lost_owners
 from dynacache.wire.messages import (
     CALL,
     DONE,
@@ -49,7 +50,7 @@ from dynacache.wire.messages import (
     VALUE,
 )
 from dynacache.wire.positions import VALUE_FLAGS_AT, VALUE_PAYLOAD_AT
-from dynacache.wire.requests import KEY_AT, OPERATION_ID_AT, RESULT_AT, RID_AT, only_reads
+from dynacache.wire.requests import KEY_AT, OPERATION_ID_AT, RESULT_AT, RID_AT, keys_of, only_reads
 
 WINDOW: Final = 1_024
 """Commands started and not yet answered, and requests in flight."""
@@ -151,6 +152,8 @@ class Session:
     _fallible_count: int = attrs.field(default=0, init=False)
     """Rounds in flight that may turn into scripts. Only commands of the same name start behind them."""
     _fallible_name: bytes = attrs.field(default=b"", init=False)
+    _refused_keys: set[bytes] = attrs.field(factory=set, init=False)
+    """Keys whose owners are lost, refused since all input was last started. The node fails only what it has got."""
 
     def __attrs_post_init__(self) -> None:
         client = self.client
@@ -325,6 +328,8 @@ class Session:
                 self._enqueue(commands, len(data))
             else:
                 self._queue_bytes = 0
+                if self._refused_keys and not self.parser.pending_bytes:
+                    self._refused_keys.clear()
                 if self.parser.error or not client.is_authenticated:
                     self._check_input()
                 elif not (self.slots.early or self.parser.pending_bytes):
@@ -376,7 +381,7 @@ class Session:
 
     def _may_start_plain(self) -> bool:
         client = self.client
-        if client.tracking and client.tracking.is_active:
+        if self._refused_keys or (client.tracking and client.tracking.is_active):
             return False
         return client.is_authenticated and not (
             client.transaction or client.channels or client.patterns or client.deferred or self._fallible_count
@@ -502,6 +507,9 @@ class Session:
         window = self._window()
         while self._unsent and len(self._rounds) < window:
             round_, position = self._unsent.popleft()
+            if self._refused_keys and self._follows_refusal(round_.ask.requests[position]):
+                self._answer_round(round_, position, lost_owners.reply_for(0, lost_owners.refusal_of_dependent()))
+                continue
             self._rounds[self._next_round_id] = round_, position
             request: Request = round_.ask.requests[position].copy()
             request[RID_AT] = self._next_round_id
@@ -515,6 +523,9 @@ class Session:
             if self.client.tracking:
                 track_request(self.client, self.client.tracking, round_.slot, request, is_read=round_.ask.is_read)
             self.requests.append(request)
+
+    def _follows_refusal(self, request: Request) -> bool:
+        return lost_owners.may_depend_on_refused(request) and not self._refused_keys.isdisjoint(keys_of(request))
 
     def _answer_other(self, reply: Message) -> None:
         number = reply[1]
@@ -546,6 +557,8 @@ class Session:
                 if round_.size_bytes > shared.reply_limit_bytes:
                     text = f"the reply would be larger than {shared.reply_limit_bytes} bytes; ask for less at once"
                     reply = (ERROR, 0, InvalidRequest.code, text)
+        elif kind == ERROR and lost_owners.is_refusal(reply):
+            self._refused_keys.update(keys_of(request))
         elif shared.blocked and request[0] == CALL:
             shared.wake(request[KEY_AT])
         round_.replies[position] = reply

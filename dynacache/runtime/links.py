@@ -14,6 +14,7 @@ from dynacache.events import ConnectionId
 from dynacache.runtime.distance import Distance, LoopLags
 from dynacache.runtime.peer_health import PeerHealth, PeerState
 from dynacache.types import MEMBER_ISOLATED, MEMBER_SLOW, NodeId
+from dynacache.wire.deadlines import SILENCE_S
 
 _LATENCY_WINDOW: Final = 64
 _NOTICEABLE_LATENCY_MS: Final = 10.0
@@ -36,6 +37,7 @@ class Link:
     down: bool = False
     """The membership protocol considers the peer dead or stopped."""
     connected_at_s: float = 0.0
+    closed_at_s: float = -math.inf
     incomplete_until_s: float = 0.0
     """Until then, reads prefer other peers, because this one has reported an incomplete replica."""
     latency_ms: float = 1.0
@@ -57,6 +59,11 @@ class Link:
     def is_lost(self) -> bool:
         """Return whether the peer is disconnected, silent or down. One that only reads too slowly is not lost."""
         return not self.connection or self.down or not self.health.answers
+
+    @property
+    def last_reached_s(self) -> float:
+        """When the peer last connected or answered a ping."""
+        return max(self.connected_at_s, self.answered_s)
 
     def is_read_last(self, now_s: float) -> bool:
         """Return whether reads should ask other replicas first."""
@@ -113,13 +120,14 @@ class Links:
         link.update_health()
         self._changed()
 
-    def disconnected(self, connection: ConnectionId) -> Link | None:
+    def disconnected(self, connection: ConnectionId, now_s: float) -> Link | None:
         """Note that a connection has closed. Return its link if it was an outbound one."""
         link = self.by_connection.pop(connection, None)
         if link is None:
             return None
         if link.connection == connection:
             link.connection = 0
+            link.closed_at_s = now_s
             link.update_health()
         elif link.bulk_connection == connection:
             link.bulk_connection = 0
@@ -188,6 +196,14 @@ class Links:
     def is_awaited(self, node_id: NodeId, now_s: float) -> bool:
         """Return whether a peer may only seem unreachable, because this node has just started."""
         return now_s < self.started_s + _FIRST_CONNECT_S and not self.link(node_id).connected_at_s
+
+    def stays_lost(self, node_id: NodeId, now_s: float) -> bool:
+        """Return whether a peer is lost, no other node reaches it, and it is unlikely to be back in a moment."""
+        link = self.link(node_id)
+        if link.usable() or not link.is_lost() or link.relay or self.is_awaited(node_id, now_s):
+            return False
+        may_reconnect = link.health.answers and not link.down and now_s < link.closed_at_s + SILENCE_S
+        return not may_reconnect
 
     def _changed(self) -> None:
         self.epoch += 1

@@ -72,6 +72,8 @@ class Route:
     """All fallback nodes, which may include this one."""
     absent: tuple[NodeId, ...]
     """The owners that cannot be reached."""
+    lacks_majority: bool
+    """At least half of the readers are absent."""
     forward_to: tuple[ConnectionId, ...]
     """The connections of other nodes that may coordinate, best first."""
     write_needed: tuple[int, ...]
@@ -315,6 +317,7 @@ class Routes:
             fallbacks=fallbacks,
             fallback_order=tuple(owner_by_fallback),
             absent=absent,
+            lacks_majority=2 * len(set(absent).intersection(readers)) >= max(len(readers), 1),
             forward_to=tuple(map(self._connection, self.coordinators(each.node_id for each in forward))),
             write_needed=reachable.needed(owner_sets),
         )

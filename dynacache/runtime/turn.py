@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar
 
 import attrs
 
-from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError, UncertainError
+from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas, UnavailableError, UncertainError
 from dynacache.events import ConnectionId, Effects, Note, Received
 from dynacache.runtime.bugs import BugLog
 from dynacache.runtime.counters import Counters
@@ -26,6 +26,7 @@ from dynacache.runtime.node_state import NodeState
 from dynacache.runtime.sync_waiters import SyncWaiters
 from dynacache.types import NodeId
 from dynacache.versioning.hybrid_clock import HybridClock
+from dynacache.wire import lost_owners
 from dynacache.wire.messages import ERROR, VALUE_LIMIT_BYTES
 
 T = TypeVar("T")
@@ -112,7 +113,10 @@ class Turn:
         self.counters.errors += 1
         self.errors_by_type[type(error).__name__] += 1
         self.counters.unavailable += isinstance(error, UnavailableError)
-        self.effects.send(connection, (ERROR, rid, error.code, str(error)))
+        if isinstance(error, NotEnoughReplicas) and error.are_owners_lost:
+            self.effects.send(connection, lost_owners.reply_for(rid, error))
+        else:
+            self.effects.send(connection, (ERROR, rid, error.code, str(error)))
         error.__traceback__ = None  # an error that was kept and then raised forms a cycle with its frames
 
     def too_large(self, what: str, size_bytes: int) -> InvalidRequest:

@@ -228,6 +228,16 @@ class Group:
             return f"no majority of the acceptors is reachable (missing: {missing})"
         return f"a majority of the acceptors lost their data ({missing}); see `dynacache strong reset --help`"
 
+    def has_lost_majority(self) -> bool:
+        """Return whether so many acceptors are lost that retrying soon will not help."""
+        cluster = self.cluster
+        if self.configuration is None or cluster.version not in features.LONE_OWNERS:
+            return False
+        peers = [each for each in self.configuration.everyone if each.node_id != cluster.node_id]
+        unreachable = {each for each in peers if cluster.links.stays_lost(each.node_id, self.turn.now_s)}
+        remaining = set(self.configuration.everyone) - unreachable
+        return not self.configuration.is_quorum(remaining, frozenset())
+
     # Rounds
 
     def next_ballot(self, epoch: int) -> bytes:

@@ -23,6 +23,7 @@ from dynacache.strong.acceptor import ACCEPT, BALLOT, BALLOT_BYTES, NO_BALLOT, P
 from dynacache.strong.configuration import Configuration
 from dynacache.strong.group import ROUND_TIMEOUT_MS, Answers, Group
 from dynacache.strong.state import State
+from dynacache.wire import lost_owners
 
 _WATCH_S: Final = 0.05
 _BACKOFF_LIMIT_MS: Final = 200
@@ -306,6 +307,8 @@ class Proposer:
             return
         if operation.is_exposed:
             self._finish(operation, Unconfirmed(f"the operation may have been applied: {reason}"))
+        elif self.group.has_lost_majority():
+            self._finish(operation, lost_owners.refusal(f"the operation was not applied: {reason}"))
         else:
             self._finish(operation, NotEnoughReplicas(f"the operation was not applied: {reason}"))
 

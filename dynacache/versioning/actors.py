@@ -92,8 +92,12 @@ class ActorIssuer:
         """
         if self.last_birth > time:
             self.last_birth = time
-            self.member_writer = process_of(self.member_writer + WRITER_STEP)
-            self.writer = self.member_writer | _VERSIONS_ONLY
+            self.change_writer()
+
+    def change_writer(self) -> None:
+        """Write under new actors from now on, as a new process would."""
+        self.member_writer = process_of(self.member_writer + WRITER_STEP)
+        self.writer = self.member_writer | _VERSIONS_ONLY
 
     def new_actor(self, writer: int, time: int, clock: Mapping[Actor, int]) -> Actor:
         """Return an actor that was never used, is born no earlier than ``time`` and may write under ``clock``."""

@@ -16,11 +16,11 @@ def test_a_peer_is_usable_while_its_request_connection_is_open() -> None:
     links = _linked()
     assert links.usable("a")
     assert not links.usable("nobody")
-    links.disconnected(2)
+    links.disconnected(2, now_s=0.0)
     assert links.usable("a"), "bulk is not needed for requests"
-    links.disconnected(1)
+    links.disconnected(1, now_s=0.0)
     assert not links.usable("a")
-    assert links.disconnected(99) is None
+    assert links.disconnected(99, now_s=0.0) is None
 
 
 def test_blocked_and_down_peers_are_not_asked() -> None:

@@ -49,6 +49,7 @@ from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.routes import Route
 from dynacache.runtime.turn import Turn
 from dynacache.versioning.records.context import Context, parse_context
+from dynacache.wire import lost_owners
 from dynacache.wire.codec import SKIPPED
 from dynacache.wire.messages import (
     BATCH,
@@ -244,6 +245,8 @@ class Dispatcher:
     def _serve_queued(self, connection: ConnectionId, queued: Queued, follows: bool) -> None:
         """Serve a request that has waited for earlier ones on its key."""
         try:
+            if queued.follows_refusal:
+                raise lost_owners.refusal_of_dependent()
             self.key_order.origin = self.lateness.check_queued(queued)
             if follows or not self._try_fast_path(connection, queued.message, queued.hops):
                 self._serve_general(connection, queued.message, queued.hops, follows)

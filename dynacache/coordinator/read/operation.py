@@ -35,6 +35,7 @@ from dynacache.versioning.records import packed
 from dynacache.versioning.records.context import Context, reaches
 from dynacache.versioning.records.page_diff import from_answer, is_large, sketch
 from dynacache.versioning.records.ttl_extension import confirmed, marked
+from dynacache.wire import lost_owners
 from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_RECORD
 
 FLAG_UPDATE: Final = 512
@@ -421,7 +422,10 @@ class ReadOperation:
             self._evaluate()
             return
         self._repair_without_quorum()
-        if self.level in STRICT_LEVELS:
+        if self.level in STRICT_LEVELS and self.cluster.has_lost_most(self.route, self.turn.now_s):
+            consequence = f"this read cannot reach level {Level(self.level).name.lower()}"
+            self._fail(lost_owners.refusal(consequence, Level.QUORUM))
+        elif self.level in STRICT_LEVELS:
             text = f"{answers.count()} of {answers.needed(self.level)} complete replicas answered"
             self._fail(NotEnoughReplicas(f"level {Level(self.level).name.lower()}: {text}"))
         elif any(self.cluster.links.is_awaited(each, self.turn.now_s) for each in self.route.absent):

@@ -10,6 +10,9 @@ travel in the same message if they have as many hops left, and the receiver orde
 share its Paxos round, and the proposer orders them; and a read of other replicas also serves the requests that were
 already queued when it began.
 
+A request that is refused because most owners are lost fails the increments, collection operations and touches that are
+queued behind it (``transaction.lone_owner``).
+
 Plain sets need no lanes among themselves, but their first owner may repeat them (``write.conflicts``), so any other
 request waits until they are answered. Reads never run side by side: the later one could get the older answer.
 """
@@ -25,7 +28,8 @@ from dynacache.coordinator.request.origin import Origin, Sender
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
-from dynacache.wire.messages import WRITE_MANY
+from dynacache.wire import lost_owners
+from dynacache.wire.messages import ERROR, WRITE_MANY
 from dynacache.wire.requests import RID_AT, keys_of, only_reads
 
 READING, WRITING, FORWARDED, PROPOSED = range(4)
@@ -69,6 +73,8 @@ class Queued:
     origin: Origin
     met_locks: bool
     """It arrived while some keys were locked, or has waited for one."""
+    follows_refusal: bool = attrs.field(default=False, kw_only=True)
+    """An earlier request on its key was refused, and it may depend on that one."""
 
     @property
     def rid(self) -> int:
@@ -235,6 +241,8 @@ class KeyOrder:
             running = self._running[connection]
             for reply in replies[connection]:
                 if reply[RID_AT] in running:
+                    if reply[0] == ERROR:
+                        self._note_error(connection, reply)
                     self.finish(connection, reply[RID_AT])
             if not self.lanes[connection]:
                 del self._running[connection], self.lanes[connection]
@@ -261,9 +269,17 @@ class KeyOrder:
             answered = len(replies.get(connection, ()))
             self._start(connection, first, start)
             for reply in replies.get(connection, [])[answered:]:
+                if reply[0] == ERROR:
+                    self._note_error(connection, reply)
                 self.finish(connection, reply[RID_AT])
             started = True
         return started
+
+    def _note_error(self, connection: ConnectionId, reply: Message) -> None:
+        if lost_owners.is_refusal(reply):
+            for lane in self._lanes_of(connection, reply[RID_AT]):
+                for queued in lane.queue or ():
+                    queued.follows_refusal = lost_owners.may_depend_on_refused(queued.message)
 
     def note_read(self, connection: ConnectionId, rid: int, level: int) -> None:
         """Record that the quorum read of a running write has succeeded."""

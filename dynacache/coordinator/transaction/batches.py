@@ -27,7 +27,9 @@ from dynacache.errors import (
 )
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import is_slotted, prefix_of, qualify, user_key
+from dynacache.types import Level
 from dynacache.versioning.records.packed import is_collected
+from dynacache.wire.lost_owners import MERGING
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, BATCH_LIMIT_COUNT, BATCHED, FLAG_UNCOUNTED, GET, RESULT
 from dynacache.wire.metadata import META_KEY_STATES, META_SESSION_MARK
 from dynacache.wire.named_changes import key_states
@@ -44,6 +46,10 @@ class _Sequence(Combining):
     hits = 0
     misses = 0
     counted: dict[bytes, int]
+    has_read_alone = False
+    """A lone owner has answered a read above level ``one``."""
+    has_overwritten = False
+    """It has written in a way that does not merge with concurrent writes."""
 
     def begin(self) -> None:
         """Start an attempt, or start it afresh."""
@@ -53,6 +59,8 @@ class _Sequence(Combining):
         self.slices = 0
         self.hits = 0
         self.misses = 0
+        self.has_read_alone = False
+        self.has_overwritten = False
         self.stamp()
 
     def step(self, request: Request) -> tuple[Message, bool]:
@@ -60,12 +68,16 @@ class _Sequence(Combining):
         context = self.context
         if is_read(request):
             update = self.load(request, only_reads=True)
+            if update.blind and request.level != Level.ONE:
+                self.has_read_alone = True
             reply = reply_to(update, context.operations, self.packs_listings)
             context.watches.note_read(update, self.counted, context.operations)
             if not request.flags & FLAG_UNCOUNTED:
                 self.hits += update.found
                 self.misses += not update.found
             return reply, True
+        if request.operation not in MERGING:
+            self.has_overwritten = True
         update = self.load(request)
         change = self.apply(update)
         if change is None:
@@ -88,6 +100,8 @@ class _Sequence(Combining):
 
     def commit(self, reply: Message, callback: Callable[[], None] | None = None) -> None:
         """Store and replicate the writes. When the level is reached or cannot be, call ``callback`` and answer."""
+        if self.has_read_alone and self.has_overwritten:  # it could delete members that only the lost owners hold
+            self.refuse_if_owners_are_lost(next(iter(self.copies)))
         size = size_of(reply)
         if size > BATCH_LIMIT_BYTES:
             raise TransactionTooLarge(f"the results take {size} bytes together, expected at most {BATCH_LIMIT_BYTES}")
@@ -120,6 +134,8 @@ class _Sequence(Combining):
 
 class Batch(_Sequence):
     """Requests that are applied only if every condition holds and none of them fails."""
+
+    may_read_alone = True
 
     def __init__(
         self,
@@ -224,6 +240,9 @@ class Copies(Scope):
         self.transaction = transaction
         self.writes = 0
 
+    def let_lone_owner_read(self, is_allowed: bool) -> None:
+        self.transaction.may_read_alone = is_allowed and not self.program.is_sliced
+
     def run_on_key(self, request: Message) -> Message:
         parsed = self._parsed(request)
         is_write = not is_read(parsed)
@@ -264,6 +283,8 @@ class Copies(Scope):
 
     def read_declared(self, may_create: bool) -> None:
         transaction = self.transaction
+        if transaction.route.lacks_majority:  # the read would fail, and the program may need none
+            return
         for key in self.program.keys:
             if self.copied_bytes > BATCH_LIMIT_BYTES // 2:
                 break

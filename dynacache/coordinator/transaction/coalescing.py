@@ -334,6 +334,10 @@ class _Coalesced(Combining):
         self._before: bytes | None = None
         self.deadline_s = writes.deadline_s
 
+    def only_request(self) -> Request:
+        """The first write stands for all."""
+        return self.writes.runs[0].request
+
     def shares_read(self, update: Update) -> bool:
         """The writes may have arrived on other connections, after the first one's pipeline had read the key."""
         return False

@@ -284,6 +284,9 @@ class Scope:
     def read_declared(self, may_create: bool) -> None:
         """Raise `Interrupted` if declared keys must be read first. ``may_create``: with ``FLAG_CREATE``."""
 
+    def let_lone_owner_read(self, is_allowed: bool) -> None:
+        """Say whether the next reads may miss the writes on the other side of a network partition (``lone_owner``)."""
+
     def wait_a_turn(self) -> None:
         """Raise ``NotYet`` if the program can be run again later."""
 

@@ -109,6 +109,9 @@ class Single(Transaction):
             self.has_passed = True
             context.key_order.finish(self.connection, self.rid)
 
+    def only_request(self) -> Request:
+        return self.request
+
     def additions(self) -> Additions | None:
         if self.sliced is not None:
             return None

@@ -4,6 +4,9 @@
 concerned has it, so every quorum read meets a node that does. ``all``: every member has it. A change that misses its
 consistency level is kept and continues to spread, so its error is an uncertain one.
 
+For an invalidation, ``quorum`` is sloppy, as it is for a delete: it is also enough that only lost members lack the
+change, if the others span two machines. The lost members pull it when they return.
+
 Only a node with the same member table counts. Otherwise a node that gains a partition under a table unknown here could
 receive it from a node that lacks the change, and serve it without ever asking one that has it.
 """
@@ -43,6 +46,8 @@ class CatalogueChange(Pending):
     """If given, an acknowledgement counts only if this clock has accepted its timestamp."""
     awaited: frozenset[NodeId] = frozenset()
     """Peers to wait for even after the level is reached, until ``slow`` is called."""
+    is_sloppy: bool = False
+    """It is an invalidation at ``quorum``."""
     send: Callable[[tuple[ConnectionId, ...]], None] = attrs.field(default=lambda connections: None)
     waiting: dict[ConnectionId, NodeId] = attrs.field(factory=dict)
     acknowledged: set[NodeId] = attrs.field(factory=set)
@@ -85,7 +90,7 @@ class CatalogueChange(Pending):
     def step(self) -> bool:
         """Finish if the level is reached or can no longer be. Return True if no reply is outstanding."""
         if not self.is_finished and self.awaited.isdisjoint(self.waiting.values()):
-            lacking = self.levels.lacking(self.level, self.acknowledged, self.factors)
+            lacking = self._lacking(self.acknowledged)
             if lacking is None and self._depends_on_slow_disk():
                 if not self.waiting:
                     self.levels.members.turn.sync_waiters.add_vote(self)
@@ -99,7 +104,13 @@ class CatalogueChange(Pending):
         members = self.levels.members
         if not members.turn.state.disk_is_slow or self.clock is not None:  # a poll of the clocks stores nothing
             return False
-        return self.levels.lacking(self.level, self.acknowledged - {members.cluster.node_id}, self.factors) is not None
+        return self._lacking(self.acknowledged - {members.cluster.node_id}) is not None
+
+    def _lacking(self, acknowledged: set[NodeId]) -> list[NodeId] | None:
+        lacking = self.levels.lacking(self.level, acknowledged, self.factors)
+        if lacking and self.is_sloppy and self.levels.is_sloppy_quorum(lacking):
+            return None
+        return lacking
 
     def is_awaited(self) -> bool:
         """Return whether ``finished`` has yet to be called."""
@@ -159,6 +170,14 @@ class LevelCheck:
             if len(owners - missing) < required_answers(Level.QUORUM, len(owners)):
                 return lacking
         return None
+
+    def is_sloppy_quorum(self, lacking: list[NodeId]) -> bool:
+        """Return whether all of ``lacking`` are lost, and the other members span two machines."""
+        cluster = self.members.cluster
+        now_s = self.members.turn.now_s
+        if cluster.node_id in lacking or not all(cluster.links.stays_lost(each, now_s) for each in lacking):
+            return False
+        return cluster.routes.machines.count(self.members_except(set(lacking))) > 1
 
     def _replica_sets(self, factors: frozenset[int]) -> frozenset[frozenset[NodeId]]:
         """Return the distinct replica sets, cached per placement."""

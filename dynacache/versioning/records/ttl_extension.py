@@ -14,10 +14,11 @@ import attrs
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.collections.record import decode_collection, encode_collection, is_collected, is_single
 from dynacache.versioning.hybrid_clock import milliseconds, timestamp_at
-from dynacache.versioning.kernel import EXPIRED, MAY_BE_OUTLIVED, Version
+from dynacache.versioning.kernel import COUNTER, EXPIRED, MAY_BE_OUTLIVED, REGISTER, Version, has_subtotal
 from dynacache.versioning.layout import ENTRY_COUNT_AT, HEADER, KIND_AT, LOCAL_AT, MANY, RECORD_FLAGS_AT, VALUE, decode
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.fast_merge import is_live_counter
+from dynacache.versioning.ttl_changes import last_ttl_time
 
 
 def lacks_mark(record: bytes) -> bool:
@@ -25,6 +26,25 @@ def lacks_mark(record: bytes) -> bool:
     if record[KIND_AT] == MANY:
         return any(map(_lacks_mark, decode(record).dots.values()))
     return not record[RECORD_FLAGS_AT] & MAY_BE_OUTLIVED and HEADER.unpack_from(record)[6] != 0
+
+
+def may_lack_quorum_mark(record: bytes, new_writer: int) -> bool:
+    """Return whether the TTL of a value or counter may be one that no quorum has marked.
+
+    A mark alone proves nothing, because the read that set it may have been interrupted. A change of the TTL does. A
+    counter needs no proof if ``new_writer`` has written all of it, since the other replicas were last reached.
+    """
+    if lacks_mark(record):
+        return True
+    expiring = {dot: version for dot, version in decode(record).dots.items() if version.expire_ms}
+    values = [version for version in expiring.values() if version.kind == REGISTER]
+    if values:
+        return not all(version.ttl_time for version in values)
+    cells = {dot: version for dot, version in expiring.items() if version.kind == COUNTER}
+    if all(writer == new_writer for (_, writer), _ in cells):
+        return False
+    changed_ms = milliseconds(last_ttl_time(cells.values()))
+    return changed_ms <= min(cell.created_ms for cell in cells.values())
 
 
 def extends(before: bytes, after: bytes, now_ms: int) -> bool:
@@ -65,8 +85,14 @@ def _unconfirmed(record: bytes) -> dict[Dot, Version]:
 
 
 def confirmed(record: bytes, now_ms: int) -> bytes:
-    """Return a record whose expiries are final, or the argument if they already are."""
+    """Return a record whose expiries are final, or the argument if they already are.
+
+    Confirming dates a TTL. An expired cell whose TTL has no date is left alone beside a live cell, because the date
+    would make its TTL that of the whole counter.
+    """
     ended = {dot: each for dot, each in _unconfirmed(record).items() if each.created_ms <= now_ms}  # else invalidated
+    if ended and any(version.kind == COUNTER for version in decode(record).dots.values()):
+        ended = {dot: each for dot, each in ended.items() if each.ttl_time or not has_subtotal(each)}
     if not ended:
         return record
     return _with(

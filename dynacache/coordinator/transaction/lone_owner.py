@@ -1,0 +1,110 @@
+"""What a coordinator decides when at least half of a key's owners are lost, as in a network partition.
+
+An update that reads first normally needs a majority of the owners. Counters and collections are CRDTs, so for them one
+owner is enough: whatever it does merges with the other side's updates when the network heals.
+
+1. A complete owner decides alone, on its replica and the hints that it reaches. At ``quorum`` it does so for
+   increments, collection operations and touches, and at ``one`` for every update. It needs a sloppy write quorum.
+   A transaction of such writes may read too, unless a script could act on what it has read.
+2. Any other update is refused at once (``wire.lost_owners``). An ``add`` at ``quorum``, for example, could replace a
+   value that only the lost owners hold.
+3. A refusal also fails the increments, collection operations and touches that are pipelined behind it on the key
+   (``request.key_order``). Otherwise ``SET NX EX`` and ``INCR`` would leave a counter that never expires.
+4. At ``quorum``, the owner refuses a key that it remembers evicting. The lost owners probably hold it, with its TTL.
+5. It extends no TTL that a quorum must mark first (``versioning.records.ttl_extension``). Such a touch is refused, and
+   such an increment counts but keeps the old expiry.
+6. It writes under new actors. A set or delete on the other side supersedes the subtotals of the old ones, and would
+   take the new increments with them.
+
+Strict levels and strong namespaces never get here.
+"""
+
+import math
+
+import attrs
+
+from dynacache.cluster.metadata.namespaces import Namespaces
+from dynacache.coordinator.read.operation import STRICT_LEVELS
+from dynacache.coordinator.request.parse import Request
+from dynacache.coordinator.transaction.read_policy import overwrites
+from dynacache.coordinator.transaction.update import Update
+from dynacache.errors import NotEnoughReplicas
+from dynacache.runtime.cluster_view import ClusterView
+from dynacache.runtime.routes import Route
+from dynacache.runtime.turn import Turn
+from dynacache.types import Level
+from dynacache.versioning.actors import ActorIssuer
+from dynacache.versioning.records.packed import is_partial
+from dynacache.versioning.records.ttl_extension import may_lack_quorum_mark
+from dynacache.wire import lost_owners
+
+
+@attrs.define(eq=False)
+class LoneOwner:
+    """The rules that depend on this node's view of the cluster."""
+
+    turn: Turn
+    cluster: ClusterView
+    namespaces: Namespaces
+    issuer: ActorIssuer
+    _changed_actors_s: float = -math.inf
+
+    def begin(self, update: Update, route: Route) -> None:
+        """Note in an update whether most owners are lost. Change the actors once for each such loss (rule 6)."""
+        update.lacks_owners = self.cluster.has_lost_most(route, self.turn.now_s)
+        if not update.lacks_owners:
+            return
+        reached_s = max(self.cluster.links.link(owner).last_reached_s for owner in route.absent)
+        if reached_s >= self._changed_actors_s:
+            self._changed_actors_s = self.turn.now_s
+            self.issuer.change_writer()
+
+    def decides(self, level: int, route: Route, *, merges: bool) -> bool:
+        """Return whether this replica stands for the lost owners (rule 1). ``merges``: the writes are CRDT updates."""
+        is_allowed = level == Level.ONE or (level == Level.QUORUM and merges)
+        if not (is_allowed and route.complete and self.cluster.has_lost_most(route, self.turn.now_s)):
+            return False
+        links = [self.cluster.links.link(target.node_id) for target in (*route.others, *route.fallbacks)]
+        answering = sum(not link.is_lost() for link in links)
+        return 0 <= route.write_needed[Level.QUORUM] <= answering
+
+    def refusal(self, key: bytes, request: Request | None, level: int, route: Route) -> NotEnoughReplicas:
+        """Return the error for a single ``request``, or for a whole transaction (rule 2)."""
+        lower_levels = [each for each in (Level.QUORUM, Level.ONE) if each < level]
+        working_level = next((each for each in lower_levels if self._would_run(request, each, route)), 0)
+        namespace = self.namespaces.of(key)
+        is_strict = not STRICT_LEVELS.isdisjoint((level, namespace.write_level, namespace.read_level))
+        works_at_one = level == Level.QUORUM and not is_strict and self.decides(Level.ONE, route, merges=False)
+        consequence = f"this update cannot run at level {Level(level).name.lower()}"
+        return lost_owners.refusal(consequence, working_level, works_at_one=works_at_one)
+
+    def _would_run(self, request: Request | None, level: int, route: Route) -> bool:
+        if request is None:
+            return self.decides(level, route, merges=False)
+        is_addition = request.only_adds and not request.then_touch
+        needs_no_owner = overwrites(request) or (level == Level.ONE and is_addition)
+        if needs_no_owner and route.write_needed[level] >= 0:
+            return True
+        return self.decides(level, route, merges=request.operation in lost_owners.MERGING)
+
+
+def knows_enough(request: Request, record: bytes | None, *, has_ghost: bool) -> bool:
+    """Return whether an owner may act on its record, or take the key for absent if it has none (rule 4)."""
+    if record is not None:
+        return not is_partial(record)
+    return request.level == Level.ONE or not has_ghost
+
+
+def check_touch(update: Update, issuer: ActorIssuer) -> None:
+    """Raise if a touch needs a mark on a quorum (rule 5). Even a shorter TTL does, because it sets the mark."""
+    if update.record is not None and may_lack_quorum_mark(update.record, issuer.writer):
+        raise lost_owners.refusal("its TTL cannot be changed: they may have replaced the value")
+
+
+def may_set_expiry(update: Update, issuer: ActorIssuer, expire_ms: int) -> bool:
+    """Return whether an increment may give its key this expiry (rule 5). At ``one`` it never waits for a mark."""
+    view = update.view
+    if update.request.level == Level.ONE or update.record is None or view is None or not view.found:
+        return True
+    is_extension = not 0 < expire_ms <= view.expire_ms
+    return not (is_extension and may_lack_quorum_mark(update.record, issuer.writer))
