@@ -164,6 +164,8 @@ class Options:
     """Whether Lua scripts compute their keys in the first namespace, which must be colocated (``scripts``)."""
     late_writes: bool = attrs.field(default=False, kw_only=True)
     """Whether every kind of write meets a pause, and its key is then overwritten (``late_writes``)."""
+    long_partition: bool = attrs.field(default=False, kw_only=True)
+    """Whether the cluster splits for 33 s, while both sides make every kind of update (``long_partitions``)."""
     first_version: int = 0
     """The protocol version that founders announce until they are upgraded (``releases``), or 0 for the newest."""
     renewed_ttls: bool = False

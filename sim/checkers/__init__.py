@@ -46,6 +46,7 @@ from . import (
     i34_slot_order,
     i35_reported_expiries,
     i36_tokens,
+    i37_partitions,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -89,6 +90,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I34": i34_slot_order.check,
     "I35": i35_reported_expiries.check,
     "I36": i36_tokens.check,
+    "I37": i37_partitions.check,
 }
 """Invariant to its checker."""
 

@@ -35,6 +35,7 @@ from .lost_hints import lost_hints
 from .memory_losses import MemoryLosses
 from .ordering import Ordering, is_earlier, may_be_late
 from .shares import Faults, examining
+from .sloppy_invalidations import may_miss
 
 SETTERS = frozenset({
     OperationKind.SET, OperationKind.SET_IF_ABSENT, OperationKind.SET_IF_PRESENT, OperationKind.SET_IF_VERSION,
@@ -336,8 +337,12 @@ class Case:
         reason = mint and self.why_held(key, mint.event.at_s, self.tags(key, dot, mint.version))
         return reason is Exemption.LONG_ABSENCE
 
-    def why_survived(self, invalidation: OperationRecord, writer: OperationRecord) -> Exemption | None:
-        """Return why an invalidation was lost, or could neither ask nor estimate the clock that dated a write."""
+    def why_survived(
+        self, invalidation: OperationRecord, writer: OperationRecord, read: OperationRecord
+    ) -> Exemption | None:
+        """Return why a read may miss an invalidation, or that could not estimate the clock that dated a write."""
+        if may_miss(self.evidence, self.conditions, read, invalidation):
+            return Exemption.SLOPPY_INVALIDATION
         if lost_while_spreading(self.evidence, invalidation) or lost_unsynced(self.evidence, invalidation):
             return Exemption.MEMORY_LOST
         if any(self.conditions.wrong_clock(each.call_s, each.return_s) for each in (writer, invalidation)):

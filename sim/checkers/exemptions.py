@@ -20,6 +20,7 @@ class Exemption(enum.StrEnum):
 
     EXPIRY = "expiry"
     INVALIDATION = "invalidation"
+    SLOPPY_INVALIDATION = "sloppy invalidation"
     EVICTION = "eviction"
     WATERMARK = "watermark"
     FULL_STORE = "full store"

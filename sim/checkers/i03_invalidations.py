@@ -3,7 +3,8 @@
 These are violations:
 
 - After an invalidation was acknowledged at ``quorum`` or above, a read at that level or a final read returns a value
-  from before it, or a compare-and-set is applied over one.
+  from before it, or a compare-and-set is applied over one. The other side of a partition may do so until it heals
+  (``sloppy_invalidations``).
 - A store or a hint holds an invalidated version when the cluster is at rest.
 - A version that was invalidated by name survives.
 - A read returns a fill that had not seen an acknowledged delete or a lasting write.
@@ -60,7 +61,7 @@ def _read(case: Case, read: OperationRecord, value: bytes, binding: list[Operati
         if (each.return_sequence or 0) >= read.call_sequence or not concerns(each, read.key, tags):
             continue
         if mints and all(_began(case, mint, value) < each.call_sequence for mint in mints):
-            if exempt("I3", case.why_survived(each, case.writers[read.key, value])):
+            if exempt("I3", case.why_survived(each, case.writers[read.key, value], read)):
                 continue
             text = f"found {value[:40]!r}, which operation {each.number} ({each.kind.value}) had invalidated"
             yield _violation(read, text, (each.return_sequence or 0, *(mint.event.sequence for mint in mints)))

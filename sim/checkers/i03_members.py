@@ -47,7 +47,9 @@ def _shown(case: Case, records: Sequence[OperationRecord], binding: Sequence[Ope
                 name = type_of(reading), item
                 by = writers.get(name, []) if name not in numbers else []
                 ends = [next((each for each in binding if _ended(writer, each, reading)), None) for writer in by]
-                reasons = (case.why_survived(each, writer) for each, writer in zip(ends, by, strict=True) if each)
+                reasons = (
+                    case.why_survived(each, writer, reading) for each, writer in zip(ends, by, strict=True) if each
+                )
                 if ends and all(ends) and not any(exempt("I3", reason) for reason in reasons):
                     text = f"operation {reading.number} shows {item!r}, which was invalidated"
                     sequences = [each.call_sequence for each in (*by, *ends) if each is not None]

@@ -144,7 +144,7 @@ def _epoch_name(invalidation: OperationRecord) -> tuple[int, bytes, bytes]:
 def lost_while_spreading(evidence: Evidence, operation: OperationRecord) -> bool:
     """Return whether a quorum of the nodes that held a change of the catalogue lost it before all others had it."""
     namespace = operation.arguments.get("namespace", b"")
-    named = [each for each in evidence.catalogue if _is_entry_of(operation, each.name)]
+    named = [each for each in evidence.catalogue if is_entry_of(operation, each.name)]
     before = max((each.stamp for each in named if each.sequence < operation.call_sequence), default=0)
     events: list[CatalogueEvent | MachineEvent] = [each for each in named if each.stamp > before]
     events += evidence.machines
@@ -170,7 +170,7 @@ def lost_unsynced(evidence: Evidence, operation: OperationRecord) -> bool:
     if not window_s or operation.return_s is None:
         return False
     outages_s = [evidence.start_s + fault.at_s for fault in evidence.faults if fault.kind == "power"]
-    named = [each for each in evidence.catalogue if _is_entry_of(operation, each.name)]
+    named = [each for each in evidence.catalogue if is_entry_of(operation, each.name)]
     before = max((each.stamp for each in named if each.sequence < operation.call_sequence), default=0)
     # The reply may be in transit during the outage. A retry, however, may have been answered after the restart.
     is_retried = operation.metadata.get("attempts", 1) > 1
@@ -184,7 +184,8 @@ def lost_unsynced(evidence: Evidence, operation: OperationRecord) -> bool:
     return any(earliest_s <= at_s < operation.return_s + window_s and is_lost_at(at_s) for at_s in outages_s)
 
 
-def _is_entry_of(operation: OperationRecord, name: bytes) -> bool:
+def is_entry_of(operation: OperationRecord, name: bytes) -> bool:
+    """Return whether an operation sets the catalogue entry of this name."""
     if operation.kind is OperationKind.CONFIGURE:
         return bool(name == SETTINGS_KIND + operation.arguments.get("namespace", b""))
     return name[:1] == MARKER_PREFIX and parse_marker_name(name) == _epoch_name(operation)

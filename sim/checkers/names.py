@@ -39,6 +39,7 @@ NAMES: Final = {
     "I34": "writes to one slot keep their order",
     "I35": "a restart loses no expiry event",
     "I36": "a token is deleted exactly once",
+    "I37": "updates survive a partition",
     "P10": "no node raises an exception",
 }
 

@@ -36,6 +36,7 @@ from ..workload import (
     http,
     late_writes,
     loads,
+    long_partitions,
     pause_races,
     pipelines,
     planned_restarts,
@@ -139,6 +140,7 @@ def scenario_of(options: Options) -> Scenario:
         single_faults.draw,
         turnover.draw,
         late_writes.draw,
+        long_partitions.draw,
     )
     operations = [each for part in parts for each in part(options, draws)]
     schedules = (
@@ -156,6 +158,7 @@ def scenario_of(options: Options) -> Scenario:
     faults += single_faults.faults(options, draws)
     faults += turnover.faults(options, draws)
     faults += late_writes.faults(options, draws)
+    faults += long_partitions.faults(options, draws)
     faults.sort(key=lambda each: each.at_s)
     schedule = renewed_ttls.with_partition(options, draws, faults)
     operations += ttls_in_faults.draw(options, draws, schedule)

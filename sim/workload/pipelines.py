@@ -32,8 +32,7 @@ def steps_of(pipeline: Operation) -> list[Operation]:
     steps = []
     for number, (kind, level) in enumerate(pipeline.arguments["steps"], pipeline.number):
         arguments = {"level": level, "pipeline": pipeline.number}
-        if pipeline.arguments.get("plain"):
-            arguments["plain"] = True
+        arguments |= {flag: True for flag in ("plain", "in_one_send") if pipeline.arguments.get(flag)}
         if kind == OperationKind.GET:
             arguments["full"] = bool(number & 1)
         elif kind == OperationKind.INCREMENT:

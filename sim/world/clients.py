@@ -164,7 +164,9 @@ class SimClient:
             each.batch = batch
         for endpoint, calls in route(list(batch.members), self.router, self.heap.now_s).items():
             for call in calls:
-                self._submit(batch.members[call], endpoint)
+                running = batch.members[call]
+                is_held = call is not calls[-1] and "in_one_send" in running.operation.arguments
+                self._submit(running, endpoint, is_held=is_held)
 
     def _settle_batch(self, batch: Batch) -> None:
         addresses = len(self.router.endpoints)
@@ -176,7 +178,8 @@ class SimClient:
             self.recorder.coverage["pipeline tried again"] += 1
             self.heap.after(delay_s, self._attempt_batch, [batch.members[call] for call in again])
 
-    def _submit(self, running: Running, endpoint: Endpoint) -> None:
+    def _submit(self, running: Running, endpoint: Endpoint, *, is_held: bool = False) -> None:
+        """Send a call, or leave it for the next one to take along if it ``is_held``."""
         call, now_s = running.call, self.heap.now_s
         call.endpoint = endpoint
         link = self._links.get(endpoint) or self._open(endpoint)
@@ -188,7 +191,8 @@ class SimClient:
         except Overloaded as error:
             self._ended(running, error)
             return
-        self._flush(link)
+        if not is_held:
+            self._flush(link)
         self.heap.at(deadline_s, self._expire, link)
 
     def _ended(self, running: Running, error: DynacacheError | None) -> None:
