@@ -227,7 +227,7 @@ class Reader:
         evicted = self.local.store.absence.missing(partition, key)
         if evicted is None:
             return True
-        if evicted and not self.local.store.store.may_evict(partition, key):  # it did not fit here
+        if self.local.store.absence.may_have_declined(partition, key):
             return False
         probes = self._ghost_probes if evicted else self._watermark_probes
         return not probes.is_due(self.turn.counters.misses)

@@ -102,6 +102,7 @@ class Merger:
         except OutOfMemory:
             if is_handover:
                 raise
+            self.store.absence.note_declined(partition, key)
             return self.store.merge_cold(partition, key, record, self.port.now_ms)
         return TAKEN
 

@@ -5,12 +5,16 @@ from unittest.mock import patch
 import pytest
 
 from dynacache import features
+from dynacache.config import Config, CoordinationConfig
 from dynacache.coordinator.direct.deletes import PlainDeletes
+from dynacache.errors import Overloaded
+from dynacache.storage.records import is_tombstone
 from dynacache.types import KeyChange
 from dynacache.versioning.layout import KIND_AT, TOMBSTONE
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import DELETE, GET, INCREMENT, MISS, READ, SET, WRITE_MANY
+from dynacache.wire.messages import DELETE, DONE, ERROR, GET, INCREMENT, MISS, READ, SET, STAMP, WRITE_MANY
 from tests.coordinator.direct.rig import DirectCluster, is_taken, key_of, plain
+from tests.fake_cluster import CLIENT
 
 
 def delete(key):
@@ -173,3 +177,78 @@ def test_delete_many_reads_an_absent_key_until_every_node_is_upgraded(cluster, k
     cluster.ask("n1", delete_many(key))
     assert has_read(cluster)
     assert is_deleted(cluster, key)
+
+
+@pytest.mark.parametrize("age_ms", [999, 1_002])
+def test_a_delete_that_has_waited_past_its_timeout_is_refused_and_changes_nothing(cluster, key, age_ms):
+    cluster.ask("n1", plain(key))
+    cluster.admits_late = True
+    request = [DELETE, 900, key, 0, 1_000, 0, 0, None, None]
+    cluster._turn("n1", [(CLIENT, [[STAMP, 0, int(cluster.now_s * 1000) - age_ms + 1], request])], ())
+    cluster.run(0.1)
+    is_in_time = age_ms < 1_000
+    assert cluster.replies[900][0][0] == (DONE if is_in_time else ERROR)
+    assert is_deleted(cluster, key) == is_in_time
+    assert race(cluster, key).count(True) == (not is_in_time)
+
+
+def test_deletes_beyond_the_credit_are_left_untouched(cluster, key):
+    cluster.ask("n1", plain(key))
+    assert not is_taken(cluster, delete(key), room=1)
+    assert not is_taken(cluster, delete_many(key), room=1)
+    assert race(cluster, key).count(True) == 1
+
+
+def test_under_overload_a_delete_is_either_applied_or_refused():
+    cluster = DirectCluster(3, Config(coordination=CoordinationConfig(pending_limit=8)), repair=False)
+    cluster.run(1.0003)
+    keys = [key for key in (b"k%d" % number for number in range(90)) if cluster.owners(key)[0] == "n1"]
+    for key in keys:
+        cluster.ask("n1", plain(key), 0.01)
+    cluster.replies.clear()
+    first_rid = cluster.next_rid
+    for key in keys:
+        cluster.ask("n1", delete(key), 0.0)
+        cluster._turn("n1", [], [])
+    cluster.run(0.2)
+    replies = [cluster.replies[first_rid + index][0] for index in range(len(keys))]
+    refused = [key for key, reply in zip(keys, replies, strict=True) if reply[0] == ERROR]
+    assert {reply.code if reply[0] == ERROR else reply.applied for reply in replies} == {True, Overloaded.code}
+    assert cluster.nodes["n1"].counters.direct_deletes
+    assert [key for key in keys if not is_deleted(cluster, key)] == refused
+    assert all(cluster.ask("n1", delete(key), 0.01).applied is True for key in refused)
+
+
+@pytest.mark.parametrize("old", [None, b"old"])
+@pytest.mark.parametrize("place", [0, 1, 2])
+def test_a_race_has_one_winner_while_an_owner_lags(place, old):
+    cluster = DirectCluster(3)
+    cluster.run(1.0003)
+    key = key_of(cluster)
+    others = cluster.owners(key)
+    lagging = others.pop(place)
+    if old:
+        cluster.ask("n1", plain(key, old))
+    for name in others:
+        cluster.cut_link(name, lagging)
+    cluster.ask(others[0], plain(key, b"missed"))
+    cluster.nodes[others[0]].hints.remove(lagging, key)  # or the delete would need a turn
+    cluster.heal()
+    cluster.run(0.2)
+    assert cluster.nodes[lagging].cluster.is_lagging
+    assert race(cluster, key).count(True) == 1
+    assert bool(cluster.nodes["n1"].counters.direct_deletes) == (lagging != "n1")
+    assert {cluster.ask(name, [GET, key])[0] for name in cluster.nodes} == {MISS}
+    assert all(is_tombstone(cluster.record(name, key)) for name in cluster.nodes)
+
+
+def test_a_lagging_first_owner_does_not_delete_a_value_again():
+    cluster = DirectCluster(3)
+    cluster.run(1.0003)
+    key = key_of(cluster)
+    cluster.ask("n1", plain(key))
+    cluster.cut_link("n1", "n2")
+    cluster.cut_link("n1", "n3")
+    assert cluster.ask(cluster.owners(key)[1], delete(key)).applied is True
+    cluster.heal()
+    assert not any(race(cluster, key))
