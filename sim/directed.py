@@ -17,6 +17,7 @@ from .planted import promotions
 from .planted.admission import crowd_at_a_slow_node
 from .planted.bug import Script
 from .planted.deletes import token_races
+from .planted.missed_writes import refill_of_a_smaller_store
 from .recording.history import OperationKind
 from .runner.many import Summary, summarize
 from .runner.run import Scenario, run_scenario, scenario_of
@@ -234,7 +235,8 @@ DIRECTED: Final = (
         ("note copy.stale", "note copy.caught_up", "store discard", "store reap", "node touch_keys_received"),
     ),
     Directed(_lasting_hints, ("node hints_offered", "node storage_reaped_early")),
-    Directed(_full_stores, ("store evict", "node storage_witnessed", "node exchange_walks")),
+    Directed(_full_stores, ("store evict", "node exchange_walks")),
+    Directed(refill_of_a_smaller_store, ("node storage_witnessed",)),
     Directed(_conflicts_in_full_stores, ("node exchange_settled_leaves",)),
     Directed(_writes_in_a_blackout, ("fault blackout", "node exchange_differences", "node exchange_conflicts_merged")),
     Directed(_last_write_wins, ("a value lost its place to a concurrent one",)),

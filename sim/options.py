@@ -160,6 +160,8 @@ class Options:
     """The kinds of fault that happen one at a time, while clients use the affected keys (``single_faults``)."""
     turnover: str = attrs.field(default="", kw_only=True)
     """The kind of fault that keeps one node away while the other stores turn over several times (``turnover``)."""
+    full_restarts: bool = attrs.field(default=False, kw_only=True)
+    """Whether stores that have long been full restart in turn, under counters and queues (``full_restarts``)."""
     scripts: bool = attrs.field(default=False, kw_only=True)
     """Whether Lua scripts compute their keys in the first namespace, which must be colocated (``scripts``)."""
     late_writes: bool = attrs.field(default=False, kw_only=True)

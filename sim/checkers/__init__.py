@@ -47,6 +47,7 @@ from . import (
     i35_reported_expiries,
     i36_tokens,
     i37_partitions,
+    i38_oldest_ghosts,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -91,6 +92,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I35": i35_reported_expiries.check,
     "I36": i36_tokens.check,
     "I37": i37_partitions.check,
+    "I38": i38_oldest_ghosts.check,
 }
 """Invariant to its checker."""
 

@@ -1,7 +1,7 @@
 """Why a read may lack a write that it is guaranteed to observe.
 
-Expiry and invalidation count only if a client asked for them. Eviction counts only if a store evicted this key, or
-raised its partition's watermark, between the write and the read. None of these lets an older value return.
+Expiry and invalidation count only if a client asked for them. Eviction counts only between the write and the read,
+and only if a lack of memory explains it (``evictions``). None of these lets an older value return.
 """
 
 from collections.abc import Iterator, Sequence
@@ -10,10 +10,7 @@ from math import inf
 
 import attrs
 
-from dynacache.versioning.hybrid_clock import milliseconds
-from dynacache.versioning.records.packed import time_of
-
-from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause
+from ..recording.history import OperationKind, OperationRecord, Outcome
 from ..recording.ledger import dots_of
 from .case import Case
 from .exemptions import Exemption
@@ -45,7 +42,7 @@ class Absences:
     def _lost_to_an_evicted_value(self, fill: OperationRecord) -> bool:
         """A fill follows a miss. If eviction caused that, the fill loses to the value that another replica kept."""
         events = [each for each in self.case.events_of(fill.key) if each.sequence < (self.read.return_sequence or 0)]
-        evictions = (each for each in events if each.cause is StoreCause.EVICT and each.sequence < fill.call_sequence)
+        evictions = (each for each in self.case.evictions.explained(fill.key) if each.sequence < fill.call_sequence)
         evicted = {dot for each in evictions for dot in dots_of(each.before)}
         filled = {mint.dot for mint in self.case.mints_of(fill)}
         held = (dots_of(each.after) for each in events)
@@ -55,22 +52,13 @@ class Absences:
     def _removals(self) -> list[tuple[Exemption, float]]:
         """What may have removed the whole key, each with the time up to which it affects writes."""
         case, key, end = self.case, self.read.key, self.read.return_sequence or 0
-        if not case.evicts_outside_reads:
-            end = self.read.call_sequence  # a read cannot be excused by the eviction that it causes
-        events = [each for each in case.events_of(key) if each.sequence < end]
-        evictions_s = [each.at_s for each in events if each.cause is StoreCause.EVICT]
-        declined = case.evidence.witnessed.get(key, ())
-        evictions_s += [
-            each.at_s
-            for each in events
-            if declined and each.after and milliseconds(time_of(each.after)) <= milliseconds(max(declined))
-        ]
         held = case.held_at(key, self.read.call_sequence)
         may_abstain = not held.keys() >= case.owners_at(key, self.read.call_sequence)
+        forgotten_s = case.evictions.forgotten_until_s(key, end) + case.conditions.skew_s
         return [
             (Exemption.EXPIRY, max(self._expiries_s(), default=-inf)),
-            (Exemption.EVICTION, max(evictions_s, default=-inf)),
-            (Exemption.WATERMARK, case.watermark_s(key, end) if may_abstain else -inf),
+            (Exemption.EVICTION, case.evictions.last_s(key, end)),
+            (Exemption.WATERMARK, forgotten_s if may_abstain else -inf),
             (Exemption.WRONG_CLOCK, max(self._early_expiries_s(), default=-inf)),
         ]
 

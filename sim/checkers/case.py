@@ -16,10 +16,8 @@ import msgpack
 from dynacache.types import Level
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.attachments import ANY_TAG, tags_of, value_start
-from dynacache.versioning.hybrid_clock import milliseconds, without_counter
 from dynacache.versioning.invalidation_rules import oldest_of
 from dynacache.versioning.kernel import COLLECTION, COMPRESSED, COUNTER, EXPIRED, RAW, REGISTER, TOMBSTONE, Version
-from dynacache.versioning.records.packed import time_of
 
 from ..recording.evidence import Evidence
 from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
@@ -28,6 +26,7 @@ from ..recording.states import decode
 from ..scenario.frames import unframed
 from ..scenario.node_config import config
 from .conditions import EXITS, Conditions
+from .evictions import Evictions
 from .exemptions import Exemption
 from .invalidations import Invalidations, clock_doubt_s, concerns, lost_unsynced, lost_while_spreading
 from .last_writes import LastWrites
@@ -67,8 +66,6 @@ class Case:
     """By key and value."""
     _by_value: dict[tuple[bytes, bytes], list[Mint]] = attrs.field(factory=dict)
     _events: dict[bytes, list[StoreEvent]] = attrs.field(factory=dict)
-    _evictions: dict[int, list[StoreEvent]] = attrs.field(factory=dict)
-    """By partition."""
 
     @classmethod
     def of(cls, evidence: Evidence) -> "Case":
@@ -94,8 +91,6 @@ class Case:
                 case._by_value.setdefault((mint.event.key, value), []).append(mint)
         for event in evidence.store_events:
             case._events.setdefault(event.key, []).append(event)
-            if event.cause is StoreCause.EVICT:
-                case._evictions.setdefault(evidence.partitions.get(event.key, -1), []).append(event)
         return case
 
     @cached_property
@@ -113,16 +108,9 @@ class Case:
         return surviving
 
     @cached_property
-    def evicts_outside_reads(self) -> bool:
-        """Whether any store evicted a key that nobody was reading, as a store does that is short of room."""
-        return any(
-            all(
-                each.writes or not each.call_sequence < event.sequence < (each.return_sequence or 0)
-                for each in self.operations.get(event.key, ())
-            )
-            for events in self._evictions.values()
-            for event in events
-        )
+    def evictions(self) -> Evictions:
+        """The evictions that a lack of memory explains."""
+        return Evictions.of(self.evidence)
 
     def examining(
         self, invariant: str, operation: OperationRecord, exclusion: Exemption | None = None
@@ -282,38 +270,17 @@ class Case:
             if expiry_ms
         ]
 
-    def watermark_s(self, key: bytes, sequence: int) -> float:
-        """Return the newest write time that evictions before a moment can have put behind a key's watermark."""
-        evictions = self._evictions.get(self.evidence.partitions.get(key, -2), ())
-        times_s = (
-            each.at_s - (each.hybrid_ms - milliseconds(time_of(each.before))) / 1000
-            for each in evictions
-            if each.before is not None and each.sequence < sequence
-        )
-        return max(times_s, default=-inf) + self.conditions.skew_s
-
     def evicted(self, key: bytes, dot: Dot) -> bool:
-        """Return whether a store evicted a version, or its holder handed it over to a full store that declined it."""
-        if self.ledger.left_by(key, dot, StoreCause.EVICT) > 0:
+        """Return whether a lack of memory explains why a store evicted a version, or why its holder dropped it."""
+        departures = [change.event for change in self.ledger.departures.get((key, dot), ())]
+        explained = {event.sequence for event in self.evictions.explained(key)}
+        if any(event.sequence in explained for event in departures):
             return True
         dropped = any(
-            change.event.cause is StoreCause.DISCARD
-            or (change.event.cause is StoreCause.REMOVE and change.event.after is None)
-            for change in self.ledger.departures.get((key, dot), ())
+            event.cause is StoreCause.DISCARD or (event.cause is StoreCause.REMOVE and event.after is None)
+            for event in departures
         )
-        return dropped and (self._declined(key, dot) or self._below_watermark(key, dot))
-
-    def _below_watermark(self, key: bytes, dot: Dot) -> bool:
-        time, partition = self.ledger.mints[key, dot].version.time, self.evidence.partitions.get(key, -1)
-        return any(
-            without_counter(time) <= each.watermarks.get(partition, 0) for each in self.evidence.snapshots.values()
-        )
-
-    def _declined(self, key: bytes, dot: Dot) -> bool:
-        """Anti-entropy reports a version's time in whole milliseconds."""
-        times_ms = {milliseconds(time) for time in self.evidence.witnessed.get(key, ())}
-        records = (each.after for each in self.events_of(key) if each.after is not None)
-        return any(milliseconds(time_of(each)) in times_ms and dot in dots_of(each) for each in records)
+        return dropped and self.evictions.hides(key, self.ledger.mints[key, dot].version.time)
 
     def why_held(self, key: bytes, written_s: float, tags: tuple[bytes, ...]) -> Exemption | None:
         """Return why every invalidation of a value or member may have been lost before it reached a replica."""

@@ -81,17 +81,20 @@ def _newest(held: dict[str, bytes | None]) -> int:
 def _has_reaped(
     case: Case, node_id: str, key: bytes, held: dict[str, bytes | None], reaped: dict[tuple[str, bytes], int]
 ) -> bool:
-    """Return whether an owner has reaped a tombstone, or began after another had reaped the one that is left."""
+    """Return whether an owner has reaped a tombstone, or started empty after another had reaped the one left."""
     if (node_id, key) in reaped:
         return True
+    events = [each for each in case.events_of(key) if not each.place]
+    process = node_id, case.evidence.snapshots[node_id].incarnation
+    lifetime = [each for each in case.evidence.machines if (each.node_id, each.incarnation) == process]
+    if any(each.detail.get("from_disk") for each in lifetime):  # its previous process may have reaped it
+        own = [each for each in events if each.node_id == node_id]
+        return bool(own) and own[-1].cause is StoreCause.REAP
     sources = {owner for owner in held if reaped.get((owner, key)) == _newest(held)}
     if held[node_id] is not None or not sources:
         return False
-    events = [each for each in case.events_of(key) if not each.place]
     reaped_at = min(each.sequence for each in events if each.cause is StoreCause.REAP and each.node_id in sources)
-    process = node_id, case.evidence.snapshots[node_id].incarnation
-    started = [each.sequence for each in case.evidence.machines if (each.node_id, each.incarnation) == process]
-    return reaped_at < min(started, default=0)
+    return reaped_at < min((each.sequence for each in lifetime), default=0)
 
 
 def _took_over(case: Case, node_id: str, key: bytes, held: dict[str, bytes | None]) -> bool:

@@ -81,9 +81,20 @@ def _excuse(case: Case, incident: Incident, held: StoreEvent, write: OperationRe
         return Exemption.OLD_VERSION
     if case.order.single_faults.machines.get(write.key, 0) < 3:
         return Exemption.FEW_REPLICAS
-    if (held.node_id, write.key) in case.evidence.refused_merges:
+    if _was_refused(case, held.node_id, write, at_s):
         return Exemption.FULL_STORE
-    notes = case.evidence.notes
-    if any(name == "copy.stale" and incident.begin_s <= noted_s <= at_s for noted_s, _, name, _ in notes):
-        return Exemption.STALE_REPLICA
-    return None
+    return Exemption.STALE_REPLICA if _became_stale(case, write.key, incident.begin_s, at_s) else None
+
+
+def _was_refused(case: Case, node_id: str, write: OperationRecord, until_s: float) -> bool:
+    """Return whether a node had no room to merge a key since a write."""
+    return any(
+        (refuser, key) == (node_id, write.key) and write.call_s <= at_s <= until_s
+        for at_s, refuser, key in case.evidence.refused_merges
+    )
+
+
+def _became_stale(case: Case, key: bytes, begin_s: float, end_s: float) -> bool:
+    """Return whether a replica of a key's partition became stale within an interval."""
+    partition = case.evidence.partitions.get(key)
+    return any(stale == partition and begin_s <= at_s <= end_s for at_s, _, stale in case.evidence.stale_replicas)

@@ -167,8 +167,11 @@ def _has_some_room(evidence: Evidence) -> bool:
 
 
 def _offers_without_room(evidence: Evidence) -> set[str]:
-    """Return the messages that offer again and again what a full store has no room for: hints, and what differs."""
+    """Return the messages that offer again and again what a full store has no room for: hints, and what differs.
+
+    A READ checks a hint before each offer.
+    """
     full = {node_id: snapshot.refused for node_id, snapshot in evidence.snapshots.items() if snapshot.refused}
     hinted = {(target, key) for snapshot in evidence.snapshots.values() for target, key, _ in snapshot.hints}
     offers = {"RECORDS"} if full or _has_some_room(evidence) else set()
-    return offers | ({"WRITE"} if any(key in full.get(target, ()) for target, key in hinted) else set())
+    return offers | ({"READ", "WRITE"} if any(key in full.get(target, ()) for target, key in hinted) else set())

@@ -40,6 +40,7 @@ NAMES: Final = {
     "I35": "a restart loses no expiry event",
     "I36": "a token is deleted exactly once",
     "I37": "updates survive a partition",
+    "I38": "the oldest ghosts are forgotten",
     "P10": "no node raises an exception",
 }
 

@@ -29,6 +29,7 @@ from . import (
     lone_owners,
     machines,
     membership,
+    missed_writes,
     namespaces,
     partial_faults,
     persistence,
@@ -88,6 +89,7 @@ BUGS: Final[Mapping[str, Bug]] = {
         *pushing.BUGS,
         *persistence.BUGS,
         *forgetting.BUGS,
+        *missed_writes.BUGS,
         *gateways.BUGS,
     )
 }

@@ -7,7 +7,7 @@ from typing import Any, Final
 import attrs
 
 from dynacache.coordinator.direct.deletes import PlainDeletes
-from dynacache.coordinator.write import conflicts
+from dynacache.coordinator.write import conflicts, replica
 from dynacache.types import Level
 
 from ..checkers.i36_tokens import PREFIX
@@ -65,8 +65,12 @@ def _never_reported(original: Callable[..., Any]) -> Callable[..., Any]:
 BUGS = (
     Bug(
         "any owner takes a direct delete", "I36",
-        "two nodes each tell a caller that it has deleted the value",
-        (Patch(PlainDeletes, "result_of", _at_any_owner),), partial(token_races, 1),
+        "two nodes each tell a caller that it has deleted the value, and no replica reports the rival",
+        (
+            Patch(PlainDeletes, "result_of", _at_any_owner),
+            Patch(replica, "is_already_deleted", lambda _: lambda stored, record: False),
+        ),
+        partial(token_races, 1),
     ),
     Bug(
         "a direct delete misses alone", "I36",

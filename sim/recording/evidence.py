@@ -16,6 +16,7 @@ from .consensus import ConsensusHistory
 from .crowds import CrowdWrite
 from .history import OperationRecord, StoreEvent
 from .loads import LoadCall, LoaderRun
+from .memory import Declined, DroppedGhost, Forgetting
 from .pushed import Delivery, Shortcut
 from .races import Race
 from .transactions import ScriptCall, Step
@@ -354,6 +355,8 @@ class Evidence:
     """Key to its owners in order, by the table at the end."""
     partitions: dict[bytes, int] = attrs.field(factory=dict)
     """Key to its partition."""
+    other_partitions: dict[bytes, int] = attrs.field(factory=dict, kw_only=True)
+    """The same for the stored keys that are not in the history."""
     witnessed: dict[bytes, frozenset[int]] = attrs.field(factory=dict)
     """Keys that repair asked a full store to record as evicted, with the hybrid timestamps of their versions. Those
     that anti-entropy found cover the whole millisecond.
@@ -368,8 +371,13 @@ class Evidence:
     """(at_s, node id, event, fields) of every ``Note``."""
     clock_answers: dict[str, tuple[float, ...]] = attrs.field(factory=dict)
     """When each node received a peer's reply to a clock query."""
-    refused_merges: frozenset[tuple[str, bytes]] = attrs.field(default=frozenset(), kw_only=True)
-    """(node id, key) of each merge for which a store had no room."""
+    refused_merges: tuple[tuple[float, str, bytes], ...] = attrs.field(default=(), kw_only=True)
+    """(at_s, node id, key) of each merge for which a store had no room."""
+    declined: tuple[Declined, ...] = attrs.field(default=(), kw_only=True)
+    dropped_ghosts: tuple[DroppedGhost, ...] = attrs.field(default=(), kw_only=True)
+    forgettings: tuple[Forgetting, ...] = attrs.field(default=(), kw_only=True)
+    stale_replicas: tuple[tuple[float, str, int], ...] = attrs.field(default=(), kw_only=True)
+    """(at_s, node id, partition) of each replica that became stale."""
     lag_changes: tuple[tuple[float, str, bool], ...] = attrs.field(default=(), kw_only=True)
     """(at_s, node id, whether it takes itself for lagging from then on)."""
     failovers: tuple[tuple[float, str, frozenset[str]], ...] = attrs.field(default=(), kw_only=True)

@@ -111,6 +111,8 @@ class StoreEvent:
     """The node's hybrid clock in milliseconds, which decides expiry."""
     place: str = ""
     """Empty for the store; ``hint:`` and the target for a record kept for an absent owner."""
+    is_ordered: bool = False
+    """A read or repair ordered this eviction, and not the store's policy."""
 
 
 @attrs.frozen

@@ -32,6 +32,7 @@ from ..workload import (
     collection_calls,
     consensus,
     counter_ttls,
+    full_restarts,
     hot_keys,
     http,
     late_writes,
@@ -139,6 +140,7 @@ def scenario_of(options: Options) -> Scenario:
         scripts.draw,
         single_faults.draw,
         turnover.draw,
+        full_restarts.draw,
         late_writes.draw,
         long_partitions.draw,
     )
@@ -157,6 +159,7 @@ def scenario_of(options: Options) -> Scenario:
     faults += production.faults(options, draws)
     faults += single_faults.faults(options, draws)
     faults += turnover.faults(options, draws)
+    faults += full_restarts.faults(options, draws)
     faults += late_writes.faults(options, draws)
     faults += long_partitions.faults(options, draws)
     faults.sort(key=lambda each: each.at_s)

@@ -523,7 +523,8 @@ class Machine:
         instant = Instant(now_s, self.clock.now_ms(now_s))
         me, random = outcome.entry, self.draws.random("node", self.name, self.lives)
         logged = self._logged
-        complete = outcome.complete or (logged is not None and logged.is_restart)
+        from_disk = logged is not None and logged.is_restart
+        complete = outcome.complete or from_disk
         tables = None if logged is None else logged.tables
         node = Node(
             self.config, me.node_id, me.generation, process.bootstrap, outcome.table, complete, random, instant, tables
@@ -546,7 +547,7 @@ class Machine:
             self._perform(process, effects)
         process.connections.inputs = process.connections.open_links()
         process.wake_s = now_s
-        self.recorder.machine(self.name, "serving", me.generation, complete=outcome.complete)
+        self.recorder.machine(self.name, "serving", me.generation, complete=outcome.complete, from_disk=from_disk)
         self._soon()
 
     def _turn_before_bootstrap(self, process: Process, received: list[tuple[int, list[Any]]]) -> None:

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 import attrs
 
 from dynacache.namespaces.names import without_factor
+from dynacache.storage.absence import Absence
 from dynacache.storage.changes import Cause, Hooks
 from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT, GHOST_TIME_AT, Ghost
@@ -52,6 +53,33 @@ def observe_engine(engine: Engine, observer: Observer) -> None:
 
     engine.store.listen("simulator", changed)
     engine.store.hooks = _Hooks(engine, observer)
+    engine.absence.__class__ = _ObservedAbsence  # several parts of the engine already refer to this object
+
+
+class _ObservedAbsence(Absence):
+    """Reports what no hook does: who ordered an eviction, and which ghost raised a watermark."""
+
+    __slots__ = ()
+
+    def evict(self, partition: int, key: bytes) -> None:
+        observer = self._hooks.observer
+        observer.note_watermarks()  # only the earlier ones can explain this eviction
+        observer.ordered_eviction = None if self._hooks.was_just_refused(key) else key
+        super().evict(partition, key)
+        observer.ordered_eviction = None
+
+    def witness(self, partition: int, ghost: Ghost) -> bool:
+        watermark = self.watermark(partition)
+        is_kept = super().witness(partition, ghost)
+        if watermark < self.watermark(partition) == ghost[GHOST_TIME_AT]:
+            self._hooks.observer.dropped_ghost(partition, ghost[GHOST_TIME_AT])
+        return is_kept
+
+    @property
+    def _hooks(self) -> "_Hooks":
+        hooks = self._store.hooks
+        assert isinstance(hooks, _Hooks)
+        return hooks
 
 
 @attrs.define(eq=False)
@@ -69,9 +97,12 @@ class _Hooks(Hooks):
 
     def merge_refused(self, key: bytes) -> None:
         self.observer.refused.add(key)
-        self.observer.recorder.refused_merges.add((self.observer.node_id, without_factor(key)))
+        recorder = self.observer.recorder
+        recorder.refused_merges.append((recorder.heap.now_s, self.observer.node_id, without_factor(key)))
 
     def not_taken(self, partition: int, key: bytes, ghost: Ghost, is_kept: bool) -> None:
+        if partition in self.engine.warming or self.was_just_refused(key):
+            self.observer.declined(key, ghost[GHOST_TIME_AT])
         self.observer.refused.add(key)
         # Without room for a ghost, the watermark says that a miss may be an eviction.
         if is_kept or self.engine.absence.watermark(partition):
@@ -83,3 +114,8 @@ class _Hooks(Hooks):
 
     def discarded(self, key: bytes, count: int) -> None:
         self.observer.discarded(key, count)
+
+    def was_just_refused(self, key: bytes) -> bool:
+        """Return whether the store has had no room for a merge of this key at this very moment."""
+        recorder = self.observer.recorder
+        return recorder.refused_merges[-1:] == [(recorder.heap.now_s, self.observer.node_id, without_factor(key))]

@@ -6,12 +6,15 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 import attrs
+from pyroaring import BitMap
 
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.namespaces.names import without_factor
 from dynacache.node import Node
 from dynacache.runtime.peer_health import PeerState
+from dynacache.storage.eviction.ghost_shard import GHOST_CONTRIBUTION_AT, GHOST_TIME_AT
+from dynacache.storage.merkle.contributions import DELETED
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.horizons import replaces
@@ -20,6 +23,7 @@ from dynacache.wire.rows import unpack
 
 from ..recording.evidence import BatchTaken, CatalogueEvent, Discarded, KeyHappening, NodeReport
 from ..recording.history import StoreCause, StoreEvent
+from ..recording.memory import Declined, DroppedGhost, Forgetting
 from ..recording.states import decode
 from .counts import Counts
 from .paths import DIRECT_SETS
@@ -40,6 +44,10 @@ class Observer:
     """Keys whose merge the store refused for lack of room, and that have not changed since."""
     witnessed: set[int] = attrs.field(factory=set)
     """The fingerprints among them that this store was asked to remember."""
+    ordered_eviction: bytes | None = None
+    """The key that the store is evicting on the order of a read or of repair."""
+    _watermarks: dict[int, int] = attrs.field(factory=dict)
+    _stale: BitMap = attrs.field(factory=BitMap)
     _is_lagging: bool | None = None
     _links_epoch: int = 0
     _passed_over: list[str] = attrs.field(factory=list)
@@ -52,6 +60,8 @@ class Observer:
         if new_sets := self.node.counters.direct_sets - self._direct_sets:
             self._direct_sets += new_sets
             self.recorder.coverage[DIRECT_SETS] += new_sets
+        self.note_watermarks()
+        self._note_stale(now_s)
         cluster = self.node.cluster
         if cluster.is_lagging is not self._is_lagging:
             self._is_lagging = cluster.is_lagging
@@ -71,6 +81,42 @@ class Observer:
                 self.recorder.failovers.append((now_s, self.node_id, away))
             connected = [link for link in links if link.health.state is not PeerState.UNREACHABLE]
             self._passed_over = [link.node_id for link in connected if link.health.is_passed_over]
+
+    def note_watermarks(self) -> None:
+        """Record the watermarks that have risen since the last call."""
+        ghosts = self.node.engine.ghosts
+        watermarks = ghosts.watermarks.highest
+        if watermarks == self._watermarks:
+            return
+        now_ms = self.node.turn.now_ms
+        for partition, watermark in watermarks.items():
+            if watermark > self._watermarks.get(partition, 0):
+                newest_ghost = max((ghost[GHOST_TIME_AT] for ghost in ghosts.between(partition)), default=0)
+                sequence, at_s = self.recorder.stamp()
+                self.recorder.forgettings.append(
+                    Forgetting(sequence, at_s, self.node_id, now_ms, partition, watermark, newest_ghost)
+                )
+        self._watermarks = dict(watermarks)
+
+    def _note_stale(self, now_s: float) -> None:
+        stale = self.node.engine.stale
+        if stale != self._stale:
+            self.recorder.stale_replicas += [(now_s, self.node_id, partition) for partition in stale - self._stale]
+            self._stale = BitMap(stale)
+
+    def declined(self, key: bytes, time: int) -> None:
+        """Record a version for which the store had no room."""
+        sequence, at_s = self.recorder.stamp()
+        self.recorder.declined.append(Declined(sequence, at_s, self.node_id, without_factor(key), time))
+
+    def dropped_ghost(self, partition: int, time: int) -> None:
+        """Record an arriving ghost that has raised the watermark. Large tables have several parts, and are left out."""
+        ghosts = self.node.engine.ghosts
+        if len(ghosts.places(partition)) == 1:
+            of_values = (each for each in ghosts.between(partition) if not each[GHOST_CONTRIBUTION_AT] & DELETED)
+            oldest_kept = min((each[GHOST_TIME_AT] for each in of_values), default=0)
+            sequence = self.recorder.next_sequence()
+            self.recorder.dropped_ghosts.append(DroppedGhost(sequence, self.node_id, partition, time, oldest_kept))
 
     def changed(self, place: str, key: bytes, after: bytes | None, cause: StoreCause) -> None:
         """Record a change, unless the record is the same as before."""
@@ -148,6 +194,7 @@ class Observer:
                 cause,
                 self.node.turn.now_ms,
                 place,
+                is_ordered=cause is StoreCause.EVICT and key == self.ordered_eviction,
             )
         )
 

@@ -30,6 +30,7 @@ from ..recording.evidence import (
     VersionChange,
 )
 from ..recording.history import StoreEvent
+from ..recording.memory import Declined, DroppedGhost, Forgetting
 from .heap import Heap
 
 _NOTHING: Mapping[str, int] = {}
@@ -61,7 +62,11 @@ class Recorder:
     clock_answers: dict[str, list[float]] = attrs.field(factory=dict)
     """When each node took a peer's time."""
     version_changes: list[VersionChange] = attrs.field(factory=list)
-    refused_merges: set[tuple[str, bytes]] = attrs.field(factory=set)
+    refused_merges: list[tuple[float, str, bytes]] = attrs.field(factory=list)
+    declined: list[Declined] = attrs.field(factory=list)
+    dropped_ghosts: list[DroppedGhost] = attrs.field(factory=list)
+    forgettings: list[Forgetting] = attrs.field(factory=list)
+    stale_replicas: list[tuple[float, str, int]] = attrs.field(factory=list)
     lagging: set[str] = attrs.field(factory=set)
     """The nodes that lag now."""
     lag_changes: list[tuple[float, str, bool]] = attrs.field(factory=list)

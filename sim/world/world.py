@@ -468,9 +468,8 @@ class World:
         keys = sorted({record.key for record in history if record.key} | self.transactions.keys)
         placement = next((m.node.members.placement for m in nodes.values() if m.node is not None), None)
         one = next((m.node for m in nodes.values() if m.node is not None), None)
-        partitions = (
-            {key: partition_of_key(inside_of(one, key), one.members.placement.shift) for key in keys} if one else {}
-        )
+        partitions = _partitions(one, keys)
+        other_keys = sorted({event.key for event in recorder.store_events} - partitions.keys())
         owners = {key: placement.owners(partition) for key, partition in partitions.items()} if placement else {}
         processes = [machine.process for machine in nodes.values() if machine.process is not None]
         observers = [process.observer for process in processes if process.observer is not None]
@@ -512,9 +511,14 @@ class World:
             traffic=tuple(recorder.traffic),
             owners=owners,
             partitions=partitions,
+            other_partitions=_partitions(one, other_keys),
             notes=tuple(recorder.notes),
             clock_answers={name: tuple(answers) for name, answers in recorder.clock_answers.items()},
-            refused_merges=frozenset(recorder.refused_merges),
+            refused_merges=tuple(recorder.refused_merges),
+            declined=tuple(recorder.declined),
+            dropped_ghosts=tuple(recorder.dropped_ghosts),
+            forgettings=tuple(recorder.forgettings),
+            stale_replicas=tuple(recorder.stale_replicas),
             lag_changes=tuple(recorder.lag_changes),
             failovers=tuple(recorder.failovers),
             avoided=tuple(recorder.avoided),
@@ -581,3 +585,9 @@ class World:
         self.error = error
         self.failure = f"{type(error).__name__} left the core of {machine.name}: {error}"
         self.heap.halted = True
+
+
+def _partitions(node: Node | None, keys: Sequence[bytes]) -> dict[bytes, int]:
+    if node is None:
+        return {}
+    return {key: partition_of_key(inside_of(node, key), node.members.placement.shift) for key in keys}

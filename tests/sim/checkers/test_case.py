@@ -5,7 +5,6 @@ import pytest
 from dynacache.types import Level
 from dynacache.versioning.kernel import EXPIRED, RAW, REGISTER, TOMBSTONE, Version
 from dynacache.versioning.layout import decode, encode
-from dynacache.versioning.records import packed
 from sim.checkers.case import Case, value_of
 from sim.checkers.exemptions import Exemption
 from sim.checkers.i01_acknowledged import fates
@@ -49,39 +48,6 @@ def test_a_long_chain_is_accounted_for() -> None:
     story.drop("a", StoreCause.REMOVE)
     case = Case.of(story.evidence())
     assert not fates(case, KEY)
-
-
-@pytest.mark.parametrize("cause", [StoreCause.REMOVE, StoreCause.DISCARD])
-def test_a_version_that_a_full_store_only_witnessed_counts_as_evicted(cause: StoreCause) -> None:
-    """An owner handed its place over, or a stale copy met a complete one."""
-    story = Story()
-    story.mint("a", b"1:")
-    evidence = story.evidence()
-    (dot,) = Case.of(evidence).ledger.dots(KEY)
-    time = packed.HEADER.unpack_from(story.held["a", KEY])[5]
-    assert not Case.of(attrs.evolve(evidence, witnessed={KEY: frozenset({time})})).evicted(KEY, dot), "it is held"
-    story.drop("a", cause)
-    evidence = story.evidence()
-    for key, remembered, evicted in ((KEY, time, True), (KEY, time + (1 << 16), False), (b"another", time, False)):
-        reported = attrs.evolve(evidence, witnessed={key: frozenset({remembered})})
-        assert Case.of(reported).evicted(KEY, dot) is evicted
-    refusing = {name: attrs.evolve(each, refused=frozenset({KEY})) for name, each in evidence.snapshots.items()}
-    assert not Case.of(attrs.evolve(evidence, snapshots=refusing)).evicted(KEY, dot), "nobody remembers it"
-
-
-def test_a_full_store_may_remember_a_version_by_its_millisecond() -> None:
-    """Owners that compare tell each other no more of a version's time."""
-    story = Story()
-    story.mint("a", b"1:")
-    time = packed.HEADER.unpack_from(story.held["a", KEY])[5]
-    whole_ms = time >> 16 << 16
-    assert time > whole_ms
-    story.drop("a", StoreCause.DISCARD)
-    evidence = story.evidence()
-    (dot,) = Case.of(evidence).ledger.dots(KEY)
-    for asked, evicted in ((whole_ms, True), (whole_ms + (1 << 16), False), (whole_ms - (1 << 16), False)):
-        reported = attrs.evolve(evidence, witnessed={KEY: frozenset({asked})})
-        assert Case.of(reported).evicted(KEY, dot) is evicted
 
 
 def test_values_are_what_a_reader_gets() -> None:

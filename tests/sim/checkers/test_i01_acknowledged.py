@@ -3,6 +3,7 @@ from dynacache.versioning.records import packed
 from sim.checkers.i01_acknowledged import check
 from sim.options import Options
 from sim.recording.history import OperationKind, Outcome, StoreCause
+from sim.recording.memory import Declined
 from tests.sim.story import KEY, Story
 
 
@@ -86,7 +87,7 @@ def test_a_lost_hint_is_not_silent_when_it_was_noted_and_excuses_no_other() -> N
     assert [violation.key for violation in check(story.evidence(notes=()))] == [KEY, b"k9"]
 
 
-def test_what_a_stale_replica_drops_is_lost_unless_a_full_store_witnessed_it() -> None:
+def test_what_a_stale_replica_drops_is_lost_unless_a_full_store_declined_it() -> None:
     """Of two owners one lost its memory; who joined remembers of the other's siblings that it had no room."""
     story = Story()
     story.set("a", b"1:")
@@ -96,7 +97,7 @@ def test_what_a_stale_replica_drops_is_lost_unless_a_full_store_witnessed_it() -
     story.restart("a")
     story.drop("b", StoreCause.DISCARD)
     assert [violation.invariant for violation in check(story.evidence())] == ["I1", "I1"]
-    assert check(story.evidence(witnessed={KEY: frozenset({time})})) == []
+    assert check(story.evidence(declined=(Declined(story.step(), story.now_s, "c", KEY, time),))) == []
 
 
 def test_a_write_whose_superseder_is_lost_is_lost_with_it() -> None:

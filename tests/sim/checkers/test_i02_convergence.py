@@ -150,7 +150,7 @@ def test_an_older_version_behind_an_evicted_one_is_not_repaired() -> None:
     assert check(story.evidence()) == []
 
 
-def test_an_owner_that_starts_after_another_has_reaped_may_lack_the_tombstone() -> None:
+def test_an_owner_that_starts_empty_after_another_has_reaped_may_lack_the_tombstone() -> None:
     story = Story()
     story.set("a", b"1:", "b", "c")
     story.delete("a", "b", "c")
@@ -159,12 +159,14 @@ def test_an_owner_that_starts_after_another_has_reaped_may_lack_the_tombstone() 
     story.drop("a", StoreCause.REAP)
     after = story.step()
 
-    def violations_if_started(sequence: int) -> int:
+    def violations_if_started(sequence: int, from_disk: bool = False) -> int:
         incarnation = story.issuers["c"].incarnation
         started = MachineEvent(sequence=sequence, at_s=0.0, node_id="c", incarnation=incarnation, kind="started")
-        return len(check(attrs.evolve(story.evidence(), machines=(started,))))
+        serving = attrs.evolve(started, kind="serving", detail={"from_disk": from_disk})
+        return len(check(attrs.evolve(story.evidence(), machines=(started, serving))))
 
     assert violations_if_started(before) == 1
     assert violations_if_started(after) == 0
+    assert violations_if_started(after, from_disk=True) == 1
     story.delete("b")
     assert violations_if_started(after) == 1, "nobody has reaped this tombstone"

@@ -6,12 +6,14 @@ import attrs
 import pytest
 
 from dynacache.types import Level, MissReason
+from dynacache.versioning.records.packed import time_of
 from sim.checkers.exemptions import counting, used
 from sim.checkers.i21_history import check
 from sim.faults.schedule import Fault
 from sim.options import Options
 from sim.recording.evidence import Evidence, Stall, TableEvent
 from sim.recording.history import OperationKind, OperationRecord, Outcome, StoreCause
+from sim.recording.memory import Forgetting
 from tests.sim.story import PARTITION, Story
 
 
@@ -105,8 +107,11 @@ def test_a_fill_after_an_eviction_may_lose_to_the_evicted_value(meets_the_value)
 
 def test_a_watermark_excuses_a_miss_in_its_partition_while_an_owner_lacks_the_key():
     given = evicted(15, b"other") | {"owners": {b"k": ("a", "b", "c")}}
+    assert "found nothing" in findings(NEW, MISS, partitions={b"k": 1, b"other": 1}, **given), "it has left a ghost"
+    eviction = given["store_events"][-1]
+    given["forgettings"] = (Forgetting(17, 15, "a", eviction.hybrid_ms, 1, time_of(eviction.before)),)
     assert not findings(NEW, MISS, partitions={b"k": 1, b"other": 1}, **given)
-    assert "found nothing" in findings(NEW, MISS, partitions={b"k": 1, b"other": 2}, **given)
+    assert "found nothing" in findings(NEW, MISS, partitions={b"k": 2, b"other": 1}, **given)
 
 
 @pytest.mark.parametrize(

@@ -372,6 +372,30 @@ def test_what_a_full_store_cannot_remember_is_recorded(says_so: bool, monkeypatc
     assert list(observer.recorder.witnessed.values()) == ([{NOW_MS << 16}] if says_so else [])
 
 
+def test_an_ordered_eviction_is_told_from_one_of_the_policy() -> None:
+    node, events, observer = watched()
+    for key in (KEY, b"other"):
+        node.engine.put(3, key, record(ActorIssuer(8))[0])
+    node.engine.absence.evict(3, KEY)
+    node.engine.evictor.evict_one()
+    assert [(each.key, each.is_ordered) for each in events[2:]] == [(KEY, True), (b"other", False)]
+    for _ in range(2):
+        observer.note_watermarks()
+    (forgetting,) = observer.recorder.forgettings
+    assert (forgetting.partition, forgetting.watermark, forgetting.newest_ghost) == (3, NOW_MS << 16, NOW_MS << 16)
+
+
+@pytest.mark.parametrize("is_warming", [True, False])
+def test_a_version_counts_as_declined_only_in_a_state_transfer(is_warming: bool) -> None:
+    node, _, observer = watched()
+    node.engine.put(4, b"large", record(ActorIssuer(9), payload=bytes(1 << 20))[0])
+    node.engine.store.set_limit(node.engine.store.usage().total_bytes)
+    if is_warming:
+        node.engine.warming.add(3)
+    node.engine.merge_cold(3, KEY, record(ActorIssuer(8))[1], NOW_MS)
+    assert [each.key for each in observer.recorder.declined] == [KEY] * is_warming
+
+
 def test_a_stale_answer_without_its_context_is_recorded() -> None:
     node, _, observer = watched()
     reported = observer.recorder.without_context
