@@ -107,7 +107,7 @@ def _draw_run(run: Run, failed: Axes, reads: Axes, slowest: Axes, writes: Axes) 
 
 def _draw_writes(run: Run, edges_s: list[float], axes: Axes) -> None:
     """The final sums do not show which increments were lost, so those have only a total."""
-    lines = {"lost": run.lost | run.lost_members, "lost to a concurrent one": run.hidden}
+    lines = {"lost later": run.lost | run.lost_members, "lost to a concurrent one": run.hidden}
     if Kind.ADD in run.scenario.load.mix:
         lines["second winner of add"] = run.second_winners
     for (label, calls), color, dashes in zip(lines.items(), ("#b2182b", "#542788", "#d55e00"), _DASHES, strict=False):
