@@ -5,6 +5,7 @@ import re
 import pytest
 
 from dynacache.errors import InvalidOption
+from sim.play.command import load
 from sim.play.expectations import NAMES
 from sim.play.load import Kind
 from sim.play.reading import LOAD, SETTINGS
@@ -49,10 +50,10 @@ def test_a_zone_is_named_once_and_takes_its_clients_along(fault, effect):
 
 
 @pytest.mark.parametrize(
-    "load", ["reads = '75%'", "mix = { set = 1, get = 3, add = 0 }", "[load.mix]\nGet = '75 %'\nset = '25%'"]
+    "text", ["reads = '75%'", "mix = { set = 1, get = 3, add = 0 }", "[load.mix]\nGet = '75 %'\nset = '25%'"]
 )
-def test_spellings_of_a_mix(load):
-    assert list(read(f"[load]\n{load}").load.mix.items()) == [("get", 0.75), ("set", 0.25)]
+def test_spellings_of_a_mix(text):
+    assert list(read(f"[load]\n{text}").load.mix.items()) == [("get", 0.75), ("set", 0.25)]
 
 
 def test_a_fault_that_is_over_at_once_is_in_a_phase():
@@ -111,6 +112,15 @@ def test_phases_follow_the_faults():
 def test_a_mistake_names_its_line_and_the_choices(text, line, complaint):
     with pytest.raises(InvalidOption, match=rf"^test.toml, line {line}: .*{re.escape(complaint)}.*$"):
         read(text)
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/guides/partition-testing.md"])
+def test_the_scenario_in_the_manual_is_the_example(page):
+    blocks = re.findall(r"```toml\n(.*?)```", (ROOT / page).read_text(encoding="utf-8"), re.DOTALL)
+    (shown,) = [read(block) for block in blocks if "[[fault]]" in block]
+    example = load("split-brain")
+    assert (shown.cluster, shown.load, shown.common_levels) == (example.cluster, example.load, example.common_levels)
+    assert [event.text for event in shown.events] == [event.text for event in example.events]
 
 
 def test_the_manual_lists_every_setting_and_its_scenarios_are_valid():
