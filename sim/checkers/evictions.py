@@ -83,7 +83,7 @@ class Evictions:
         """Return the time up to which writes to a key's partition may have been forgotten before a moment."""
         horizons = self._horizons.get(self._partition(key), [])
         count = bisect_left(horizons, sequence, key=lambda each: each.sequence)
-        return max((each.time_s for each in horizons[:count]), default=-inf)
+        return horizons[count - 1].time_s if count else -inf
 
     def hides(self, key: bytes, time: int) -> bool:
         """Return whether a version of this time or later left without an order, or a later entry is forgotten."""
@@ -112,9 +112,14 @@ class Evictions:
         partition = event.partition
         known_ms = max(milliseconds(event.newest_ghost), self._removed_ms.get((event.node_id, partition), 0))
         time_ms = min(milliseconds(event.watermark), known_ms, self._unordered_ms.get(partition, 0))
-        if time_ms > self._forgotten_ms(partition):
-            time_s = event.at_s - (event.hybrid_ms - time_ms) / 1000
-            self._horizons.setdefault(partition, []).append(_Horizon(event.sequence, time_ms, time_s))
+        if not time_ms:
+            return
+        time_s = event.at_s - (event.hybrid_ms - time_ms) / 1000
+        horizons = self._horizons.setdefault(partition, [])
+        if horizons:  # after a wrong clock, one of the two times can rise without the other
+            time_ms = max(time_ms, horizons[-1].time_ms)
+            time_s = max(time_s, horizons[-1].time_s)
+        horizons.append(_Horizon(event.sequence, time_ms, time_s))
 
     def _forgotten_ms(self, partition: int) -> int:
         horizons = self._horizons.get(partition)

@@ -11,7 +11,7 @@ from dynacache.versioning.hybrid_clock import without_counter
 from dynacache.versioning.records import packed
 
 from ..recording.evidence import Evidence, NodeSnapshot, Violation
-from ..recording.history import StoreCause
+from ..recording.history import StoreCause, StoreEvent
 from ..recording.ledger import dots_of
 from . import i02_lag, i02_settings
 from .case import Case
@@ -84,17 +84,32 @@ def _has_reaped(
     """Return whether an owner has reaped a tombstone, or started empty after another had reaped the one left."""
     if (node_id, key) in reaped:
         return True
-    events = [each for each in case.events_of(key) if not each.place]
     process = node_id, case.evidence.snapshots[node_id].incarnation
     lifetime = [each for each in case.evidence.machines if (each.node_id, each.incarnation) == process]
-    if any(each.detail.get("from_disk") for each in lifetime):  # its previous process may have reaped it
-        own = [each for each in events if each.node_id == node_id]
-        return bool(own) and own[-1].cause is StoreCause.REAP
-    sources = {owner for owner in held if reaped.get((owner, key)) == _newest(held)}
-    if held[node_id] is not None or not sources:
+    if held[node_id] is not None or not lifetime:
         return False
-    reaped_at = min(each.sequence for each in events if each.cause is StoreCause.REAP and each.node_id in sources)
-    return reaped_at < min((each.sequence for each in lifetime), default=0)
+    events = [each for each in case.events_of(key) if not each.place]
+    if any(each.detail.get("from_disk") for each in lifetime):
+        causes = [each.cause for each in events if each.node_id == node_id]
+        if causes[-1:] == [StoreCause.REAP]:  # its previous process did
+            return True
+        if not _has_lost_it(events, node_id, _newest(held)) and not _was_warming(case, node_id, lifetime[0].at_s):
+            return False
+    sources = {owner for owner in held if reaped.get((owner, key)) == _newest(held)}
+    reaps = (each for each in events if each.cause is StoreCause.REAP and each.node_id in sources)
+    return any(each.sequence < lifetime[0].sequence for each in reaps)
+
+
+def _has_lost_it(events: list[StoreEvent], node_id: str, time: int) -> bool:
+    """Return whether a node's disk lacked the record of this time after a restart."""
+    losses = (each.before for each in events if each.node_id == node_id and each.cause is StoreCause.LOST)
+    return any(record is not None and packed.time_of(record) == time for record in losses)
+
+
+def _was_warming(case: Case, node_id: str, since_s: float) -> bool:
+    """Return whether a node has needed a state transfer, as it does for a new partition or after damage."""
+    notes = case.evidence.notes
+    return any((node, name) == (node_id, "memory.warming") and at_s >= since_s for at_s, node, name, _ in notes)
 
 
 def _took_over(case: Case, node_id: str, key: bytes, held: dict[str, bytes | None]) -> bool:

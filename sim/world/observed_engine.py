@@ -70,8 +70,9 @@ class _ObservedAbsence(Absence):
 
     def witness(self, partition: int, ghost: Ghost) -> bool:
         watermark = self.watermark(partition)
+        is_new = not self._ghosts.has(partition, ghost[GHOST_FINGERPRINT_AT])  # a purge may forget the one that is held
         is_kept = super().witness(partition, ghost)
-        if watermark < self.watermark(partition) == ghost[GHOST_TIME_AT]:
+        if is_new and watermark < self.watermark(partition) == ghost[GHOST_TIME_AT]:
             self._hooks.observer.dropped_ghost(partition, ghost[GHOST_TIME_AT])
         return is_kept
 

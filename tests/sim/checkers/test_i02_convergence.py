@@ -167,6 +167,19 @@ def test_an_owner_that_starts_empty_after_another_has_reaped_may_lack_the_tombst
 
     assert violations_if_started(before) == 1
     assert violations_if_started(after) == 0
-    assert violations_if_started(after, from_disk=True) == 1
+    assert violations_if_started(after, from_disk=True) == 0, "its disk has lost the tombstone"
     story.delete("b")
     assert violations_if_started(after) == 1, "nobody has reaped this tombstone"
+
+
+def test_an_owner_that_returns_with_its_disk_must_get_the_tombstone() -> None:
+    story = Story()
+    story.set("a", b"1:", "b")
+    story.delete("a", "b")
+    story.drop("a", StoreCause.REAP)
+    serving = MachineEvent(story.step(), story.now_s, "c", "serving", story.issuers["c"].incarnation)
+    assert check(story.evidence(machines=(serving,))) == []
+    from_disk = attrs.evolve(serving, detail={"from_disk": True})
+    assert len(check(story.evidence(machines=(from_disk,)))) == 1
+    story.note("c", "memory.warming")
+    assert check(story.evidence(machines=(from_disk,))) == []
