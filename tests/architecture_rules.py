@@ -28,7 +28,7 @@ ROOT = Path(__file__).resolve().parent.parent
 
 RANKS: dict[str, float] = {
     "extensions": -1,
-    **dict.fromkeys(("types", "fast_paths", "features"), 0),
+    **dict.fromkeys(("types", "fast_paths", "features", "systems"), 0),
     "errors": 0.1,
     **dict.fromkeys(("parsing", "formatting"), 0.15),
     "config": 0.2,

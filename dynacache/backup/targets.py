@@ -4,13 +4,10 @@ A file appears whole or not at all, and is durable when ``put`` returns. Failure
 """
 
 import contextlib
-import errno
-import fcntl
 import functools
 import os
 import re
 import ssl
-import sys
 from collections.abc import Callable, Iterator
 from datetime import timedelta
 from pathlib import Path
@@ -20,6 +17,7 @@ from urllib.parse import unquote, urlsplit
 import attrs
 
 from dynacache.errors import InvalidOption
+from dynacache.server.syncing import sync
 from dynacache.server.text_files import read_text
 
 _ENDPOINTS = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
@@ -99,7 +97,7 @@ class Folder:
         with open(temporary, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             file.write(content)
             file.flush()
-            _sync(file.fileno())
+            sync(file.fileno())
         temporary.replace(folder / name)
         _sync_folder(folder)
 
@@ -110,21 +108,10 @@ class Folder:
             (self.path / directory).rmdir()
 
 
-def _sync(descriptor: int) -> None:
-    if sys.platform == "darwin":  # its fsync leaves the data in the drive's cache
-        try:
-            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
-            return
-        except OSError as error:
-            if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):  # network shares may lack it
-                raise
-    os.fsync(descriptor)
-
-
 def _sync_folder(folder: Path) -> None:
     descriptor = os.open(folder, os.O_RDONLY)
     try:
-        _sync(descriptor)
+        sync(descriptor)
     finally:
         os.close(descriptor)
 

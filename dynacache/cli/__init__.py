@@ -5,11 +5,16 @@ import signal
 import sys
 from collections.abc import Sequence
 
+from dynacache.systems import system_refusal
+
 __all__ = ["main"]
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command; return its exit code."""
+    if refusal := system_refusal():
+        print(f"dynacache: {refusal}", file=sys.stderr)
+        return 1
     if arguments is None and os.getpid() == 1:
         # A container's first process gets only the signals that it handles, and a node sets its handlers much later.
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))

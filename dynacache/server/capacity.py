@@ -9,8 +9,10 @@ connections without a slot. When sockets run short, the quietest of those connec
 A small node has fewer slots, because its store can give up only half of its memory for them.
 """
 
+import ctypes
 import heapq
 import resource
+import sys
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import Final
@@ -37,7 +39,7 @@ _NEED_NO_SLOT: Final = (REPORT, PING, STAMP, DENIED)
 
 
 def raise_open_files_limit() -> None:
-    """Raise the soft limit as far as possible. macOS reports no hard limit, but refuses a large soft one."""
+    """Raise the soft limit as far as possible. macOS reports no hard limit, but may refuse a large soft one."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     for files in (hard, 65_536, 24_576, _MACOS_OPEN_MAX):
         if files > open_files_limit():
@@ -48,7 +50,18 @@ def raise_open_files_limit() -> None:
 def open_files_limit() -> int:
     """Return how many files this process can have open."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return _MANY_FILES if soft == resource.RLIM_INFINITY else soft
+    files = _MANY_FILES if soft == resource.RLIM_INFINITY else soft
+    return min(files, _macos_files_limit()) if sys.platform == "darwin" else files
+
+
+def _macos_files_limit() -> int:
+    """Return what macOS enforces whatever the soft limit says, or its smallest default if it does not tell."""
+    files = ctypes.c_int(_MACOS_OPEN_MAX)
+    size = ctypes.c_size_t(ctypes.sizeof(files))
+    read_setting = getattr(ctypes.CDLL(None), "sysctlbyname", None)
+    if read_setting is not None:  # A failed call leaves the value unchanged.
+        read_setting(b"kern.maxfilesperproc", ctypes.byref(files), ctypes.byref(size), None, ctypes.c_size_t(0))
+    return files.value
 
 
 @attrs.define(eq=False)

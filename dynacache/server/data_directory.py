@@ -3,12 +3,12 @@
 import errno
 import fcntl
 import os
-import sys
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 from dynacache.errors import DataDirectoryRefused
+from dynacache.server.syncing import sync
 
 _IOV_MAX = 1024
 _TEMPORARY = ".dynacache.tmp"
@@ -27,7 +27,7 @@ class DataDirectory:
         for each in missing:
             parent = os.open(each.parent, os.O_RDONLY)
             try:
-                _sync(parent)
+                sync(parent)
             finally:
                 os.close(parent)
         self._descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
@@ -73,9 +73,9 @@ class DataDirectory:
         with open(_TEMPORARY, "wb", opener=self._open) as file:
             file.write(content)
             file.flush()
-            _sync(file.fileno())
+            sync(file.fileno())
         self.rename(_TEMPORARY, name)
-        _sync(self._descriptor)
+        sync(self._descriptor)
 
     def append(self, name: str, *pieces: bytes | memoryview) -> None:
         """Add bytes to an existing file."""
@@ -90,7 +90,7 @@ class DataDirectory:
     def sync(self, name: str) -> None:
         """Make a file's content durable. Raises if the file was removed, because nobody could read it again."""
         descriptor = self._file(name)
-        _sync(descriptor)
+        sync(descriptor)
         if not os.fstat(descriptor).st_nlink:
             raise FileNotFoundError(f"{name} was removed")
 
@@ -116,10 +116,3 @@ class DataDirectory:
         if appending is not None:
             with suppress(OSError):
                 os.close(appending[1])
-
-
-def _sync(descriptor: int) -> None:
-    if sys.platform == "darwin":  # its fsync leaves the data in the drive's cache
-        fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
-    else:
-        os.fsync(descriptor)

@@ -13,6 +13,7 @@ from dynacache.backup import targets
 from dynacache.backup.targets import Folder, open_target
 from dynacache.errors import InvalidOption
 from dynacache.security.tls.authority import Authority
+from dynacache.server import syncing
 
 KEYS = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
 PAIRS = [
@@ -164,8 +165,7 @@ def test_macos_flushes_the_drive_for_the_file_and_each_new_directory(monkeypatch
             raise OSError(refusal, "refused")
         full.add(os.fstat(descriptor).st_ino)
 
-    monkeypatch.setattr(targets, "sys", SimpleNamespace(platform="darwin"))
-    monkeypatch.setattr(targets, "fcntl", SimpleNamespace(fcntl=control, F_FULLFSYNC=51))
+    monkeypatch.setattr(syncing, "fcntl", SimpleNamespace(fcntl=control, F_FULLFSYNC=51))
     monkeypatch.setattr(os, "fsync", lambda descriptor: plain.add(os.fstat(descriptor).st_ino))
     folder = Folder(tmp_path / "new" / "target")
     if refusal == errno.EIO:

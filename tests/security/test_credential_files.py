@@ -1,5 +1,6 @@
 """Secret, token and certificate files: comments, rewriting, reloading, and the expiry of a chain."""
 
+import errno
 import os
 import threading
 from datetime import UTC, datetime
@@ -87,16 +88,16 @@ def test_rewritten_files_keep_owner_group_and_mode(tmp_path):
         assert path.read_bytes() != old
 
 
-@pytest.mark.parametrize("kind", ["hard link", "symbolic link", "foreign owner"])
+@pytest.mark.parametrize("kind", ["hard link", "symbolic link", "foreign owner", "volume without owners"])
 def test_a_revocation_reaches_the_file_that_the_node_reads(kind, tmp_path, monkeypatch):
     def refuse(*_):
-        raise PermissionError(1, "Operation not permitted")
+        raise OSError(errno.EPERM if kind == "foreign owner" else errno.ENOTSUP, "refused")
 
     read, edited = tmp_path / "tokens.toml", tmp_path / "other name"
     assert tokens(read, "create", "web", "--role", "read") == tokens(read, "create", "kept", "--role", "read") == 0
     inode = read.stat().st_ino
     (edited.hardlink_to if kind == "hard link" else edited.symlink_to)(read)
-    if kind == "foreign owner":
+    if not kind.endswith("link"):
         monkeypatch.setattr(os, "chown", refuse)
     assert tokens(edited, "revoke", "web") == 0
     assert [each.name for each in read_token_file(read)] == ["kept"]

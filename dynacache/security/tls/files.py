@@ -26,7 +26,8 @@ def replace_file(path: Path, content: bytes, mode: int) -> None:
         try:
             _swap(target, content, mode)
         except OSError as error:
-            if error.errno not in (errno.EACCES, errno.EBUSY, errno.EPERM, errno.EROFS) or not target.exists():
+            refusals = (errno.EACCES, errno.EBUSY, errno.EPERM, errno.EROFS, errno.ENOTSUP, errno.EOPNOTSUPP)
+            if error.errno not in refusals or not target.exists():
                 raise
             _write(target, content, "r+b")
     except OSError as error:

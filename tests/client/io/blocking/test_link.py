@@ -49,6 +49,8 @@ def outcome(build, before, after, is_short):
         link.protocol, link.sock, link.ready, link.advance_s = peer.protocol, near, True, math.inf
         link.changed()
         near.setblocking(False)
+        far.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 128 * 1024)  # On macOS a pair holds only 8 KiB.
+        near.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 128 * 1024)
         far.sendall(after)
         far.shutdown(socket.SHUT_WR)
         call.deadline_s = THIS_MACHINE.monotonic() + 5
