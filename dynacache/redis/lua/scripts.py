@@ -4,10 +4,12 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from dynacache.redis.lua.sources import Source
+from dynacache.redis.replies import CommandError
 
 if TYPE_CHECKING:
     from dynacache.redis.lua.interpreter import Interpreter
 
+NEEDS_LUPA: Final = "Lua scripts need the package lupa on every node: pip install 'dynacache[lua]'"
 KEPT_LIMIT_BYTES: Final = 4 * 1024 * 1024
 _ENTRY_BYTES: Final = 256
 
@@ -29,10 +31,12 @@ class Scripts:
         self._interpreter: Interpreter | None = None
 
     def interpreter(self) -> "Interpreter":
-        """Return the node's interpreter."""
+        """Return the node's interpreter. Raises CommandError if the Lua library is not installed."""
         if self._interpreter is None:
-            from dynacache.redis.lua.interpreter import Interpreter  # loads the Lua library
-
+            try:
+                from dynacache.redis.lua.interpreter import Interpreter  # loads the Lua library
+            except ImportError as error:
+                raise CommandError(f"ERR {NEEDS_LUPA} ({error})") from None
             self._interpreter = Interpreter()
         return self._interpreter
 
