@@ -58,6 +58,7 @@ class ResidentMemory:
     def __init__(self) -> None:
         self._read: Callable[[], int | None] = _nothing
         self._library: Any = None
+        self._descriptor = -1
         if sys.platform == "linux":
             self._descriptor = os.open("/proc/self/status", os.O_RDONLY | os.O_CLOEXEC)
             self._read = self._read_status
