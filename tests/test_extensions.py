@@ -17,6 +17,8 @@ pytestmark = pytest.mark.slow
 BUILD = ("-m", "dynacache.extensions")
 WHEEL = ("-c", "from hatchling.build import build_wheel; build_wheel('dist')")
 IMPORT = ("-c", "from dynacache.compiled import small; print(small.__file__.rpartition('.')[2], end='')")
+EDITABLE = ("-c", "from hatch_build import backend; backend.build_editable('dist')")
+PROGRESS = "compiling dynacache.compiled.small\ncompiled dynacache.compiled.small (1 of 1)\n"
 SOURCE = "dynacache/compiled/small.py"
 OWN, DIRECT, INDIRECT, OTHER = (f"dynacache/compiled/{name}.pxd" for name in ("small", "direct", "indirect", "other"))
 
@@ -44,7 +46,7 @@ def built(tmp_path_factory):
     (folder / OWN).write_text("from dynacache.compiled.direct cimport ONE\n")
     (folder / DIRECT).write_text("from dynacache.compiled cimport indirect\ncdef enum:\n    ONE = 1\n")
     (folder / INDIRECT).write_text("ctypedef int number\n")
-    assert run(folder, BUILD).stderr == "compiled dynacache.compiled.small\n"
+    assert run(folder, BUILD).stderr == PROGRESS
     return folder
 
 
@@ -74,6 +76,13 @@ def test_an_unchanged_source_is_not_compiled_again(checkout):
     (checkout / SOURCE).touch()
     (checkout / OTHER).write_text("# not cimported\n")
     assert run(checkout, BUILD, "1", CC="/nonexistent").returncode == 0
+
+
+def test_an_install_shows_its_progress_and_the_next_one_compiles_nothing(checkout):
+    (checkout / SOURCE).write_text("ANSWER = 2\n")
+    first, second = run(checkout, EDITABLE, "1"), run(checkout, EDITABLE, "1", CC="/nonexistent")
+    assert (first.returncode, first.stderr) == (0, PROGRESS)
+    assert (second.returncode, second.stderr) == (0, "")
 
 
 @pytest.mark.parametrize("name", [SOURCE, OWN, DIRECT, INDIRECT, "dynacache/extensions/compiler.py"])

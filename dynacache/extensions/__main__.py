@@ -21,8 +21,7 @@ def main() -> None:
         mode = Mode.SANITIZED if sanitized else requested_mode()
         if mode is Mode.OFF:
             return
-        for name in build(sanitized=mode is Mode.SANITIZED, force=arguments.force):
-            sys.stderr.write(f"compiled {name}\n")
+        build(sanitized=mode is Mode.SANITIZED, force=arguments.force)
         if command:
             os.execvpe(command[0], command, os.environ | sanitizer_environment())
     except NoCompiler as error:
