@@ -31,8 +31,15 @@ fmt-check:
 lint:
     {{python}} -m ruff check .
 
-types:
-    {{python}} -m mypy
+# Check the types. Arguments go to mypy (`just types --platform darwin`).
+types *arguments:
+    {{python}} -m mypy {{arguments}}
+
+# A first try: ruff, the fast tests of every package, three real nodes and a few seeds. Needs only the extra `smoke`.
+smoke: (each "fmt-check lint")
+    {{pytest}} -m smoke --quiet --numprocesses auto --maxprocesses 4 --dist loadfile -p no:hypothesispytest
+    {{python}} -m dynacache demo --nodes 3 --seconds 9 --rate 300
+    {{python}} -m sim run --seeds 4 --nodes 3 --duration-s 10
 
 # Tests that open sockets or start processes. The gateway's come last, because their shared nodes run until the end.
 outside := "tests/bench tests/cli tests/harness tests/processes tests/server tests/soak tests/client/io tests/gateway"
@@ -77,6 +84,12 @@ test-client:
 # Run 300 simulator seeds, or pass the arguments to `python -m sim` (`just sim --seed 17`).
 sim *arguments="run --seeds 300":
     {{python}} -m sim {{arguments}}
+
+# Run seeds with the directed scenarios, and then seeds that a fixed option keeps free of special workloads.
+[private]
+ci-seeds count free_count:
+    {{python}} -m sim run --seeds {{count}} --require-coverage
+    {{python}} -m sim run --first 101 --seeds {{free_count}} --set production=false
 
 # Load three real nodes through an upgrade and faults. Needs root, iproute2 and HAProxy.
 soak duration="20m" seed="": build
@@ -132,5 +145,11 @@ each recipes:
 check-slow: docs-and-fuzz sim test-slow
 
 # Pin the versions installed here in .ci/constraints.txt: names and versions, no host, hash or path.
+# Pins with an environment marker are edited by hand, and stay as they are.
+[doc("Pin the versions installed here in .ci/constraints.txt.")]
 constraints:
-    {{python}} -m pip freeze --all --exclude dynacache --exclude pip | grep -E '^[A-Za-z0-9._-]+==[^ ]+$' > .ci/constraints.txt
+    #!/bin/sh -e
+    by_hand=$(grep ';' .ci/constraints.txt)
+    excluded=$(echo "$by_hand" | sed 's/==.*//; s/^/--exclude /')
+    {{python}} -m pip freeze --all --exclude dynacache --exclude pip $excluded | grep -E '^[A-Za-z0-9._-]+==[^ ]+$' > .ci/constraints.txt
+    echo "$by_hand" >> .ci/constraints.txt

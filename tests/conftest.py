@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, settings
 from dynacache.extensions import loading
 from dynacache.harness import processes
 
-pytest_plugins = ["pytester", "tests.cpu_times", "tests.early_failures", "tests.sample"]
+pytest_plugins = ["pytester", "tests.cpu_times", "tests.early_failures", "tests.sample", "tests.smoke"]
 
 settings.register_profile("default", deadline=None, derandomize=True, max_examples=100, print_blob=True)
 settings.register_profile(
@@ -54,12 +54,17 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if not collection_path.match("test_*.py"):
         return None
     source = collection_path.read_bytes()
-    match config.option.markexpr:
-        case "slow" | "slow and virtual_time" | "slow and not virtual_time" if b"mark.slow" not in source:
-            return True
-        case "not slow" if re.search(rb"^pytestmark = .*mark\.slow", source, re.MULTILINE):
-            return True
-    return None
+    is_all_slow = re.search(rb"^pytestmark = .*mark\.slow", source, re.MULTILINE)
+    is_of_a_core = os.path.relpath(collection_path, config.rootpath).startswith(_CORE_FOLDERS)
+    is_impossible = {
+        "slow": b"mark.slow" not in source,
+        "not slow": is_all_slow,
+        "smoke": is_all_slow,
+        "virtual_time": not is_of_a_core and b"mark.virtual_time" not in source,
+    }
+    expression = config.option.markexpr
+    required = [] if " or " in expression or "(" in expression else expression.split(" and ")
+    return any(map(is_impossible.get, required)) or None
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:
@@ -75,6 +80,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     _, young_collections, middle_collections = gc.get_count()
     if young_collections >= 2 and not item.get_closest_marker("virtual_time"):
         gc.collect(2 if middle_collections >= 15 else 1)
+
+
+@pytest.fixture
+def pytester(pytester, monkeypatch):
+    """Runs pytest without the plugin of Schemathesis, as pyproject.toml does."""
+    monkeypatch.setenv("PYTEST_ADDOPTS", "-p no:schemathesis")
+    return pytester
 
 
 @pytest.fixture(scope="session")

@@ -125,8 +125,8 @@ def canonical(requirement: str) -> str:
 
 
 def bad_constraint(line: str) -> bool:
-    """Whether a line is anything but `name==version`."""
-    return re.fullmatch(r"[A-Za-z0-9._-]+==[A-Za-z0-9.+!]+", line) is None
+    """Whether a line is anything but `name==version`, with or without an environment marker."""
+    return re.fullmatch(r"[A-Za-z0-9._-]+==[A-Za-z0-9.+!]+(; [\w .'<>=!]+)?", line) is None
 
 
 def test_no_registry_host_and_no_machine_path_in_any_file() -> None:
