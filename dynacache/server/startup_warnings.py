@@ -1,11 +1,13 @@
 """What `serve` warns of once, before it starts a node or its workers."""
 
 from collections.abc import Mapping
+from importlib.util import find_spec
 from typing import Final
 
 from dynacache.config import Config
 from dynacache.events import Note
 from dynacache.extensions.loading import slow_build_warning
+from dynacache.redis.lua.scripts import NEEDS_LUPA
 from dynacache.server.settings import option_types
 from dynacache.server.variables import unknown_variables
 
@@ -23,4 +25,6 @@ def startup_warnings(config: Config, environment: Mapping[str, str]) -> list[Not
         notes.append(Note("secret.whitespace", {"text": _WHITESPACE}, "warning"))
     if text := slow_build_warning():
         notes.append(Note("node.slow_build", {"text": text}, "warning"))
+    if find_spec("lupa") is None:
+        notes.append(Note("node.no_scripts", {"text": NEEDS_LUPA}, "warning"))
     return notes

@@ -1,10 +1,20 @@
 """Warnings about variables, secrets and the build."""
 
+import sys
+from importlib.machinery import ModuleSpec
+from types import SimpleNamespace
+
 import pytest
 
 from dynacache.extensions import loading
 from dynacache.server.settings import load_config
 from dynacache.server.startup_warnings import startup_warnings
+
+
+@pytest.fixture(autouse=True)
+def _with_lua(monkeypatch):
+    """The newest Python may lack it."""
+    monkeypatch.setitem(sys.modules, "lupa", SimpleNamespace(__spec__=ModuleSpec("lupa", None)))
 
 
 def warnings_of(**variables):
@@ -56,3 +66,9 @@ def test_the_slow_build_is_announced_unless_it_was_chosen(monkeypatch):
     assert "install a C compiler" in warning
     monkeypatch.setenv(loading.VARIABLE, "0")
     assert warnings_of() == []
+
+
+def test_a_node_without_lua_names_the_extra(monkeypatch):
+    monkeypatch.setitem(sys.modules, "lupa", None)
+    (warning,) = warnings_of()
+    assert warning.endswith("pip install 'dynacache[lua]'")
