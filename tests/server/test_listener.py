@@ -95,7 +95,7 @@ def test_a_kernel_without_ipv6_listens_on_every_ipv4_address(monkeypatch: pytest
 
 def test_the_idle_time_is_set_under_its_name_on_macos(monkeypatch: pytest.MonkeyPatch) -> None:
     option = getattr(socket, "TCP_KEEPALIVE", None) or socket.TCP_KEEPIDLE
-    monkeypatch.delattr(socket, "TCP_KEEPIDLE", raising=False)
+    monkeypatch.delitem(vars(socket), "TCP_KEEPIDLE", raising=False)
     monkeypatch.setattr(socket, "TCP_KEEPALIVE", option, raising=False)
     with socket.socket() as stream:
         prepare_stream(stream)
