@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import math
 import os
 import re
 import shutil
@@ -13,6 +14,7 @@ import attrs
 from prometheus_client.parser import text_string_to_metric_families
 
 from dynacache.harness.processes import dynacache_command
+from dynacache.storage.eviction.ghosts import GHOST_BYTES
 from tests.processes.nodes import ROOT
 from tests.processes.recipes import FOLDER
 from tests.soak.clients import CLUSTER_PORT, HTTP_PORT, NATIVE_PORT, REDIS_PORT, Endpoint
@@ -22,6 +24,8 @@ MACHINES = ("m0", "m1", "m2")
 HOSTS = (*MACHINES, "balancer", "client", "remote")
 """The clients on `remote` reach only the balancer."""
 SECRET = "the-secret-of-the-soak"
+GHOST_SHARE = 0.005
+"""A sixth of the default, so that the tables of ghosts fill in seconds."""
 PATIENCE_S = 180.0
 """For conditions that take seconds on an idle machine."""
 
@@ -103,6 +107,7 @@ class Cluster:
             f"PYTHONPATH={source}{os.pathsep}{ROOT / 'tests/soak/slow_disk'}",
             f"SOAK_SLOW_DISK={self._slow_disk_flag(name)}",
             *dynacache_command("serve", *(f"--{option}={value}" for option, value in options.items())),
+            f"--set=storage.ghost_share={GHOST_SHARE}",
         ]
         self._starts += 1
         child = self._group.start(f"{name}-{self._starts:02}", self.lab.inside(name, command))
@@ -239,3 +244,11 @@ class Cluster:
 
     def is_full(self):
         return all(self.metric(worker, "evictions_total") for worker in WORKERS)
+
+    def has_full_ghost_tables(self):
+        """Whether each worker has evicted more entries than it can remember."""
+        return all(
+            GHOST_BYTES * (self.metric(worker, "evictions_total") or 0)
+            > GHOST_SHARE * (self.metric(worker, "memory_limit_bytes") or math.inf)
+            for worker in WORKERS
+        )

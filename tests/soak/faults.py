@@ -102,9 +102,10 @@ class Kind:
 
 UPGRADE = Kind("upgrade", restart, ("one",), is_planned=True)
 """A machine always starts with the current code."""
+RESTART = Kind("restart", restart, ("one",), is_planned=True, is_graceful=True)
 DRAIN = Kind("drain", drain, is_calm=True)
 KINDS = (
-    Kind("restart", restart, ("one",), is_planned=True, is_graceful=True),
+    RESTART,
     Kind("kill", kill, ("one",)),
     Kind("replacement", replace, ("one",)),
     Kind("pause", pause),

@@ -1,10 +1,12 @@
-"""One run: fill a cluster of the previous release, upgrade it under load, and go through rounds of faults."""
+"""One run: fill a cluster of the previous release, upgrade and restart it under load, then apply rounds of faults."""
 
 import contextlib
 import itertools
 import math
 import signal
 from random import Random
+
+import attrs
 
 import dynacache
 from tests.soak import faults
@@ -24,6 +26,7 @@ from tests.soak.clients import (
 from tests.soak.cluster import MACHINES, SoakFailed
 from tests.soak.history import AVOIDED_S, Fault, History
 from tests.soak.load import Load
+from tests.soak.rolling_restart import RollingRestart, fill_ghost_tables
 from tests.soak.workloads.counters import RENEWED_TTL_S, Counters, RateLimits
 from tests.soak.workloads.leaderboards import Leaderboards
 from tests.soak.workloads.queues import Queues
@@ -85,16 +88,15 @@ class Soak:
             raise SoakFailed(f"a client raised {self.load.crashes[0]}")
 
     def run(self, previous_release, seconds):
-        """The load lasts `seconds`, or as long as the upgrade and the faults of every run take."""
+        """The load lasts `seconds`, or as long as the rolling restarts and the faults of every run take."""
         self._set_up(previous_release)
         end = self.history.now() + seconds
         try:
             self._start_load()
-            for machine in self._random.sample(MACHINES, len(MACHINES)):
-                self._inject(faults.UPGRADE, machine)
-            self._await_recovery()
+            self._roll(faults.UPGRADE)
             self.cluster.start_counting_sets()  # the share of direct sets is that of this release
             self._start_cluster_load()
+            self._roll(faults.RESTART)
             self._inject_faults(end)
             self.cluster.wait(end - self.history.now())
         finally:
@@ -123,6 +125,7 @@ class Soak:
                     if workload is self.cache and number % 200 == 0 and cluster.is_full():
                         break
         cluster.wait_until(cluster.is_full, "every worker evicts")
+        fill_ghost_tables(cluster)
         self._say(f"{self.history.now():9.3f}  the nodes run the previous release, and are full")
 
     def _configure(self, namespace, settings):
@@ -159,6 +162,15 @@ class Soak:
                 self.load.start(workload, PythonClient, rate)
                 self.load.start(workload, ClusterClient, rate, calls_per_connection=math.inf)
         self._await_success()
+
+    def _roll(self, kind):
+        """Restart the machines in turn, as the manual says."""
+        rolling = RollingRestart(f"rolling {kind.name}")
+        for machine in self._random.sample(MACHINES, len(MACHINES)):
+            self._inject(attrs.evolve(kind, cause=rolling.restart), machine)
+        self._await_recovery()
+        summary = rolling.check(self.cluster)
+        self._say(f"{self.history.now():9.3f}  {summary}")
 
     def _inject_faults(self, end):
         """Go through all kinds in rounds while there is time. Those of every run come first, however late it is."""

@@ -8,7 +8,7 @@ import pytest
 
 from dynacache.harness.network_lab import Lab
 from dynacache.harness.processes import ProcessGroup
-from tests.soak import partial_faults, report, spike, stalls, watch
+from tests.soak import partial_faults, report, rolling_restart, spike, stalls, watch
 from tests.soak.cluster import HOSTS, Cluster, SoakFailed, balancer_config
 from tests.soak.faults import KINDS
 from tests.soak.history import Call, Fault, Finding, History, Outcome, Timeline
@@ -292,6 +292,14 @@ def test_service_has_returned_only_when_nearly_all_writes_succeed():
     assert spike.is_normal([Outcome.ACKNOWLEDGED] * 19 + [Outcome.REFUSED])
     assert not spike.is_normal([Outcome.ACKNOWLEDGED] * 18 + [Outcome.REFUSED, Outcome.UNKNOWN])
     assert not spike.is_normal([])
+
+
+def test_a_rolling_restart_keeps_each_acknowledged_update_once():
+    updates = rolling_restart.Updates(sent=[1, 2, 4], acknowledged=[1, 4])
+    right = [rolling_restart.updates_in(5), rolling_restart.updates_in(7), [1, 4, 2]]
+    wrong = [rolling_restart.updates_in(4), rolling_restart.updates_in(13), [], [1, 4, 4]]
+    assert not any(map(updates.problem, right))
+    assert all(map(updates.problem, wrong))
 
 
 def faults_within(seconds, seed):
