@@ -88,6 +88,8 @@ class Call(Generic[ResultT]):
     """This attempt gets all the remaining time, because a retry would break the order on its key."""
     may_lower_level: bool = False
     """If too few replicas are reachable, it is retried at level ``one``."""
+    seeks_owners: bool = False
+    """Its last attempt was refused by a node that has lost most owners of the key."""
     busy_refusals: int = 0
     """How often a node has refused it as busy. That does not count as an attempt."""
     outwaits_busy: bool = False

@@ -35,7 +35,11 @@ def route(calls: Sequence[Call[object]], router: Router, now_s: float) -> dict[E
     if not sequences:
         return router.choose_all(calls, now_s)
     for key, sequence in sequences.items():
-        endpoint = router.choose(key, False, now_s, sequence[0].tried, all(call.repeatable for call in sequence))
+        first = sequence[0]
+        if first.seeks_owners and first.tried:
+            endpoint = router.choose_after_refusal(key, now_s, first.tried)
+        else:
+            endpoint = router.choose(key, False, now_s, first.tried, all(call.repeatable for call in sequence))
         last_write = max((index for index, call in enumerate(sequence) if call.changes), default=0)
         retryable = sequence[last_write].repeatable and all(map(_overwrites, sequence[:last_write]))
         for call in sequence:

@@ -183,8 +183,23 @@ class Router:
         key = call.key
         if key and not call.tried and (owner := self.preferred_owner(key, call.spread)):
             return owner
+        if key and call.seeks_owners and call.tried:
+            return self.choose_after_refusal(key, now_s, call.tried)
         endpoint = self.choose(key, call.spread, now_s, call.tried, call.repeatable)
         return self._around_slow(endpoint, key, call) if key and endpoint.is_slow else endpoint
+
+    def choose_after_refusal(self, key: bytes, now_s: float, tried: tuple[Endpoint, ...]) -> Endpoint:
+        """Return an owner that a refusing node has lost and this client has not, or else that node again.
+
+        A doubtful owner is not tested. That would take a second, and could leave the outcome of a write unknown.
+        """
+        for owner in self._owners_of_key(key):
+            if owner not in tried and owner.usable(now_s) and not (owner.failures or self._is_late(owner)):
+                return owner
+        return tried[-1]
+
+    def _is_late(self, endpoint: Endpoint) -> bool:
+        return endpoint.quiet_s >= _LATE_SHARE * self.silence_s
 
     def _addressed(self, address: Address, tried: tuple[Endpoint, ...]) -> Endpoint:
         """Return the endpoint for a call to one node. That is the seed at which it answers, unless that has failed."""
@@ -297,7 +312,7 @@ class Router:
             may_test = endpoint not in tried and not reaches_isolated
             is_avoided = endpoint.is_avoided(now_s, may_test=may_test, is_repeatable=probe)
             until_s = endpoint.avoided_until_s if is_avoided else 0.0
-            is_late = bool(tried) and endpoint.quiet_s >= _LATE_SHARE * self.silence_s
+            is_late = bool(tried) and self._is_late(endpoint)
             ranks[endpoint] = _Rank(is_avoided, is_late, last_attempts.get(endpoint, -1), endpoint.is_isolated, until_s)
             if endpoint.is_preferred and endpoint not in tried and not is_late:  # no later one can be better
                 break

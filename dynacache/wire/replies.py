@@ -103,7 +103,7 @@ class Error(NamedTuple):
     is_busy: Annotated[bool, Since(7)] = False
     """The request was not run, because it queued for too long at a saturated node. Send it to the same node again."""
     are_owners_lost: Annotated[bool, Since(9)] = False
-    """Most owners of the key are down or cut off from this node. Try other nodes at once, and then give up."""
+    """Most owners of the key are down or cut off from this node. Try the other owners at once, and then give up."""
     works_at_one: Annotated[bool, Since(9)] = False
     """A complete owner would decide the request at level ``one``. Never set at a strict level."""
 

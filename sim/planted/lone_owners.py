@@ -26,7 +26,7 @@ def long_partition(**options: Any) -> Scenario:
     quiet = {"operations_per_s": 0.01, "faults_per_minute": 0.0, "keys": 1, "counters": 0}
     duration_s = long_partitions.END_S + 1.0
     return scenario_of(
-        Options(seed=1, nodes=5, clients=2, long_partition=True, duration_s=duration_s, **quiet | options)
+        Options(seed=1, nodes=5, clients=4, long_partition=True, duration_s=duration_s, **quiet | options)
     )
 
 
@@ -35,6 +35,7 @@ def _evicted_on_the_smaller_side() -> Scenario:
     scenario = long_partition(storage_limit_bytes=200_000, ghost_share=0.25, partition_count=16)
     smaller, _ = long_partitions.sides_of(scenario.options)
     sums = [each for each in scenario.operations if each.key.startswith(long_partitions.SUMS + b"%d:" % smaller.client)]
+    sums = [each for each in sums if each.client == smaller.client or each.at_s < long_partitions.BEGIN_S]
     reads = [each for each in scenario.operations if each.kind is OperationKind.GET and each.at_s < 15.0]
     keys = (b"filler%d" % number for number in range(100 * _FILLERS))
     local_keys = (key for key in keys if smaller.owner_count(scenario.options, key) == 2)

@@ -133,6 +133,14 @@ def test_an_owner_refuses_a_key_that_it_has_evicted():
         assert split.far.get(key, **ALL) == 100
 
 
+def test_a_client_that_reaches_both_sides_finds_the_majority_of_the_owners():
+    with five_nodes() as split:
+        both = split.cluster.client()
+        keys = [split.key(owners) for owners in (0, 1, 2, 2)]
+        split.begin(settle_s=20)
+        assert all(both.add(key, 1) for key in keys)
+
+
 def test_one_machine_alone_decides_nothing():
     with five_nodes() as split:
         near = split.near
