@@ -90,6 +90,8 @@ class Call(Generic[ResultT]):
     """If too few replicas are reachable, it is retried at level ``one``."""
     seeks_owners: bool = False
     """Its last attempt was refused by a node that has lost most owners of the key."""
+    awaits_ping: bool = False
+    """One of those owners may be reachable from here, which a ping is about to show."""
     busy_refusals: int = 0
     """How often a node has refused it as busy. That does not count as an attempt."""
     outwaits_busy: bool = False

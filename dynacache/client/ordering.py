@@ -37,7 +37,7 @@ def route(calls: Sequence[Call[object]], router: Router, now_s: float) -> dict[E
     for key, sequence in sequences.items():
         first = sequence[0]
         if first.seeks_owners and first.tried:
-            endpoint = router.choose_after_refusal(key, now_s, first.tried)
+            endpoint = router.choose_after_refusal(key, sequence, now_s)
         else:
             endpoint = router.choose(key, False, now_s, first.tried, all(call.repeatable for call in sequence))
         last_write = max((index for index, call in enumerate(sequence) if call.changes), default=0)

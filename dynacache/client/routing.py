@@ -184,19 +184,24 @@ class Router:
         if key and not call.tried and (owner := self.preferred_owner(key, call.spread)):
             return owner
         if key and call.seeks_owners and call.tried:
-            return self.choose_after_refusal(key, now_s, call.tried)
+            return self.choose_after_refusal(key, (call,), now_s)
         endpoint = self.choose(key, call.spread, now_s, call.tried, call.repeatable)
         return self._around_slow(endpoint, key, call) if key and endpoint.is_slow else endpoint
 
-    def choose_after_refusal(self, key: bytes, now_s: float, tried: tuple[Endpoint, ...]) -> Endpoint:
+    def choose_after_refusal(self, key: bytes, calls: Sequence[Call[object]], now_s: float) -> Endpoint:
         """Return an owner that a refusing node has lost and this client has not, or else that node again.
 
-        A doubtful owner is not tested. That would take a second, and could leave the outcome of a write unknown.
+        Only pings test a doubtful owner. A call would take a second, and the outcome of a write could stay unknown.
         """
-        for owner in self._owners_of_key(key):
-            if owner not in tried and owner.usable(now_s) and not (owner.failures or self._is_late(owner)):
-                return owner
-        return tried[-1]
+        tried = calls[0].tried
+        untried = [owner for owner in self._owners_of_key(key) if owner not in tried]
+        hopeful = [owner for owner in untried if not (owner.failures or self._is_late(owner))]
+        untested = [owner for owner in hopeful if owner.is_untested]
+        for owner in untested:
+            self.on_suspect(owner, now_s)
+        for call in calls:
+            call.awaits_ping = bool(untested)
+        return next((owner for owner in hopeful if owner.usable(now_s)), tried[-1])
 
     def _is_late(self, endpoint: Endpoint) -> bool:
         return endpoint.quiet_s >= _LATE_SHARE * self.silence_s

@@ -116,8 +116,8 @@ def increment(
     if seen.winner in seen.collections and (state.cloud or not is_emptied(old)):
         raise WrongType("cannot increment: the key holds a collection")
     below = _base_number(state, seen, digits=protocol in features.COUNTING_DIGITS)
-    spared = _first_expired(state, now_ms) if spares_expired else {}
     dot = mint(old, state, None, issuer, time)
+    spared = _first_expired(state, now_ms) if spares_expired else {}
     if spared and any(actor == dot[0] for actor, _ in spared):  # an actor has one cell, and this one's may return
         dot = mint(None, state, None, issuer, time)
     parts = seen.parts
@@ -132,12 +132,8 @@ def increment(
     cell_sum = bounded(delta if own is None else _number(own) + delta)
     others = [_number(state.dots[cell]) for cell in seen.cells if cell[0] != dot[0]]
     value = bounded_total([*([] if below is None else [below]), *others, cell_sum])
-    flags = MAY_BE_OUTLIVED if expire_ms and (history_unknown or kernel.outlives(state.dots, expire_ms)) else 0
     tags = _seen_tags(state, seen)
-    if tags:
-        flags |= TAGGED | (
-            MAY_BE_OUTLIVED if history_unknown or may_lack_a_tag(TAGGED, tags, state.dots.values()) else 0
-        )
+    flags = _flags_of_cell(state, expire_ms, tags, history_unknown)
     # Round up, so that an earlier invalidation in the same millisecond does not remove the cell.
     began_ms = time >> COUNTER_BITS if own is None else -(-oldest_of(own) >> COUNTER_BITS)
     if own is not None and tags and tags != packed_tags(own.flags, own.payload):
@@ -151,6 +147,16 @@ def increment(
     cell = Version(COUNTER, flags, time, expire_ms, began_ms, tags + pack(cell_sum), ttl_time)
     is_in_place = protocol in features.SUBTOTALS and own is not None and time > own.time
     return *split(_with_cell(state, dot, own_dot if own_dot and is_in_place else dot, cell, spared)), value
+
+
+def _flags_of_cell(state: State, expire_ms: int, tags: bytes, history_unknown: bool) -> int:
+    """Return the flags of a new cell. It must leave a tombstone if an older version could outlast its TTL or tags."""
+    flags = MAY_BE_OUTLIVED if expire_ms and (history_unknown or kernel.outlives(state.dots, expire_ms)) else 0
+    if not tags:
+        return flags
+    if history_unknown or may_lack_a_tag(TAGGED, tags, state.dots.values()):
+        return TAGGED | MAY_BE_OUTLIVED
+    return TAGGED | flags
 
 
 def _first_expired(state: State, now_ms: int) -> dict[Dot, Version]:

@@ -54,7 +54,7 @@ class Split:
             refused = error
         else:
             raise AssertionError("the call was not refused")
-        assert self.cluster.now_s - began_s < 0.25
+        assert self.cluster.now_s - began_s < 1
         assert refused.are_owners_lost
         assert str(refused).startswith("most owners of the key are unreachable")
         return refused
