@@ -60,7 +60,7 @@ WITH_WHOLE_CLUSTERS = (
 
 _SLOW_MARKERS = {"processes", "slow"}
 _SLOW_FIXTURES = {"cores", "seed"}
-_RANDOM_TRIALS = {"Random", "random"}
+_RANDOM_TRIALS = {"Random", "given", "random", "run_state_machine_as_test"}
 
 _FOLLOWED = ("docs", "dynacache.contrib", "dynacache.redis.lua.interpreter", "tests")
 """The project's other modules import an optional package only when it is used."""
