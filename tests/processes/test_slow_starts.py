@@ -8,18 +8,9 @@ from dynacache import Client
 from tests.gateway.resp.link import Link, port_of
 from tests.gateway.web import Web
 from tests.processes.nodes import HOST, free_ports, nodes_in, until
+from tests.processes.slow_reads import SLOW_READS
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
-
-SLOW_READS = """
-import os, threading, time
-def pread(descriptor, count, offset, real=os.pread):
-    stage = "loading" if threading.current_thread() is threading.main_thread() else "checking"
-    if count == 65536 and os.fstat(descriptor).st_size and stage == os.environ["SLOW_STAGE"]:
-        time.sleep(0.3)
-    return real(descriptor, count, offset)
-os.pread = pread
-"""
 
 
 def contents(directory):

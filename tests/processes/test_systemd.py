@@ -17,7 +17,7 @@ from dynacache import Client
 from dynacache.bench.redis_servers import ask
 from dynacache.harness.processes import dynacache_command
 from tests.processes.nodes import HOST, ROOT, Process, founding, free_ports, until
-from tests.processes.test_slow_starts import SLOW_READS
+from tests.processes.slow_reads import SLOW_READS
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 FILTERED = (sys.executable, "-m", "tests.processes.system_call_filter")
