@@ -150,6 +150,9 @@ class Batch(_Sequence):
         self.requests = requests
         self.has_session = has_session
 
+    def first_key(self) -> bytes:
+        return self.requests[0].key
+
     def fail(self, error: DynacacheError) -> None:
         """Answer with an error. Older clients do not know the code of ``TransactionTooLarge``."""
         super().fail(InvalidRequest(f"batch: {error}") if isinstance(error, TransactionTooLarge) else error)
@@ -202,6 +205,9 @@ class Interpreted(_Sequence):
         super().__init__(context, connection, rid, key, partition, program.level, program.timeout_ms)
         self.program = program
         self.parse = parse
+
+    def first_key(self) -> bytes:
+        return self.program.keys[0]
 
     def operate(self) -> None:
         self.begin()
