@@ -298,6 +298,7 @@ class FakeCluster:
         )
         assert isinstance(bootstrap.outcome, Founded)
         bootstrap.outcome = Joined(bootstrap.outcome.record, table, entry)
+        bootstrap.cluster_version = 1  # it has founded a cluster of one, and learns this one's version from its peers
         build = _PinnedNode if self.pinned else Node
         node = build(self.config, name, entry.generation, bootstrap, table, complete, Random(name), self.instant(name))
         node.turn.raises_bugs = True

@@ -16,6 +16,7 @@ from typing import Final
 import attrs
 
 from dynacache import features
+from dynacache.cluster.bootstrap.outcome import Founded
 from dynacache.node.peers.members import Members
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.links import Link
@@ -125,10 +126,15 @@ class HiddenPeers:
         return [link for link in reached if link in chosen or link.node_id in relays]
 
     def _ask(self, links: list[Link]) -> None:
-        if names := [link.node_id for link in self._in_question()]:
+        if names := [link.node_id for link in self._in_question() if not self._is_still_connecting(link)]:
             for link in links:
                 self.turn.effects.send(link.connection, build(Clock, number=0, late_peers=names))
                 link.distance.asked(self.turn.now_s)
+
+    def _is_still_connecting(self, link: Link) -> bool:
+        """Founders start together. If each named all those that it has not reached yet, they would all ping all."""
+        is_founder = isinstance(self.members.bootstrap.outcome, Founded)
+        return is_founder and self.cluster.links.is_awaited(link.node_id, self.turn.now_s)
 
     def _set_relay(self, link: Link, relay: NodeId) -> None:
         if relay:
