@@ -30,6 +30,13 @@ LEFT_OUT = (
     "tests/backup/test_targets.py",
     "tests/bench/test_aged.py",
     "tests/sim/play/test_command.py",
+    # They try random inputs through a helper.
+    "tests/datatypes/test_collections.py",
+    "tests/versioning/collections/test_packed_pages.py",
+    "tests/versioning/test_replicas.py",
+    # They are about Linux, or count its bytecodes.
+    "tests/server/test_bytecodes.py",
+    "tests/server/test_systemd.py",
     # They read the whole project, or run its tools.
     "tests/client/test_documented_urls.py",
     "tests/public_names/",
