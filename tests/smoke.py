@@ -40,6 +40,7 @@ LEFT_OUT = (
     # They read the whole project, or run its tools.
     "tests/client/test_documented_urls.py",
     "tests/public_names/",
+    "tests/sim/play/test_counts.py",
     "tests/sim/ring/",
     "tests/sim/runner/",
     "tests/sim/studies/",
