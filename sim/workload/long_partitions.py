@@ -132,8 +132,8 @@ def draw(options: Options, draws: Draws) -> tuple[Operation, ...]:
 
 
 def _operation(options: Options, number: int, step: _Step) -> Operation:
-    at_s, client, kind, key, arguments = step
-    arguments = {"level": Level.QUORUM.value} | arguments
+    at_s, client, kind, key, given = step
+    arguments: dict[str, Any] = {"level": Level.QUORUM.value, **given}
     if kind in (OperationKind.SET, OperationKind.SET_IF_ABSENT):
         arguments["value"] = value_of(number, 20)
     return Operation(number, round(at_s, 4), client % options.clients, kind, key, arguments)
