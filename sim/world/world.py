@@ -458,11 +458,7 @@ class World:
     def evidence(self, **more: Any) -> Evidence:
         """Gather everything; ``snapshots`` of an earlier moment may be given."""
         recorder = self.recorder
-        for client in self.clients:
-            self.history.extend(client.unfinished())
-        for redis_client in self.redis.clients:
-            redis_client.give_up()
-        history = tuple(sorted(self.history, key=lambda record: record.call_sequence))
+        history = self._closed_history()
         nodes = {name: machine for name, machine in self.machines.items() if machine.node is not None}
         snapshots = more.pop("snapshots", None) or self.snapshots()
         keys = sorted({record.key for record in history if record.key} | self.transactions.keys)
@@ -530,6 +526,14 @@ class World:
         )
 
     # Internals
+
+    def _closed_history(self) -> tuple[OperationRecord, ...]:
+        """Give the operations that still run an unknown outcome, and return all in order of their calls."""
+        for client in self.clients:
+            self.history.extend(client.unfinished())
+        for redis_client in self.redis.clients:
+            redis_client.give_up()
+        return tuple(sorted(self.history, key=lambda record: record.call_sequence))
 
     def _prepare(self, node: Node) -> None:
         prepare(self.options, node)
