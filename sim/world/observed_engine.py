@@ -70,7 +70,8 @@ class _ObservedAbsence(Absence):
 
     def witness(self, partition: int, ghost: Ghost) -> bool:
         watermark = self.watermark(partition)
-        is_new = not self._ghosts.has(partition, ghost[GHOST_FINGERPRINT_AT])  # a purge may forget the one that is held
+        # A purge may forget a ghost that is already held.
+        is_new = self._ghosts.find(partition, ghost[GHOST_FINGERPRINT_AT], 0) is None
         is_kept = super().witness(partition, ghost)
         if is_new and watermark < self.watermark(partition) == ghost[GHOST_TIME_AT]:
             self._hooks.observer.dropped_ghost(partition, ghost[GHOST_TIME_AT])
