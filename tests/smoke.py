@@ -29,6 +29,7 @@ LEFT_OUT = (
     # They need an optional package through the code under test.
     "tests/backup/test_targets.py",
     "tests/bench/test_aged.py",
+    "tests/client/patterns/results/test_annotation_outlines.py",
     "tests/sim/play/test_command.py",
     # They try random inputs through a helper.
     "tests/datatypes/test_collections.py",
