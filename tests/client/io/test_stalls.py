@@ -13,7 +13,7 @@ from tests.client.io.shells import SHELLS, run
 def test_a_call_that_waits_is_reported(shell, monkeypatch):
     reported = []
 
-    def stalled(_, endpoint, now_s):
+    def stalled(_, endpoint, key, now_s):
         reported.append(endpoint)
 
     async def scenario(client):
