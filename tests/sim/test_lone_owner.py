@@ -133,6 +133,22 @@ def test_an_owner_refuses_a_key_that_it_has_evicted():
         assert split.far.get(key, **ALL) == 100
 
 
+def test_an_owner_that_has_restarted_empty_refuses_at_once_and_still_deletes():
+    with five_nodes(keys=6) as split:
+        keys = [split.key() for _ in range(6)]
+        key = next(key for key in keys if "n1" in split.far.owners(key)["owners"])
+        split.far.set_of(key).add("old", **ALL)
+        split.begin()
+        split.near.set_of(key).add("hinted")
+        split.cluster.fault("wipe", nodes=["n1"], apart_s=0.1, down_s=1)
+        split.cluster.advance(20)
+        split.near.get("other")
+        assert not split.refusal(lambda: split.near.set_of(key).add("new")).works_at_one
+        split.near.delete(key)
+        split.heal()
+        assert not split.far.exists(key, **ALL)
+
+
 def test_a_client_that_reaches_both_sides_finds_the_majority_of_the_owners():
     with five_nodes() as split:
         both = split.cluster.client()
