@@ -53,7 +53,7 @@ _MEMBER_SUSPECT: Final = 1
 _GONE: Final = frozenset({MemberState.LEFT, MemberState.REMOVED})
 _TAG_OPENS: Final = ord("{")
 _LATE_SHARE: Final = 0.5
-"""A retry avoids a node whose pings have gone unanswered for this share of the time after which it is silent."""
+"""A node is late once its pings have gone unanswered for this share of the time after which it is silent."""
 
 
 T = TypeVar("T")
@@ -78,7 +78,7 @@ class _Rank(NamedTuple):
 
     is_avoided: bool
     is_late: bool
-    """The call is a retry, and pings of the node have gone unanswered for a while."""
+    """Its pings have gone unanswered for a while, although it does not count as silent yet."""
     last_attempt: int
     """The call's last attempt there; -1 if there was none."""
     is_isolated: bool
@@ -317,7 +317,7 @@ class Router:
             may_test = endpoint not in tried and not reaches_isolated
             is_avoided = endpoint.is_avoided(now_s, may_test=may_test, is_repeatable=probe)
             until_s = endpoint.avoided_until_s if is_avoided else 0.0
-            is_late = bool(tried) and self._is_late(endpoint)
+            is_late = self._is_late(endpoint)
             ranks[endpoint] = _Rank(is_avoided, is_late, last_attempts.get(endpoint, -1), endpoint.is_isolated, until_s)
             if endpoint.is_preferred and endpoint not in tried and not is_late:  # no later one can be better
                 break
