@@ -7,7 +7,7 @@ import json
 import shlex
 import sys
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Literal
 
 import attrs
@@ -25,7 +25,6 @@ from .directed import DIRECTED, PROMOTIONS, Directed
 from .faults.schedule import to_json
 from .faults.wording import counted, described, seconds
 from .planted.command import register as register_planted
-from .play.command import examples
 from .play.command import register as register_play
 from .ring.command import register as register_model
 from .runner.coverage import SEEDS_ENOUGH, unreached
@@ -59,7 +58,7 @@ register_speed(app)
 
 @app.default
 def one(
-    *,
+    *words: Annotated[str, cyclopts.Parameter(show=False, allow_leading_hyphen=True)],
     seed: Annotated[
         int | None, cyclopts.Parameter(help="Run the random faults of one seed, and check every invariant.")
     ] = None,
@@ -73,6 +72,11 @@ def one(
     Options that are not given are drawn from the seed. Exits with 0 if all invariants held, 1 if one was violated, and
     2 if the outcome is unknown.
     """
+    if words and words[0].startswith("-"):
+        raise InvalidOption(f"unknown option {words[0]!r} (see --help)")
+    if words:
+        command = shlex.join(["dynacache", "sim", "play", *words])
+        raise InvalidOption(f"{words[0]!r} is not a command; to play it as a scenario, run `{command}`")
     if seed is None:
         raise InvalidOption(
             "to play a scenario, run `dynacache sim play split-brain`; to run random faults, give --seed"
@@ -147,22 +151,13 @@ def many(
     return _EXIT["unknown" if verdicts["unknown"] or not is_complete else "held"]
 
 
-def _point_to_play(name: str) -> Callable[..., None]:
-    def refuse(*words: Annotated[str, cyclopts.Parameter(allow_leading_hyphen=True)]) -> None:
-        raise InvalidOption(f"{name} is a scenario; run `dynacache sim {shlex.join(['play', name, *words])}`")
-
-    return refuse
-
-
 def _arrange_help() -> None:
-    """List the users' commands first, and answer an example's name with the command that plays it."""
+    """List the users' commands first."""
     users = cyclopts.Group.create_ordered("Scenarios")
     maintainers = cyclopts.Group.create_ordered("For the maintainers of dynacache")
     for name in app:
         app[name].group = users if name in ("play", "example", "--help", "-h") else maintainers
     app.group_parameters = cyclopts.Group.create_ordered("Options of a single seed, for the maintainers")
-    for name in examples():
-        app.command(_point_to_play(name), name=name, show=False)
 
 
 _arrange_help()
