@@ -6,6 +6,8 @@ majority of the owners has acknowledged it without such a report.
 
 A client that repeats its delete at a second owner is no rival of itself. That owner sends the operation id with the
 tombstone, and the coordinator of the first attempt, which remembers the id, does not report it.
+
+Nor is a later delete of the same coordinator a rival, although it can overtake the earlier one on its way to a replica.
 """
 
 from typing import Any
@@ -24,7 +26,9 @@ def is_already_deleted(stored: bytes | None, record: bytes) -> bool:
         return False
     ours = decode(stored)
     theirs = decode(record)
-    if all(kernel.covers(theirs, dot) for dot in ours.dots):
+    senders = {writer for (_, writer), _ in theirs.dots}
+    unseen_writers = {dot[0][1] for dot in ours.dots if not kernel.covers(theirs, dot)}
+    if unseen_writers <= senders:
         return False
     removed = _removed_by(theirs)
     return bool(removed) and all(kernel.covers(ours, dot) for dot in removed)

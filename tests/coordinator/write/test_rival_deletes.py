@@ -1,5 +1,8 @@
 """Of two owners that delete one value at once, at most one answers true."""
 
+from itertools import pairwise
+from random import Random
+
 import pytest
 
 from dynacache import features
@@ -7,6 +10,7 @@ from dynacache.types import Level
 from dynacache.wire.messages import DELETE, GET, INCREMENT, MISS, SET
 from dynacache.wire.requests import RID_AT, build
 from tests.coordinator.direct.rig import DirectCluster, key_of
+from tests.fake_cluster import FakeCluster
 
 
 def cluster_with_token(size=3, write=(SET, 1, b"valid")):
@@ -87,3 +91,20 @@ def test_no_replica_reports_a_rival_until_every_node_is_upgraded(monkeypatch):
     cluster, key, (first, second, _) = cluster_with_token()
     assert race(cluster, key, [(second, b"one"), (first, b"other")])[1] is True
     assert not any(b"one" in field for *_, message in cluster.seen for field in message[-1:] if type(field) is list)
+
+
+def test_a_later_delete_of_the_same_coordinator_is_no_rival():
+    cluster = FakeCluster(3)
+    cluster.run(3)
+    draws = Random(1)
+    for number in range(40):
+        key = b"k%d" % number
+        kinds = [draws.choice((SET, DELETE, DELETE)) for _ in range(6)]
+        timeouts_ms = [draws.choice((900, 2_000)) for _ in kinds]  # writes with different timeouts travel apart
+        pipeline = [
+            [SET, key, 1, b"v", 0, 900] if kind == SET else [DELETE, key, 0, timeout_ms]
+            for kind, timeout_ms in zip(kinds, timeouts_ms, strict=True)
+        ]
+        replies = cluster.ask_many(cluster.owners(key)[0], pipeline, 0.06)
+        expected = [kind == SET or before == SET for before, kind in pairwise([DELETE, *kinds])]
+        assert [reply.applied for reply in replies] == expected
