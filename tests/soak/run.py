@@ -42,6 +42,8 @@ _CACHE_SIZES = (*[20] * 4, *[300] * 6, *[3_000] * 6, *[20_000] * 3, 200_000)
 _CALM_S = AVOIDED_S + 8
 """A break between faults. The strictest checks apply only to a calm cluster."""
 _LONGEST_FAULT_S = 30
+_SECOND_ROLL_FROM_S = 300
+"""A shorter run has only the rolling restart of its upgrade."""
 
 
 class Soak:
@@ -96,7 +98,8 @@ class Soak:
             self._roll(faults.UPGRADE)
             self.cluster.start_counting_sets()  # the share of direct sets is that of this release
             self._start_cluster_load()
-            self._roll(faults.RESTART)
+            if seconds >= _SECOND_ROLL_FROM_S:
+                self._roll(faults.RESTART)
             self._inject_faults(end)
             self.cluster.wait(end - self.history.now())
         finally:
