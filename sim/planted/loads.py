@@ -41,14 +41,14 @@ def _overtaken() -> Scenario:
 def _side_without_owners() -> Scenario:
     """The loaders reach only the two fallback nodes, each of them another one."""
     script = Script.of(nodes=5, loads_per_s=1.0)
-    owners, end_s = list(script.owners(_KEY)), SETTLED_S + 20.0
+    owners, end_s = list(script.owners(_KEY)), SETTLED_S + 27.0
     script.part(0.5, end_s, owners)
     others = [f"n{number}" for number in range(1, 6) if f"n{number}" not in owners]
     for host, name in enumerate(loader_names(script.options)[:2]):
         script.cut(0.5, end_s, [name], [*owners, others[host]])
         for at_s in range(1, int(SETTLED_S), 3):  # the client learns which nodes it reaches
             script.at(at_s, OperationKind.LOAD, key=b"", client=host, load_key=b"other", load_s=0.0)
-        _load(script, SETTLED_S + 5.0 + host, host, load_s=8.0)
+        _load(script, SETTLED_S + 12.0 + host, host, load_s=8.0)  # when the links to the owners have closed
     return script.scenario(end_s)
 
 

@@ -45,8 +45,8 @@ def _counted_on() -> Scenario:
     """An owner misses an invalidation of everything, and keeps incrementing its counter."""
     script = _split(counters=1)
     script.at(0.5, OperationKind.INCREMENT, level=_ALL, delta=5)
-    script.at(2.5, OperationKind.FLUSH, key=b"")
-    script.at(4.0, OperationKind.INCREMENT, client=1, level=_ONE, delta=1)
+    script.at(1.7, OperationKind.FLUSH, key=b"")
+    script.at(2.2, OperationKind.INCREMENT, client=1, level=_ONE, delta=1)  # before it starts a new subtotal
     return script.scenario(11.0)
 
 
