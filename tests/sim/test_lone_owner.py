@@ -149,9 +149,11 @@ def test_an_owner_that_has_restarted_empty_refuses_at_once_and_still_deletes():
         assert not split.far.exists(key, **ALL)
 
 
-def test_a_client_that_reaches_both_sides_finds_the_majority_of_the_owners():
+def test_a_client_connected_to_both_sides_finds_the_majority_of_the_owners():
     with five_nodes() as split:
         both = split.cluster.client()
+        for number in range(30):
+            both.get(f"connect{number}")
         keys = [split.key(owners) for owners in (0, 1, 2, 2)]
         split.begin(settle_s=20)
         assert all(both.add(key, 1) for key in keys)

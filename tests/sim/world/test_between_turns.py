@@ -13,7 +13,8 @@ def test_the_options_choose_the_paths(direct_writes, compiled_loop):
     script = steady(1, direct_writes=direct_writes, compiled_loop=compiled_loop, http_clients=1)
     for step in range(9):
         script.set(2.1 + step / 10, client=1, plain=True)
-        script.get(2.15 + step / 10, level=1, plain=True, gateway=step)
+        for delay_s in (0.0, 0.001):  # the second get arrives while the loop still runs for the first
+            script.get(2.15 + step / 10 + delay_s, level=1, plain=True, gateway=step)
     result = run_scenario(script.scenario())
     coverage = result.coverage
     assert result.verdict == "held"
