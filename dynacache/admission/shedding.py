@@ -12,9 +12,10 @@ import math
 from typing import Final, NamedTuple
 
 from dynacache.admission.request_costs import cost_of
-from dynacache.coordinator.request.lateness import AGE_SLACK_MS, age_of_stamp_ms
+from dynacache.coordinator.request.lateness import age_of_stamp_ms
 from dynacache.events import Message
 from dynacache.wire.busy import is_removal
+from dynacache.wire.deadlines import AGE_SLACK_MS
 from dynacache.wire.messages import SET, STAMP
 from dynacache.wire.requests import field_of, keys_of
 

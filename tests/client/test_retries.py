@@ -275,3 +275,16 @@ def test_an_error_that_many_keys_share_names_each_refusal_once():
         call.uncertain = shared
         give_up(call, UnavailableError("down"))
     assert shared.__notes__ == ["a later attempt was refused: down"]
+
+
+@pytest.mark.parametrize(
+    ("timeout_ms", "left_s", "is_retried"),
+    [(4250, 0.01, False), (4250, 0.2, False), (4250, 0.3, True), (150, 0.1, True)],
+)
+def test_a_refused_update_is_not_resent_when_it_could_outlive_its_caller(timeout_ms, left_s, is_retried):
+    call = increment()
+    call.message[call.timeout_position] = timeout_ms
+    call.reply = [ERROR, 1, NotReady.code, "the request arrived too late and was not run"]
+    call.deadline_s = 5.0
+    assert (settle(call, POLICY, 5.0 - left_s, random.Random(1)) is not None) == is_retried
+    assert is_retried or isinstance(call.error, NotReady)

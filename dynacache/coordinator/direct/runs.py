@@ -16,7 +16,6 @@ from dynacache.coordinator.dispatch.fast_path import PLANS_LIMIT, SET_DEFAULTS, 
 from dynacache.coordinator.dispatch.plain_fills import FILL_LENGTH
 from dynacache.coordinator.local.fills import PlainFill
 from dynacache.coordinator.request.key_order import LOOPBACK
-from dynacache.coordinator.request.lateness import AGE_SLACK_MS
 from dynacache.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS
 from dynacache.coordinator.write.quorum import Quorum
 from dynacache.errors import DynacacheError
@@ -29,6 +28,7 @@ from dynacache.storage import primitives
 from dynacache.types import Level
 from dynacache.versioning.attachments import pack_tags
 from dynacache.versioning.records.packed import FILL, SLIDING, TAGGED
+from dynacache.wire.deadlines import AGE_SLACK_MS
 from dynacache.wire.messages import (
     DELETE,
     DONE,

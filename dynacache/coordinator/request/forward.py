@@ -28,7 +28,6 @@ from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.request.key_order import FORWARDED, KeyOrder, size_of
 from dynacache.coordinator.request.key_order import LOOPBACK as LOOPBACK
 from dynacache.coordinator.request.lateness import (
-    AGE_SLACK_MS,
     TOO_LATE,
     Lateness,
     is_overwrite,
@@ -48,7 +47,7 @@ from dynacache.runtime.links import Link
 from dynacache.runtime.peer_health import ROUND_S
 from dynacache.runtime.turn import Turn
 from dynacache.wire.cursors import unpack_cursor
-from dynacache.wire.deadlines import with_margin_ms
+from dynacache.wire.deadlines import AGE_SLACK_MS, with_margin_ms
 from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, BATCH, ERROR, FORWARD, FORWARD_REPLY, GET, PONG, SCAN, TRANSACT
 from dynacache.wire.positions import ERROR_CODE_AT, ERROR_TEXT_AT
 from dynacache.wire.requests import (

@@ -30,13 +30,11 @@ from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.turn import Turn
 from dynacache.types import Level
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.wire.deadlines import with_margin_ms
+from dynacache.wire.deadlines import AGE_SLACK_MS, with_margin_ms
 from dynacache.wire.messages import DELETE, SET, STAMP, TIME, TRANSACT
 from dynacache.wire.positions import STAMP_SENT_AT, STAMP_WANTS_TIME_AT
 from dynacache.wire.requests import DEPENDENT_FLAGS, KEY_AT, REQUESTS, TIMEOUT_AT, field_of, fields_of, only_reads
 
-AGE_SLACK_MS: Final = 250
-"""A request this young is never late, because a client only estimates this node's time."""
 AGE_SLACK_S: Final = AGE_SLACK_MS / 1000
 
 TOO_LATE: Final = "the request arrived too late and was not run"

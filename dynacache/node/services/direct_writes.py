@@ -27,7 +27,6 @@ from dynacache.coordinator.direct.promotion import PendingFlight
 from dynacache.coordinator.direct.runs import COST_UNIT_BYTES, Runs
 from dynacache.coordinator.dispatch.fast_path import FastPath
 from dynacache.coordinator.request.forward import forward_reply, in_frames
-from dynacache.coordinator.request.lateness import AGE_SLACK_MS
 from dynacache.coordinator.write.group import GROUP_LIMIT_BYTES
 from dynacache.coordinator.write.replica import Replica
 from dynacache.events import ConnectionId, Effects, Message
@@ -36,6 +35,7 @@ from dynacache.node.services.direct_reads import DirectReads
 from dynacache.runtime.ports import HintPort, WriteLog
 from dynacache.types import Instant, NodeId
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
+from dynacache.wire.deadlines import AGE_SLACK_MS
 from dynacache.wire.messages import DELETE, FORWARD, SET, STAMP, TIME, WRITE, WRITE_MANY
 from dynacache.wire.peer_shapes import are_messages
 from dynacache.wire.peers import Forward, Write
