@@ -53,7 +53,7 @@ def _hot_keys_on_full_nodes() -> Scenario:
 
 def _cut_off_during_touches(is_overwritten: bool) -> Scenario:
     """A node is cut off while it extends TTLs. The keys are overwritten or read, and expire before it returns."""
-    script = Script.of(seed=3, clients=_TOUCHED_KEYS)
+    script = Script.of(seed=3 if is_overwritten else 4, clients=_TOUCHED_KEYS)
     owners = script.owners()
     for index, key in enumerate(script.keys_of(owners, _TOUCHED_KEYS)):
         about: dict[str, Any] = {"key": key, "client": index, "level": 3}

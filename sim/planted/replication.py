@@ -149,7 +149,7 @@ def _sloppy_start(original: Callable[..., Any]) -> Callable[..., Any]:
 
 def _two_sides() -> Scenario:
     """A strict write reaches one owner and fallbacks; a strict read then asks the other two."""
-    script = Script.of(nodes=5, hint_settle_s=40.0)
+    script = Script.of(seed=2, nodes=5, hint_settle_s=40.0)
     first, *others = script.owners()
     script.set(0.5, level=3)
     script.part(1.0, 12.0, list(others))
