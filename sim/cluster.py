@@ -218,7 +218,7 @@ class SimulatedCluster:
         """Separate two or more sides, for a ``duration`` or until ``heal``.
 
         A side lists nodes, zones and clients, including Django's ``cache``. `url` stands for all of its clients that no
-        side names. Whoever is on no side reaches all of them.
+        side names. A node or client on no side reaches all.
         """
         self.fault("partition", after_s=after_s, sides=sides, **arguments)
 

@@ -1,4 +1,4 @@
-"""Judges each get by the writes that the clients had made, without looking into the nodes.
+"""Checks each get against the writes that the clients had made, without looking into the nodes.
 
 A write is newer than another if it began after that one's call had ended.
 """

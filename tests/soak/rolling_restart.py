@@ -20,7 +20,7 @@ _FILLER_CALLS = 10
 
 
 def fill_ghost_tables(cluster):
-    """Write small values that nobody reads, until the nodes must forget what they have evicted."""
+    """Write small values that are never read, until the nodes must forget what they have evicted."""
     with _client(cluster, MACHINES[0]) as cache:
         keys = (f"filler:{number}" for number in itertools.count())
 
