@@ -280,7 +280,12 @@ class Case:
             event.cause is StoreCause.DISCARD or (event.cause is StoreCause.REMOVE and event.after is None)
             for event in departures
         )
-        return dropped and self.evictions.hides(key, self.ledger.mints[key, dot].version.time)
+        if not dropped:
+            return False
+        time = self.ledger.mints[key, dot].version.time
+        if any(event.cause is StoreCause.REAP for event in departures):  # its own reaping shows no lack of memory
+            return self.evictions.lacked_room(key, time)
+        return self.evictions.hides(key, time)
 
     def why_held(self, key: bytes, written_s: float, tags: tuple[bytes, ...]) -> Exemption | None:
         """Return why every invalidation of a value or member may have been lost before it reached a replica."""

@@ -89,6 +89,13 @@ class Evictions:
         """Return whether a version of this time or later left without an order, or a later entry is forgotten."""
         return milliseconds(time) <= max(self._chosen_ms.get(key, 0), self._forgotten_ms(self._partition(key)))
 
+    def lacked_room(self, key: bytes, time: int) -> bool:
+        """Return whether a version of this time or later was evicted or declined, or a later entry is forgotten."""
+        evicted = (time_of(each.before) for each in self.explained(key) if each.before is not None)
+        declined = (each.time for each in self._declined.get(key, ()))
+        newest_ms = max(map(milliseconds, (*evicted, *declined)), default=0)
+        return milliseconds(time) <= max(newest_ms, self._forgotten_ms(self._partition(key)))
+
     def _remove(self, event: StoreEvent, is_ordered: bool) -> None:
         assert event.before is not None
         time = time_of(event.before)
