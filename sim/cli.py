@@ -21,19 +21,19 @@ from dynacache.types import Level
 from .checkers import shares
 from .checkers.exemptions import used
 from .checkers.names import titled
-from .directed import DIRECTED, PROMOTIONS, Directed
+from .directed.catalogue import DIRECTED, PROMOTIONS, Directed
 from .faults.schedule import to_json
 from .faults.wording import counted, described, seconds
-from .planted.command import register as register_planted
 from .play.command import register as register_play
-from .ring.command import register as register_model
 from .runner.coverage import SEEDS_ENOUGH, unreached
 from .runner.explain import register as register_explain
 from .runner.flags import Fixed
 from .runner.many import Summary, Tally, run_many
 from .runner.run import Result, Scenario, draw_scenario, run_scenario
-from .studies.command import register
-from .studies.speed import register as register_speed
+from .tools.planted.command import register as register_planted
+from .tools.ring.command import register as register_model
+from .tools.studies.command import register
+from .tools.studies.speed import register as register_speed
 from .world import paths
 
 Output = Literal["table", "json"]

@@ -20,17 +20,17 @@ from dynacache.client.serializers import Serializer
 from dynacache.client.settings import parse_settings
 from dynacache.errors import DynacacheError, UnavailableError
 
-from .cluster_client import HostedClient, SimulatedClient
-from .cluster_client import Pending as Pending
-from .cluster_settings import FixtureSettings, arrange, zone_named
-from .cluster_threads import Scheduler
-from .cluster_url import URL, Hosts
 from .faults import draw as fault_draw
 from .faults import values
 from .faults.apply import Trouble
 from .faults.requests import Cast, inject, requested
 from .faults.schedule import FAULT_KINDS, Fault
 from .faults.values import Mistake
+from .hosting.client import HostedClient, SimulatedClient
+from .hosting.client import Pending as Pending
+from .hosting.settings import FixtureSettings, arrange, zone_named
+from .hosting.threads import Scheduler
+from .hosting.url import URL, Hosts
 from .options import Options
 from .world.world import World
 

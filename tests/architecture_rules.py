@@ -72,11 +72,11 @@ WORLDLY = ("extensions", "compiled", "entropy", "security.tls", *SHELLS, "harnes
 SIMULATOR_RANK = 7
 """The simulator uses what is below: the cores, never a shell."""
 SIMULATED_CLIENT = (
-    "sim.cluster_client",
-    "sim.cluster_host",
-    "sim.cluster_pacer",
-    "sim.cluster_threads",
-    "sim.cluster_url",
+    "sim.hosting.client",
+    "sim.hosting.host",
+    "sim.hosting.pacer",
+    "sim.hosting.threads",
+    "sim.hosting.url",
 )
 """These run the ordinary client for application tests, so they may import ``client.io`` and what they imitate."""
 IMITATED = {"select", "socket", "threading"}
@@ -89,13 +89,13 @@ SIMULATOR_WORLDLY = (
     "sim.runner.flags",
     "sim.fixture",
     "sim.runner.many",
-    "sim.planted.command",
-    "sim.planted.pure",
+    "sim.tools.planted.command",
+    "sim.tools.planted.pure",
     "sim.play.command",
-    "sim.ring.command",
-    "sim.studies.large_cluster",
-    "sim.studies.speed",
-    "sim.studies.command",
+    "sim.tools.ring.command",
+    "sim.tools.studies.large_cluster",
+    "sim.tools.studies.speed",
+    "sim.tools.studies.command",
 )
 """Modules of the simulator that know real time, terminals, processes or pytest; a run itself knows none of these."""
 FUNCTION_LINES_LIMIT = 70
@@ -119,7 +119,7 @@ SHIFTS_OTHER_NUMBERS = {
     "dynacache.entropy",  # an incarnation
     "dynacache.redis.lua.helpers",  # a random seed
     "dynacache.wire.change_codes",  # a fingerprint
-    "sim.studies.gossip_world",  # an IP address
+    "sim.tools.studies.gossip_world",  # an IP address
     "sim.world.machine",  # an incarnation
 }
 

@@ -16,12 +16,12 @@ BEFORE_A_RELEASE = (
     # The project's own tools.
     "tests/bench/",
     "tests/processes/test_bench.py",
-    "tests/sim/planted/test_command.py",
-    "tests/sim/planted/test_hunting.py",
-    "tests/sim/planted/test_catalogue.py::test_a_",
-    "tests/sim/ring/",
+    "tests/sim/tools/planted/test_command.py",
+    "tests/sim/tools/planted/test_hunting.py",
+    "tests/sim/tools/planted/test_catalogue.py::test_a_",
+    "tests/sim/tools/ring/",
     "tests/sim/runner/",
-    "tests/sim/studies/",
+    "tests/sim/tools/studies/",
     "tests/test_changed.py",
     "tests/test_extensions.py",
     # Programs that take long to build or start.

@@ -1,6 +1,6 @@
 """I36: of the callers that delete a one-time token, exactly one gets true, and no later read shows the token.
 
-A token is the first value of its key. See ``planted.deletes``, whose faults excuse nothing.
+A token is the first value of its key. See ``directed.tokens``, whose faults excuse nothing.
 """
 
 from typing import Final

@@ -10,7 +10,7 @@ import attrs
 
 from dynacache.errors import DynacacheError
 
-from ..cluster_client import Client
+from ..hosting.client import Client
 from .history import Remains, decode_value, encode_value
 from .load import KEYS_AT_REST, Call, Kind, Load
 

@@ -9,13 +9,13 @@ import attrs
 from dynacache.cluster.placement.partitions import DEFAULT_PARTITION_COUNT
 from dynacache.parsing import parse_bool, parse_level, parse_size
 
-from ..cluster_settings import clients_of, delays_of, fsync_of, zone_latency_s_of, zones_of
 from ..faults import values
 from ..faults.kinds import ALIASES, KINDS
 from ..faults.requests import Cast, requested
 from ..faults.schedule import Fault
 from ..faults.values import Mistake, plain_key, unexpected
 from ..faults.wording import effect_of, seconds
+from ..hosting.settings import clients_of, delays_of, fsync_of, zone_latency_s_of, zones_of
 from ..options import Options
 from .expectations import needs_success, read_bounds
 from .load import Kind, Load

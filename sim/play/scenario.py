@@ -10,9 +10,9 @@ import attrs
 
 from dynacache.types import Level
 
-from ..cluster_settings import ClientSettings, Zones, latency_s_of
 from ..faults.schedule import Fault
 from ..faults.wording import seconds
+from ..hosting.settings import ClientSettings, Zones, latency_s_of
 from ..options import Options
 from .load import Load
 

@@ -13,12 +13,12 @@ from dynacache.errors import InvalidOption, UnavailableError
 from dynacache.node import Node
 from dynacache.runtime.counters import Counters
 
-from ..cluster_client import HostedClient
-from ..cluster_settings import arrange
-from ..cluster_threads import Scheduler
-from ..cluster_url import URL, Hosts
 from ..faults.requests import inject
 from ..faults.values import Mistake
+from ..hosting.client import HostedClient
+from ..hosting.settings import arrange
+from ..hosting.threads import Scheduler
+from ..hosting.url import URL, Hosts
 from ..world.world import World
 from .calling import Caller, read_remains
 from .history import History

@@ -7,7 +7,7 @@ without fixed options. ``directed`` reaches them with fewer. Other counters may 
 from collections.abc import Mapping
 from typing import Final
 
-from ..planted.promotions import FLIGHTS, GETS
+from ..directed.promotions import FLIGHTS, GETS
 from ..world.paths import flight_promoted, get_promoted
 
 SEEDS_ENOUGH: Final = 300

@@ -16,8 +16,9 @@ from dynacache.versioning.kernel import BLIND, EXPIRED, TOMBSTONE
 from dynacache.versioning.layout import ENTRY
 from dynacache.versioning.records import last_write_wins
 from sim.checkers.case import Case
-from sim.planted.bug import Bug, Patch, Script
-from sim.planted.collections import GENERAL_WRITES
+from sim.directed.script import Script
+from sim.tools.planted.bug import Bug, Patch
+from sim.tools.planted.collections import GENERAL_WRITES
 
 
 def _bug(name: str, invariant: str, owner: Any, method: str, wrap: Callable[[Any], Any]) -> Bug:

@@ -5,7 +5,7 @@ or condemned), which moves no reads. It proceeds once a majority of the voters h
 no conflicting change. Two majorities share a voter, whose table only grows, so the later change has seen the earlier
 one.
 
-Gossip alone is not enough. Concurrent joins and removals break quorum reads in the model (``sim.ring``, mutation
+Gossip alone is not enough. Concurrent joins and removals break quorum reads in the model (``sim.tools.ring``, mutation
 ``no_claims``), and a minority could remove the majority.
 """
 

@@ -12,7 +12,7 @@ from dynacache.cluster.placement.continuity import gained
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.rendezvous import distance
 from dynacache.cluster.placement.table import MemberState, MemberTable
-from sim.ring import table as model
+from sim.tools.ring import table as model
 from tests.cluster.placement.strategies import cluster, entry
 
 FOUR = cluster(4)

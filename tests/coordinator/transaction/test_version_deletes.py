@@ -3,7 +3,7 @@
 import pytest
 
 from dynacache.types import KeyChange
-from sim.planted.bug import Script
+from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import run_scenario
 from tests.strong.nodes import Nodes

@@ -3,7 +3,7 @@
 import pytest
 
 from dynacache.persistence.core import PersistentNode
-from sim.planted.bug import Script
+from sim.directed.script import Script
 from sim.recording.history import StoreCause
 from sim.runner.run import run_scenario
 

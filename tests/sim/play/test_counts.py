@@ -5,7 +5,7 @@ import pytest
 
 from dynacache.errors import InvalidOption, Overloaded
 from dynacache.types import Level
-from sim.cluster_client import HostedClient
+from sim.hosting.client import HostedClient
 from sim.play.counts import Run, Totals
 from sim.play.load import KEYS_AT_REST
 from sim.play.timeline import timeline_text

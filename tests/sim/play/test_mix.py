@@ -7,7 +7,7 @@ import pytest
 
 from dynacache.client.handles.sets import SetOf
 from dynacache.errors import Overloaded
-from sim.cluster_client import HostedClient
+from sim.hosting.client import HostedClient
 from sim.play.calling import Caller
 from sim.play.counts import Run, Totals
 from sim.play.load import Kind

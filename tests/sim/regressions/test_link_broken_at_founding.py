@@ -8,10 +8,11 @@ import pytest
 
 from dynacache.cluster.bootstrap.founding import Founding
 from dynacache.types import Level
+from sim.directed.script import Script
 from sim.faults.draw import STARTUP_S
-from sim.planted.bug import Bug, Patch, Script, active
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario, run_scenario
+from sim.tools.planted.bug import Bug, Patch, active
 from sim.world.heap import START_S
 from sim.world.world import World
 

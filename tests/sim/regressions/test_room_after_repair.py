@@ -1,6 +1,6 @@
 """A full node that gains room by evicting outdated values gets the values that it has missed."""
 
-from sim.planted.bug import Script
+from sim.directed.script import Script
 from sim.runner.run import run_scenario
 
 

@@ -6,11 +6,11 @@ import pytest
 
 import sim.runner.explain as module
 from dynacache.errors import InvalidOption
-from sim.planted.bug import active
-from sim.planted.catalogue import BUGS
 from sim.runner.explain import explain, folder_of, store_in
 from sim.runner.regressions import loads
 from sim.runner.run import Scenario, run_scenario
+from sim.tools.planted.bug import active
+from sim.tools.planted.catalogue import BUGS
 
 BUG = BUGS["hint dropped silently"]
 

@@ -8,10 +8,10 @@ import pytest
 
 from sim.faults.schedule import Fault
 from sim.options import Options
-from sim.planted.bug import active
 from sim.recording.history import OperationKind
 from sim.runner.regressions import Regression, dumps, file_name, loads
 from sim.runner.run import Scenario, draw_scenario, run_scenario
+from sim.tools.planted.bug import active
 from sim.workload.operations import Operation
 from tests.sim.restored import RESTORED
 

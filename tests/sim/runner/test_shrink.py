@@ -2,7 +2,7 @@ from typing import Any
 
 import attrs
 
-from sim.planted.bug import Script
+from sim.directed.script import Script
 from sim.recording.evidence import Violation
 from sim.recording.history import OperationKind
 from sim.runner.run import Result, Scenario

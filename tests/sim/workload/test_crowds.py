@@ -2,11 +2,11 @@
 
 import pytest
 
-from sim.planted.admission import crowd_at_a_slow_node
-from sim.planted.bug import active
-from sim.planted.catalogue import BUGS
+from sim.directed.crowds import crowd_at_a_slow_node
 from sim.runner.run import run_scenario
 from sim.scenario.drawn_options import draw
+from sim.tools.planted.bug import active
+from sim.tools.planted.catalogue import BUGS
 from sim.world.admitting import PACED
 
 

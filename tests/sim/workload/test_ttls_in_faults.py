@@ -2,8 +2,8 @@
 
 import pytest
 
+from sim.directed.script import Script
 from sim.faults.draw import node_names
-from sim.planted.bug import Script
 from sim.runner.run import run_scenario
 from sim.scenario.draws import Draws
 from sim.workload import ttls_in_faults

@@ -2,9 +2,9 @@
 
 import pytest
 
-from sim.planted.promotions import steady
-from sim.planted.pure import call_in_pure_build
+from sim.directed.promotions import steady
 from sim.runner.run import draw_scenario, run_scenario
+from sim.tools.planted.pure import call_in_pure_build
 from sim.world.paths import DIRECT_SETS, RELAYED_GETS, SETS, summary
 
 

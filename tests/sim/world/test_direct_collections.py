@@ -1,6 +1,6 @@
 """Simulated nodes answer reads of small collections without a turn, as real ones do."""
 
-from sim.planted.bug import Script
+from sim.directed.script import Script
 from sim.runner.run import run_scenario
 
 

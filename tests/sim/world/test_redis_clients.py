@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from dynacache.redis.session import Session
-from sim.planted.bug import Script
+from sim.directed.script import Script
 from sim.recording.history import OperationKind, Outcome
 from sim.runner import regressions
 from sim.runner.run import draw_scenario, run_scenario

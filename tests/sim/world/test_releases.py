@@ -5,9 +5,9 @@ import pytest
 from dynacache.wire.messages import PROTOCOL_VERSION_MAX
 from sim.checkers.conditions import Conditions
 from sim.cluster import SimulatedCluster
+from sim.directed.script import Script
 from sim.faults import upgrades
 from sim.options import OLDEST_VERSION, Options
-from sim.planted.bug import Script
 from sim.runner.run import run_scenario
 from sim.scenario.drawn_options import draw
 from sim.scenario.draws import Draws

@@ -4,7 +4,7 @@ import pytest
 
 from dynacache.namespaces.names import qualify
 from dynacache.types import Level
-from sim.planted.bug import Script
+from sim.directed.script import Script
 from sim.recording.history import OperationKind, Outcome
 from sim.runner.run import run_scenario
 

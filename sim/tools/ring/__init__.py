@@ -1,0 +1,1 @@
+"""A small model of ring changes: the rules alone, without stores, codecs or real tables (see ``model``)."""
