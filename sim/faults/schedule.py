@@ -10,13 +10,10 @@ from typing import Any, Final
 
 import attrs
 
-from .kinds import DRAWN, KINDS, OF_DISKS
+from .kinds import DRAWN, KINDS
 
 FAULT_KINDS: Final = {name: kind.arguments for name, kind in DRAWN.items()}
 """The kinds that any seed may draw, and their arguments."""
-
-DISK_FAULT_KINDS: Final = {name: kind.arguments for name, kind in OF_DISKS.items()}
-"""Fault kinds for runs with data directories."""
 
 
 @attrs.frozen
@@ -39,8 +36,3 @@ class Fault:
 def to_json(faults: Sequence[Fault]) -> str:
     """Return a schedule as JSON text."""
     return json.dumps([[fault.at_s, fault.kind, fault.arguments] for fault in faults], sort_keys=True)
-
-
-def from_json(text: str) -> tuple[Fault, ...]:
-    """Parse a schedule. Raises ValueError."""
-    return tuple(Fault(at_s, kind, arguments) for at_s, kind, arguments in json.loads(text))

@@ -119,18 +119,6 @@ class Ledger:
         """Return all dots minted for a key, in order."""
         return self._dots.get(key, [])
 
-    def ancestors(self, key: bytes, dot: Dot) -> set[Dot]:
-        """Return everything that a version superseded, directly or indirectly."""
-        found: set[Dot] = set()
-        left = [dot]
-        while left:
-            mint = self.mints.get((key, left.pop()))
-            if mint is not None:
-                fresh = [each for each in (*mint.superseded, *mint.beyond) if each not in found]
-                found.update(fresh)
-                left.extend(fresh)
-        return found
-
     def successors(self, key: bytes, dot: Dot) -> set[Dot]:
         """Return everything that superseded a version, directly or indirectly."""
         found: set[Dot] = set()

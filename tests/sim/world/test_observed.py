@@ -307,7 +307,7 @@ def test_a_write_invalidated_on_arrival_supersedes_only_unexpired_versions(has_e
     node.turn.now_ms += 400 if has_ended else 200
     node.engine.put(1, KEY, record(node.local.issuer, None if has_ended else first)[0])
     (old_dot, new_dot) = Ledger.of(events).dots(KEY)
-    assert Ledger.of(events).ancestors(KEY, new_dot) == (set() if has_ended else {old_dot})
+    assert Ledger.of(events).successors(KEY, old_dot) == (set() if has_ended else {new_dot})
 
 
 def test_a_peers_clock_reply_is_recorded() -> None:
