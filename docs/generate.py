@@ -36,7 +36,10 @@ PAGES = [
     _DOCS / "internals" / "architecture.md",
 ]
 _BLOCK = re.compile(r"(<!-- generated: (.*?) -->\n).*?(<!-- end -->)", re.DOTALL)
-_INTERNAL = {"carrier", "carry", "carry_load", "carry_steps", "pool", "requests", "timeout_s", "type_name"}
+_INTERNAL = {
+    *("execute", "execute_load", "execute_steps", "executor", "pool", "requests", "timeout_s", "type_name"),
+    *("carrier", "carry", "carry_load", "carry_steps"),
+}
 _CONSTRUCTED = {"Client", "NearCache", "PostgresStore", "RetryPolicy", "SQLiteStore", "WriteBehind"}
 """Classes that users construct themselves."""
 _MAIN_SECTIONS = {"alerts", "cluster", "http", "observability", "persistence", "resp", "tls"}

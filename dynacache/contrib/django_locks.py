@@ -116,7 +116,7 @@ class DjangoLock:
         requests = self._client.requests
         key = encode_key(self._key, requests.head)
         message = build(LOCK, key=key, owner=requests.next_id(), ttl_ms=0, only_asks=True)
-        return int(self._client.carry(call_of(message, key, results.read_number)))
+        return int(self._client.execute(call_of(message, key, results.read_number)))
 
     @contextlib.contextmanager
     def _acquired(self) -> Iterator[_Acquisition]:

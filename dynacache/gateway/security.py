@@ -75,9 +75,9 @@ class _Restricted(AsyncOperations):
         self.requests = client.requests
 
     @property
-    def carrier(self) -> AsyncSession:
+    def executor(self) -> AsyncSession:
         """For routing only: what is sent through it is not checked."""
-        return self._client.carrier
+        return self._client.executor
 
     async def run(self, calls: Sequence[Call[Any]]) -> None:
         """Run all calls, or none of them if one is denied."""

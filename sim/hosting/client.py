@@ -86,13 +86,17 @@ class Beginning(ClientOperations[Any]):
         """What builds the calls."""
         return self._client.requests
 
-    def carry(self, call: Call[R]) -> Pending[R]:
+    def execute(self, call: Call[R]) -> Pending[R]:
         """Start a handle's call: ``client.begin.set_of("tags").add("red")``."""
         return Pending(self._client, call, _as_sent(call))
 
-    def carry_steps(self, steps: Steps[Any]) -> Pending[Any]:
+    def execute_steps(self, steps: Steps[Any]) -> Pending[Any]:
         """Reject operations that need several calls."""
         raise InvalidRequest("begin: an operation on several keys needs more than one request")
+
+    # The names in earlier releases.
+    carry = execute
+    carry_steps = execute_steps
 
 
 def _logged(build: Function) -> Function:
@@ -134,9 +138,9 @@ class SimulatedClient(_LoggedAsWritten, Operations):
         return f"<simulated client {self.name}>"
 
     @property
-    def carrier(self) -> BlockingSession:
+    def executor(self) -> BlockingSession:
         """The object that holds the connections."""
-        return self._target.carrier
+        return self._target.executor
 
     @property
     def begin(self) -> Beginning:
@@ -183,8 +187,8 @@ class SimulatedClient(_LoggedAsWritten, Operations):
 
     def close(self) -> None:
         """Flush write-behind queues. The connections stay usable until the cluster is closed."""
-        if (runtime := self.carrier.pool.runtime) is not None:
-            self.carry_steps(runtime.finish_queues())
+        if (runtime := self.executor.pool.runtime) is not None:
+            self.execute_steps(runtime.finish_queues())
 
     def __enter__(self) -> Self:
         return self

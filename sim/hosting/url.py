@@ -88,7 +88,7 @@ class Hosts:
     def name_of(self, client: object) -> str | None:
         """Return the host of a client, namespace, session or Django cache, or None if it does not use this cluster."""
         client = getattr(client, "client", client)
-        host = getattr(getattr(client, "carrier", None), "_host", None)
+        host = getattr(getattr(client, "executor", None), "_host", None)
         return getattr(host, "name", None) if getattr(host, "scheduler", None) is self.scheduler else None
 
 

@@ -19,14 +19,14 @@ def cache():
 
 def test_every_way_to_set_takes_tags(cache):
     def tags_after(call):
-        cache.carry(call)
-        return cache.carry(requests.fetch(call.key)).tags
+        cache.execute(call)
+        return cache.execute(requests.fetch(call.key)).tags
 
     requests = cache.requests
     assert tags_after(requests.add("k", 1, tags=["a"])) == (b"a",)
     assert tags_after(requests.replace("k", 2, tags=["b"])) == (b"b",)
     assert tags_after(requests.get_and_set("k", 3, tags=["c"])) == (b"c",)
-    version = cache.carry(requests.fetch("k")).version
+    version = cache.execute(requests.fetch("k")).version
     assert tags_after(requests.compare_and_set("k", version, 4, tags=["d"])) == (b"d",)
     calls = set_calls(requests, {"x": 1, "y": 2}, None, None, None, tags=iter(["e"]))
     assert [tags_after(call) for call in calls] == [(b"e",), (b"e",)]
@@ -34,10 +34,10 @@ def test_every_way_to_set_takes_tags(cache):
 
 def test_taking_an_undecodable_value_says_that_it_is_gone(cache):
     cache.requests = attrs.evolve(cache.requests, codec=codec_of("pickle"))
-    cache.carry(cache.requests.set("k", [1]))
+    cache.execute(cache.requests.set("k", [1]))
     cache.list("l").push_left([1])
     cache.requests = attrs.evolve(cache.requests, codec=BUILT_IN)
-    for take in (lambda: cache.carry(cache.requests.get_and_delete("k")), cache.list("l").pop_left):
+    for take in (lambda: cache.execute(cache.requests.get_and_delete("k")), cache.list("l").pop_left):
         with pytest.raises(UncertainError, match="was applied") as caught:
             take()
         assert caught.value.payload == codec_of("pickle").encode([1])[1]

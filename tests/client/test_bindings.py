@@ -18,7 +18,7 @@ CLASSES = [kind for name in dynacache.__all__ if isinstance(kind := getattr(dyna
 @pytest.mark.parametrize("kind", CLASSES, ids=lambda kind: kind.__name__)
 def test_help_shows_no_internal_types(kind):
     for name, method in inspect.getmembers(kind, inspect.isfunction):
-        if not name.startswith(("_", "carry", "run")):
+        if not name.startswith(("_", "carry", "execute", "run")):
             assert not re.search(r"Call\[|Generator\[|requests", str(inspect.signature(method))), name
 
 

@@ -288,7 +288,8 @@ REQUESTS = {
 
 def test_every_request_method_is_listed():
     methods = {name for name, _ in inspect.getmembers(AsyncOperations, inspect.iscoroutinefunction)}
-    below = {"carry", "carry_steps", "run_one", "command"}  # `command` is `report` with another message kind
+    below = {"execute", "execute_steps", "run_one", "command"}  # `command` is `report` with another message kind
+    below |= {"carry", "carry_steps"}  # aliases
     assert {name for name in methods if name[0] != "_"} - below - REQUESTS.keys() == {"get_or_load", "get_or_load_many"}
 
 

@@ -28,7 +28,10 @@ SIMULATED_OPTIONS = ["nodes", "zones", "replication_factor", "joiners", "victims
 FAULTS = "dynacache.simulator.faults.schedule:FAULT_KINDS"
 CONSTRUCTED = {"Client", "NearCache", "RetryPolicy", "WriteBehind", *CONTRIB.values()}
 """The other classes are built by the package, or by the names of their fields."""
-INTERNAL = {"blocking", "carrier", "carry", "carry_load", "carry_steps", "pool", "router", "timeout_s"}
+INTERNAL = {
+    *("blocking", "execute", "execute_load", "execute_steps", "executor", "pool", "router", "timeout_s"),
+    *("carrier", "carry", "carry_load", "carry_steps"),
+}
 """The clients' plumbing, which the API reference leaves out."""
 
 

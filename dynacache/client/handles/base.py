@@ -64,19 +64,19 @@ class Writing(Reading, total=False):
     tags: Iterable[Key]
 
 
-class Carrier(Protocol):
-    """A client, as handles see it."""
+class Executor(Protocol):
+    """The client or pipeline that executes the calls of a handle."""
 
     @property
     def requests(self) -> Requests:
         """The client's request builder."""
         ...
 
-    def carry(self, call: Call[Any]) -> Any:
-        """Run one call, and return what the mode specifies."""
+    def execute(self, call: Call[Any]) -> Any:
+        """Run one call. Return its result, an awaitable of the result, or its position in a pipeline."""
         ...
 
-    def carry_steps(self, steps: Steps[Any]) -> Any:
+    def execute_steps(self, steps: Steps[Any]) -> Any:
         """Run an operation that needs several calls."""
         ...
 
@@ -96,7 +96,7 @@ def operation(build: Callable[Concatenate[Any, P], Call[R]]) -> Operation[P, R]:
     """Make a method from a function that builds a call."""
 
     def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
-        return self._carrier.carry(build(self, *args, **kwargs))
+        return self._executor.execute(build(self, *args, **kwargs))
 
     return cast("Operation[P, R]", described(method, build))
 
@@ -105,7 +105,7 @@ def several(build: Callable[Concatenate[Any, P], Steps[R]]) -> Several[P, R]:
     """Make a method from a generator of steps."""
 
     def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
-        return self._carrier.carry_steps(build(self, *args, **kwargs))
+        return self._executor.execute_steps(build(self, *args, **kwargs))
 
     return cast("Several[P, R]", described(method, build))
 
@@ -123,14 +123,14 @@ class Handle(Styled[ModeT]):
     ``exists`` and ``delete`` apply to the whole collection.
     """
 
-    __slots__ = ("_carrier", "key")
+    __slots__ = ("_executor", "key")
 
     type_name: ClassVar[str]
     """The prefix of its operations' names in `dynacache.datatypes.operations`."""
 
-    def __init__(self, carrier: Carrier, key: Key) -> None:
+    def __init__(self, executor: Executor, key: Key) -> None:
         """Use a client's methods, such as ``hash``, instead of calling this."""
-        self._carrier = carrier
+        self._executor = executor
         self.key = key
 
     def __repr__(self) -> str:
@@ -139,16 +139,16 @@ class Handle(Styled[ModeT]):
     @operation
     def touch(self, ttl: Duration | None, **options: Unpack[Reading]) -> Call[bool]:
         """Set the TTL of the key; return False if it does not exist."""
-        return self._carrier.requests.touch(self.key, ttl, **options)
+        return self._executor.requests.touch(self.key, ttl, **options)
 
     @operation
     def persist(self, **options: Unpack[Reading]) -> Call[bool]:
         """Remove the TTL of the key; return False if it does not exist."""
-        return self._carrier.requests.persist(self.key, **options)
+        return self._executor.requests.persist(self.key, **options)
 
     @property
     def _codec(self) -> Codec:
-        return self._carrier.requests.codec
+        return self._executor.requests.codec
 
     def _decoding(self, convert: Callable[[Decode, Any, Any], Any]) -> Decoder:
         """Like `returned`, for a conversion that first takes the client's value decoder."""
@@ -170,7 +170,7 @@ class Handle(Styled[ModeT]):
         """Build the call of an operation on this key, or on another one of the same type."""
         operation = _BY_NAME[f"{self.type_name}.{name}"]
         operation.check(arguments)
-        requests = self._carrier.requests
+        requests = self._executor.requests
         encoded = encode_key(self.key if key is None else key, requests.head)
         writes = operation.writes
         wire_level, staleness_s = (requests.options.write(level), 0.0) if writes else requests.options.read(level, None)

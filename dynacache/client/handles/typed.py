@@ -3,7 +3,7 @@
 from typing import cast
 
 from dynacache.client.bindings import ModeT, Styled
-from dynacache.client.handles.base import Carrier
+from dynacache.client.handles.base import Executor
 from dynacache.client.handles.bitmaps import Bitmap
 from dynacache.client.handles.counters import Counter
 from dynacache.client.handles.hashes import Hash
@@ -21,28 +21,28 @@ class Typed(Styled[ModeT]):
 
     def set_of(self, key: Key) -> SetOf[ModeT]:
         """Return a handle for the set at a key. (The name ``set`` is taken by the method that stores a value.)"""
-        return SetOf(cast(Carrier, self), key)
+        return SetOf(cast(Executor, self), key)
 
     def hash(self, key: Key) -> Hash[ModeT]:
         """Return a handle for the hash at a key: fields with values."""
-        return Hash(cast(Carrier, self), key)
+        return Hash(cast(Executor, self), key)
 
     def sorted_set(self, key: Key) -> SortedSet[ModeT]:
         """Return a handle for the sorted set at a key: members ordered by score."""
-        return SortedSet(cast(Carrier, self), key)
+        return SortedSet(cast(Executor, self), key)
 
     def list(self, key: Key) -> List[ModeT]:
         """Return a handle for the list at a key, which can serve as a queue or a stack."""
-        return List(cast(Carrier, self), key)
+        return List(cast(Executor, self), key)
 
     def bitmap(self, key: Key) -> Bitmap[ModeT]:
         """Return a handle for the bitmap at a key."""
-        return Bitmap(cast(Carrier, self), key)
+        return Bitmap(cast(Executor, self), key)
 
     def hyperloglog(self, key: Key) -> HyperLogLog[ModeT]:
         """Return a handle for the HyperLogLog at a key, which estimates a count of distinct items."""
-        return HyperLogLog(cast(Carrier, self), key)
+        return HyperLogLog(cast(Executor, self), key)
 
     def counter(self, key: Key) -> Counter[ModeT]:
         """Return a handle for the counter at a key."""
-        return Counter(cast(Carrier, self), key)
+        return Counter(cast(Executor, self), key)

@@ -28,9 +28,14 @@ class SharedOperations(ClientOperations[ModeT]):
     requests: Requests
 
     @property
-    def carrier(self) -> Session:
+    def executor(self) -> Session:
         """The object that holds the connections."""
         raise NotImplementedError
+
+    @property
+    def carrier(self) -> Session:
+        """The name of ``executor`` in earlier releases."""
+        return self.executor
 
     def run(self, calls: Sequence[Call[Any]]) -> Any:
         """Run calls until each has a reply or an error."""
@@ -54,9 +59,9 @@ class SharedOperations(ClientOperations[ModeT]):
 
         If any read fails, raises that error with a note of how many failed.
         """
-        wanted, carrier = listed("keys", keys), self.carrier
-        group = partial(carrier.callers_pool.group, carrier.shortcuts.spreader.hot)
-        return read_many(self.requests, wanted, (level, timeout, max_staleness), group, carrier._host.monotonic)
+        wanted, executor = listed("keys", keys), self.executor
+        group = partial(executor.callers_pool.group, executor.shortcuts.spreader.hot)
+        return read_many(self.requests, wanted, (level, timeout, max_staleness), group, executor._host.monotonic)
 
     @stepwise
     def set_many(
@@ -69,7 +74,7 @@ class SharedOperations(ClientOperations[ModeT]):
         timeout: Duration | None = None,
     ) -> Steps[None]:
         """Set several keys. This is not atomic: if one write fails, its error is raised and the others still apply."""
-        pool = self.carrier.callers_pool
+        pool = self.executor.callers_pool
         return pool.bulk.set_many(self.requests, partial(pool.group, ()), values, ttl, tags, level, timeout)
 
     @stepwise
@@ -77,12 +82,12 @@ class SharedOperations(ClientOperations[ModeT]):
         self, keys: Iterable[Key], *, level: LevelName | None = None, timeout: Duration | None = None
     ) -> Steps[None]:
         """Delete several keys. This is not atomic: if one fails, its error is raised and the others still apply."""
-        pool = self.carrier.callers_pool
+        pool = self.executor.callers_pool
         return pool.bulk.delete_many(self.requests, partial(pool.group, ()), keys, level, timeout)
 
     def near_cache_statistics(self) -> NearCacheStatistics | None:
         """Return the hits, misses and size of the client's near cache, or None if it has none."""
-        store = self.carrier.shortcuts.near
+        store = self.executor.shortcuts.near
         return None if store is None else store.statistics()
 
     def _timeout_s(self, timeout: Duration | None) -> float:
@@ -91,12 +96,12 @@ class SharedOperations(ClientOperations[ModeT]):
     def _walk(
         self, prefix: Key, pattern: Key | None, level: LevelName | None, count: int | None, timeout: Duration | None
     ) -> ScanWalk:
-        wanted, pool = selection(self.requests.head, prefix, pattern, count), self.carrier.callers_pool
+        wanted, pool = selection(self.requests.head, prefix, pattern, count), self.executor.callers_pool
         return ScanWalk.of(wanted, level, timeout, pool.owners_of, pool.router.numbers_of)
 
     def _next_page(self, walk: ScanWalk) -> Steps[list[bytes] | None]:
         """Return the next keys of a scan, or None after the last page."""
-        if walk.level != Level.ONE and self.carrier.callers_pool.router.table is None:
+        if walk.level != Level.ONE and self.executor.callers_pool.router.table is None:
             yield [ping := self.requests.ping(timeout=walk.timeout)]  # a lazy client learns the topology on connecting
             ping.result(wall_ms_now())
         if not (calls := walk.calls()):

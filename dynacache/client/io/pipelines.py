@@ -70,23 +70,27 @@ class _AsyncQueue(_Queue):
 
 def _in_pipeline(build: Function) -> Function:
     def method(self: "_Pipeline", /, *args: Any, **kwargs: Any) -> int:
-        return self.carry(build(self.requests, *args, **kwargs))
+        return self.execute(build(self.requests, *args, **kwargs))
 
     return method
 
 
 @bind(requests=_in_pipeline, result=int)
 class _Pipeline(_Queue, PipelineOperations[Noted]):
-    def carry(self, call: Call[Any]) -> int:
+    def execute(self, call: Call[Any]) -> int:
         """Queue a call and return the position of its result."""
         if len(self._calls) >= PIPELINE_LIMIT:
             raise InvalidRequest(f"a pipeline can hold at most {PIPELINE_LIMIT} operations")
         self._calls.append(call)
         return len(self._calls) - 1
 
-    def carry_steps(self, steps: Steps[Any]) -> int:
+    def execute_steps(self, steps: Steps[Any]) -> int:
         """Refuse an operation that needs several round trips."""
         raise InvalidRequest("an operation on several keys cannot be used in a pipeline")
+
+    # The names in earlier releases.
+    carry = execute
+    carry_steps = execute_steps
 
     def _send(self) -> Iterator[Sequence[Call[Any]]]:
         calls, self._calls = self._calls, []

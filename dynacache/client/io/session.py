@@ -110,7 +110,7 @@ class Session:
         return self.requests.options.timeout_s
 
     @property
-    def carrier(self) -> Self:
+    def executor(self) -> Self:
         """The object that holds the connections."""
         return self
 

@@ -34,9 +34,9 @@ KeyT = TypeVar("KeyT", bound=Key)
 class _Cache(Protocol):
     requests: Requests
 
-    def carry(self, call: Call[T]) -> T: ...
+    def execute(self, call: Call[T]) -> T: ...
 
-    def carry_load(self, start: Start) -> Any: ...
+    def execute_load(self, start: Start) -> Any: ...
 
 
 class _Decorating(Protocol):
@@ -56,7 +56,7 @@ def get_or_load(
     policy, checked_tags = checked_load(loader, tags, options)
     value: T = peek(self.requests, key, policy, loader)
     if value is MISSING:
-        value = self.carry_load(functools.partial(load_steps, self.requests, key, loader, policy, checked_tags))
+        value = self.execute_load(functools.partial(load_steps, self.requests, key, loader, policy, checked_tags))
     return value
 
 
@@ -73,7 +73,7 @@ def get_or_load_many(
     The loader returns a dict by key. A key that it leaves out is neither returned nor cached. Each key is otherwise
     treated as by `get_or_load`. ``tags`` can be a function that returns the tags of a key.
     """
-    values: dict[KeyT, T] = self.carry_load(batch_of(self.requests, keys, loader, tags, options).run)
+    values: dict[KeyT, T] = self.execute_load(batch_of(self.requests, keys, loader, tags, options).run)
     return values
 
 
@@ -148,6 +148,6 @@ def driver_for(self: _Cache, function: object) -> Driver:
 
     def remove(*calls: Call[Any]) -> None:
         for call in calls:
-            self.carry(call)
+            self.execute(call)
 
-    return Driver(self.requests, self.carry_load, remove)
+    return Driver(self.requests, self.execute_load, remove)

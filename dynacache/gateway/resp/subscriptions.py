@@ -81,7 +81,7 @@ class _Subscriber:
 
     def __attrs_post_init__(self) -> None:
         interest = Listening(prefix(self.namespace), self.native.requests.codec, (), (), True)
-        self.subscription = AsyncSubscription(self.native.carrier, interest, self.native.carrier.timeout_s, self._run)
+        self.subscription = AsyncSubscription(self.native.executor, interest, self.native.executor.timeout_s, self._run)
 
     def amend(self, channels: Sequence[bytes], patterns: Sequence[bytes], is_adding: bool) -> None:
         """Change the subscription on this node."""
@@ -89,7 +89,7 @@ class _Subscriber:
 
     async def _run(self, calls: Sequence[Call[Any]]) -> None:
         """Run the subscription's requests. An earlier list of channels must not replace the one that this node has."""
-        endpoints = self.native.carrier.router.endpoints
+        endpoints = self.native.executor.router.endpoints
         others = []
         for call in calls:
             if call.message[0] == LISTEN:
@@ -169,13 +169,13 @@ class Subscriptions:
         """Keep a connection to every member, so that a subscription does not have to wait for one."""
         self.nursery.start_soon(reopen_after_bugs, self.native, self.loop.transport)
         while True:
-            is_first = self.native.carrier.router.table is None  # the first ping only finds the members
+            is_first = self.native.executor.router.table is None  # the first ping only finds the members
             with suppress(UnavailableError):  # the client is being reopened
                 await self._connect()
             await trio.sleep(_CONNECT_S / 20 if is_first else _CONNECT_S)
 
     async def _connect(self) -> None:
-        session = self.native.carrier
+        session = self.native.executor
         calls = []
         for endpoint in session.pool.nodes():
             if endpoint.alive and not endpoint.connections:

@@ -62,7 +62,7 @@ class FeedRunner:
             await trio.sleep(HEARTBEAT_S)
 
     async def _follow(self, native: AsyncClient, feed: Feed) -> None:
-        session = native.carrier
+        session = native.executor
         async with AsyncSubscription(session, NamedChanges(), session.timeout_s, session.run) as subscription:
             async for item in subscription:
                 self.loop.share()

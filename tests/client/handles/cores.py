@@ -25,7 +25,7 @@ class Cores(Typed[AtOnce]):
         self.calls: list[Call[Any]] = []
         self._names: Iterator[str] = itertools.cycle(self.cluster.nodes)
 
-    def carry(self, call: Call[Any]) -> Any:
+    def execute(self, call: Call[Any]) -> Any:
         """Ask a node."""
         self.calls.append(call)
         message = list(call.message)
@@ -38,6 +38,6 @@ class Cores(Typed[AtOnce]):
     def close(self) -> None:
         """Do nothing."""
 
-    def carry_steps(self, steps: Steps[Any]) -> Any:
+    def execute_steps(self, steps: Steps[Any]) -> Any:
         """Ask nodes, one after the other."""
-        return perform(steps, lambda calls: [self.carry(call) for call in calls])
+        return perform(steps, lambda calls: [self.execute(call) for call in calls])

@@ -40,11 +40,11 @@ class Built(Typed[Any]):
         self.requests = Requests(Options(**options), b"client-1", namespace)
         self.calls: list[Any] = []
 
-    def carry(self, call: Any) -> Any:
+    def execute(self, call: Any) -> Any:
         """Keep it."""
         self.calls.append(call)
 
-    def carry_steps(self, steps: Any) -> None:
+    def execute_steps(self, steps: Any) -> None:
         """Keep the calls of its first step."""
         self.calls += steps.send(None)
 
@@ -146,19 +146,19 @@ def test_an_answer_of_another_kind_is_a_protocol_error() -> None:
 def test_tags_end_the_whole(cache: Cores) -> None:
     cache.set_of("tagged").add("m", tags=["boots"])
     cache.set_of("tagged").add("n")
-    assert cache.carry(cache.requests.fetch("tagged")).tags == (b"boots",)
+    assert cache.execute(cache.requests.fetch("tagged")).tags == (b"boots",)
     assert cache.calls[-3].message[7:] == [0, [b"boots"]]
-    cache.carry(cache.requests.invalidate_tag("boots"))
+    cache.execute(cache.requests.invalidate_tag("boots"))
     assert cache.set_of("tagged").size() == 0
 
 
 def test_a_life_is_given_to_the_whole(cache: Cores) -> None:
     cache.set_of("short").add("m", ttl=30)
-    assert 29 < cache.carry(cache.requests.ttl("short")) <= 31
+    assert 29 < cache.execute(cache.requests.ttl("short")) <= 31
     cache.set_of("short").add("n")
-    assert 29 < cache.carry(cache.requests.ttl("short")) <= 31
-    assert cache.carry(cache.requests.touch("short", 300))
-    assert cache.carry(cache.requests.ttl("short")) > 200
-    assert cache.carry(cache.requests.exists("short"))
-    assert cache.carry(cache.requests.delete("short"))
+    assert 29 < cache.execute(cache.requests.ttl("short")) <= 31
+    assert cache.execute(cache.requests.touch("short", 300))
+    assert cache.execute(cache.requests.ttl("short")) > 200
+    assert cache.execute(cache.requests.exists("short"))
+    assert cache.execute(cache.requests.delete("short"))
     assert cache.set_of("short").size() == 0

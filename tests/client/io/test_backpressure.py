@@ -17,7 +17,7 @@ VALUES = {f"key:{number}": b"value" for number in range(20)}
 def cache():
     with dynacache.Client("memory://") as cache:
         for ticket in range(BURST_FACTOR * RETRYING_LIMIT):
-            cache.carrier.callers_pool.backpressure.enter(ticket, Urgency.WRITE)
+            cache.executor.callers_pool.backpressure.enter(ticket, Urgency.WRITE)
         yield cache
 
 

@@ -73,16 +73,16 @@ def _request(build: Function) -> Function:
     """Make a method from a method of `Requests`. Plain requests and hits in the near cache build no call."""
 
     async def method(self: "AsyncOperations", /, *args: Any, **kwargs: Any) -> Any:
-        return await self.carry(build(self.requests, *args, **kwargs))
+        return await self.execute(build(self.requests, *args, **kwargs))
 
     async def get(self: "AsyncOperations", /, key: Key, default: Any = None, **options: Any) -> Any:
         requests = self.requests
         if options:
-            return await self.carry(requests.get(key, default, **options))
+            return await self.execute(requests.get(key, default, **options))
         if requests.plain_level is None:
             if requests.near is not None and (value := requests.near.peek(key, _ABSENT)) is not _ABSENT:
                 return value
-            return await self.carry(requests.get(key, default))
+            return await self.execute(requests.get(key, default))
         reply = await self._send_get(encode_key(key, requests.head), requests.plain_level)
         try:
             return requests.codec.read_value(reply, default, 0)
@@ -94,7 +94,7 @@ def _request(build: Function) -> Function:
     ) -> Any:
         requests = self.requests
         if options or (message := plain_set(requests, key, value, ttl, tags)) is None:
-            return await self.carry(requests.set(key, value, ttl=ttl, tags=tags, **options))
+            return await self.execute(requests.set(key, value, ttl=ttl, tags=tags, **options))
         reply = await self._send_set(message)
         try:
             return requests.codec.read_written(reply, None, 0)
@@ -112,7 +112,7 @@ class AsyncOperations(SharedOperations[Awaited]):
     __slots__ = ()
 
     @property
-    def carrier(self) -> AsyncSession:
+    def executor(self) -> AsyncSession:
         """The object that holds the connections."""
         raise NotImplementedError
 
@@ -120,22 +120,26 @@ class AsyncOperations(SharedOperations[Awaited]):
         """Run one call until it has a reply or an error."""
         await self.run((call,))
 
-    async def carry(self, call: Call[R]) -> R:
+    async def execute(self, call: Call[R]) -> R:
         """Run one call and return its result."""
         await self.run((call,))
         return call.result(wall_ms_now())
 
-    async def carry_steps(self, steps: Steps[R]) -> R:
+    async def execute_steps(self, steps: Steps[R]) -> R:
         """Run an operation that needs several round trips, and return its result."""
         return await perform_in_task(self.run, steps)
 
+    # The names in earlier releases.
+    carry = execute
+    carry_steps = execute_steps
+
     def _send_get(self, key: bytes, level: int) -> Awaitable[Reply]:
         """Run a plain get and return its reply. Only the client itself can do without a call."""
-        return self.carry(plain_call([GET, 0, key, level, 0, 0]))
+        return self.execute(plain_call([GET, 0, key, level, 0, 0]))
 
     def _send_set(self, message: builtins.list[Any]) -> Awaitable[Reply]:
         """The same for a plain set."""
-        return self.carry(plain_call(message))
+        return self.execute(plain_call(message))
 
     get_or_load = patterns.get_or_load
     get_or_load_many = patterns.get_or_load_many
@@ -160,7 +164,7 @@ class AsyncOperations(SharedOperations[Awaited]):
         ``count`` is the page size, and ``timeout`` applies to each page.
         """
         walk = self._walk(prefix, pattern, level, count, timeout)
-        return _Scan(lambda: self.carry_steps(self._next_page(walk)))
+        return _Scan(lambda: self.execute_steps(self._next_page(walk)))
 
     def subscribe(
         self,
@@ -177,7 +181,7 @@ class AsyncOperations(SharedOperations[Awaited]):
         subscribers.
         """
         interest = watch(self.requests.head, prefix, changes)
-        return AsyncSubscription(self.carrier, interest, self._timeout_s(timeout), self.run)
+        return AsyncSubscription(self.executor, interest, self._timeout_s(timeout), self.run)
 
     def listen(
         self, *channels: Key, patterns: Iterable[Key] = (), timeout: Duration | None = None
@@ -188,7 +192,7 @@ class AsyncOperations(SharedOperations[Awaited]):
         `EventsLost` if some were missed. ``timeout`` limits the wait for the subscription to start.
         """
         interest = listening(self.requests.head, self.requests.codec, channels, patterns)
-        return AsyncSubscription(self.carrier, interest, self._timeout_s(timeout), self.run)
+        return AsyncSubscription(self.executor, interest, self._timeout_s(timeout), self.run)
 
     def lock(
         self, name: Key, ttl: Duration = 30.0, *, timeout: Duration | None = None, renew: bool = True
@@ -199,7 +203,7 @@ class AsyncOperations(SharedOperations[Awaited]):
         it is held. ``timeout`` is how long to wait for it: None for ever, 0 not at all. Lock names belong to the
         namespace, and are separate from its keys.
         """
-        return AsyncLock(self.carrier._host, self.run, self.requests, name, ttl, timeout, renew)
+        return AsyncLock(self.executor._host, self.run, self.requests, name, ttl, timeout, renew)
 
     def pipeline(self) -> AsyncPipeline:
         """Return a pipeline, which queues operations and sends them together when its ``async with`` block exits."""
@@ -279,9 +283,9 @@ class AsyncNamespace(AsyncOperations):
         self.requests = client.requests.of_namespace(name)
 
     @property
-    def carrier(self) -> AsyncSession:
+    def executor(self) -> AsyncSession:
         """The object that holds the connections."""
-        return self._client.carrier
+        return self._client.executor
 
     async def run(self, calls: Sequence[Call[Any]]) -> None:
         """Run calls over the client's connections."""
@@ -320,9 +324,9 @@ class AsyncCacheSession(AsyncOperations):
         return self._memory.token()
 
     @property
-    def carrier(self) -> AsyncSession:
+    def executor(self) -> AsyncSession:
         """The object that holds the connections."""
-        return self._client.carrier
+        return self._client.executor
 
     async def run(self, calls: Sequence[Call[Any]]) -> None:
         """Run calls over the client's connections."""

@@ -19,7 +19,7 @@ from dynacache.client.io.asynchronous.driver import Run, awaited, drive, perform
 from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.blocking.driver import perform_here
 from dynacache.client.io.patterns.backed import BaseBackedCache
-from dynacache.client.io.patterns.blocking import carry_load
+from dynacache.client.io.patterns.blocking import execute_load
 from dynacache.client.io.patterns.lasting import Lasting
 from dynacache.client.io.patterns.runtime import LOG
 from dynacache.client.io.patterns.tasks import LoopRuntime, TaskRuntime, wrap_async
@@ -51,11 +51,11 @@ class _Cache(Protocol):
     requests: Requests
 
     @property
-    def carrier(self) -> AsyncSession: ...
+    def executor(self) -> AsyncSession: ...
 
     async def run(self, calls: Sequence[Call[Any]]) -> None: ...
 
-    async def carry(self, call: Call[T]) -> T: ...
+    async def execute(self, call: Call[T]) -> T: ...
 
 
 class AsyncRuntime(TaskRuntime):
@@ -165,7 +165,7 @@ def _warn_not_open(session: AsyncSession) -> None:
 
 
 async def _load(cache: _Cache, start: Start) -> Any:
-    session = cache.carrier
+    session = cache.executor
     if not session.is_open:
         _warn_not_open(session)
         return await perform_in_task(cache.run, start(None))
@@ -230,13 +230,13 @@ def driver_for(self: _Cache, function: Any) -> Driver:
 
     async def remove(*calls: Call[Any]) -> None:
         for call in calls:
-            await self.carry(call)
+            await self.execute(call)
 
     if is_async(function) or is_async(inspect.unwrap(function)):
         return Driver(self.requests, partial(_load, self), remove, LOG.warning, wrap_async)
     if self.requests.is_of_session:
         raise InvalidRequest("cached: a session of the asynchronous client decorates only async functions")
-    session = self.carrier
+    session = self.executor
     requests = attrs.evolve(self.requests, near_store=None)
 
     def load(start: Start) -> Any:
@@ -247,7 +247,7 @@ def driver_for(self: _Cache, function: Any) -> Driver:
         if blocking is None:
             _warn_not_open(session)
             return perform_here(session._host, lambda calls: None, start(None))
-        return carry_load(blocking, start)
+        return execute_load(blocking, start)
 
     def remove_at_once(*calls: Call[Any]) -> None:
         try:
@@ -289,7 +289,7 @@ class AsyncBackedCache(BaseBackedCache[Awaited, K, V]):
         """The runtimes of the home loops that have written. One that is shutting down may still drain its queue."""
 
     def _runtime(self) -> TaskRuntime:
-        return _runtime_of(self._cache.carrier)
+        return _runtime_of(self._cache.executor)
 
     def _queue_runtimes(self) -> list[Runtime]:
         own = self._runtime()

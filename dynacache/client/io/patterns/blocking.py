@@ -33,20 +33,20 @@ class _Cache(Protocol):
     requests: Requests
 
     @property
-    def carrier(self) -> BlockingSession: ...
+    def executor(self) -> BlockingSession: ...
 
     def run(self, calls: Sequence[Call[Any]]) -> None: ...
 
-    def carry(self, call: Call[T]) -> T: ...
+    def execute(self, call: Call[T]) -> T: ...
 
-    def carry_load(self, start: Start) -> Any: ...
+    def execute_load(self, start: Start) -> Any: ...
 
     def _plain_client(self) -> BlockingSession | None: ...
 
 
-def carry_load(self: _Cache | BlockingSession, start: Start) -> Any:
+def execute_load(self: _Cache | BlockingSession, start: Start) -> Any:
     """Run a load in this thread, and return its result."""
-    runtime = BlockingRuntime.of(self.carrier)
+    runtime = BlockingRuntime.of(self.executor)
     return perform_here(runtime.host, self.run, start(runtime))
 
 
@@ -59,12 +59,12 @@ def driver_for(self: _Cache, function: object) -> Driver:
     from dynacache.client.io.patterns import tasks  # only a program with async functions pays for Trio and AnyIO
 
     async def load(start: Start) -> Any:
-        runtime = tasks.LoopRuntime.of(self.carrier)
+        runtime = tasks.LoopRuntime.of(self.executor)
         return await runtime.perform(self.run, start(runtime))
 
     async def remove(*calls: Call[Any]) -> None:
         for call in calls:
-            await tasks.LoopRuntime.of(self.carrier).perform(self.run, _removal(call))
+            await tasks.LoopRuntime.of(self.executor).perform(self.run, _removal(call))
 
     return Driver(self.requests, load, remove, LOG.warning, tasks.wrap_async)
 
@@ -101,7 +101,7 @@ class BackedCache(BaseBackedCache[AtOnce, K, V]):
         return self._runtime().host
 
     def _runtime(self) -> BlockingRuntime:
-        return BlockingRuntime.of(self._cache.carrier)
+        return BlockingRuntime.of(self._cache.executor)
 
     @overload
     def get(self, key: K) -> V | None: ...

@@ -180,7 +180,7 @@ async def _next(stream: Stream, messages: AsyncSubscription[_Event]) -> _Event |
 
 def _publish(call: Invocation) -> Steps[Response]:
     sent = call.requests.publish(call.arguments["channel"], call.arguments.pop("data"), timeout=call.options["timeout"])
-    return success(receivers=(yield from call.carry(sent)))
+    return success(receivers=(yield from call.execute(sent)))
 
 
 def _listen(call: Invocation) -> Response:
@@ -190,8 +190,8 @@ def _listen(call: Invocation) -> Response:
     server = call.gateway.server
     events = _events.setdefault(server, _Events(_HELD_VALUES * server.config.memory.value_limit_bytes))
     interest = _Streaming(listening(call.requests.head, call.requests.codec, channels, patterns), events)
-    timeout_s = call.options["timeout"] or client.carrier.timeout_s
-    messages = AsyncSubscription(client.carrier, interest, timeout_s, client.run)
+    timeout_s = call.options["timeout"] or client.executor.timeout_s
+    messages = AsyncSubscription(client.executor, interest, timeout_s, client.run)
     stream = partial(_stream, call.gateway, messages, call.request.method != b"HEAD")
     return Response([], _MEDIA_TYPE, headers={"x-accel-buffering": "no"}, stream=stream)
 

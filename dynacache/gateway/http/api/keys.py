@@ -210,7 +210,7 @@ def _delete(call: Invocation) -> Steps[Response]:
     if condition.pop("only_if_present", False):
         options = {**call.options, "level": call.options["level"] or "quorum"}
         try:
-            exists = yield from call.carry(call.requests.exists(key, **options))
+            exists = yield from call.execute(call.requests.exists(key, **options))
         except DynacacheError as error:
             raise problem_of(error, is_write=False) from error
         if not exists:
@@ -240,12 +240,12 @@ def _invalidate(call: Invocation) -> Steps[Response]:
 
 
 def _increment(call: Invocation) -> Steps[Response]:
-    total = yield from call.carry(call.requests.increment(**call.arguments, **call.options))
+    total = yield from call.execute(call.requests.increment(**call.arguments, **call.options))
     return success(**to_json("value", total))
 
 
 def _touch(call: Invocation) -> Steps[Response]:
-    return success(found=(yield from call.carry(call.requests.touch(**call.arguments, **call.options))))
+    return success(found=(yield from call.execute(call.requests.touch(**call.arguments, **call.options))))
 
 
 _TIME: Final = {"type": ["string", "null"], "format": "date-time"}

@@ -79,7 +79,7 @@ class Invocation:
             call.timeout_s = max(call.deadline_s - monotonic_now(), 0.001)
         await self.gateway.root.run(calls)
 
-    def carry(self, call: Call[T]) -> Steps[T]:
+    def execute(self, call: Call[T]) -> Steps[T]:
         """Run one call and return its result, which is `InParts` if it is long."""
         yield from self.run((call,))
         if call.reply is not None and call.reply[0] == RESULT and type(call.reply[RESULT_AT]) is Listing:

@@ -12,8 +12,16 @@ def test_it_has_the_operations_of_the_asynchronous_client() -> None:
     def operations(kind: type) -> set[str]:
         return {name for name, _ in inspect.getmembers(kind, inspect.isfunction) if not name.startswith("_")}
 
-    blocking = operations(dynacache.Client) - {"close", "carry_load"}
+    blocking = operations(dynacache.Client) - {"close", "execute_load", "carry_load"}
     assert operations(dynacache.AsyncClient) - {"open", "aclose", "run_one"} == blocking
+
+
+def test_the_earlier_names_of_the_executor_still_work() -> None:
+    with FakeCluster(1) as cluster, dynacache.Client(cluster.addresses) as client:
+        assert client.namespace("other").carrier is client.carrier is client
+        with client.pipeline() as pipeline:
+            pipeline.carry(client.requests.set("k", 1))
+        assert client.carry(client.requests.get("k")) == 1
 
 
 def test_results_are_plain_values_at_once() -> None:

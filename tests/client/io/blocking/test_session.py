@@ -110,6 +110,6 @@ def test_a_node_that_hangs_costs_the_others_nothing(cluster: FakeCluster) -> Non
     listening = socket.create_server(("127.0.0.1", hung.port))  # takes connections and never says anything
     with listening, dynacache.Client(others[0].address) as client:
         assert client.get_many(keys) == dict.fromkeys(keys, 1)
-        failures = {endpoint.node_id: endpoint.failures for endpoint in client.carrier.pool.nodes()}
+        failures = {endpoint.node_id: endpoint.failures for endpoint in client.executor.pool.nodes()}
     assert [failures[node.node_id] for node in others] == [0, 0]
     assert failures[hung.node_id] > 0

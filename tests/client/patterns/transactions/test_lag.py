@@ -112,7 +112,7 @@ def test_a_node_tells_a_client_of_0_8_0_when_a_key_last_changed(cache, invalidat
     probe = build(
         SET, key=key, payload_flags=PAYLOAD_RAW, payload=b"", level=1, tags=[b"tag"], fill=dated(token, PROBE_TIME)
     )
-    changed, now_ms = cache.carry(call_of(probe, key, lambda reply, *_: reply[-1][META_LAST_CHANGE]))
+    changed, now_ms = cache.execute(call_of(probe, key, lambda reply, *_: reply[-1][META_LAST_CHANGE]))
     assert 9 < (now_ms - milliseconds(changed)) / 1000 < 200
     assert cache.set("key", "row", tags=["tag"], fill=dated(token, changed + 1))
 
