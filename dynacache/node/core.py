@@ -358,10 +358,10 @@ class Node(NodeParts):
         if turn.now_s >= turn.alarm_s:
             turn.run_alarms()
         is_ticking = turn.now_s >= self._next_tick_s
-        self.memory.act(ticking=is_ticking, busy=is_busy)
+        self.cleanup.act(ticking=is_ticking, busy=is_busy)
         if is_ticking:
             self._tick(now)
-        turn.due_s = min(self.members.swim_due_s, turn.alarm_s, self.memory.due_s, self._next_tick_s)
+        turn.due_s = min(self.members.swim_due_s, turn.alarm_s, self.cleanup.due_s, self._next_tick_s)
 
     def _tick(self, now: Instant) -> None:
         self.lag.check_silence()

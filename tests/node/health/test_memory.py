@@ -10,15 +10,8 @@ from dynacache.config import Config, StorageSettings
 from dynacache.config.memory import MemoryConfig
 from dynacache.events import MemoryMeasured, Note, TrimMemory
 from dynacache.node.core import Node
-from dynacache.node.health.memory import (
-    DRAIN_S,
-    EXPIRY_COUNT,
-    EXPIRY_SLICE_S,
-    PATIENCE_S,
-    SLICE_S,
-    STEP_BYTES,
-    MemoryManager,
-)
+from dynacache.node.health.cleanup import DRAIN_S, EXPIRY_COUNT, EXPIRY_SLICE_S, PATIENCE_S, SLICE_S, CleanupPacer
+from dynacache.node.health.memory import STEP_BYTES, MemoryManager
 from dynacache.runtime.costs import BACKGROUND_COPIES, CLIENT_BYTES
 from dynacache.storage.engine import Engine
 from dynacache.storage.memory.governor import Governor
@@ -33,7 +26,8 @@ COUNT = 20_000
 class Bench:
     """One node's cleaning, and its virtual time."""
 
-    cleaning: MemoryManager
+    cleaning: CleanupPacer
+    memory: MemoryManager
     engine: Engine
     start_s: float
     start_ms: int
@@ -66,7 +60,8 @@ def bench_of(memory: MemoryConfig = NO_LIMIT, limit_bytes: int = 64 * 2**20, evi
     node.engine.store.set_limit(limit_bytes)
     turn = node.turn
     workspace = Workspace(node.engine, lambda: turn.now_s, listings_limit_bytes=0)
-    return Bench(MemoryManager(turn, node.engine, memory, turn.now_s, workspace), node.engine, turn.now_s, turn.now_ms)
+    manager = MemoryManager(turn, node.engine, memory, workspace)
+    return Bench(CleanupPacer(turn, node.engine, manager, turn.now_s), manager, node.engine, turn.now_s, turn.now_ms)
 
 
 def fill(bench: Bench, count: int, ttl_ms: int = 0, size: int = 20) -> None:
@@ -184,18 +179,18 @@ MEMORY = MemoryConfig(limit_bytes=100 * 2**20)
 def test_without_a_limit_on_the_process_a_measurement_changes_nothing() -> None:
     bench = bench_of()
     before = bench.engine.budget.limit_bytes
-    bench.cleaning.measured(MemoryMeasured(10**12))
+    bench.memory.measured(MemoryMeasured(10**12))
     bench.run(2)
     assert bench.engine.budget.limit_bytes == before
-    assert bench.cleaning.statistics() == {}
+    assert bench.memory.statistics() == {}
 
 
 def test_a_lowered_limit_is_reached_in_steps() -> None:
     bench = bench_of(MEMORY, limit_bytes=16 * 2**20)
     fill(bench, COUNT, size=400)
     used = bench.engine.budget.used_bytes
-    aim = bench.cleaning.governor.aim_bytes if bench.cleaning.governor else 0
-    bench.cleaning.measured(MemoryMeasured(aim + 8 * 2**20, 7))
+    aim = bench.memory.governor.aim_bytes if bench.memory.governor else 0
+    bench.memory.measured(MemoryMeasured(aim + 8 * 2**20, 7))
     assert bench.engine.budget.limit_bytes == 16 * 2**20
     limits = []
     while bench.engine.budget.limit_bytes > 8 * 2**20:
@@ -207,17 +202,17 @@ def test_a_lowered_limit_is_reached_in_steps() -> None:
     assert bench.engine.budget.used_bytes <= 8 * 2**20
     assert bench.engine.store.usage() == bench.engine.store.recount()
     bench.run(1.5)
-    bench.cleaning.measured(MemoryMeasured(MEMORY.limit_bytes + 2**20))
+    bench.memory.measured(MemoryMeasured(MEMORY.limit_bytes + 2**20))
     bench.run(2.5)
-    bench.cleaning.measured(MemoryMeasured(MEMORY.limit_bytes + 2**20, 7))
+    bench.memory.measured(MemoryMeasured(MEMORY.limit_bytes + 2**20, 7))
     assert any(isinstance(each, TrimMemory) for each in bench.cleaning.turn.effects.others)
-    assert bench.cleaning.statistics()["memory_buffer_bytes"] == 7
+    assert bench.memory.statistics()["memory_buffer_bytes"] == 7
 
 
 def test_without_eviction_a_lowered_limit_applies_at_once_and_costs_an_idle_node_nothing() -> None:
     bench = bench_of(MEMORY, limit_bytes=16 * 2**20, eviction="noeviction")
     fill(bench, COUNT, size=400)
-    bench.cleaning.measured(MemoryMeasured(MEMORY.limit_bytes + 4 * 2**20))
+    bench.memory.measured(MemoryMeasured(MEMORY.limit_bytes + 4 * 2**20))
     bench.run(1)
     assert bench.engine.budget.limit_bytes < bench.engine.budget.used_bytes
     assert bench.engine.store.held()[0] == COUNT
@@ -234,17 +229,17 @@ def test_memory_reserved_for_deletes_counts_as_resident() -> None:
         bench = bench_of(MEMORY, limit_bytes=16 * 2**20, eviction=eviction)
         fill(bench, COUNT, size=400)
         aim_bytes = int(MEMORY.limit_bytes * MEMORY.aim_share)
-        bench.cleaning.measured(MemoryMeasured(aim_bytes - 2**20))
+        bench.memory.measured(MemoryMeasured(aim_bytes - 2**20))
         bench.run(1)
-        assert bench.cleaning.statistics()["memory_resident_bytes"] == aim_bytes - 2**20
-        limits.append(bench.cleaning.statistics()["memory_store_limit_bytes"])
+        assert bench.memory.statistics()["memory_resident_bytes"] == aim_bytes - 2**20
+        limits.append(bench.memory.statistics()["memory_store_limit_bytes"])
     assert limits[0] < limits[1]
 
 
 def test_reaching_and_leaving_the_floor_are_logged_once() -> None:
     bench = bench_of(MEMORY, limit_bytes=16 * 2**20)
     for resident_bytes in (2**30, 2**30, 2**20, 2**20):
-        bench.cleaning.measured(MemoryMeasured(resident_bytes))
+        bench.memory.measured(MemoryMeasured(resident_bytes))
     noted = [each.event for each in bench.cleaning.turn.effects.others if isinstance(each, Note)]
     assert noted == ["memory.floor", "memory.followed"]
 
@@ -264,8 +259,8 @@ def test_room_is_made_for_a_burst_of_clients_before_the_next_measurement() -> No
     fill(bench, 1_000, size=12_000)
     used_bytes = bench.engine.budget.used_bytes
     for _ in range(2):  # The second measurement includes the clients.
-        bench.cleaning.measured(MemoryMeasured(int(MEMORY.limit_bytes * MEMORY.aim_share)))
-        bench.cleaning.estimates = [lambda: 300 * CLIENT_BYTES]
+        bench.memory.measured(MemoryMeasured(int(MEMORY.limit_bytes * MEMORY.aim_share)))
+        bench.memory.estimates = [lambda: 300 * CLIENT_BYTES]
         bench.cleaning.act()
         bench.run(0.001)
         assert used_bytes - bench.engine.budget.used_bytes == pytest.approx(300 * CLIENT_BYTES, rel=0.1)
@@ -277,7 +272,7 @@ def test_victims_that_free_no_memory_do_not_cause_ever_more_evictions(excess_byt
     fill(bench, 4_000, size=3_000)
     used_bytes = bench.engine.budget.used_bytes
     for step in range(20):
-        bench.cleaning.measured(MemoryMeasured(int(MEMORY.limit_bytes * MEMORY.aim_share) + excess_bytes + step))
+        bench.memory.measured(MemoryMeasured(int(MEMORY.limit_bytes * MEMORY.aim_share) + excess_bytes + step))
         bench.run(0.1)
     assert used_bytes - bench.engine.budget.used_bytes == pytest.approx(max(0, excess_bytes), abs=40_000)
 

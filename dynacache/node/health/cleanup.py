@@ -1,0 +1,118 @@
+"""Paces the store's background cleanup, so that it never delays requests for long.
+
+The cleanup removes expired and invalidated entries, and frees their memory. It runs in small *slices*, at most one in
+each turn of the node. Each slice also lets the `MemoryManager` lower the store's limit by one step.
+
+Entries expire in buckets of one second, so very many can become due at once. Their removal is spread over ``DRAIN_S``.
+For example, 70,000 entries that expire together are removed at 100 per millisecond.
+
+A turn that has requests to answer postpones its slice by up to ``PATIENCE_S``, unless memory is needed urgently.
+"""
+
+from typing import Final
+
+import attrs
+
+from dynacache.node.health.memory import MemoryManager
+from dynacache.runtime.turn import Turn
+from dynacache.storage.engine import Engine
+
+DRAIN_S: Final = 0.7
+"""The time over which entries that expired together are removed."""
+
+EXPIRY_SLICE_S: Final = 0.001
+"""The interval between slices while expired entries remain."""
+
+EXPIRY_COUNT: Final = 120
+"""The most entries removed in one slice. A node that falls behind runs more slices, not larger ones."""
+
+PATIENCE_S: Final = 0.002
+"""How long a slice may be postponed in favour of requests."""
+
+SLICE_S: Final = 0.0025
+"""The interval between slices while the store's limit is being lowered."""
+
+SWEEP_SLICE_S: Final = 0.002
+"""The interval between slices during a sweep or a purge, or while segments are being cleaned."""
+
+_LEAST_COUNT: Final = 64
+_TICK_S: Final = 0.05
+_IDLE_TICK_S: Final = 0.5
+
+
+@attrs.define(eq=False)
+class CleanupPacer:
+    """Decides when the next slice of cleanup runs, and how large it is."""
+
+    turn: Turn
+    engine: Engine
+    memory: MemoryManager
+    due_s: float
+    """The monotonic time of the next slice."""
+    _rate: float = attrs.field(init=False, default=0.0)
+    """How many expired entries to remove per second. It only rises until none are left, and is then 0."""
+    _is_behind: bool = attrs.field(init=False, default=False)
+    """The last slice was smaller than the rate asks for."""
+    _last_slice_s: float = attrs.field(init=False, default=0.0)
+    """The time of the last slice. A late slice is larger."""
+
+    def __attrs_post_init__(self) -> None:
+        self.memory.request_slice = self._act_soon
+
+    def act(self, ticking: bool = False, busy: bool = False) -> None:
+        """Run a slice if one is due. ``ticking``: this is a housekeeping turn. ``busy``: it has requests to answer."""
+        turn = self.turn
+        engine = self.engine
+        memory = self.memory
+        engine.evictor.make_reserve()
+        if memory.governor is not None:
+            memory.follow_estimates()
+        if turn.now_s < self.due_s and not ticking:
+            return
+        if busy and not memory.is_hurried and turn.now_s < self.due_s + PATIENCE_S:
+            return
+        if not turn.state.clock_safe:  # a wrong clock would expire live entries
+            self.due_s = turn.now_s + _TICK_S
+            return
+        count = self._next_count()
+        is_shrinking = memory.shrink_step()
+        engine.cleanup.collect(turn.now_ms, count)
+        memory.finish_slice(is_shrinking=is_shrinking)
+        if memory.is_hurried:
+            self.due_s = turn.now_s
+        elif is_shrinking:
+            self.due_s = turn.now_s + SLICE_S
+        elif self._rate:
+            self.due_s = turn.now_s + (0.0 if self._is_behind else EXPIRY_SLICE_S)
+        elif engine.cleanup.is_behind:
+            self.due_s = turn.now_s + SWEEP_SLICE_S
+        else:
+            self.due_s = turn.now_s + self._pause_s()
+
+    def _act_soon(self) -> None:
+        self.due_s = min(self.due_s, self.turn.now_s)
+        self.turn.wake_by(self.due_s)
+
+    def _next_count(self) -> int:
+        """Update the rate from the backlog of expired entries, and return the size of the next slice."""
+        largest = self.engine.settings.collect_count
+        now_s = self.turn.now_s
+        backlog = self.engine.store.wheel.due_count(self.turn.now_ms)
+        since_s = now_s - self._last_slice_s if self._rate else EXPIRY_SLICE_S
+        self._last_slice_s = now_s
+        if not backlog:
+            self._rate = 0.0
+            self._is_behind = False
+            return largest
+        self._rate = max(self._rate, backlog / DRAIN_S)
+        wanted = int(self._rate * since_s)
+        largest = min(largest, EXPIRY_COUNT)
+        self._is_behind = wanted > largest
+        return min(largest, max(_LEAST_COUNT, wanted))
+
+    def _pause_s(self) -> float:
+        """Return the time until the engine next has work."""
+        due_ms = self.engine.cleanup.next_deadline_ms()
+        if due_ms is None:
+            return _IDLE_TICK_S
+        return min(_IDLE_TICK_S, max(_TICK_S, (due_ms - self.turn.now_ms) / 1000))
