@@ -26,7 +26,7 @@ LIMITS = {
     "Key": ["wire.messages:USER_KEY_LIMIT_BYTES"],
     "Value, collection or request": [1, 1 / CONFIG.memory.value_share, SMALLEST_VALUE_LIMIT, VALUE_LIMIT_BYTES],
     "Value in a strong namespace": ["strong.operations:VALUE_LIMIT_BYTES"],
-    "Nesting of a value": ["client.values:DEPTH_LIMIT"],
+    "Nesting of a value": ["client.encoding.values:DEPTH_LIMIT"],
     "Tags of a value": ["versioning.attachments:TAGS_LIMIT", "versioning.attachments:TAG_LIMIT_BYTES"],
     "TTL": ["coordinator.request.parse:TTL_LIMIT_MS", CLIENT_TTL_YEARS * UNITS[" years"], CLIENT_TTL_LIMIT_S],
     "Keys in a page of a scan": ["wire.cursors:PAGE_LIMIT_COUNT"],

@@ -139,7 +139,7 @@ def report_from_all(
 
 def warn_of_missing_addresses(context: Context) -> None:
     """Name the members to which ``--server`` does not lead, before a command that would wait for them."""
-    from dynacache.client.detours import NO_ADDRESS
+    from dynacache.client.routing.detours import NO_ADDRESS
 
     client = context.client
     try:

@@ -10,8 +10,8 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 
 import attrs
 
-from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.results import Decoder, Reply
+from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.errors import DynacacheError, ProtocolError, UncertainError
 from dynacache.parsing import Address
 from dynacache.wire.messages import CALL, DONE, ERROR, GET, GET_HITS, INVALIDATE, SET, WRITE_MANY

@@ -12,9 +12,9 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call, call_of
+from dynacache.client.encoding.values import Key, decode_value, listed
 from dynacache.client.results import Decode, read_number
 from dynacache.client.serializers import Codec
-from dynacache.client.values import Key, decode_value, listed
 from dynacache.client.watching import EventsLost, Interest
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, qualify

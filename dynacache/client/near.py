@@ -27,11 +27,11 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.near_prefixes import InvalidatedPrefixes
 from dynacache.client.options import TIMEOUT_LIMIT_S, Duration, seconds_of
 from dynacache.client.results import Decode, Reply
 from dynacache.client.rounds import Pace, pace_of_rounds
-from dynacache.client.values import Key, encode_key
 from dynacache.client.watching import EventsLost, Interest
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import namespace_of

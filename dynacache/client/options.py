@@ -1,8 +1,8 @@
 """A client's default consistency levels, timeout and staleness, and the checks for their per-call overrides.
 
 ``max_staleness`` is how old a value the caller accepts, in seconds. With None or 0, the consistency level decides.
-Above 0, a read returns what a ``strict_quorum`` read returned at most that long ago: see `dynacache.client.spreading`.
-Level ``strong`` ignores it.
+Above 0, a read returns what a ``strict_quorum`` read returned at most that long ago: see
+`dynacache.client.routing.spreading`. Level ``strong`` ignores it.
 """
 
 import functools

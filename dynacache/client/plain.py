@@ -8,13 +8,13 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from dynacache.client.calls import Call
-from dynacache.client.compression import compress
+from dynacache.client.encoding.compression import compress
+from dynacache.client.encoding.tags import appendix
+from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.options import Duration, ttl_ms_of
 from dynacache.client.patterns.transactions.tracking import UNSETTLED
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
-from dynacache.client.tags import appendix
-from dynacache.client.values import Key, encode_key
 from dynacache.types import Level
 from dynacache.wire.messages import GET, SET
 from dynacache.wire.requests import TIMEOUT_AT, position, set_request

@@ -22,7 +22,9 @@ import msgpack
 from dynacache.client import results
 from dynacache.client.calls import Call, call_of
 from dynacache.client.channels import publication
-from dynacache.client.compression import compress
+from dynacache.client.encoding.compression import compress
+from dynacache.client.encoding.tags import appendix, pattern_bytes, shortened, shortened_once, tag_bytes
+from dynacache.client.encoding.values import Key, encode_key, encode_value
 from dynacache.client.near import NearStore, NearView
 from dynacache.client.options import (
     Duration,
@@ -39,9 +41,7 @@ from dynacache.client.results import Decoder, Fetched, Written
 from dynacache.client.scanning import ScanPage, page_call, selection
 from dynacache.client.serializers import BUILT_IN, Codec
 from dynacache.client.strong import exactly_once
-from dynacache.client.tags import appendix, pattern_bytes, shortened, shortened_once, tag_bytes
 from dynacache.client.timeouts import warn_if_meant_as_ttl
-from dynacache.client.values import Key, encode_key, encode_value
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, check_name, prefix
 from dynacache.parsing import parse_addresses, parse_duration_ms

@@ -14,10 +14,10 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call, call_of
-from dynacache.client.health.endpoints import Endpoint
+from dynacache.client.encoding.values import Key
 from dynacache.client.options import Duration, level_of, optional_timeout_s
 from dynacache.client.results import Reply
-from dynacache.client.values import Key
+from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.errors import DynacacheError, InvalidRequest, ProtocolError, UnavailableError
 from dynacache.namespaces.names import DEFAULT, qualify
 from dynacache.parsing import Address

@@ -15,8 +15,15 @@ import attrs
 import msgpack
 
 from dynacache.client import results
-from dynacache.client.extensions import CUSTOM, JSON, PICKLE
-from dynacache.client.values import INTEGER_MAX, INTEGER_MIN, checked_size, decode_value, encode_element, encode_value
+from dynacache.client.encoding.extensions import CUSTOM, JSON, PICKLE
+from dynacache.client.encoding.values import (
+    INTEGER_MAX,
+    INTEGER_MIN,
+    checked_size,
+    decode_value,
+    encode_element,
+    encode_value,
+)
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.wire.messages import PAYLOAD_MSGPACK
 

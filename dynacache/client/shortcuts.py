@@ -11,7 +11,7 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.near import Fill, NearStore
-from dynacache.client.spreading import Spreader, Trial
+from dynacache.client.routing.spreading import Spreader, Trial
 from dynacache.cluster.placement.partitions import key_hash
 from dynacache.wire.change_codes import EVERYTHING, epoch_code, key_code
 from dynacache.wire.messages import BATCH, INVALIDATE, PUBLISH, WRITE_MANY

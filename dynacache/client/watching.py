@@ -16,13 +16,13 @@ from typing import Any, Final, Generic, TypeVar
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.health.endpoints import Endpoint, Misdirected
+from dynacache.client.encoding.values import Key
 from dynacache.client.options import Duration, seconds_of
 from dynacache.client.results import Reply, read_applied, read_pong
 from dynacache.client.rounds import Pace, Schedule
-from dynacache.client.routing import Router
+from dynacache.client.routing.health.endpoints import Endpoint, Misdirected
+from dynacache.client.routing.router import Router
 from dynacache.client.scanning import prefix_bytes, qualified_prefix
-from dynacache.client.values import Key
 from dynacache.errors import (
     AuthenticationFailed,
     DynacacheError,

@@ -11,6 +11,7 @@ from django.core.cache.backends.base import BaseCache, default_key_func
 from django.core.cache.backends.dummy import DummyCache
 
 from dynacache.client.calls import Call
+from dynacache.client.encoding.values import Key
 from dynacache.client.io.blocking.client import Client
 from dynacache.client.io.patterns import blocking
 from dynacache.client.io.patterns.callers import in_event_loop
@@ -18,7 +19,6 @@ from dynacache.client.io.patterns.runtime import LOG
 from dynacache.client.patterns.annotations import is_async
 from dynacache.client.patterns.decorator import Caching, Driver
 from dynacache.client.patterns.results.codec import name_of
-from dynacache.client.values import Key
 from dynacache.contrib.django_keys import scoped
 from dynacache.contrib.django_tenancy import InEventLoop, LoopReport
 

@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from types import TracebackType
 from typing import Any, ClassVar, Final, Self, TypeVar
 
+from dynacache.client.encoding.values import decode_value, listed
 from dynacache.client.patterns.backing.stores import Change, RowRefused
 from dynacache.client.patterns.results.builtin_types import encode_exact
-from dynacache.client.values import decode_value, listed
 from dynacache.errors import InvalidRequest
 
 __all__ = ["SqlStore"]

@@ -1,4 +1,4 @@
-"""Decides which keys are hot enough for clients to spread their reads (``client.spreading``).
+"""Decides which keys are hot enough for clients to spread their reads (``client.routing.spreading``).
 
 Sampled reads are counted per second, so a key is found within a fraction of one. Spreading divides its rate at this
 node by the number of replicas, so a much lower rate keeps it on the list.

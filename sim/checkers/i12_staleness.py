@@ -9,7 +9,7 @@ an older value. What a read returns that is called after the write is for the ch
 
 The write must have been acknowledged by a majority of the owners, and the invalidation by all nodes.
 
-Kept by ``client.near``, ``client.spreading``, ``redis.tracking`` and ``coordinator.push``.
+Kept by ``client.near``, ``client.routing.spreading``, ``redis.tracking`` and ``coordinator.push``.
 """
 
 from dynacache.types import Level

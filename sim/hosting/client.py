@@ -12,6 +12,7 @@ import attrs
 
 from dynacache.client.bindings import AtOnce, Function, bind
 from dynacache.client.calls import Call
+from dynacache.client.encoding.values import Key
 from dynacache.client.io.blocking.client import CacheSession, Namespace, Operations
 from dynacache.client.io.blocking.client import Client as Client
 from dynacache.client.io.blocking.session import BlockingSession
@@ -22,7 +23,6 @@ from dynacache.client.sessions import SessionMemory
 from dynacache.client.settings import Settings
 from dynacache.client.steps import Steps
 from dynacache.client.summaries import summary_of
-from dynacache.client.values import Key
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import DynacacheError, InvalidRequest
 from dynacache.wire.messages import CALL

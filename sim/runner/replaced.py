@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from dynacache.admission import lanes, pacing
-from dynacache.client import compression
+from dynacache.client.encoding import compression
 from dynacache.datatypes import sorted_views
 from dynacache.observability import hot_keys
 from dynacache.storage import sorted_keys

@@ -7,8 +7,8 @@ calls, and are in ``scans``.
 from collections.abc import Mapping
 from typing import Any
 
-from dynacache.client.batches import batch_call
-from dynacache.client.bulk_writes import pack
+from dynacache.client.bulk.batches import batch_call
+from dynacache.client.bulk.bulk_writes import pack
 from dynacache.client.calls import Call
 from dynacache.client.requests import Requests
 from dynacache.client.results import read_applied, read_report

@@ -12,13 +12,13 @@ from typing import Any
 
 import attrs
 
-from dynacache.client.health.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint
 from dynacache.client.options import Options as ClientOptions
-from dynacache.client.ordering import route
 from dynacache.client.protocol import ClientProtocol
 from dynacache.client.requests import Requests
 from dynacache.client.retries import RetryPolicy, attempt_deadline_s, settle, settle_all
-from dynacache.client.routing import MEMBER_ALIVE, Router
+from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint
+from dynacache.client.routing.ordering import route
+from dynacache.client.routing.router import MEMBER_ALIVE, Router
 from dynacache.client.scanning import page_call
 from dynacache.errors import (
     ConnectionLost,

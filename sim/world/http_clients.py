@@ -6,7 +6,7 @@ client's core, because that is what the gateway does. So are pipelines and scans
 
 import attrs
 
-from dynacache.client.health.endpoints import Endpoint
+from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.errors import DynacacheError
 from dynacache.types import MEMBER_STOPPING
 

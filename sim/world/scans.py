@@ -6,8 +6,8 @@ from typing import Any
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.health.endpoints import Endpoint
-from dynacache.client.routing import Router
+from dynacache.client.routing.health.endpoints import Endpoint
+from dynacache.client.routing.router import Router
 from dynacache.client.scanning import ScanWalk, Selection, qualified_prefix, selection
 from dynacache.errors import DynacacheError
 from dynacache.namespaces.names import qualify

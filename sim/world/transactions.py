@@ -7,7 +7,7 @@ from typing import Any
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.values import decode_value
+from dynacache.client.encoding.values import decode_value
 from dynacache.errors import DynacacheError
 from dynacache.redis.mapping import element_bytes
 from dynacache.wire.messages import BATCH, CALL, GET, INCREMENT, TRANSACT, VALUE

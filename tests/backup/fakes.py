@@ -8,9 +8,9 @@ from dynacache.backup import export
 from dynacache.backup.archive import Archive
 from dynacache.backup.cluster import Cluster
 from dynacache.backup.restore import Restore
-from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.io.blocking.client import Client
 from dynacache.client.results import error_of
+from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.errors import TimedOut, UnavailableError
 from dynacache.types import Level
 from dynacache.wire.metadata import META_EXPIRE_MS

@@ -1,6 +1,6 @@
 """Member tables and routers for tests of the client."""
 
-from dynacache.client.routing import Router
+from dynacache.client.routing.router import Router
 from dynacache.cluster.placement.partitions import key_hash, partition_of
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable

@@ -3,11 +3,11 @@
 import contextlib
 from collections import Counter
 
-from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.near import NearStore, Tracking
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.results import error_of
+from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.shortcuts import Shortcuts
 from dynacache.client.watching import Conversation
 from dynacache.errors import TimedOut

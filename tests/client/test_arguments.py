@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 import dynacache
-from dynacache.client.multi_key import set_calls
+from dynacache.client.bulk.multi_key import set_calls
 from dynacache.client.serializers import BUILT_IN, codec_of
 from dynacache.errors import InvalidRequest, UncertainError
 from tests.client.handles.cores import Cores

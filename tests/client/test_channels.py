@@ -5,9 +5,9 @@ from random import Random
 import pytest
 
 from dynacache.client.channels import PUBLISHERS_LIMIT, changed_interest, listening
-from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
+from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.serializers import BUILT_IN, codec_of
 from dynacache.client.watching import Conversations, EventsLost
 from dynacache.errors import InvalidRequest, ProtocolError, TimedOut

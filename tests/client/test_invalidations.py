@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
+from dynacache.client.encoding.tags import appendix, tag_bytes, tags_field
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.results import read_fetched
-from dynacache.client.tags import appendix, tag_bytes, tags_field
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level, MissReason
 from dynacache.wire.marker_names import FLUSH, PATTERN, TAG

@@ -5,8 +5,8 @@ from datetime import timedelta
 
 import pytest
 
-from dynacache.client.batches import batch_call
-from dynacache.client.multi_key import read_many
+from dynacache.client.bulk.batches import batch_call
+from dynacache.client.bulk.multi_key import read_many
 from dynacache.client.near import NearCache
 from dynacache.client.sessions import requests_of_session
 from dynacache.client.steps import perform

@@ -8,11 +8,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.client.calls import Call
-from dynacache.client.health.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint
 from dynacache.client.options import Options
 from dynacache.client.plain import plain_call
 from dynacache.client.requests import Requests
 from dynacache.client.retries import RetryPolicy, attempt_deadline_s, give_up, settle, settle_all
+from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint
 from dynacache.errors import (
     AuthenticationFailed,
     ClockUnsafe,

@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from dynacache.client.channels import listening
-from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.near import Tracking
 from dynacache.client.rounds import Pace, Schedule
+from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.serializers import BUILT_IN
 from dynacache.client.watching import Conversations
 from dynacache.redis.tracking.feed import SILENCE_S, NamedChanges

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.client.calls import Call
-from dynacache.client.health.endpoints import Endpoint
+from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.scanning import ScanPage, ScanWalk, page_call, selection
 from dynacache.errors import InvalidRequest, NotEnoughReplicas, ProtocolError, UnavailableError
 from dynacache.wire.cursors import pack_cursor, unpack_cursor

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.client.batches import batch_call
+from dynacache.client.bulk.batches import batch_call
 from dynacache.client.calls import Call
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests

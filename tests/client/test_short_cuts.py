@@ -6,12 +6,12 @@ from random import Random
 import attrs
 import pytest
 
-from dynacache.client import multi_key
+from dynacache.client.bulk import multi_key
 from dynacache.client.calls import BATCH_LIMIT_BYTES, BATCH_LIMIT_CALLS, _split, chunks
+from dynacache.client.encoding.values import encode_key, encode_keys
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.serializers import codec_of
-from dynacache.client.values import encode_key, encode_keys
 from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.wire.codec import KEPT_BYTES, Encoder, frame_of_messages
 from dynacache.wire.messages import GET, MESSAGE_LIMIT_COUNT, MISS, SET, VALUE

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.results import error_of
+from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.watching import (
     RETRY_LONGEST_S,
     Conversation,

@@ -8,7 +8,7 @@ import time
 from array import array
 from random import Random
 
-from dynacache.client.values import encode_value
+from dynacache.client.encoding.values import encode_value
 from dynacache.node.services.direct_reads import MANY_ROOM_BYTES
 from dynacache.wire.messages import SET
 from tests.compiled.gateways import Caller, gateways

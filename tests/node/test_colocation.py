@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.client.health.endpoints import Endpoint
-from dynacache.client.routing import Router
+from dynacache.client.routing.health.endpoints import Endpoint
+from dynacache.client.routing.router import Router
 from dynacache.client.scanning import ScanWalk, selection
 from dynacache.cluster.placement import partitions
 from dynacache.errors import InvalidRequest, Overloaded

@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from dynacache.client.routing import Router
+from dynacache.client.routing.router import Router
 from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
 from dynacache.cluster.placement.partitions import partition_of_key, slot_of
 from dynacache.errors import InvalidRequest, Overloaded, VersionMismatch

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from dynacache.cli import main
-from dynacache.client.detours import TRIES_PER_MEMBER
 from dynacache.client.io.host import Host
+from dynacache.client.routing.detours import TRIES_PER_MEMBER
 from tests.client.io.balancer import balancer
 from tests.processes.nodes import HOST, free_ports
 

@@ -14,9 +14,9 @@ import trio
 import dynacache
 from dynacache import entropy
 from dynacache.admission import core as admission
-from dynacache.client import backpressure
 from dynacache.client.io.host import THIS_MACHINE
 from dynacache.client.io.monitor import Monitor
+from dynacache.client.routing import backpressure
 from dynacache.config import ClusterConfig, Config, NetworkConfig
 from dynacache.node import Node
 from dynacache.server.data_loop import EVENT_LIMIT, DataLoop

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from dynacache.client.values import Key
+from dynacache.client.encoding.values import Key
 from dynacache.errors import DynacacheError, UnavailableError
 from sim.cluster import STORY_LIMIT, SimulatedCluster
 from sim.faults.kinds import KINDS, OF_DISKS

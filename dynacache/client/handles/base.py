@@ -26,13 +26,13 @@ from typing import (
 
 from dynacache.client.bindings import ModeT, Operation, Several, Styled, described
 from dynacache.client.calls import Call
+from dynacache.client.encoding.tags import tags_field
+from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.options import Duration, optional_timeout_s, ttl_ms_of
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.results import Decode, Decoder, Reply
 from dynacache.client.serializers import Codec
 from dynacache.client.steps import Steps
-from dynacache.client.tags import tags_field
-from dynacache.client.values import Key, encode_key
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.wire.messages import CALL, RESULT

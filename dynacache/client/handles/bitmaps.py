@@ -10,10 +10,10 @@ import attrs
 
 from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
+from dynacache.client.encoding.values import Key
 from dynacache.client.handles.base import Handle, Reading, Writing, operation, results_of, returned, several
 from dynacache.client.options import Duration
 from dynacache.client.steps import Steps
-from dynacache.client.values import Key
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.bit_chunks import OFFSET_LIMIT, combined, count, positions
 

@@ -8,10 +8,10 @@ from typing import Any, Unpack
 
 from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
+from dynacache.client.encoding.members import Member, decode_member, encode_member
+from dynacache.client.encoding.values import listed
 from dynacache.client.handles.base import Handle, Reading, Writing, operation, returned
-from dynacache.client.members import Member, decode_member, encode_member
 from dynacache.client.results import Decode
-from dynacache.client.values import listed
 
 
 def _values(decode: Decode, result: Any, _: Any) -> list[Any]:

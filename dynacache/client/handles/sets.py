@@ -9,10 +9,10 @@ from typing import Any, Unpack
 
 from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
+from dynacache.client.encoding.members import Member, decode_member, encode_member
+from dynacache.client.encoding.values import Key, listed
 from dynacache.client.handles.base import Handle, Reading, Writing, operation, results_of, returned, several
-from dynacache.client.members import Member, decode_member, encode_member
 from dynacache.client.steps import Steps
-from dynacache.client.values import Key, listed
 
 _number = returned()
 _first = returned(lambda result, _: bool(result[0]))

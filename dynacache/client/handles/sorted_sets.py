@@ -9,9 +9,9 @@ from typing import Any, Unpack
 
 from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
+from dynacache.client.encoding.members import Member, decode_member, encode_member
+from dynacache.client.encoding.values import listed
 from dynacache.client.handles.base import Handle, Reading, Writing, operation, returned
-from dynacache.client.members import Member, decode_member, encode_member
-from dynacache.client.values import listed
 from dynacache.datatypes.sorted_sets import (
     ABOVE_MINIMUM,
     BELOW_MAXIMUM,

@@ -20,7 +20,7 @@ from dynacache.client.io.lookup import Lookup
 from dynacache.client.io.memory import registry
 from dynacache.client.io.memory.clock import real_s
 from dynacache.client.io.pollers import new_poller
-from dynacache.client.routing import Router
+from dynacache.client.routing.router import Router
 from dynacache.client.settings import Settings
 from dynacache.client.shortcuts import Shortcuts
 from dynacache.client.steps import Steps

@@ -15,11 +15,11 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.client.health.breaker import Breaker
-from dynacache.client.health.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint
 from dynacache.client.io.forks import is_uwsgi_parent
 from dynacache.client.io.pinger import Pinger, Prober, Suspects
-from dynacache.client.routing import Router
+from dynacache.client.routing.health.breaker import Breaker
+from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint
+from dynacache.client.routing.router import Router
 from dynacache.client.settings import Settings
 from dynacache.parsing import Address
 from dynacache.wire.deadlines import SILENCE_S

@@ -5,9 +5,10 @@ from functools import partial
 from typing import Any
 
 from dynacache.client.bindings import ModeT, stepwise
+from dynacache.client.bulk.multi_key import read_many
 from dynacache.client.calls import Call
+from dynacache.client.encoding.values import Key, listed
 from dynacache.client.io.session import Session
-from dynacache.client.multi_key import read_many
 from dynacache.client.near import NearCacheStatistics
 from dynacache.client.operations import ClientOperations
 from dynacache.client.options import Duration, checked_timeout_s
@@ -15,7 +16,6 @@ from dynacache.client.patterns import cache_aside
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.scanning import ScanWalk, selection
 from dynacache.client.steps import Steps
-from dynacache.client.values import Key, listed
 from dynacache.entropy import wall_ms_now
 from dynacache.types import Level
 

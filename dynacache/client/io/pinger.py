@@ -15,14 +15,14 @@ from typing import Final
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.detours import Detour
-from dynacache.client.health.breaker import Outage, is_unanswered
-from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.io.blocking.link import poll
 from dynacache.client.io.host import Host, host_of
 from dynacache.client.io.link import Link
 from dynacache.client.results import error_of, read_pong
-from dynacache.client.routing import Router
+from dynacache.client.routing.detours import Detour
+from dynacache.client.routing.health.breaker import Outage, is_unanswered
+from dynacache.client.routing.health.endpoints import Endpoint
+from dynacache.client.routing.router import Router
 from dynacache.client.settings import Settings
 from dynacache.errors import UnavailableError
 from dynacache.parsing import Address

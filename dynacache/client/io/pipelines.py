@@ -1,6 +1,6 @@
 """Pipelines and atomic batches: operations that are queued first and then sent together.
 
-See `dynacache.client.ordering` for the order in a pipeline.
+See `dynacache.client.routing.ordering` for the order in a pipeline.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -8,8 +8,8 @@ from typing import Any, Final, Self
 
 import attrs
 
-from dynacache.client.batches import batch_call
 from dynacache.client.bindings import Function, Noted, bind
+from dynacache.client.bulk.batches import batch_call
 from dynacache.client.calls import Call
 from dynacache.client.operations import BatchOperations, PipelineOperations
 from dynacache.client.options import Duration

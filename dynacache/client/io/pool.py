@@ -9,20 +9,20 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.client.backpressure import NOT_SENT, Backpressure, Urgency, urgency_of
-from dynacache.client.bulk_writes import BulkWriter
+from dynacache.client.bulk.bulk_writes import BulkWriter
 from dynacache.client.calls import PAYLOAD_AT, Call, chunks
-from dynacache.client.health.breaker import Breaker, Outage, is_unanswered
-from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.io import hooks
 from dynacache.client.io.host import Host, host_of
 from dynacache.client.io.link import Link
 from dynacache.client.io.monitor import Monitor
-from dynacache.client.ordering import route
 from dynacache.client.patterns.transactions.tracking import UNSETTLED
 from dynacache.client.results import error_of
 from dynacache.client.retries import LARGE_BYTES, first_timeout_ms, give_up, settle_all
-from dynacache.client.routing import Router
+from dynacache.client.routing.backpressure import NOT_SENT, Backpressure, Urgency, urgency_of
+from dynacache.client.routing.health.breaker import Breaker, Outage, is_unanswered
+from dynacache.client.routing.health.endpoints import Endpoint
+from dynacache.client.routing.ordering import route
+from dynacache.client.routing.router import Router
 from dynacache.client.settings import Settings
 from dynacache.client.steps import Invoke, Sleep, Steps
 from dynacache.errors import Overloaded, ProtocolError, UnavailableError

@@ -10,7 +10,6 @@ from typing import Any, Self
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.io.forks import register_at_fork
 from dynacache.client.io.host import Host, host_of
 from dynacache.client.io.monitor import Monitor
@@ -20,7 +19,8 @@ from dynacache.client.near import NearStore
 from dynacache.client.patterns.keys.name_collisions import Functions
 from dynacache.client.patterns.transactions.writes import listener_of
 from dynacache.client.requests import CLIENT_ID_BYTES, Requests
-from dynacache.client.routing import Router
+from dynacache.client.routing.health.endpoints import Endpoint
+from dynacache.client.routing.router import Router
 from dynacache.client.settings import Settings
 from dynacache.client.shortcuts import Shortcuts
 from dynacache.types import Level

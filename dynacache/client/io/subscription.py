@@ -8,11 +8,11 @@ from typing import Any, Generic, TypeVar
 from dynacache.client.bindings import ModeT, Styled, stepwise
 from dynacache.client.calls import Call
 from dynacache.client.channels import changed_interest
+from dynacache.client.encoding.values import Key
 from dynacache.client.io.session import Session
 from dynacache.client.near import NearStore, Tracking
 from dynacache.client.options import Duration
 from dynacache.client.steps import Invoke, Shielded, Sleep, Steps
-from dynacache.client.values import Key
 from dynacache.client.watching import (
     RETRY_LONGEST_S,
     SPARE_ATTEMPTS,

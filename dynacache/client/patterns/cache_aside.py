@@ -5,6 +5,8 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, S
 from typing import Any, ParamSpec, Protocol, TypeVar, Unpack, overload
 
 from dynacache.client.calls import Call
+from dynacache.client.encoding.tags import shortened, tags_field
+from dynacache.client.encoding.values import Key, encode_keys
 from dynacache.client.patterns.annotations import is_async
 from dynacache.client.patterns.batch_arguments import single_loader
 from dynacache.client.patterns.decorator import (
@@ -21,8 +23,6 @@ from dynacache.client.patterns.loading.load import MISSING, checked_load, load_s
 from dynacache.client.patterns.loading.near_hits import peek
 from dynacache.client.patterns.loading.policy import LoadOptions, Policy, warn_of_options
 from dynacache.client.requests import Requests
-from dynacache.client.tags import shortened, tags_field
-from dynacache.client.values import Key, encode_keys
 from dynacache.errors import InvalidRequest
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 

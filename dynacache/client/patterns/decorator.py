@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Protocol, 
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.encoding.values import Key
 from dynacache.client.patterns.batch_arguments import ItemArguments
 from dynacache.client.patterns.keys.call_keys import KeyMaker, KeySpec, Scope, TagsSpec
 from dynacache.client.patterns.keys.name_collisions import capture_warnings
@@ -23,7 +24,6 @@ from dynacache.client.patterns.methods import as_method
 from dynacache.client.patterns.results.annotation_checks import Expectation
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Runtime, Steps
-from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest
 
 P = ParamSpec("P")

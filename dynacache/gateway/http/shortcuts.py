@@ -18,10 +18,10 @@ from urllib.parse import unquote_to_bytes
 
 from msgpack import unpackb
 
+from dynacache.client.encoding.tags import appendix
+from dynacache.client.encoding.values import encode_key
 from dynacache.client.options import ttl_ms_of
 from dynacache.client.requests import Requests
-from dynacache.client.tags import appendix
-from dynacache.client.values import encode_key
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.gateway.http.api.arguments import TAGS, TTL, query_arguments

@@ -9,7 +9,7 @@ import attrs
 from dynacache.client.channels import Listening
 from dynacache.client.near import Heartbeat, NearStore
 from dynacache.client.near_prefixes import InvalidatedPrefixes
-from dynacache.client.spreading import Spreader
+from dynacache.client.routing.spreading import Spreader
 from dynacache.coordinator.push.change_log import ChangeLog
 from dynacache.node.services.push import Push
 from dynacache.redis.tracking.feed import Feed

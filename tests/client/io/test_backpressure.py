@@ -6,9 +6,9 @@ from unittest.mock import patch
 import pytest
 
 import dynacache
-from dynacache.client.backpressure import BURST_FACTOR, RETRYING_LIMIT, Backpressure, Urgency
 from dynacache.client.io import hooks
-from dynacache.client.routing import Router
+from dynacache.client.routing.backpressure import BURST_FACTOR, RETRYING_LIMIT, Backpressure, Urgency
+from dynacache.client.routing.router import Router
 
 VALUES = {f"key:{number}": b"value" for number in range(20)}
 

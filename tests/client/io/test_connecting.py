@@ -11,9 +11,9 @@ import pytest
 import dynacache
 from dynacache import ClusterMismatch, InvalidRequest, ProtocolError, RetryPolicy, UnavailableError
 from dynacache.client import watching
-from dynacache.client.health import endpoints
 from dynacache.client.io.host import THIS_MACHINE
 from dynacache.client.io.link import Link
+from dynacache.client.routing.health import endpoints
 from dynacache.errors import NotReady
 from dynacache.wire.handshake import Acceptor
 from dynacache.wire.messages import GET, PING, SET

@@ -8,6 +8,7 @@ import pytest
 
 from dynacache import AsyncNamespace, Client, Namespace
 from dynacache.client.calls import Call
+from dynacache.client.encoding.values import encode_key
 from dynacache.client.io.pool import Pool
 from dynacache.client.options import Options
 from dynacache.client.plain import plain_call, plain_set
@@ -15,7 +16,6 @@ from dynacache.client.protocol import request_timeout_ms
 from dynacache.client.requests import Requests
 from dynacache.client.retries import RetryPolicy, attempt_deadline_s, first_timeout_ms
 from dynacache.client.serializers import codec_of
-from dynacache.client.values import encode_key
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.errors import DynacacheError, Overloaded, ProtocolError, TimedOut, UncertainError
 from dynacache.wire.messages import DONE, GET, PONG, SET, TIME, VALUE

@@ -3,7 +3,7 @@
 import pytest
 
 from dynacache import TimedOut
-from dynacache.client.routing import Router
+from dynacache.client.routing.router import Router
 from tests.client.io.fake_node import ANSWER, SILENCE, FakeCluster
 from tests.client.io.shells import SHELLS, run
 

@@ -3,7 +3,7 @@
 import pytest
 
 from dynacache import TimedOut
-from dynacache.client.health.endpoints import FAILURES_BEFORE_AVOIDING
+from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING
 from dynacache.types import MEMBER_ISOLATED
 from dynacache.wire.messages import GET, INCREMENT, TOPOLOGY
 from dynacache.wire.requests import field_of

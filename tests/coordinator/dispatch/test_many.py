@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 
 from dynacache import fast_paths
-from dynacache.client.bulk_writes import LIMIT_BYTES, BulkWriter
+from dynacache.client.bulk.bulk_writes import LIMIT_BYTES, BulkWriter
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.results import error_of

@@ -6,7 +6,7 @@ import msgpack
 import pytest
 
 from dynacache import features
-from dynacache.client.members import encode_member
+from dynacache.client.encoding.members import encode_member
 from dynacache.coordinator.transaction.missed_writes import content_of
 from dynacache.errors import Unconfirmed, WrongType
 from dynacache.node.peers import cluster_version

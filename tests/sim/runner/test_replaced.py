@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from dynacache.client import compression
+from dynacache.client.encoding import compression
 from dynacache.coordinator.read import repair as read_repair
 from dynacache.datatypes import sorted_views
 from dynacache.observability import hot_keys

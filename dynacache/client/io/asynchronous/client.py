@@ -13,6 +13,7 @@ import attrs
 from dynacache.client.bindings import Awaited, Function, bind
 from dynacache.client.calls import DECODING_ERRORS, PAYLOAD_AT, Call, raise_undecodable
 from dynacache.client.channels import Message, listening
+from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.io import hooks
 from dynacache.client.io.asynchronous.background import Background
 from dynacache.client.io.asynchronous.driver import awaited, perform_in_task
@@ -33,7 +34,6 @@ from dynacache.client.serializers import Serializer
 from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
 from dynacache.client.settings import Settings, parse_settings
 from dynacache.client.steps import Steps
-from dynacache.client.values import Key, encode_key
 from dynacache.client.watching import KeyEvent, watch
 from dynacache.cluster.placement.partitions import key_hash
 from dynacache.entropy import wall_ms_now

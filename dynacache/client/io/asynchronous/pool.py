@@ -14,7 +14,6 @@ import attrs
 from anyio.lowlevel import checkpoint
 
 from dynacache.client.calls import Call
-from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.io.asynchronous.background import Background
 from dynacache.client.io.asynchronous.cancellation import move_on_after
 from dynacache.client.io.asynchronous.claims import CancelledClaims
@@ -24,6 +23,7 @@ from dynacache.client.io.link import STALL_MS
 from dynacache.client.io.pool import CLOSED, Pool, Rounds
 from dynacache.client.plain import plain_call
 from dynacache.client.requests import Requests
+from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.steps import Sleep
 from dynacache.client.watching import LOOK_S
 from dynacache.errors import ConnectionLost, UnavailableError

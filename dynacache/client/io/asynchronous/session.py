@@ -12,7 +12,6 @@ from typing import Any, Final, Self
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.io import hooks
 from dynacache.client.io.asynchronous.background import OTHER_LOOP, current_loop
 from dynacache.client.io.asynchronous.cancellation import uninterrupted
@@ -26,7 +25,8 @@ from dynacache.client.io.session import Session
 from dynacache.client.io.simulated import Route
 from dynacache.client.patterns.transactions.tracking import UNSETTLED
 from dynacache.client.patterns.transactions.writes import note_writes
-from dynacache.client.routing import Router
+from dynacache.client.routing.health.endpoints import Endpoint
+from dynacache.client.routing.router import Router
 from dynacache.client.settings import Settings
 from dynacache.client.shortcuts import Shortcuts
 from dynacache.errors import InvalidRequest, UnavailableError

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from dynacache.client.io.forks import register_at_fork
-from dynacache.client.routing import Router
+from dynacache.client.routing.router import Router
 from dynacache.client.shortcuts import Shortcuts
 from dynacache.wire.change_codes import EVERYTHING
 

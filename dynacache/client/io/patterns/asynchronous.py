@@ -14,6 +14,8 @@ import attrs
 
 from dynacache.client.bindings import Awaited, bind
 from dynacache.client.calls import Call
+from dynacache.client.encoding.tags import shortened
+from dynacache.client.encoding.values import Key
 from dynacache.client.io.asynchronous.cancellation import uninterrupted
 from dynacache.client.io.asynchronous.driver import Run, awaited, drive, perform_in_task, take_step
 from dynacache.client.io.asynchronous.session import AsyncSession
@@ -33,8 +35,6 @@ from dynacache.client.patterns.loading.near_hits import peek
 from dynacache.client.patterns.loading.policy import LoadOptions, Policy, warn_of_options
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Runtime, Shielded, Sleep, Step, Steps
-from dynacache.client.tags import shortened
-from dynacache.client.values import Key
 from dynacache.entropy import wall_ms_now
 from dynacache.errors import InvalidRequest, Overloaded, UnavailableError, UncertainError
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from dynacache import fast_paths
 from dynacache.client.calls import Call
+from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.io import hooks
 from dynacache.client.io.blocking.session import ORIGINAL_RUN, BlockingSession
 from dynacache.client.patterns.decorator import ReadFirst
@@ -17,7 +18,6 @@ from dynacache.client.patterns.loading.policy import Policy
 from dynacache.client.patterns.transactions.tracking import UNSETTLED
 from dynacache.client.requests import Requests
 from dynacache.client.retries import first_timeout_ms
-from dynacache.client.values import Key, encode_key
 from dynacache.cluster.placement.partitions import key_hash
 from dynacache.errors import DynacacheError
 from dynacache.wire.leases import CLAIM_IF_MISSING

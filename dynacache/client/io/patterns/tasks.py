@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from dynacache.client.calls import Call
+from dynacache.client.encoding.values import Key
 from dynacache.client.io.asynchronous.background import Background, current_loop, is_stopped
 from dynacache.client.io.asynchronous.driver import Run, perform_in_task
 from dynacache.client.io.asynchronous.threads import SharedEvent, Workers
@@ -15,7 +16,6 @@ from dynacache.client.io.patterns.threads import BlockingRuntime
 from dynacache.client.io.pool import Pool
 from dynacache.client.patterns.loading.load import MISSING
 from dynacache.client.steps import Invoke, Steps
-from dynacache.client.values import Key
 
 T = TypeVar("T")
 

@@ -19,8 +19,9 @@ from uuid import UUID
 
 import attrs
 
+from dynacache.client.bulk.multi_key import raise_failed
 from dynacache.client.calls import Call
-from dynacache.client.multi_key import raise_failed
+from dynacache.client.encoding.values import Key
 from dynacache.client.options import Duration
 from dynacache.client.patterns.backing.stores import Change
 from dynacache.client.patterns.backing.write_behind import PENDING_TTL_S, Queue, WriteBehind
@@ -32,7 +33,6 @@ from dynacache.client.patterns.results.codec import encode_result, set_encoded
 from dynacache.client.patterns.results.entries import PENDING
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.steps import Invoke, Runtime, Steps
-from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest, TimedOut, UnavailableError, UncertainError
 from dynacache.types import WriteCondition
 from dynacache.wire.messages import FLAG_METADATA, FLAG_NO_PAYLOAD, VALUE

@@ -11,6 +11,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from typing import Any, Final, Protocol
 
 from dynacache import fast_paths
+from dynacache.client.encoding.tags import shortened, tags_field
+from dynacache.client.encoding.values import Key, encode_key, listed
 from dynacache.client.patterns.annotations import evaluated, signature_of, with_subclasses
 from dynacache.client.patterns.keys.descriptions import (
     ADVICE,
@@ -25,8 +27,6 @@ from dynacache.client.patterns.keys.name_collisions import ClassNames, script_di
 from dynacache.client.patterns.keys.templates import Template
 from dynacache.client.patterns.keys.wrappers import ShiftCheck, may_shift_arguments
 from dynacache.client.patterns.loading.lifecycle import is_cancellation
-from dynacache.client.tags import shortened, tags_field
-from dynacache.client.values import Key, encode_key, listed
 from dynacache.errors import InvalidRequest
 from dynacache.versioning.attachments import TAGS_LIMIT
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES

@@ -21,8 +21,8 @@ from uuid import UUID
 
 import attrs
 
-from dynacache.client.extensions import unfrozen
-from dynacache.client.values import DEPTH_LIMIT
+from dynacache.client.encoding.extensions import unfrozen
+from dynacache.client.encoding.values import DEPTH_LIMIT
 from dynacache.errors import InvalidRequest
 
 SCRIPT_MODULES: Final = ("__main__", "__mp_main__")

@@ -4,6 +4,7 @@ from typing import Any, Final
 
 from dynacache import fast_paths
 from dynacache.client.calls import Call, call_of
+from dynacache.client.encoding.values import Key, encode_keys
 from dynacache.client.patterns.loading.exchanges import exchange
 from dynacache.client.patterns.loading.lookups import MISSING
 from dynacache.client.patterns.loading.near_hits import peek
@@ -11,7 +12,6 @@ from dynacache.client.patterns.loading.policy import Policy
 from dynacache.client.patterns.results.codec import decode_result, has_other_shape
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Runtime, Steps
-from dynacache.client.values import Key, encode_keys
 from dynacache.errors import ProtocolError
 from dynacache.types import Level
 from dynacache.wire.messages import GET_HITS, HITS, HITS_LIMIT_KEYS

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache.client.encoding.values import Key, listed
 from dynacache.client.patterns.loading.batch_hits import fresh_results
 from dynacache.client.patterns.loading.exchanges import deferred, exchange, together
 from dynacache.client.patterns.loading.invocations import fits_its_key
@@ -22,7 +23,6 @@ from dynacache.client.patterns.transactions.enclosing import Enclosing
 from dynacache.client.patterns.transactions.tracking import UNSETTLED
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Runtime, Sleep, Steps
-from dynacache.client.values import Key, listed
 from dynacache.errors import InvalidRequest
 
 ITEMS_LIMIT: Final = 10_000

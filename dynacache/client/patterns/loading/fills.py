@@ -3,7 +3,9 @@
 from typing import Final
 
 from dynacache.client.calls import Call
-from dynacache.client.compression import compress
+from dynacache.client.encoding.compression import compress
+from dynacache.client.encoding.tags import tags_field
+from dynacache.client.encoding.values import Key
 from dynacache.client.options import level_of, ttl_ms_of
 from dynacache.client.patterns.loading.leases import Lease
 from dynacache.client.patterns.loading.lookups import Found
@@ -12,8 +14,6 @@ from dynacache.client.patterns.results.codec import Encoded
 from dynacache.client.plain import SET_TIMEOUT_AT
 from dynacache.client.requests import Requests
 from dynacache.client.results import read_applied
-from dynacache.client.tags import tags_field
-from dynacache.client.values import Key
 from dynacache.types import Level
 from dynacache.wire.requests import as_fill, set_request
 

@@ -12,9 +12,9 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache.client.encoding.values import Key
 from dynacache.client.patterns.keys.call_keys import KeyMaker
 from dynacache.client.patterns.results.annotation_checks import Expectation
-from dynacache.client.values import Key
 
 _SESSIONS: Final = ("Session", "AsyncSession", "scoped_session", "async_scoped_session")
 

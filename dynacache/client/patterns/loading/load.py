@@ -18,6 +18,8 @@ import attrs
 
 from dynacache import fast_paths
 from dynacache.client.calls import Call
+from dynacache.client.encoding.tags import tags_field
+from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.patterns.loading.exchanges import Exchange, exchange, repeat_if_late
 from dynacache.client.patterns.loading.fills import fill_of
 from dynacache.client.patterns.loading.invocations import Invocation, detached, fits_its_key
@@ -50,8 +52,6 @@ from dynacache.client.patterns.transactions.held import HeldResult, Reason, Tall
 from dynacache.client.patterns.transactions.tracking import UNSETTLED, leave_all
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Runtime, Steps
-from dynacache.client.tags import tags_field
-from dynacache.client.values import Key, encode_key
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.versioning.attachments import TAGS_LIMIT
 from dynacache.versioning.records.fill_tokens import backdated

@@ -10,6 +10,7 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.patterns.loading.exchanges import Exchange
 from dynacache.client.patterns.loading.leases import Lease
 from dynacache.client.patterns.loading.lifecycle import SERVED, State
@@ -22,7 +23,6 @@ from dynacache.client.results import Reply
 from dynacache.client.serializers import Codec
 from dynacache.client.steps import Event, Runtime, Sleep, Steps
 from dynacache.client.summaries import Reread
-from dynacache.client.values import Key, encode_key
 from dynacache.errors import (
     AuthenticationFailed,
     InvalidRequest,

@@ -3,6 +3,7 @@
 import functools
 from typing import Any
 
+from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.near import UNDECODED
 from dynacache.client.patterns.loading.invocations import Invocation
 from dynacache.client.patterns.loading.lookups import MISSING
@@ -14,7 +15,6 @@ from dynacache.client.patterns.results.codec import (
 from dynacache.client.patterns.results.entries import recorded_freshness
 from dynacache.client.patterns.transactions.tracking import UNSETTLED, is_awaiting_commit
 from dynacache.client.requests import Requests
-from dynacache.client.values import Key, encode_key
 from dynacache.errors import ProtocolError
 
 

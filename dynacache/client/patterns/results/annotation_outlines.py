@@ -17,7 +17,7 @@ from typing import Annotated, Any, Literal, NewType, TypeVar, Union, get_args, g
 
 import attrs
 
-from dynacache.client.extensions import unfrozen
+from dynacache.client.encoding.extensions import unfrozen
 from dynacache.client.patterns.annotations import evaluated, field_annotation, own_annotations, signature_of
 from dynacache.client.patterns.bytecode import assigned_attributes
 from dynacache.client.patterns.keys.descriptions import is_model, is_record, name_of

@@ -16,7 +16,8 @@ from typing import Any, Final
 import msgpack
 
 from dynacache.client.calls import Call
-from dynacache.client.extensions import TYPED
+from dynacache.client.encoding.extensions import TYPED
+from dynacache.client.encoding.values import Key, decode_value, is_too_large, pack_checked
 from dynacache.client.patterns.annotations import evaluated, signature_of
 from dynacache.client.patterns.loading.invocations import Invocation
 from dynacache.client.patterns.results.annotation_outlines import result_digest
@@ -26,7 +27,6 @@ from dynacache.client.patterns.results.object_encoding import Shape, shape_of
 from dynacache.client.requests import Requests
 from dynacache.client.results import Written
 from dynacache.client.serializers import Codec
-from dynacache.client.values import Key, decode_value, is_too_large, pack_checked
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, PAYLOAD_RAW
 

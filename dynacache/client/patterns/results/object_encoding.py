@@ -15,14 +15,14 @@ from zoneinfo import ZoneInfo
 import attrs
 import msgpack
 
-from dynacache.client.extensions import EXTENDED_TYPES, decode_extension, unfrozen
+from dynacache.client.encoding.extensions import EXTENDED_TYPES, decode_extension, unfrozen
+from dynacache.client.encoding.values import pack_checked
 from dynacache.client.patterns.annotations import with_subclasses
 from dynacache.client.patterns.keys.descriptions import PLAIN, is_model, zone_of
 from dynacache.client.patterns.results import legacy_results
 from dynacache.client.patterns.results.annotation_outlines import Outline, is_standard
 from dynacache.client.patterns.results.object_state import CONTAINERS, Form, form_of
 from dynacache.client.patterns.results.pydantic_models import Adapter
-from dynacache.client.values import pack_checked
 
 _STATE: Final = 20
 """The extension type of the marker before an object's state."""

@@ -14,10 +14,10 @@ import itertools
 from collections.abc import Iterator
 from typing import Any, Final
 
-from dynacache.client.extensions import EXTENDED_TYPES, unfrozen
+from dynacache.client.encoding.extensions import EXTENDED_TYPES, unfrozen
+from dynacache.client.encoding.values import decode_value
 from dynacache.client.patterns.keys.descriptions import PLAIN, attributes_of, zone_of
 from dynacache.client.patterns.results.builtin_types import encode_exact
-from dynacache.client.values import decode_value
 
 _SCALARS: Final = PLAIN | set(EXTENDED_TYPES)
 

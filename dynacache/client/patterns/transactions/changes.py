@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.values import encode_value
+from dynacache.client.encoding.values import encode_value
 from dynacache.datatypes.register import number_of
 from dynacache.namespaces.names import split
 from dynacache.wire.marker_names import FLUSH, PATTERN, TAG

@@ -19,13 +19,13 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call, call_of
-from dynacache.client.health.endpoints import Endpoint
 from dynacache.client.options import ttl_ms_of
 from dynacache.client.patterns.transactions.changes import Changes, LaterSet, Marker, Target, Targets, digest_of
 from dynacache.client.patterns.transactions.counters import incremented
 from dynacache.client.patterns.transactions.rounds import Rounds, in_rounds
 from dynacache.client.requests import Requests
 from dynacache.client.results import Fetched, read_applied, read_fetched
+from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.strong import exactly_once
 from dynacache.namespaces.names import split
 from dynacache.namespaces.settings import NEVER_MS

@@ -9,8 +9,8 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 
 import attrs
 
+from dynacache.client.encoding.tags import pattern_bytes, tag_bytes
 from dynacache.client.options import level_of, ttl_ms_of
-from dynacache.client.tags import pattern_bytes, tag_bytes
 from dynacache.errors import InvalidRequest
 from dynacache.gateway.http.api import bodies
 from dynacache.gateway.http.api.values import ENVELOPE_DEPTH, EXTENDED, from_extended, hashable, parse_json, shown

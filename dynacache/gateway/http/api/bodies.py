@@ -12,8 +12,8 @@ from typing import Any, Final, TypeVar
 
 import msgpack
 
-from dynacache.client.extensions import JSON
-from dynacache.client.values import DEPTH_LIMIT, SET, checked_size, encode_item
+from dynacache.client.encoding.extensions import JSON
+from dynacache.client.encoding.values import DEPTH_LIMIT, SET, checked_size, encode_item
 from dynacache.entropy import monotonic_now
 from dynacache.errors import InvalidRequest
 from dynacache.gateway.http.api.values import (

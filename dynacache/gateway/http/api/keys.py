@@ -8,9 +8,9 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache.client.bulk.multi_key import raise_failed
 from dynacache.client.calls import Call
-from dynacache.client.compression import original_size
-from dynacache.client.multi_key import raise_failed
+from dynacache.client.encoding.compression import original_size
 from dynacache.client.options import level_of
 from dynacache.client.results import Fetched, Written, read_expiry
 from dynacache.entropy import wall_ms_now

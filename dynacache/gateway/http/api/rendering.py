@@ -17,8 +17,8 @@ from typing import Any, Final
 import attrs
 import msgpack
 
-from dynacache.client.extensions import JSON
-from dynacache.client.values import FROZENSET, SET, TUPLE, decode_value
+from dynacache.client.encoding.extensions import JSON
+from dynacache.client.encoding.values import FROZENSET, SET, TUPLE, decode_value
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import ProtocolError
 from dynacache.gateway.http.api.values import EXTENDED, TAGS, Opaque, Stored, is_plain, to_extended, to_json

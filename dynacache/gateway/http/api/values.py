@@ -22,10 +22,10 @@ from uuid import UUID
 import attrs
 import msgpack
 
-from dynacache.client.compression import decompress
-from dynacache.client.extensions import JSON
+from dynacache.client.encoding.compression import decompress
+from dynacache.client.encoding.extensions import JSON
+from dynacache.client.encoding.values import DEPTH_LIMIT, checked_size, decode_value, encode_element, encode_value
 from dynacache.client.serializers import Codec
-from dynacache.client.values import DEPTH_LIMIT, checked_size, decode_value, encode_element, encode_value
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.gateway.http.messages import BINARY
 from dynacache.gateway.http.problems import Problem

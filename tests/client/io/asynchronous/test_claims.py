@@ -5,8 +5,8 @@ import time
 import anyio
 import pytest
 
-from dynacache.client.health.endpoints import FAILURES_BEFORE_AVOIDING
 from dynacache.client.retries import RetryPolicy
+from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING
 from dynacache.errors import InvalidRequest
 from dynacache.wire.messages import LISTEN, LOCK, SUBSCRIBE, UNSUBSCRIBE
 from dynacache.wire.requests import field_of

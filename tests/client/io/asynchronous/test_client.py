@@ -10,7 +10,7 @@ import pytest
 import dynacache
 from dynacache.client.requests import Requests
 from dynacache.client.retries import RetryPolicy
-from dynacache.client.routing import Router
+from dynacache.client.routing.router import Router
 from dynacache.errors import (
     AuthenticationFailed,
     InvalidRequest,

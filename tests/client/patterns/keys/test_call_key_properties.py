@@ -13,9 +13,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.client.encoding.tags import shortened
 from dynacache.client.patterns.keys.call_keys import KeyMaker
 from dynacache.client.patterns.keys.descriptions import describe
-from dynacache.client.tags import shortened
 
 
 @dataclasses.dataclass

@@ -17,8 +17,8 @@ import attrs
 import pydantic
 import pytest
 
+from dynacache.client.encoding.values import decode_value
 from dynacache.client.patterns.results.object_encoding import Shape
-from dynacache.client.values import decode_value
 from dynacache.wire.messages import PAYLOAD_MSGPACK
 
 

@@ -8,9 +8,9 @@ import pytest
 import dynacache
 from dynacache import testing
 from dynacache.client.calls import call_of
+from dynacache.client.encoding.values import encode_key
 from dynacache.client.patterns.loading.lookups import Lookup
 from dynacache.client.patterns.transactions.enclosing import PlainValue
-from dynacache.client.values import encode_key
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.records.fill_tokens import PROBE_TIME, dated
 from dynacache.wire.messages import PAYLOAD_RAW, SET

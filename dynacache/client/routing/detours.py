@@ -12,8 +12,8 @@ from typing import Final
 
 import attrs
 
-from dynacache.client.health.endpoints import Endpoint
-from dynacache.client.routing import Router
+from dynacache.client.routing.health.endpoints import Endpoint
+from dynacache.client.routing.router import Router
 from dynacache.parsing import Address
 
 DIRECT_SHARE: Final = 0.3

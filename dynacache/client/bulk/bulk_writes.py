@@ -14,14 +14,14 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.client.backpressure import BULK_KEYS, NOT_SENT, ended_busy, key_count
+from dynacache.client.bulk.multi_key import LEAST_KEYS, LEAST_TIMEOUT_S, Grouping, delete_calls, raise_first, set_calls
 from dynacache.client.calls import Call, call_of, chunks
-from dynacache.client.compression import compress
-from dynacache.client.multi_key import LEAST_KEYS, LEAST_TIMEOUT_S, Grouping, delete_calls, raise_first, set_calls
+from dynacache.client.encoding.compression import compress
+from dynacache.client.encoding.values import Key, encode_keys, listed
 from dynacache.client.options import Duration, optional_timeout_s
 from dynacache.client.requests import LevelName, Requests
+from dynacache.client.routing.backpressure import BULK_KEYS, NOT_SENT, ended_busy, key_count
 from dynacache.client.steps import Sleep, Steps
-from dynacache.client.values import Key, encode_keys, listed
 from dynacache.errors import (
     DynacacheError,
     InvalidRequest,

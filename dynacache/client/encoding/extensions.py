@@ -1,6 +1,6 @@
 """MessagePack extension types for standard-library values and for the output of serializers.
 
-The codes and formats are stored data, so they never change. Codes 7 to 9 are in `dynacache.client.values`.
+The codes and formats are stored data, so they never change. Codes 7 to 9 are in `dynacache.client.encoding.values`.
 Codes 20 and 21 occur only within `TYPED` (`dynacache.client.patterns.results.object_encoding`).
 """
 

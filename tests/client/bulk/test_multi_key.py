@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.client.multi_key import delete_calls, found_values, get_calls, raise_failed, set_calls
+from dynacache.client.bulk.multi_key import delete_calls, found_values, get_calls, raise_failed, set_calls
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.errors import InvalidRequest, NotEnoughReplicas, TimedOut

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.client.health.breaker import EVIDENCE_TTL_S, Breaker, Outage
+from dynacache.client.routing.health.breaker import EVIDENCE_TTL_S, Breaker, Outage
 
 REFUSING, SILENT = Outage.REFUSING, Outage.SILENT
 

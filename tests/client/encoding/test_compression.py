@@ -5,11 +5,11 @@ import zstandard
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.client import compression
-from dynacache.client.compression import COMPRESS_FROM_BYTES, compress, decompress
+from dynacache.client.encoding import compression
+from dynacache.client.encoding.compression import COMPRESS_FROM_BYTES, compress, decompress
+from dynacache.client.encoding.values import decode_value, encode_value
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.client.values import decode_value, encode_value
 from dynacache.errors import ProtocolError
 from dynacache.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, PAYLOAD_RAW
 

@@ -1,9 +1,9 @@
 """Encodes keys and values for the wire.
 
 Bytes travel as they are. Everything else is MessagePack, with extension types for sets and for the types in
-`dynacache.client.extensions`. An accepted value comes back equal, except that tuples become lists (outside sets),
-bytearrays and memoryviews become bytes, and subclasses such as OrderedDict become their base type. Anything else is
-refused with InvalidRequest before it is sent.
+`dynacache.client.encoding.extensions`. An accepted value comes back equal, except that tuples become lists (outside
+sets), bytearrays and memoryviews become bytes, and subclasses such as OrderedDict become their base type. Anything else
+is refused with InvalidRequest before it is sent.
 
 MessagePack alone accepts values that it cannot return, such as maps with tuple keys, and its depth limits differ
 between packing and unpacking. So containers are checked first, by the set of their elements' types, which runs in C.
@@ -19,8 +19,8 @@ from typing import Any, Final, TypeVar
 
 import msgpack
 
-from dynacache.client.compression import decompress
-from dynacache.client.extensions import EXTENDED_TYPES, decode_extension, encode_extension
+from dynacache.client.encoding.compression import decompress
+from dynacache.client.encoding.extensions import EXTENDED_TYPES, decode_extension, encode_extension
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.namespaces.names import DEFAULT, qualify
 from dynacache.wire.messages import (

@@ -6,14 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.client.health.endpoints import (
+from dynacache.client.routing.health.endpoints import (
     AVOID_FIRST_S,
     AVOID_LONGEST_S,
     FAILURES_BEFORE_AVOIDING,
     PROBE_S,
     Endpoint,
 )
-from dynacache.client.routing import Router
+from dynacache.client.routing.router import Router
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberState

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.client.batches import batch_call
+from dynacache.client.bulk.batches import batch_call
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.errors import ConditionFailed, InvalidRequest, UncertainError

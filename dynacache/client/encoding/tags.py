@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterable
 from typing import Any
 
-from dynacache.client.values import Key, listed
+from dynacache.client.encoding.values import Key, listed
 from dynacache.errors import InvalidRequest
 from dynacache.versioning.attachments import TAG_LIMIT_BYTES, TAGS_LIMIT
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES

@@ -13,8 +13,8 @@ from operator import attrgetter
 from typing import Final
 
 from dynacache.client.calls import Call
-from dynacache.client.health.endpoints import Endpoint
-from dynacache.client.routing import Router
+from dynacache.client.routing.health.endpoints import Endpoint
+from dynacache.client.routing.router import Router
 from dynacache.client.strong import is_strong
 from dynacache.errors import UncertainError
 from dynacache.wire.messages import DELETE, SET

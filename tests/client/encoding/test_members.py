@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.client.members import decode_member, encode_member
-from dynacache.client.values import DEPTH_LIMIT
+from dynacache.client.encoding.members import decode_member, encode_member
+from dynacache.client.encoding.values import DEPTH_LIMIT
 from dynacache.errors import InvalidRequest, ProtocolError
 
 INTEGERS = st.integers(-(2**63), 2**64 - 1)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.client import spreading
+from dynacache.client.routing import spreading
 from dynacache.cluster.placement.partitions import key_hash
 from dynacache.config import Config
 from dynacache.config.observability import ObservabilityConfig

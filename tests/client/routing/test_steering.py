@@ -3,7 +3,7 @@
 import pytest
 
 from dynacache.client.calls import call_of
-from dynacache.client.health.endpoints import FAILURES_BEFORE_AVOIDING
+from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING
 from dynacache.types import MEMBER_ISOLATED, MEMBER_SLOW, Level
 from dynacache.wire.messages import GET, INCREMENT, SET
 from dynacache.wire.requests import build, field_of

@@ -19,8 +19,8 @@ from typing import Final, NamedTuple, TypeVar
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.health.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint, Misdirected
-from dynacache.client.health.steering import Steering
+from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint, Misdirected
+from dynacache.client.routing.health.steering import Steering
 from dynacache.cluster.placement.partitions import (
     key_hash,
     numbers_limit,

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.client.values import (
+from dynacache.client.encoding.values import (
     DEPTH_LIMIT,
     INTEGER_MAX,
     INTEGER_MIN,

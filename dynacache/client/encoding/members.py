@@ -19,7 +19,7 @@ import re
 import struct
 from typing import Any, Final
 
-from dynacache.client.values import DEPTH_LIMIT, INTEGER_MAX, INTEGER_MIN
+from dynacache.client.encoding.values import DEPTH_LIMIT, INTEGER_MAX, INTEGER_MIN
 from dynacache.errors import InvalidRequest, ProtocolError
 
 Member = str | bytes | int | float | tuple[Any, ...] | None

@@ -8,14 +8,14 @@ from functools import partial
 from itertools import starmap
 from typing import Any, Final
 
-from dynacache.client.backpressure import ended_busy
 from dynacache.client.calls import Call
+from dynacache.client.encoding.values import Key, encode_keys, listed
 from dynacache.client.near import NearView
 from dynacache.client.options import Duration, optional_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.results import Decode, read_value
+from dynacache.client.routing.backpressure import ended_busy
 from dynacache.client.steps import Steps
-from dynacache.client.values import Key, encode_keys, listed
 from dynacache.errors import (
     DynacacheError,
     InvalidRequest,

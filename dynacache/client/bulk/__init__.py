@@ -1,0 +1,1 @@
+"""Operations on many keys: multi-key requests, bulk writes and atomic batches."""
