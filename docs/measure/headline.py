@@ -18,24 +18,15 @@ _EXAMPLE_MACHINES = 3
 _PRODUCTION_NODES = 192
 _LARGEST_ZONE_NODES = 72
 SPEEDS = {
-    "Python `get`": ("application", "get"),
-    "Python `get`, skewed keys": ("application", "get, skewed keys"),
-    "Python `set`": ("application", "set"),
-    "Python `add`": ("application", "add"),
-    "Python `delete`": ("application", "delete"),
-    "Python `get_many` of five": ("application", "get_many of 5"),
-    "Python `set_many` of five": ("application", "set_many of 5"),
-    "Python `get`, full cache with TLS": ("application", "get; token, TLS, full cache"),
-    "Python `set`, full cache with TLS": ("application", "set of a new key; token, TLS, full cache"),
-    "Python, ten gets to a set": ("application", "ten gets to a set"),
-    "Python cached function, 90% hits": ("application", CACHED_MIX),
     "Python asyncio `get`, 50 tasks": ("application", "asyncio get, 50 tasks"),
+    "Python `get`": ("application", "get"),
+    "Python `set`": ("application", "set"),
+    "Python `get_many` of five": ("application", "get_many of 5"),
+    "Python cached function, 90% hits": ("application", CACHED_MIX),
     "Redis protocol `GET`": ("resp", "GET, depth 1"),
-    "Redis protocol `SET`": ("resp", "SET, depth 1"),
-    "Redis protocol `GET`, pipelines of 16": ("resp", "GET, depth 16"),
     "Redis protocol `HSET`, pipelines of 16": ("resp", "HSET, depth 16"),
 }
-"""The table and row behind each row of the README. A new row appears there once it has been measured."""
+"""The table and row behind each row of the README. They include the best and the worst ratio of a network call."""
 _PROTOCOLS = {
     "Native": ("Native `get`", "Native `set`"),
     "Redis Cluster": ("Redis Cluster `GET`", "Redis Cluster `SET`"),
@@ -62,8 +53,7 @@ def derived_blocks() -> dict[str, str]:
     """Return the text of every derived table and sentence, by the name of its block."""
     return {
         "speed": _speed(),
-        "speed-summary": f"{_latency()} {_cores()}",
-        "full-cache": _full_cache(),
+        "speed-summary": _latency(),
         "failures": _failures(),
         "recommended": f"{_cores()}\n\n{_example()}",
         "nodes": _nodes(),
@@ -99,17 +89,6 @@ def _latency() -> str:
     )
 
 
-def _full_cache() -> str:
-    median, tail, hits = (_row("aged", figure) for figure in ("Get, p50 in ms", "Get, p99 in ms", "Hits, %"))
-    return (
-        f"On [a cache that has long been full](docs/benchmarks.md#a-full-cache), at 1,000 skewed requests per second "
-        f"from asyncio, a get takes {median['dynacache']} ms at the median (Redis: {median['Redis']} ms) and "
-        f"{tail['dynacache']} ms at the 99th percentile (Redis: {tail['Redis']} ms). With 128 MiB for each server, "
-        f"{hits['dynacache']}% of the gets hit (Redis: {hits['Redis']}%). "
-        f"The nodes use {_full_factor()} times as much CPU time as with free memory."
-    )
-
-
 def _full_factor() -> str:
     cost_us = _row("aged", "CPU per request, µs")
     return quotient(cost_us["dynacache"], cost_us[ROOMY])
@@ -133,18 +112,20 @@ def _cores() -> str:
     http_small, http_large = (_rate_per_core(_http_us(USUAL_LOAD, nodes)) for nodes in (3, 12))
     small, large = (_rate_per_core(_native_us(USUAL_LOAD, nodes)) for nodes in (3, 16))
     return (
-        f"Behind a load balancer, plan one core for every {http_small:,} HTTP requests per second on three nodes, "
-        f"and for every {http_large:,} on 12. With the native protocol, plan one for every {small:,} on three nodes, "
-        f"and for every {large:,} on 16. Both assume {USUAL_LOAD}."
+        f"With the Python client, plan one core for every {small:,} requests per second on three nodes, "
+        f"and for every {large:,} on 16. With HTTP behind a load balancer, plan one for every {http_small:,} "
+        f"on three nodes, and for every {http_large:,} on 12. Both assume {USUAL_LOAD}."
     )
 
 
 def _example() -> str:
-    nodes = nodes_for(_EXAMPLE_RATE, _http_us(USUAL_LOAD, 12))
+    nodes = nodes_for(_EXAMPLE_RATE, _native_us(USUAL_LOAD, 16))
+    http_nodes = nodes_for(_EXAMPLE_RATE, _http_us(USUAL_LOAD, 12))
     needed = max(nodes, _EXAMPLE_NODES_FOR_MEMORY)
     workers = math.ceil(needed / _EXAMPLE_MACHINES)
     return (
-        f"To be safe, take the HTTP rate of the larger cluster. That gives {nodes} nodes, including a spare. "
+        f"To be safe, take the cost in the larger cluster, which is an [upper bound](#cpu). "
+        f"That gives {nodes} nodes, including a spare. HTTP would need up to {http_nodes}. "
         "This cache holds all its data. For [one that evicts](../benchmarks.md#a-full-cache), "
         f"multiply the nodes by {_full_factor()}, also in the tables below.\n\n"
         f"**Result.** The cluster needs {needed} nodes. Use three machines, so that each holds one replica of every "
@@ -155,8 +136,8 @@ def _example() -> str:
 
 def _nodes() -> str:
     rates = (100_000, 1_000_000)
-    costs_us = {f"HTTP, {load}": _http_us(load, 12) for load in ("1 connection per node", USUAL_LOAD)}
-    costs_us |= {f"Native, {row['Load']}": _native_us(row["Load"], 16) for row in read_rows("cpu")}
+    costs_us = {f"Native, {row['Load']}": _native_us(row["Load"], 16) for row in read_rows("cpu")}
+    costs_us |= {f"HTTP, {load}": _http_us(load, 12) for load in ("1 connection per node", USUAL_LOAD)}
     rows = [[load, *(f"{nodes_for(rate, cost_us):,}" for rate in rates)] for load, cost_us in costs_us.items()]
     return markdown(["Load", *(f"Nodes for {rate:,}/s" for rate in rates)], rows)
 
