@@ -18,7 +18,7 @@ def before_rounding(cell):
     return value - last_place / 2, value + last_place / 2
 
 
-@pytest.mark.parametrize("table", ["speed", "application", "replay", "throughput", "latency", "resp"])
+@pytest.mark.parametrize("table", ["speed", "application", "batches", "replay", "throughput", "latency", "resp"])
 def test_a_ratio_is_the_quotient_of_its_columns(table):
     for row in read_rows(table):
         *_, (title, cell) = row.items()
@@ -29,7 +29,7 @@ def test_a_ratio_is_the_quotient_of_its_columns(table):
         assert our_high / their_low >= low, row
 
 
-@pytest.mark.parametrize("table", ["application", "replay", "throughput", "latency", "resp"])
+@pytest.mark.parametrize("table", ["application", "batches", "replay", "throughput", "latency", "resp"])
 def test_a_ratio_lies_within_its_range(table):
     for row in read_rows(table):
         *_, cell = row.values()
@@ -43,7 +43,11 @@ def test_a_ratio_is_rounded_once():
 
 
 def test_every_speed_of_the_readme_has_a_benchmark():
-    cases = {"application": list(TARGETS), "resp": [row["Requests per second"] for row in read_rows("resp")]}
+    cases = {
+        "application": list(TARGETS),
+        "batches": [row["Calls per second"] for row in read_rows("batches")],
+        "resp": [row["Requests per second"] for row in read_rows("resp")],
+    }
     assert [case for table, case in SPEEDS.values() if case not in cases[table]] == []
 
 

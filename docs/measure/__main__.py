@@ -26,7 +26,8 @@ from docs.measure.protocols import measure_protocols
 from docs.measure.redis_protocol import measure_commands
 from docs.measure.tables import TITLES, compared, markdown, number, quotient, write_block
 from dynacache.bench.aged.run import measure_aged
-from dynacache.bench.application import run_calls
+from dynacache.bench.application import run_calls, run_rows
+from dynacache.bench.application_servers import plain_servers
 from dynacache.bench.capacity import capacity_job, cpu_us_of
 from dynacache.bench.failover.our_system import Dynacache
 from dynacache.bench.failover.run import measure_failover
@@ -36,7 +37,7 @@ from dynacache.bench.options import BenchOptions
 from dynacache.bench.overload.run import measure_overload
 from dynacache.bench.replay import run_replay
 from dynacache.bench.report import log
-from dynacache.bench.rounds import changed, run_checked, run_rounds
+from dynacache.bench.rounds import Calls, changed, run_checked, run_rounds
 from dynacache.bench.running import run_tool
 from dynacache.bench.server_overhead import measure_servers
 from dynacache.bench.systems import rival_programs
@@ -48,6 +49,7 @@ from dynacache.node.admin.release import RELEASE
 from dynacache.types import Level
 
 _TRACES = {"web07": "Web application", "cdn": "CDN", "sprite": "File system", "two-pools": "Two pools", "loop": "Loop"}
+_BATCHES = ("get_many of 5", "set_many of 5", "get_many of 100", "set_many of 100")
 _POLICIES = ("s3fifo", "lru", "lfu")
 _QUICK = {"rounds": 1, "seconds": 0.1, "keys": 500, "entries": 5000, "requests": 200, "connections": 4}
 _LOADS = {"one request at a time": (0, 1), USUAL_LOAD: (16, 1), "a pipeline of 32 per node": (1, 32)}
@@ -107,10 +109,23 @@ def application(run: Run) -> _Tables:
     """Single calls from Python."""
     options = run.options(rounds=15, seconds=0.3)
     found, _ = run_calls(options, with_near_cache=True)
+    singles = {call: sides for call, sides in found.items() if call not in _BATCHES}
+    yield "application", _call_rates(singles, options)
+
+
+def batches(run: Run) -> _Tables:
+    """Calls with several keys from Python."""
+    options = run.options(rounds=15, seconds=0.3)
+    with plain_servers(options) as systems:
+        found = run_rows(options, systems, _BATCHES)
+    yield "batches", f"{_call_rates(found, options)} Measured with dynacache {RELEASE} ({build_name()} build)."
+
+
+def _call_rates(found: dict[str, dict[str, list[Calls]]], options: BenchOptions) -> str:
     rates = {
         call: {side: [each.rate for each in rounds] for side, rounds in sides.items()} for call, sides in found.items()
     }
-    yield "application", _with_rounds(compared("Calls per second", rates), options)
+    return _with_rounds(compared("Calls per second", rates), options)
 
 
 def aged(run: Run) -> _Tables:
@@ -279,6 +294,7 @@ SECTIONS = {
     for section in (
         machine,
         application,
+        batches,
         aged,
         native,
         latency,

@@ -21,7 +21,7 @@ SPEEDS = {
     "Python asyncio `get`, 50 tasks": ("application", "asyncio get, 50 tasks"),
     "Python `get`": ("application", "get"),
     "Python `set`": ("application", "set"),
-    "Python `get_many` of five": ("application", "get_many of 5"),
+    "Python `get_many` of five": ("batches", "get_many of 5"),
     "Python cached function, 90% hits": ("application", CACHED_MIX),
     "Redis protocol `GET`": ("resp", "GET, depth 1"),
     "Redis protocol `HSET`, pipelines of 16": ("resp", "HSET, depth 16"),
