@@ -101,6 +101,5 @@ class PendingFlight(Pending):
                 group.waiting[owner.connection] = owner.node_id
                 group.writes_by_peer.setdefault(owner.node_id, []).append(write)
             else:
-                write.covered |= quorum.bits[owner.node_id]
-                write.outstanding -= 1
+                write.acknowledge(owner.node_id)
         return write

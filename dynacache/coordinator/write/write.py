@@ -1,4 +1,12 @@
-"""One write on its way to the replicas: a record, or the records of an atomic batch."""
+"""One write on its way to the replicas: a record, or the records of an atomic batch.
+
+A `Write` counts acknowledgements towards its sloppy quorum, by the rule in ``quorum.py``. Its caller reports the
+outcome at each node with ``acknowledge``, ``refuse`` or ``abandon_reply``. It then calls ``conclude``, which answers
+the client as soon as the result is certain.
+
+Read ``group.py`` next, which sends the messages, and ``missed.py``, which begins hinted handoff for the owners that a
+write has not reached.
+"""
 
 from typing import Final
 
@@ -30,6 +38,9 @@ UNCOUNTED: Final = {
 }
 """The codes of an acknowledgement that does not count, although a hint would not help."""
 
+_RESTARTED: Final = -1
+"""The ``Write.covered`` of a restarted write. Every owner counts as covered, because the successor stores any hints."""
+
 
 @attrs.define(eq=False, init=False)
 class Write:
@@ -45,7 +56,7 @@ class Write:
     covered: int
     """The bits of the owners that have acknowledged, or for which a fallback node has."""
     outstanding: int
-    """How many nodes may still reply. It is not kept up to date after the client's answer."""
+    """How many nodes may still reply."""
     first_record: bytes
     """The record of the first attempt, if the write was repeated to supersede a conflict."""
     refusals: tuple[tuple[NodeId, int], ...]
@@ -53,9 +64,9 @@ class Write:
     retries: tuple[NodeId, ...]
     """The nodes that it was sent to later: fallback nodes, and owners that needed a whole collection."""
     transaction: object
-    """What made it, if replicas check its additions. That holds whole records, so it is dropped with the answer."""
+    """The transaction whose additions the replicas check. It holds whole records, so it is dropped with the answer."""
     operation_id: bytes | None
-    """That of a delete which may be its client's second attempt (``rival_deletes``)."""
+    """The id of a delete that may be its client's second attempt (``rival_deletes``)."""
     opponents: tuple[NodeId, ...]
     """The owners that hold the tombstone of a rival delete."""
 
@@ -77,6 +88,43 @@ class Write:
     def records(self) -> list[tuple[bytes, bytes]]:
         """Return the payload as (key, record) pairs."""
         return list(zip(self.payload[::2], self.payload[1::2], strict=True))
+
+    def acknowledge(self, owner: NodeId) -> None:
+        """Count the acknowledgement of an owner, or of a fallback node that replaces this owner."""
+        self.covered |= self.quorum.bits[owner]
+        self.outstanding -= 1
+
+    def refuse(self, node_id: NodeId, code: int) -> None:
+        """Record a node's final reply, which does not count towards the quorum."""
+        self.refusals += ((node_id, code),)
+        self.outstanding -= 1
+
+    def abandon_reply(self) -> None:
+        """Stop expecting the reply of a node whose connection was lost."""
+        self.outstanding -= 1
+
+    def note_unsynced(self, node_id: NodeId) -> None:
+        """Record that a node has the write in memory. It will reply again when its disk has synced."""
+        self.refusals += ((node_id, TAKEN_UNSYNCED),)
+
+    def expect_fallback(self, node_id: NodeId) -> None:
+        """Expect one more reply, from a fallback node."""
+        self.retries += (node_id,)
+        self.outstanding += 1
+
+    def expect_own_disk(self) -> None:
+        """Take back the coordinator's own acknowledgement of a new write, and expect it like any other reply."""
+        self.covered = 0
+        self.outstanding += 1
+
+    def mark_restarted(self) -> None:
+        """Record that a successor has taken over, because the owners have changed."""
+        self.covered = _RESTARTED
+
+    @property
+    def is_restarted(self) -> bool:
+        """Whether a successor under the new owners has taken over."""
+        return self.covered == _RESTARTED
 
     def conclude(self, turn: Turn) -> None:
         """Answer the client if the level is reached, or can no longer be."""
@@ -168,10 +216,9 @@ class UnsyncedWrite:
         """Count the coordinator's replica, or record its refusal."""
         write = self.write
         if is_synced:
-            write.covered |= write.quorum.own_bit
+            write.acknowledge(write.quorum.route.self_stands_for)
         else:
-            write.refusals += ((self.turn.node_id, DiskFailed.code),)
-        write.outstanding -= 1
+            write.refuse(self.turn.node_id, DiskFailed.code)
         write.conclude(self.turn)
 
 
