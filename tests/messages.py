@@ -1,11 +1,13 @@
 """Builds requests, and reads other messages, by the names of their fields."""
 
-from dynacache.wire.messages import PAYLOAD_RAW, SET
+from dynacache.wire.messages import BIRTH, PAYLOAD_RAW, SET
 from dynacache.wire.peers import PEERS
 from dynacache.wire.replies import REPLIES
 from dynacache.wire.requests import RID_AT, build
 from sim.world.traffic import require_declared
 
+PEER_MESSAGES = frozenset(PEERS) - {BIRTH}
+"""The kinds that members of a cluster send to each other."""
 _ROWS = PEERS | REPLIES
 
 

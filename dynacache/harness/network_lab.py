@@ -9,9 +9,7 @@ import contextlib
 import ctypes
 import os
 import shutil
-import socket
 import subprocess
-import threading
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -123,24 +121,3 @@ def enter(namespace: str) -> None:
             raise OSError(number, f"setns: {os.strerror(number)}")
     finally:
         os.close(handle)
-
-
-def opened_in(namespace: str, address: tuple[str, int], timeout_s: float = 5.0) -> socket.socket:
-    """Connect from within a namespace; raises OSError. A socket belongs to the namespace that it was made in."""
-    made: list[socket.socket] = []
-    failed: list[OSError] = []
-
-    def run() -> None:
-        try:
-            enter(namespace)
-            made.append(socket.create_connection(address, timeout_s))
-        except OSError as error:
-            failed.append(error)
-
-    # A namespace applies to one thread, so the caller's stays as it is.
-    thread = threading.Thread(target=run)
-    thread.start()
-    thread.join()
-    if failed:
-        raise failed[0]
-    return made[0]

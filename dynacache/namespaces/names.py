@@ -25,8 +25,6 @@ DEFAULT: Final = ""
 """The name of the default namespace."""
 NAME_LIMIT: Final = 64
 """The most characters in a name."""
-OVERHEAD_LIMIT_BYTES: Final = NAME_LIMIT + 3
-"""The most bytes that qualifying adds to a key, including one for the layout."""
 FACTOR_LIMIT: Final = 9
 """The largest replication factor."""
 COLOCATED: Final = 16

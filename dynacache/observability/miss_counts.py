@@ -27,9 +27,6 @@ PREFIXES_LIMIT: Final = 1_024
 PREFIX_LIMIT_BYTES: Final = 64
 """A longer prefix is cut, and so shares its row with others that begin alike."""
 
-NO_PREFIX: Final = b""
-"""The row of keys without a delimiter (and of those that begin with one)."""
-
 _REASONS: Final = max(MissReason) + 1
 
 
@@ -38,6 +35,7 @@ class PrefixMisses:
     """One row. ``prefix`` is qualified by its namespace as keys are; ``by_reason`` is indexed by ``MissReason``."""
 
     prefix: bytes
+    """Empty for keys without a delimiter, and for those that begin with one."""
     by_reason: tuple[int, ...]
     error: int
     """Misses at most that the prefix had before it got its row."""

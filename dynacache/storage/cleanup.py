@@ -15,7 +15,7 @@ from dynacache.storage.eviction.policy import EvictionPolicy
 from dynacache.storage.expiry.expirer import Expirer
 from dynacache.storage.expiry.tombstones import TombstoneCollector
 from dynacache.storage.invalidation import Invalidation
-from dynacache.storage.memory.admission import Admission
+from dynacache.storage.memory.admission import RoomMaker
 from dynacache.storage.merkle.index import SETTLED_PER_SLICE
 from dynacache.storage.purges import Purges
 from dynacache.storage.store import Store
@@ -46,7 +46,7 @@ class Cleanup:
     _expirer: Expirer
     _invalidation: Invalidation
     _evictor: Evictor
-    _admission: Admission
+    _admission: RoomMaker
     _next_ghosts_ms: int = 0
     _next_resized: int = 0
     _settled_ms: int = 0

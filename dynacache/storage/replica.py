@@ -16,7 +16,7 @@ from dynacache.storage.absence import Absence
 from dynacache.storage.changes import Cause
 from dynacache.storage.cleanup import SETTLE_COUNT, Cleanup
 from dynacache.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT, GHOST_TIME_AT, Ghost
-from dynacache.storage.memory.admission import Admission
+from dynacache.storage.memory.admission import RoomMaker
 from dynacache.storage.merkle.contributions import DELETED, PREFIX_BITS, REST_BITS
 from dynacache.storage.merkle.index import SETTLED_PER_SLICE
 from dynacache.storage.merkle.listing import Listed, ListedGhost, Listing
@@ -39,7 +39,7 @@ class Replica:
     _store: Store
     _purges: Purges
     _absence: Absence
-    _admission: Admission
+    _admission: RoomMaker
     _cleanup: Cleanup
 
     # Comparing.

@@ -8,7 +8,6 @@ from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import (
     DEFAULT,
     NAME_LIMIT,
-    OVERHEAD_LIMIT_BYTES,
     bare,
     check_name,
     check_prefix,
@@ -21,6 +20,8 @@ from dynacache.namespaces.names import (
     without_factor,
 )
 
+OVERHEAD_LIMIT_BYTES = NAME_LIMIT + 3
+"""The most bytes that qualifying adds to a key, including one for the layout."""
 NAMES = st.just(DEFAULT) | st.from_regex(r"[a-z0-9][a-z0-9._-]{0,63}", fullmatch=True)
 KEYS = st.binary(min_size=1, max_size=40) | st.builds(
     lambda first, rest: first + rest, st.sampled_from([b"\x00", b"{", b"{a}"]), st.binary(max_size=20)

@@ -9,9 +9,8 @@ from hypothesis import strategies as st
 from dynacache.events import Blocked, Close, Writable
 from dynacache.types import Level
 from dynacache.wire.messages import DONE, ERROR, GET, MISS, VALUE
-from dynacache.wire.peers import PEER_MESSAGES
 from tests.fake_cluster import FakeCluster
-from tests.messages import set_message
+from tests.messages import PEER_MESSAGES, set_message
 
 
 def test_a_stop_finishes_what_is_in_flight_then_announces() -> None:

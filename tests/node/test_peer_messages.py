@@ -3,9 +3,8 @@
 from dynacache.events import Close, Note
 from dynacache.types import Level
 from dynacache.wire.messages import BIRTH, DELETE, DONE, ERROR, GET, SET, VALUE
-from dynacache.wire.peers import PEER_MESSAGES
 from tests.fake_cluster import FakeCluster
-from tests.messages import set_message
+from tests.messages import PEER_MESSAGES, set_message
 
 
 def test_every_kind_of_peer_message_has_a_handler() -> None:

@@ -5,7 +5,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.observability.miss_counts import NO_PREFIX, PREFIX_LIMIT_BYTES, PREFIXES_LIMIT, MissCounts
+from dynacache.observability.miss_counts import PREFIX_LIMIT_BYTES, PREFIXES_LIMIT, MissCounts
 from dynacache.types import MissReason
 
 
@@ -19,7 +19,7 @@ def test_by_prefix_up_to_the_first_delimiter() -> None:
     keys = [b"user:1", b"user:2:x", b"plain", b":odd", b"\0\x05teamsuser:1", b"\0\0\0raw:1", b"\0\x05teamsplain"]
     counts.count([miss(key, MissReason.EXPIRED) for key in keys])
     rows = {row.prefix: row.by_reason[MissReason.EXPIRED] for row in counts.rows(10)}
-    expected = {b"user": 2, NO_PREFIX: 2, b"\0\x05teamsuser": 1, b"\0\0\0raw": 1, b"\0\x05teams": 1}
+    expected = {b"user": 2, b"": 2, b"\0\x05teamsuser": 1, b"\0\0\0raw": 1, b"\0\x05teams": 1}
     assert rows == expected
     assert counts.by_reason[MissReason.EXPIRED] == 7
 

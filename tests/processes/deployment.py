@@ -9,8 +9,8 @@ import ssl
 import subprocess
 import sys
 
-from dynacache.harness.network_lab import opened_in
 from dynacache.security.tls.authority import Authority
+from tests.processes.lab_sockets import opened_in
 from tests.processes.nodes import ROOT, Caller, Process, until
 from tests.processes.recipes import FOLDER, container, pod_arguments
 

@@ -11,7 +11,8 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.harness.network_lab import Lab, NamespacesRefused, lab_of, opened_in
+from dynacache.harness.network_lab import Lab, NamespacesRefused, lab_of
+from tests.processes.lab_sockets import opened_in
 from tests.processes.nodes import ROOT, Caller, until
 
 PORT = 7400

@@ -12,7 +12,7 @@ from dynacache.types import Role
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.messages import DONE, ERROR, GET, SET, VALUE
-from dynacache.wire.peers import PEER_MESSAGES
+from tests.messages import PEER_MESSAGES
 from tests.processes.nodes import HOST, Caller, Process, free_ports, nodes_in, until
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("hostile bytes")]  # they share a node

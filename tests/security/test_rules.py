@@ -12,8 +12,8 @@ from dynacache.security.grants import parse_grant
 from dynacache.security.rules import KINDS, authorize
 from dynacache.wire import messages as m
 from dynacache.wire.marker_names import FLUSH, PATTERN, TAG
-from dynacache.wire.peers import PEER_MESSAGES
 from dynacache.wire.requests import REQUESTS
+from tests.messages import PEER_MESSAGES
 
 
 def grant(role="write", **fields):

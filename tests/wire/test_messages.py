@@ -1,8 +1,8 @@
 """The numbers of the wire: unique, unchanged, and inside their limits."""
 
 from dynacache.wire import messages
-from dynacache.wire.peers import PEER_MESSAGES
 from dynacache.wire.requests import REQUESTS
+from tests.messages import PEER_MESSAGES
 
 KINDS = {
     "WRITE": 1,

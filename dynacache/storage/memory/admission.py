@@ -1,4 +1,4 @@
-"""Admission control: makes room for a write before it is stored, or refuses it.
+"""Makes room in the store for a write before it is stored, or refuses it.
 
 A refusal changes nothing but may follow some evictions. If evicting everything would not be enough, the write is
 refused before anything is evicted. Deletes of held keys are never refused. Repair evicts only for missed writes.
@@ -34,8 +34,8 @@ _Records = Sequence[tuple[bytes, bytes]]
 
 
 @attrs.define(eq=False)
-class Admission:
-    """Decides whether writes fit, and counts those that it refuses."""
+class RoomMaker:
+    """Evicts until a write fits, and counts the writes that it refuses."""
 
     _store: Store
     _budget: Budget

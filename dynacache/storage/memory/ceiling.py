@@ -2,7 +2,7 @@
 
 The store survives a refused mapping, but Python does not survive a refused heap. So the store asks first: as it grows,
 it maps and at once unmaps the *headroom* that the heap may need. A refusal of that, or of any other mapping, puts a
-ceiling on the limit at the store's present size. Admission then evicts or refuses writes as in any full store.
+ceiling on the limit at the store's present size. Writes then evict or are refused, as in any full store.
 
 The system can also run out between two probes, and even an eviction needs the heap, for a copy of its victim. The
 store therefore holds a *reserve*, which a refusal releases and the next successful probe takes again.

@@ -13,7 +13,7 @@ from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction import transaction
 from dynacache.errors import OutOfMemory
 from dynacache.runtime.cluster_view import ClusterView
-from dynacache.storage.memory.admission import Admission
+from dynacache.storage.memory.admission import RoomMaker
 from dynacache.types import Level
 
 from ...directed.script import Script
@@ -42,7 +42,7 @@ WITHOUT_LAG = Patch(ClusterView, "answers_alone", lambda original: lambda self, 
 
 
 def _refusing(original: Callable[..., None]) -> Callable[..., None]:
-    def admit(self: Admission, *given: Any) -> None:
+    def admit(self: RoomMaker, *given: Any) -> None:
         if self._store.tombstones.count >= 50:
             raise OutOfMemory("no room for another tombstone")
         original(self, *given)
@@ -92,7 +92,7 @@ BUGS = (
     Bug(
         "deletes are refused for lack of room", "I21",
         "a store with 50 tombstones refuses the next one instead of evicting",
-        (Patch(Admission, "admit_tombstone", _refusing),), _many_deletes,
+        (Patch(RoomMaker, "admit_tombstone", _refusing),), _many_deletes,
     ),
 )  # fmt: skip
 """Bugs in order, strict writes and admission."""

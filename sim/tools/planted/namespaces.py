@@ -11,7 +11,7 @@ from dynacache.namespaces.names import qualify
 from dynacache.node.services.reporters import Reporters
 from dynacache.storage.cleanup import Cleanup
 from dynacache.storage.invalidation import Invalidation
-from dynacache.storage.memory.admission import Admission
+from dynacache.storage.memory.admission import RoomMaker
 from dynacache.storage.store import Store
 from dynacache.versioning.attachments import value_start
 from dynacache.versioning.hybrid_clock import timestamp_at
@@ -215,7 +215,7 @@ BUGS = (
     Bug(
         "group share not enforced", "I10",
         "a namespace takes what memory there is, whatever its share",
-        (Patch(Admission, "_keep_share", _nothing), Patch(Cleanup, "_trim_groups", _nothing)), _greedy,
+        (Patch(RoomMaker, "_keep_share", _nothing), Patch(Cleanup, "_trim_groups", _nothing)), _greedy,
     ),
     Bug(
         "tag dropped on overwrite", "I3",

@@ -7,7 +7,7 @@ from dynacache.repair.hints.store import HintStore
 from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.evictor import Evictor
 from dynacache.storage.expiry.reaper import Reaper
-from dynacache.storage.memory.admission import Admission
+from dynacache.storage.memory.admission import RoomMaker
 from dynacache.storage.overwrites import Overwrites
 from dynacache.storage.store import Store
 from dynacache.storage.tables import Table
@@ -128,7 +128,7 @@ BUGS = (
     Bug(
         "memory limit ignored", "I10",
         "the store takes entries without making room for them",
-        (Patch(Admission, "_make_room", _admit_all), Patch(Evictor, "evict", _evict_nothing)), _more_than_fits,
+        (Patch(RoomMaker, "_make_room", _admit_all), Patch(Evictor, "evict", _evict_nothing)), _more_than_fits,
     ),
     Bug(
         "growth is not accounted", "I15",
