@@ -66,7 +66,7 @@ REMOVAL_COST: Final = 3
 
 @attrs.define(eq=False)
 class Invalidation:
-    """Applies ``markers`` to the store. Call ``epochs_risen`` or ``epochs_dropped`` after each change to them."""
+    """Applies ``markers`` to the store. After changing them, call ``schedule_sweep`` or ``markers_dropped``."""
 
     _store: Store
     _purges: Purges
@@ -117,7 +117,7 @@ class Invalidation:
             self._awaited_generation = self._generation + 1
             self._waiting_patterns = 0
 
-    def epochs_risen(self) -> int:
+    def schedule_sweep(self) -> int:
         """Schedule a sweep for a new marker; return its generation, to pass to ``has_swept``."""
         self.active = True
         self.unswept = True
@@ -128,7 +128,7 @@ class Invalidation:
         """Return whether all records covered by the marker of this generation have been removed."""
         return generation <= self._completed_generation
 
-    def epochs_dropped(self) -> None:
+    def markers_dropped(self) -> None:
         """Note that markers were dropped. This needs no sweep."""
         self.active = bool(self.markers)
         if not self.active:

@@ -20,7 +20,7 @@ def tagged(*tags: bytes, time_ms: int = START_MS, old: bytes | None = None, ttl_
 def invalidate(engine: Engine, kind: int, argument: bytes = b"", at_ms: int = START_MS) -> int:
     engine.invalidation.markers.margin = MARGIN
     engine.invalidation.markers.raise_to(kind, b"", argument, at_ms << 16)
-    return engine.invalidation.epochs_risen()
+    return engine.invalidation.schedule_sweep()
 
 
 def sound(engine: Engine) -> None:

@@ -19,7 +19,7 @@ LATER_MS = START_MS + 10_000
 
 def flush(engine: Engine) -> None:
     engine.invalidation.markers.raise_to(FLUSH, b"", b"", START_MS + 1 << 16)
-    engine.invalidation.epochs_risen()
+    engine.invalidation.schedule_sweep()
 
 
 def delete(engine: Engine) -> None:

@@ -81,7 +81,7 @@ def test_expiry_and_invalidation_make_room() -> None:
     assert engine.store.held() == (0, 0)
     fill(engine, 300)
     engine.invalidation.markers.raise_to(FLUSH, b"", b"", START_MS + 1 << 16)
-    engine.invalidation.epochs_risen()
+    engine.invalidation.schedule_sweep()
     engine.cleanup.collect(START_MS + 2_000, 5_000)
     assert engine.store.held() == (0, 0)
     engine.put(0, b"new", value(300, now_ms=START_MS + 2_000))

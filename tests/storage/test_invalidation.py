@@ -74,16 +74,16 @@ def test_dropping_markers_neither_starts_nor_stops_a_sweep() -> None:
     assert 0 < engine.invalidation.invalidated < 500
     engine.invalidation.markers.drop(TAG, b"", b"other")
     engine.invalidation.markers.recompute_newest()
-    engine.invalidation.epochs_dropped()
+    engine.invalidation.markers_dropped()
     sweep(engine, START_MS + SWEEP_REST_MS)
     assert (engine.invalidation.invalidated, engine.invalidation.sweeps) == (500, 1)
     invalidate(engine, TAG, b"other")
     sweep(engine, START_MS + 2 * SWEEP_REST_MS)
     engine.invalidation.markers.drop(TAG, b"", b"other")
-    engine.invalidation.epochs_dropped()
+    engine.invalidation.markers_dropped()
     assert (engine.invalidation.is_swept, engine.invalidation.sweeps) == (True, 2)
     engine.invalidation.markers.drop(TAG, b"", b"t")
-    engine.invalidation.epochs_dropped()
+    engine.invalidation.markers_dropped()
     assert not engine.invalidation.markers
     assert engine.invalidation.is_swept
     engine.put(0, b"k", tagged(b"t"))

@@ -46,7 +46,7 @@ def filled(record=None, keys=None):
 
 def flush(engine):
     engine.invalidation.markers.raise_to(FLUSH, b"", b"", LATER)
-    engine.invalidation.epochs_risen()
+    engine.invalidation.schedule_sweep()
 
 
 def distrust(engine):

@@ -45,7 +45,7 @@ def test_the_filter_passes_everything_that_a_marker_matches(kind, argument, name
             engine.put(0, key, record)
     markers = engine.invalidation.markers
     markers.raise_to(kind, namespace, argument, START_MS + 1_000 << 16)
-    engine.invalidation.epochs_risen()
+    engine.invalidation.schedule_sweep()
     for number in range(others):
         invalidate(engine, kind if kind == PATTERN else TAG, b"other %d*" % number)
     sweep(engine, START_MS)
@@ -80,7 +80,7 @@ def test_the_flush_of_a_namespace_without_values_looks_only_at_tombstones():
     engine = filled()
     engine.put(0, qualify("web", b"gone"), tombstone())
     engine.invalidation.markers.raise_to(FLUSH, b"web", b"", START_MS + 1_000 << 16)
-    engine.invalidation.epochs_risen()
+    engine.invalidation.schedule_sweep()
     assert engine.invalidation.sweep(START_MS, 10 * COUNT) < COUNT // 10
     assert engine.invalidation.is_swept
     assert engine.peek(0, qualify("web", b"gone")) is None

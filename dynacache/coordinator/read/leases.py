@@ -4,6 +4,11 @@ A read can ask for the key's lease. It is granted, with a fill token, if the key
 the lease. Leases are kept only in the memory of the first reachable owner, so each side of a network partition grants
 its own. They save work and are never needed for correctness: the fill token decides whether a value is stored.
 
+A request's ``lease`` has three items: the holder's id, the lease time in ms, and the *claim*, which says when the
+client wants to load. A claim of 0 means only on a miss, and 0.2 also in the last fifth of the value's TTL. The codes
+from ``CLAIM_ALWAYS`` upwards ask for the lease whatever the value's age (``wire.leases``). A *fill* is the write that
+stores the loaded value. Its token makes it lose to any write or invalidation since the read.
+
 The lease is taken before the read, and given back if the read finds a fresh value. The holder's fill releases it, so
 the next holder's read starts after that fill and cannot miss it.
 
@@ -27,12 +32,12 @@ from dynacache.datatypes.reading import View, read
 from dynacache.events import ConnectionId
 from dynacache.runtime.turn import Turn
 from dynacache.versioning.hybrid_clock import milliseconds
-from dynacache.wire.leases import CLAIM_FALLBACK, CLAIM_STALE, FAILED, PAUSE
+from dynacache.wire.leases import CLAIM_ALWAYS, CLAIM_FALLBACK, CLAIM_STALE, FAILED, PAUSE
 from dynacache.wire.messages import DONE
 from dynacache.wire.metadata import META_FILL_TOKEN, META_LEASE, META_REFRESH_FAILED
 
 LEASES_LIMIT: Final = 8_192
-"""Leases on one node, about 2 MB in all. Beyond that, the one that was renewed longest ago is forgotten."""
+"""Maximum number of leases on one node, about 2 MB in all. Beyond it, the least recently renewed one is forgotten."""
 
 _SHARED: Final = b""
 """The holder after a value could not be stored. Every client may load, because waiting would gain it nothing."""
@@ -47,11 +52,14 @@ class Lease(NamedTuple):
 
 
 class RefreshBackoff(NamedTuple):
-    """What is known about a key's unsuccessful refreshes. Each timestamp applies only to values that are no newer."""
+    """Delays refreshes after one has failed or stored nothing. A value that was written later is not affected."""
 
     until_s: float = 0.0
+    """The monotonic time at which refreshes may resume."""
     time: int = 0
+    """The hybrid timestamp of the last refresh that failed or stored nothing."""
     failure_time: int = 0
+    """The hybrid timestamp of the last refresh whose loader failed."""
 
 
 _NO_BACKOFF: Final = RefreshBackoff()
@@ -66,23 +74,23 @@ class Leases:
     held: OrderedDict[int, Lease] = attrs.field(factory=OrderedDict)
     """The leases by key fingerprint."""
     pauses: OrderedDict[int, RefreshBackoff] = attrs.field(factory=OrderedDict)
-    """By key fingerprint, also at most `LEASES_LIMIT`."""
+    """The backoffs by key fingerprint. There are at most `LEASES_LIMIT`."""
 
-    def is_needed(self, request: Request, partition: int) -> bool:
+    def may_need_lease(self, request: Request, partition: int) -> bool:
         """Return whether a read is likely to need its lease, based on the local record."""
         assert request.lease is not None
-        _, _, refresh_share = request.lease
+        _, _, claim = request.lease
         record = self.local.store.peek(partition, request.key)
         if record is not None:
             record = self.local.store.invalidation.without_invalidated(request.key, record)
-        return record is None or self._needs_loading(refresh_share, read(record, self.turn.now_ms))
+        return record is None or self._needs_loading(claim, read(record, self.turn.now_ms))
 
-    def is_needless(self, key: bytes, lease: Sequence[Any], view: View) -> bool:
+    def can_skip_lease(self, key: bytes, lease: Sequence[Any], view: View) -> bool:
         """Return whether a read that finds ``view`` neither gets nor releases the lease."""
-        holder, _, refresh_share = lease
+        holder, _, claim = lease
         if self.held and self._is_held_by(fingerprint(key), holder):
             return False
-        return not self._needs_loading(refresh_share, view)
+        return not self._needs_loading(claim, view)
 
     def grant(self, key: bytes, lease: Sequence[Any]) -> bool | None:
         """Return whether a read that has missed locally gets the lease, or None if every client may load."""
@@ -108,7 +116,7 @@ class Leases:
             self._pause(key_hash, lease_ms, has_failed=bool(request.flags & FAILED))
         if is_held and (request.flags & PAUSE or not lease_ms):
             del self.held[key_hash]
-        elif is_held and request.flags:
+        elif is_held and request.flags:  # SHARE: the holder will store no value
             self.pauses.pop(key_hash, None)
             self.held[key_hash] = Lease(_SHARED, self.held[key_hash].until_s)
         self.turn.effects.send(connection, (DONE, request.rid, is_held))
@@ -149,19 +157,19 @@ class Leases:
     ) -> None:
         """Grant or give back the lease, and reply. ``lease`` is the key's lease when the read began."""
         assert request.lease is not None
-        holder, lease_ms, refresh_share = request.lease
+        holder, lease_ms, claim = request.lease
         view = None if outcome.record is None else read(outcome.record, self.turn.now_ms)
         is_found = view is not None and view.found
-        needs_loading = outcome.error is None and (view is None or self._needs_loading(refresh_share, view))
+        needs_loading = outcome.error is None and (view is None or self._needs_loading(claim, view))
         has_failed = False
         if view is not None and view.found and (pause := self.pauses.get(key_hash)):
             has_failed = view.time <= pause.failure_time
-            can_return_old = refresh_share == CLAIM_STALE or (refresh_share == CLAIM_FALLBACK and has_failed)
+            can_return_old = claim == CLAIM_STALE or (claim == CLAIM_FALLBACK and has_failed)
             if can_return_old and view.time <= pause.time and self.turn.now_s < pause.until_s:
                 needs_loading = False
         granted: bool | None = False
         if lease.holder == _SHARED:
-            is_early_refresh = is_found and not refresh_share >= 1
+            is_early_refresh = is_found and claim < CLAIM_ALWAYS
             if needs_loading and not is_early_refresh:
                 granted = None  # the client loads without a lease
         elif lease.holder == holder and self._is_held_by(key_hash, holder):
@@ -170,7 +178,7 @@ class Leases:
             elif self.held[key_hash] is lease:  # otherwise a retry of this read may have been granted the lease
                 del self.held[key_hash]
         metadata: dict[str, object] = {META_LEASE: granted}
-        if has_failed and refresh_share == CLAIM_FALLBACK:
+        if has_failed and claim == CLAIM_FALLBACK:
             metadata[META_REFRESH_FAILED] = True
         if is_found and granted is not False:
             metadata[META_FILL_TOKEN] = fill_token(self.turn, request.key, operation.invalidated or outcome.record)
@@ -178,12 +186,12 @@ class Leases:
             metadata |= clock_lead(self.local, outcome.record)
         reply_to_read(operation, outcome, metadata)
 
-    def _needs_loading(self, refresh_share: float, view: View) -> bool:
-        """Return whether a value is missing, or within the last share of its TTL that the client named."""
-        if not view.found or refresh_share >= 1:
+    def _needs_loading(self, claim: float, view: View) -> bool:
+        """Return whether a value is missing, or the claim asks to refresh it at its current age."""
+        if not view.found or claim >= CLAIM_ALWAYS:
             return True
         if not view.expire_ms:
             return False
         ttl_ms = view.expire_ms - milliseconds(view.time)
-        refresh_ms: float = refresh_share * ttl_ms
+        refresh_ms: float = claim * ttl_ms
         return view.expire_ms - self.turn.now_ms < refresh_ms

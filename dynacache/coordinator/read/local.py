@@ -218,7 +218,7 @@ class LocalReader:
             metadata = metadata_of(record, view, key, turn.now_ms) | self._grant(key, record, lease)
             del metadata[META_NODE_TIME_MS]
             return (*self._deleted(rid, key, partition, view), metadata)
-        if view.siblings or (lease is not None and not self.leases.is_needless(key, lease, view)):
+        if view.siblings or (lease is not None and not self.leases.can_skip_lease(key, lease, view)):
             return None
         self.store.get(partition, key, turn.now_ms)  # counts the use
         turn.counters.hits += 1

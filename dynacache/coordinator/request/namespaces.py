@@ -2,6 +2,9 @@
 
 Between nodes, a key also carries its namespace's *layout*: the replication factor, and whether it is colocated. A key's
 partition then follows from its bytes alone.
+
+``hops`` counts how often a request has been forwarded. It is 0 for a request that comes straight from a client, whose
+key must not have a layout yet.
 """
 
 from typing import Final
@@ -24,7 +27,7 @@ from dynacache.wire.messages import CALL, SET
 from dynacache.wire.requests import KEY_AT, only_reads, positions
 
 NO_FORWARDING: Final = 1 << 16
-"""The hops of a request that a client has sent to this node, and that must stay here."""
+"""A hop count above every limit. It keeps a client's request from being forwarded."""
 
 _WITH_TTL: Final = frozenset(positions("ttl_ms"))
 
@@ -48,7 +51,7 @@ class RequestParser:
         return self.parse_in(self.namespace_of(message), message, hops, is_read=only_reads(message))
 
     def parse_in(self, namespace: NamespaceSettings, message: Message, hops: int, *, is_read: bool) -> Request:
-        """Like `parse`, for a caller that has looked at the request already."""
+        """Like `parse`, for a caller that already knows the namespace and whether the request only reads."""
         if namespace.layout:
             kind, rid, key, *options = message
             message = (kind, rid, self.with_layout(key, namespace, hops), *options)
@@ -79,8 +82,11 @@ class RequestParser:
 
 
 def _apply_ttl_settings(request: Request, namespace: NamespaceSettings) -> None:
-    """Give a new request its namespace's default, maximum and sliding TTL. A date is limited when it is applied."""
-    if request.operation == CALL:
+    """Give a new request its namespace's default, maximum and sliding TTL.
+
+    A ``ttl_ms`` of ``DATE_BASE_MS`` or more is an expiry date. The maximum is enforced on it when the write is applied.
+    """
+    if request.operation == CALL:  # a collection operation, which may create its key
         request.first_ttl_ms = namespace.lifetime_ms(request.ttl_ms)
         if request.first_ttl_ms:
             request.payload_flags = SLIDING if namespace.sliding else 0

@@ -114,7 +114,7 @@ class Request:
     since: int | None = None
     """A restore yields to everything after this hybrid time."""
     lease: Sequence[Any] | None = None
-    """The holder, the lease time in ms, and the last share of a value's TTL in which a read gets the lease."""
+    """The holder, the lease time in ms, and the claim, which says when a read gets the lease (``wire.leases``)."""
     is_relayed: bool = False
     """It was forwarded more than once, so the node that received it from the client cannot reach this one."""
 

@@ -1,4 +1,15 @@
-"""The transactions that a client asks for: atomic batches and programs. They may read, and may repeat keys."""
+"""The two kinds of transaction that a client can ask for: atomic batches and programs.
+
+A `Batch` is a fixed list of requests, as from ``with cache.atomic()``. A `ProgramTransaction` runs a Redis ``MULTI`` or
+a Lua script, whose interpreter makes one request at a time through a `WorkingCopyScope`. All keys of a transaction
+must be in one partition.
+
+Each operation acts on a *working copy* of its key's record, so a get sees the set before it while the store is still
+unchanged. The commit stores and replicates the working copies, all or none.
+
+``operate`` runs one *attempt*. If a key must first be read from a quorum, it is added to ``wanted``. The attempt is
+then discarded, and runs again after the read. ``transaction.py`` has that loop.
+"""
 
 from collections.abc import Callable, Collection
 from functools import partial
@@ -33,26 +44,28 @@ from dynacache.wire.lost_owners import MERGING
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, BATCH_LIMIT_COUNT, BATCHED, FLAG_UNCOUNTED, GET, RESULT
 from dynacache.wire.metadata import META_KEY_STATES, META_SESSION_MARK
 from dynacache.wire.named_changes import key_states
+from dynacache.wire.requests import KEY_AT
 
 
 class _Sequence(Combining):
     """Runs reads and writes one after the other."""
 
     slices_limit = 64
-    """The further slices of large collection operations that it may run back to back."""
+    """Maximum number of extra slices for large collection operations in one transaction."""
     slices = 0
     packs_listings = True
-    """A ``Listing`` in a reply is packed at once."""
+    """Whether the collection members in a reply (a ``Listing``) are encoded at once."""
     hits = 0
     misses = 0
     counted: dict[bytes, int]
+    """The HyperLogLogs that this attempt has counted. For ``WATCH``, the first count after a change is a write."""
     has_read_alone = False
-    """A lone owner has answered a read above level ``one``."""
+    """A read above level ``one`` was answered by this owner alone, without a quorum."""
     has_overwritten = False
-    """It has written in a way that does not merge with concurrent writes."""
+    """This attempt has made a write, such as a set or delete, that does not merge with concurrent writes."""
 
     def begin(self) -> None:
-        """Start an attempt, or start it afresh."""
+        """Start an attempt, and discard the working copies of the previous one."""
         self.copies = {}
         self.events = []
         self.counted = {}
@@ -83,7 +96,7 @@ class _Sequence(Combining):
         if change is None:
             return context.operations.refusal(update, self.route), False
         reply = change.reply
-        while change.rest is not None:
+        while change.rest is not None:  # a large collection operation changes its members in slices
             self.slices += 1
             if self.slices > self.slices_limit:
                 raise TransactionTooLarge(
@@ -121,6 +134,7 @@ class _Sequence(Combining):
         if callback is not None:
             kind, _, *fields = reply
             own_rid = context.acknowledgements.expect(partial(self._acknowledged, callback))
+            # The reply goes to this node first, which runs the callback and then answers the client.
             answer = ITSELF, (kind, own_rid, *fields)
         if self.replicate(payload, answer):
             context.key_order.finish(self.connection, self.rid)
@@ -180,7 +194,7 @@ class Batch(_Sequence):
             if not holds:
                 refused.append(position)
         if refused:
-            self.begin()
+            self.begin()  # discard the writes, so that the commit only answers
         elif failure is not None:
             raise failure
         answer: Message = (BATCHED, self.rid, refused, []) if refused else (BATCHED, self.rid, None, replies)
@@ -189,8 +203,8 @@ class Batch(_Sequence):
         self.commit(answer)
 
 
-class Interpreted(_Sequence):
-    """A program. ``parse`` checks one of its requests, and gives it the key that nodes use."""
+class ProgramTransaction(_Sequence):
+    """Runs MULTI or a Lua script. ``parse`` validates one of its requests, and applies the namespace's settings."""
 
     def __init__(
         self,
@@ -211,7 +225,7 @@ class Interpreted(_Sequence):
 
     def operate(self) -> None:
         self.begin()
-        scope = Copies(self)
+        scope = WorkingCopyScope(self)
         result = self.interpret(scope)
         self.commit(self.reply_with(result, self.copies), scope.publish if scope.messages else None)
         self.context.turn.counters.writes += scope.writes
@@ -227,21 +241,24 @@ class Interpreted(_Sequence):
             states.append(key_states(key, found, stored))
         return RESULT, self.rid, result, {META_KEY_STATES: states}
 
-    def interpret(self, scope: "Copies") -> Any:
+    def interpret(self, scope: "WorkingCopyScope") -> Any:
         """Run the program once, and return its result."""
         return scope.interpret()
 
     def list_stored(self, head: bytes, query: KeyQuery) -> KeyPage:
-        """Return a page of the keys behind ``head``, without the program's own changes."""
+        """Return a page of the keys that begin with ``head``, without the program's own changes."""
         if not self.context.cluster.answers_alone(self.route):
             raise NotEnoughReplicas("a large transaction cannot list keys while its coordinator is catching up")
         return stored_page(self, head, query, may_wait=not self.program.is_sliced)
 
 
-class Copies(Scope):
-    """The scope of a program whose keys are replicated."""
+class WorkingCopyScope(Scope):
+    """Gives a script or MULTI working copies of keys outside strong namespaces.
 
-    def __init__(self, transaction: Interpreted) -> None:
+    `Scope` describes the methods. ``copied_bytes`` grows only when the program uses more than one key.
+    """
+
+    def __init__(self, transaction: ProgramTransaction) -> None:
         super().__init__(transaction.program, transaction.context.turn.now_ms, transaction.program.is_sliced)
         self.transaction = transaction
         self.writes = 0
@@ -254,9 +271,9 @@ class Copies(Scope):
         is_write = not is_read(parsed)
         self.writes += is_write
         copies = self.transaction.copies
-        is_further = bool(copies) and parsed.key not in copies
+        is_additional_key = bool(copies) and parsed.key not in copies
         reply, _ = self.transaction.step(parsed)
-        if is_further:
+        if is_additional_key:
             self.copied_bytes += _value_bytes(copies[parsed.key].held)
         if len(copies) > 1 and is_write:
             self.copied_bytes += _value_bytes(copies[parsed.key].stored)
@@ -264,7 +281,8 @@ class Copies(Scope):
 
     def run_on_key_together(self, requests: list[Message]) -> list[Any] | None:
         first = self._parsed(requests[0])
-        if first.flags or not all(each[2] == requests[0][2] and can_combine(each, requests[0]) for each in requests):
+        key = requests[0][KEY_AT]
+        if first.flags or not all(each[KEY_AT] == key and can_combine(each, requests[0]) for each in requests):
             return None
         results = self.transaction.apply_combined(first, list(map(operand_of, requests)))
         self.writes += len(results or ())
@@ -294,7 +312,7 @@ class Copies(Scope):
         for key in self.program.keys:
             if self.copied_bytes > BATCH_LIMIT_BYTES // 2:
                 break
-            is_further = bool(transaction.copies) and key not in transaction.copies
+            is_additional_key = bool(transaction.copies) and key not in transaction.copies
             try:
                 update = transaction.load(
                     Request(GET, 0, key, transaction.level, transaction.timeout_ms), only_reads=True
@@ -302,7 +320,7 @@ class Copies(Scope):
             finally:
                 if may_create and key in transaction.wanted:
                     transaction.reads[key].flags |= FLAG_CREATE
-            if is_further:
+            if is_additional_key:
                 self.copied_bytes += _value_bytes(update.held)
         if transaction.wanted:
             raise Interrupted
@@ -312,13 +330,14 @@ class Copies(Scope):
             raise Overloaded("the transaction timed out behind other large ones and was not run")
         raise NotYet
 
-    def hurry(self) -> None:
+    def allow_next_sort_step(self) -> None:
         self.transaction.context.local.sorted_views.next_turn()
 
     def forget_writes(self) -> None:
         self.transaction.begin()
 
     def _parsed(self, message: Message) -> Request:
+        """Parse a request, check its partition, and give it the level and timeout of the transaction."""
         transaction = self.transaction
         request = transaction.parse(message)
         shift = transaction.context.cluster.partition_shift

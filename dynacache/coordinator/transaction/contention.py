@@ -16,7 +16,7 @@ import attrs
 
 from dynacache.coordinator.request.forward import Forwarder, keep_waiting
 from dynacache.coordinator.request.parse import Request
-from dynacache.coordinator.transaction.batches import Copies, Interpreted
+from dynacache.coordinator.transaction.batches import ProgramTransaction, WorkingCopyScope
 from dynacache.coordinator.transaction.key_listing import PeerPages
 from dynacache.coordinator.transaction.programs import FixedInputs, KeyPage, KeyQuery, Program
 from dynacache.coordinator.transaction.transaction import Interrupted, TransactionContext
@@ -33,7 +33,7 @@ _OPTIMISTIC_ROUNDS: Final = 2
 _TIMED_OUT: Final = "the transaction timed out behind others and was not run"
 
 
-class Contending(Interpreted):
+class Contending(ProgramTransaction):
     """A program that runs without reservations for as long as that works."""
 
     is_patient = False
@@ -91,7 +91,7 @@ class Contending(Interpreted):
         local.key_locks.reserve(key)
         super().load_with_locks(update, is_first, only_reads=True)  # its own reservations block only writes
 
-    def interpret(self, scope: Copies) -> Any:
+    def interpret(self, scope: WorkingCopyScope) -> Any:
         fixed = self.program.fixed
         if fixed is None:
             return scope.interpret()

@@ -290,8 +290,8 @@ class Scope:
     def wait_a_turn(self) -> None:
         """Raise ``NotYet`` if the program can be run again later."""
 
-    def hurry(self) -> None:
-        """Let a call that has raised ``NotYet`` make progress, even if it is repeated in this turn."""
+    def allow_next_sort_step(self) -> None:
+        """Let a call that raised ``NotYet`` go on sorting its collection, even if it is repeated in this turn."""
 
     def forget_writes(self) -> None:
         """Go back to the keys as they were loaded."""
@@ -309,7 +309,7 @@ class Scope:
                 if isinstance(error, RequestError) and not isinstance(error, (CrossPartition, TransactionTooLarge)):
                     raise
                 if type(error) is NotYet and self.can_pause:
-                    self.hurry()
+                    self.allow_next_sort_step()
                     raise
                 self._abort_reason = error
         raise Interrupted

@@ -21,7 +21,7 @@ from dynacache.coordinator.local.key_locks import Records
 from dynacache.coordinator.read.operation import ReadOperation, ReadResult
 from dynacache.coordinator.request.forward import keep_waiting
 from dynacache.coordinator.request.parse import Request
-from dynacache.coordinator.transaction.batches import Copies, Interpreted
+from dynacache.coordinator.transaction.batches import ProgramTransaction, WorkingCopyScope
 from dynacache.coordinator.transaction.transaction import ROUNDS_LIMIT, Interrupted, Read
 from dynacache.coordinator.transaction.update import OperationResult, Update
 from dynacache.datatypes.members import NotYet
@@ -75,12 +75,12 @@ class _UsedKey:
 class _Prepared(NamedTuple):
     """An attempt that has finished, and whose records have room in the store."""
 
-    scope: Copies
+    scope: WorkingCopyScope
     reply: Message
     parts: list[Records]
 
 
-class Sliced(Interpreted):
+class Sliced(ProgramTransaction):
     """A program that runs as a job. Each slice ends where its interpreter yields."""
 
     slices_limit = 1 << 30
@@ -179,7 +179,7 @@ class Sliced(Interpreted):
         self.begin()
         self._now_ms = turn.now_ms
         self._last_timestamp = turn.clock.last
-        scope = Copies(self)
+        scope = WorkingCopyScope(self)
         try:
             result = yield from self._interpret(scope)
         except (Interrupted, JustInvalidated):
@@ -202,7 +202,7 @@ class Sliced(Interpreted):
     def _must_repeat(self) -> bool:
         return bool(self.wanted) or self._is_stale
 
-    def _interpret(self, scope: Copies) -> Job[object]:
+    def _interpret(self, scope: WorkingCopyScope) -> Job[object]:
         slices = scope.slices()
         try:
             while True:
@@ -413,7 +413,7 @@ class Sliced(Interpreted):
                 merged.append((key, packed.merge(record, packed.strip_local(held))))
         return merged
 
-    def _answered(self, scope: Copies) -> None:
+    def _answered(self, scope: WorkingCopyScope) -> None:
         self._is_answered = True
         scope.publish()
 

@@ -1,8 +1,13 @@
-"""Applies the catalogue's markers to the store, and drops them when they are no longer needed.
+"""Applies the catalogue's invalidation markers to the store, and drops them when they are no longer needed.
+
+A *marker* records an invalidation. For example, ``invalidate_tag("boots")`` creates a marker with the current
+timestamp, and every older value with that tag is then invalid. Patterns and flushes have markers too. The *catalogue*
+is the metadata that every node holds, and brings each marker to all nodes. The store hides invalid values at once, and
+removes them in a background *sweep*.
 
 A marker is dropped for one of three reasons:
 
-- A wider one includes it. A flush includes all older markers of its namespace.
+- A wider marker includes it. A flush includes all older markers of its namespace.
 - It is older than ``retention_ms``, so only a stale replica can have missed it.
 - There are too many, and it is among the oldest (``marker_retirement``).
 """
@@ -25,7 +30,7 @@ _EXPIRY_INTERVAL_MS: Final = 10_000
 _NEVER_MS: Final = 2**63
 
 DROPPED_COUNT: Final = 400
-"""Markers dropped in one turn, in about two milliseconds."""
+"""Maximum number of markers dropped in one turn, which takes about two milliseconds."""
 
 
 class _Included(NamedTuple):
@@ -37,13 +42,14 @@ class _Included(NamedTuple):
 
 @attrs.define(eq=False)
 class IncludedMarkers:
-    """A queue of markers that a wider one includes. ``get(kind, namespace, argument)`` returns a timestamp, or 0.
+    """A queue of markers to drop, because a wider marker includes them.
 
     A flush may include 50,000 tags, and dropping them at once would stall the node for a quarter of a second. A marker
     that waits here changes no answer. One that has been renewed meanwhile is skipped.
     """
 
     get: Callable[[int, bytes, bytes], int]
+    """Returns the timestamp of a marker, or 0, given its kind, its namespace and its argument: the tag or pattern."""
     _waiting: dict[tuple[int, bytes], _Included] = attrs.field(factory=dict)
     """The queued markers, by kind and namespace."""
 
@@ -116,7 +122,7 @@ class MarkerKeeper:
         return {pattern: stamp for pattern, stamp in self._markers.patterns(namespace).items() if stamp > flushed}
 
     def entries_for(self, name: bytes, stamp: int) -> list[Entry]:
-        """Return the catalogue entries that make a new marker known: itself, and any that already includes it."""
+        """Return the catalogue entries to send for a new marker: its own, and those of markers that include it."""
         kind, namespace, _ = parse_marker_name(name)
         entries = [(name, stamp, self.log.issue(stamp))]
         for wider_kind in _wider_kinds(kind):
@@ -155,6 +161,7 @@ class MarkerKeeper:
         return all(stamp > self._markers.get(wider, namespace) for wider in _wider_kinds(kind))
 
     def _learned(self, name: bytes, stamp: int, value: bytes) -> None:
+        """Apply a marker that the catalogue has added or renewed."""
         if name[:1] != MARKER_PREFIX:
             return
         kind, namespace, argument = parse_marker_name(name)
@@ -163,11 +170,11 @@ class MarkerKeeper:
         self._markers.raise_to(kind, namespace, argument, stamp)
         if kind in (FLUSH, ALL_TAGS):
             self._find_included(kind, namespace, stamp)
-        generation = self.engine.invalidation.epochs_risen()
+        generation = self.engine.invalidation.schedule_sweep()
         self.retirement.add(name, value, generation)
 
     def _dropped(self, name: bytes) -> None:
-        """Follow the catalogue, which also drops entries that a wrong clock has dated."""
+        """Remove a marker that the catalogue has dropped, for example because a wrong clock had dated it."""
         if name[:1] != MARKER_PREFIX:
             return
         self.retirement.discard(name)
@@ -177,6 +184,7 @@ class MarkerKeeper:
             self._finish_dropping()
 
     def _find_included(self, kind: int, namespace: bytes, stamp: int) -> None:
+        """Queue the markers that a flush, or an invalidation of all tags, has made redundant."""
         markers = self._markers
         self._included.add(TAG, namespace, markers.tags(namespace), stamp)
         if kind == FLUSH:
@@ -217,19 +225,22 @@ class MarkerKeeper:
         self._next_expiry_ms = max(self.turn.now_ms, oldest_ms + self.retention_ms) + _EXPIRY_INTERVAL_MS
 
     def _drop(self, name: bytes) -> None:
-        """Drop a marker. Call ``_finish_dropping`` after the last one; it visits all that remain."""
+        """Drop a marker. Call ``_finish_dropping`` only after the last one, because it visits all remaining markers."""
         self._markers.drop(*parse_marker_name(name))
         self.catalogue.drop(name)
 
     def _finish_dropping(self) -> None:
         self._markers.recompute_newest()
-        self.engine.invalidation.epochs_dropped()
+        self.engine.invalidation.markers_dropped()
 
     def _is_expired(self, stamp: int) -> bool:
         return self.turn.now_ms - milliseconds(stamp) > self.retention_ms and not self._may_receive_old_records()
 
     def _may_receive_old_records(self) -> bool:
-        """Stale replicas exchange records of any age, and serve state transfer when no complete replica is left."""
+        """Return whether records may still arrive that a marker older than ``retention_ms`` invalidates.
+
+        Stale replicas exchange records of any age, and serve state transfer when no complete replica is left.
+        """
         return bool(self.engine.stale or self.engine.warming)
 
 

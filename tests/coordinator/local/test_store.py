@@ -29,6 +29,6 @@ def test_a_delta_does_not_apply_to_an_expired_but_stored_collection(end: str) ->
         local.turn.now_ms += 2_000
     else:
         engine.invalidation.markers.raise_to(FLUSH, b"", b"", packed.HEADER.unpack_from(before)[5])
-        engine.invalidation.epochs_risen()
+        engine.invalidation.schedule_sweep()
     with pytest.raises(NeedsWhole):
         local.merge(partition, key, change)

@@ -165,7 +165,7 @@ def test_nodes_with_different_markers_do_not_repair_each_other_forever() -> None
     cluster.run(30.0)
     node = cluster.nodes["n1"]
     node.engine.invalidation.markers.raise_to(TAG, b"", b"t", node.turn.clock.last)
-    node.engine.invalidation.epochs_risen()
+    node.engine.invalidation.schedule_sweep()
     before = sum(int(str(each.anti_entropy.statistics()["records_sent"])) for each in cluster.nodes.values())
     cluster.run(120.0)
     after = sum(int(str(each.anti_entropy.statistics()["records_sent"])) for each in cluster.nodes.values())

@@ -288,7 +288,7 @@ def test_an_invalidation_is_recorded_with_its_cause() -> None:
     local, _ = record(node.local.issuer)
     node.engine.put(1, KEY, local)
     node.engine.invalidation.markers.raise_to(FLUSH, b"", b"", (NOW_MS + 1) << 16)
-    node.engine.invalidation.epochs_risen()
+    node.engine.invalidation.schedule_sweep()
     assert node.engine.get(1, KEY, NOW_MS) is not local
     node.engine.put(1, KEY, record(node.local.issuer)[0])
     node.engine.merge(1, KEY, record(ActorIssuer(8))[1], NOW_MS)
@@ -303,7 +303,7 @@ def test_a_write_invalidated_on_arrival_supersedes_only_unexpired_versions(has_e
     first, _ = record(node.local.issuer, ttl_ms=300)
     node.engine.put(1, KEY, first)
     node.engine.invalidation.markers.raise_to(FLUSH, b"", b"", (NOW_MS + 1) << 16)
-    node.engine.invalidation.epochs_risen()
+    node.engine.invalidation.schedule_sweep()
     node.turn.now_ms += 400 if has_ended else 200
     node.engine.put(1, KEY, record(node.local.issuer, None if has_ended else first)[0])
     (old_dot, new_dot) = Ledger.of(events).dots(KEY)

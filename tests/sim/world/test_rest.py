@@ -81,7 +81,7 @@ def test_catalogues_must_match_except_for_expired_markers_and_stores_be_swept(wo
     assert world.unfinished() == "the nodes' catalogues differ"
     node.catalogue.drop(b"Nx")
     node.engine.invalidation.markers.raise_to(FLUSH, b"", b"", now)
-    node.engine.invalidation.epochs_risen()
+    node.engine.invalidation.schedule_sweep()
     assert world.unfinished() == "n2: it has not been swept since the last invalidation"
     node.engine.cleanup.collect(node.turn.now_ms)
     over = (now >> 16) - node.markers.retention_ms - 1

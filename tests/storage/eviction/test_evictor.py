@@ -65,7 +65,7 @@ def test_room_is_made_for_the_ghosts_also_when_the_last_victim_was_dead(dead: st
         engine.store.now_ms = START_MS + 20
         if dead == "invalidated":
             engine.invalidation.markers.raise_to(PATTERN, b"", b"dead*", engine.store.now_ms << 16)
-            engine.invalidation.epochs_risen()
+            engine.invalidation.schedule_sweep()
         engine.budget.limit_bytes = engine.budget.used_bytes
         engine.put(0, b"new", record := value(size))
         assert engine.peek(0, b"new") == record

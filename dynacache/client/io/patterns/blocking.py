@@ -1,4 +1,12 @@
-"""The caching patterns of the synchronous client."""
+"""Runs the caching patterns for the synchronous client: ``get_or_load``, ``cached`` and ``backed_by``.
+
+The patterns themselves are in `dynacache.client.patterns` and do no I/O. Each is a generator of *steps*. A load, for
+example, asks to read the key, to call the loader after a miss, and to store the result. This module performs those
+steps in the calling thread. A `BlockingRuntime` supplies the threads for background work, such as refreshes.
+
+The functions that take ``self`` become methods of clients, namespaces and sessions in
+`dynacache.client.io.blocking.client`. ``asynchronous.py`` does the same job for the async client.
+"""
 
 from collections.abc import Sequence
 from functools import partial
@@ -30,28 +38,43 @@ T = TypeVar("T")
 
 
 class _Cache(Protocol):
+    """What the patterns need from a client, a namespace or a session."""
+
     requests: Requests
 
     @property
-    def executor(self) -> BlockingSession: ...
+    def executor(self) -> BlockingSession:
+        """The object that holds the connections."""
+        ...
 
-    def run(self, calls: Sequence[Call[Any]]) -> None: ...
+    def run(self, calls: Sequence[Call[Any]]) -> None:
+        """Run calls until each has a reply or an error."""
+        ...
 
-    def execute(self, call: Call[T]) -> T: ...
+    def execute(self, call: Call[T]) -> T:
+        """Run one call and return its result."""
+        ...
 
-    def execute_load(self, start: Start) -> Any: ...
+    def execute_load(self, start: Start) -> Any:
+        """Run a load and return its result."""
+        ...
 
-    def _plain_client(self) -> BlockingSession | None: ...
+    def _plain_client(self) -> BlockingSession | None:
+        """Return the client if this object passes calls on unchanged, so that a hit can take the fast path."""
+        ...
 
 
 def execute_load(self: _Cache | BlockingSession, start: Start) -> Any:
-    """Run a load in this thread, and return its result."""
+    """Run a load in this thread, and return its result. ``start`` creates the steps of the load."""
     runtime = BlockingRuntime.of(self.executor)
     return perform_here(runtime.host, self.run, start(runtime))
 
 
 def driver_for(self: _Cache, function: object) -> Driver:
-    """Return the driver of a cached function. An async one runs in its task, and its requests in worker threads."""
+    """Return the callbacks with which ``cached`` loads and removes the results of ``function``.
+
+    An async function runs in its caller's task. Its requests run in worker threads, so they do not block the loop.
+    """
     if not is_async(function):
         driver = attrs.evolve(cache_aside.driver_for(self, function), warn=LOG.warning)
         client = self._plain_client()
@@ -70,6 +93,7 @@ def driver_for(self: _Cache, function: object) -> Driver:
 
 
 def _removal(call: Call[Any]) -> Steps[None]:
+    """Send a delete or invalidation, and raise its error if it fails."""
     yield [call]
     call.result(0)
 

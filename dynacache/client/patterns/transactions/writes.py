@@ -1,4 +1,14 @@
-"""Reports a client's invalidations and writes to the transactions of their caller."""
+"""Records a client's invalidations and writes in the database transactions that its caller has open.
+
+Suppose that an application updates a row and calls ``cache.delete("user:7")`` inside a Django or SQLAlchemy
+transaction. Until the commit, another process can still read the old row and cache it again. The delete is therefore
+recorded here, and repeated after the commit (``repeats.py``). Sets and increments are recorded too, so that the commit
+can tell the transaction's own value from such a stale one.
+
+The client reports an invalidation when it builds the request (`listener_of`), and a write when the call has finished
+(`note_writes`). The *caller* is the current thread or task. ``tracking.py`` finds its transactions, and ``changes.py``
+holds what is recorded for each.
+"""
 
 import contextlib
 import weakref
@@ -13,12 +23,15 @@ from dynacache.wire.messages import BATCH, DELETE, INCREMENT, INVALIDATE, SET, W
 from dynacache.wire.requests import KEY_AT, RESULT_AT, field_of, single_writes
 
 _adopted: Final["ContextVar[tuple[weakref.ref[Transaction], ...]]"] = ContextVar("dynacache.adopted", default=())
-"""The transactions that got the caller's last invalidation, although it has not used them."""
+"""Transactions that the caller has not used, but to which its last invalidation may belong (``ADOPTERS``).
+
+They also record the writes that follow the invalidation.
+"""
 _is_reporting: Final = ContextVar("dynacache.is_reporting", default=True)
 
 
 def listener_of(client: object) -> Callable[[Call[Any]], None]:
-    """Return the ``on_invalidation`` of a client's requests. It does not keep the client alive."""
+    """Return the callback that records each invalidation of a client. It does not keep the client alive."""
     ref = weakref.ref(client)
     return lambda call: _note_invalidation(ref(), call)
 
@@ -32,12 +45,13 @@ def _note_invalidation(client: object, call: Call[Any]) -> None:
 
 
 def _recipients() -> list[Transaction]:
+    """Return the open transactions that record the caller's cache operations."""
     return [each for each in in_effect([*current(), *(ref() for ref in _adopted.get())]) if each.is_open]
 
 
 @contextlib.contextmanager
 def unreported() -> Iterator[None]:
-    """Keep what is sent after one commit from counting as writes of the caller's other transactions."""
+    """Do not record the cache writes of a commit hook in the caller's other open transactions."""
     token = _is_reporting.set(False)
     try:
         yield
@@ -46,35 +60,45 @@ def unreported() -> Iterator[None]:
 
 
 def note_writes(client: object, calls: Sequence[Call[Any]]) -> None:
-    """Report the writes among some finished calls."""
+    """Record the writes among some finished calls in the caller's open transactions."""
     writes = [call for call in calls if call.changes]
-    for transaction in _recipients() if writes and _is_reporting.get() else ():
+    if not writes or not _is_reporting.get():
+        return
+    for transaction in _recipients():
         for call in writes:
             _note_write(transaction, client, call)
 
 
 def _note_write(transaction: Transaction, client: object, call: Call[Any]) -> None:
     changes = transaction.changes
-    if call.message[0] == INVALIDATE:  # a pipeline has built it before its earlier sets were sent
+    if call.message[0] == INVALIDATE:
+        # Date it again. In a pipeline it was recorded when it was queued, before the sets ahead of it had run.
         changes.targets.add(target_of(call), tick())
         return
     result = None if call.reply is None or call.failed else call.reply[RESULT_AT]
-    is_refused = {SET: not result, BATCH: bool(result)}.get(call.message[0], False)  # a batch lists what it refused
-    if is_refused and not call.failed:
+    if not call.failed and _is_refused(call.message[0], result):
         return
     for message in _single_writes(call):
         kind = message[0]
         key = message[KEY_AT]
-        transaction.held.drop(client, key)
+        transaction.held.drop(client, key)  # a loaded value that waits for the commit is now outdated
         if kind == SET and not call.failed:
             changes.note_set(client, key, message)
         elif kind == INCREMENT and isinstance(result, int | float):
             changes.note_sum(key, message, result)
-        else:
+        else:  # the key is deleted, or its value is unknown
             changes.later_sets.pop(key, None)
 
 
+def _is_refused(kind: int, result: object) -> bool:
+    """Return whether a write changed nothing because its condition did not hold."""
+    if kind == BATCH:
+        return bool(result)  # the positions of the refused operations
+    return kind == SET and not result
+
+
 def _single_writes(call: Call[Any]) -> list[list[Any]]:
+    """Return the sets, deletes and increments of a call, as one message each."""
     messages = [call.message]
     if call.message[0] == WRITE_MANY:
         messages = single_writes(call.message)
@@ -84,4 +108,5 @@ def _single_writes(call: Call[Any]) -> list[list[Any]]:
 
 
 def _is_set(message: list[Any]) -> bool:
+    """Return whether a message is the application's own set, and not a fill that stores a loader's result."""
     return message[0] == SET and field_of(message, "fill") is None
