@@ -1,1 +1,4 @@
-"""The cluster's shared state: membership, bootstrap, placement, rebalancing and metadata."""
+"""The cluster's shared state: gossip membership (SWIM), bootstrap, placement, rebalancing and metadata.
+
+Start at ``swim/core.py`` for which nodes are alive, and at ``placement/`` for which nodes own a key.
+"""

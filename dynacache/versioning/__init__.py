@@ -1,1 +1,5 @@
-"""Versioning: the hybrid clock, dotted version vectors, and the packed record that is stored and sent."""
+"""Versioning: vector clocks (dotted version vectors), the hybrid logical clock, and the format of records.
+
+Start at ``kernel.py`` for the rules, and then read ``hybrid_clock.py``. ``layout.py`` has the packed record that is
+stored and sent.
+"""

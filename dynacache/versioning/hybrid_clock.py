@@ -1,5 +1,8 @@
 """The hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014), with a skew bound as in CockroachDB.
 
+Vector clocks (``kernel.py``) decide whether one version supersedes another. Among concurrent versions, the timestamps
+of this clock decide which one a read returns: the last writer wins.
+
 A timestamp is ``milliseconds << 16 | counter``, so a counter overflow carries into the milliseconds. Between calls of
 ``set_back``, ``tick`` is strictly increasing and exceeds every observed timestamp. Expiry uses this clock, so a node
 that hears from one that saw an expiry sees it too.

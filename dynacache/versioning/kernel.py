@@ -1,6 +1,10 @@
-"""The rules for a key's versions, on decoded state. The packed fast paths are tested against them.
+"""Vector clocks, as dotted version vectors: which versions of a key supersede others, and which are concurrent.
 
-A state has a version vector (``context``), dots beyond the vector (``cloud``), and the live versions by dot. A covered
+Each write gets a *dot*: its writer (the *actor*) and that writer's next number, such as (A, 2). A key's vector clock
+says which dots it has seen. If B overwrites (A, 1) with (B, 1), its clock {A: 1, B: 1} *covers* (A, 1), so a merge
+drops that version. If A has meanwhile written (A, 2), neither write has seen the other, and both stay as *siblings*.
+
+A state has a vector clock (``context``), dots beyond the vector (``cloud``), and the live versions by dot. A covered
 dot without a version was superseded. See Almeida, Baquero et al. on dotted version vectors and delta-state CRDTs (arXiv
 1410.2803).
 
@@ -19,6 +23,9 @@ without being strictly associative.
 it is BLIND and competes by timestamp. An expired register stays as an EXPIRED tombstone while it has siblings, so that
 an older one does not take its place. Counter cells are summed and expire together, and an expired register never hides
 them.
+
+These rules work on decoded state, and the fast paths on packed records (``records/``) are tested against them. Read
+``hybrid_clock.py`` next, for the timestamps that order siblings.
 """
 
 from collections.abc import Iterable, Mapping

@@ -1,1 +1,4 @@
-"""Failure detection and membership: SWIM with Lifeguard. ``core.Swim`` is the state machine."""
+"""Gossip membership and failure detection: SWIM with Lifeguard.
+
+Start at ``core.py``, the state machine, and then read ``suspicion.py``.
+"""

@@ -1,4 +1,8 @@
-"""SWIM (Das et al., 2002) with Lifeguard (Dadgar et al., 2017), as one deterministic state machine.
+"""Gossip membership: SWIM (Das et al., 2002) with Lifeguard (Dadgar et al., 2017), as a deterministic state machine.
+
+In each period, a node pings one member. If no reply comes, it asks a few others to ping that member, and then suspects
+it. A suspect that does not refute the suspicion in time is declared dead. Each such *claim* about a member spreads by
+gossip. Pairs of nodes also exchange their whole member tables (*push-pull*), which repairs what gossip has missed.
 
 `Swim` connects the parts. `handle_datagram`, `handle_stream` and `tick` each return effects, and no input raises. The
 driver passes all waiting input before it calls `tick`, and reads `next_deadline()` after every call.
@@ -10,6 +14,8 @@ datagram -> codec -> evidence (claims first, so that replies carry what they cha
 
 A call long after the deadline means that this process was paused and may have unread messages. It then declares no
 death for one probe period, and its local health score rises. Liveness never changes who owns data.
+
+Read ``suspicion.py`` next for the timeouts, ``prober.py`` for the pings, and ``rumours.py`` for the gossip queue.
 """
 
 from __future__ import annotations

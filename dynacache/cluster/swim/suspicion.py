@@ -1,10 +1,12 @@
-"""Suspicion timeouts: how long a member stays SUSPECT before it is declared DEAD.
+"""SWIM's suspicion timeouts: how long a member stays SUSPECT before it is declared DEAD.
 
 The timeout shrinks logarithmically with independent confirmations, so one slow accuser leaves the suspect time to
 refute (Lifeguard, section 3.2). Deadlines are in a heap with lazy deletion, which is rebuilt when mostly stale.
 
 Gossip can miss a node with a refutation. Every suspicion therefore has a *last call* at least one probe period before
 it expires, at which the suspect and some others are asked again.
+
+``evidence.py`` starts the suspicions and acts on those that expire.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Writes: versioning and replication, as coordinator and as replica."""
+"""Writes: replication to a sloppy quorum with hinted handoff, as coordinator and as replica.
+
+Start at ``quorum.py`` for the rule, and ``write.py`` for the counting. A write enters at ``writer.py``, is sent by
+``group.py`` and arrives at ``replica.py``. ``missed.py`` handles the owners that it does not reach.
+"""
 
 from dynacache.extensions.loading import binary_folders
 

@@ -1,8 +1,17 @@
-"""Whose acknowledgements a write needs, computed once for each route and consistency level.
+"""Sloppy quorums: whose acknowledgements a write needs (Dynamo, section 4.6).
 
-Each owner is one bit. A write is answered when enough bits of every owner set are set, and a fallback node sets the bit
-of the owner that it replaces. Above level ``one`` the first reachable owner is a set of its own, because it decides
-conditional writes and answers misses alone. One that is slow or silent is marked as lagging instead.
+Suppose that A, B and C own a key. A write at level ``quorum`` needs two of them. If C is unreachable, a *fallback node*
+D takes the write instead, and its acknowledgement counts for C. That makes the quorum *sloppy*. D keeps the write as a
+hint and delivers it when C returns, which is *hinted handoff*. At ``strict_quorum`` and ``all``, only owners count.
+
+A `Quorum` is computed once for each consistency level and *route*: a partition's owners, and which are reachable. Each
+owner is one bit, and a fallback node sets the bit of the owner that it replaces. A write is answered when enough bits
+of every *owner set* are set. There is usually one set, and more while the partition moves to new owners.
+
+Above level ``one`` the first reachable owner is a set of its own, because it decides conditional writes and answers
+misses alone. If that owner is slow or silent, it is marked as lagging and the write goes on without it.
+
+Read ``write.py`` next, which counts the acknowledgements, and then ``dynacache.repair.hints``.
 """
 
 from typing import Final

@@ -1,1 +1,4 @@
-"""Merkle anti-entropy: owners compare their replicas and repair the differences."""
+"""Anti-entropy: owners compare the Merkle trees of their replicas, and repair the differences.
+
+Start at ``core.py``, and then read ``session.py``. The trees are in ``dynacache.storage.merkle``.
+"""

@@ -1,11 +1,17 @@
-"""The anti-entropy core, which schedules sessions with peers.
+"""Anti-entropy: owners compare their Merkle trees in the background, and repair the keys that differ.
 
-It also hands over partitions that this node no longer owns, marks replicas as stale, and reports which tombstones every
-owner has. A difference between two connected owners is repaired within two intervals, unless it is left to the
-``patrol``. Equal replicas cost one round trip per session.
+This finds what hinted handoff and read repair have missed. In a *session*, one node (the *initiator*) compares hashes
+with a peer, descends to the leaves that differ, and exchanges the differing records. The trees are in
+``dynacache.storage.merkle.trees``.
+
+This core schedules the sessions. It also hands over partitions that this node no longer owns, marks replicas as stale,
+and reports which tombstones every owner has. A difference between two connected owners is repaired within two
+intervals, unless it is left to the slower ``patrol``. Equal replicas cost one round trip per session.
 
 Peers take turns as initiator. Both learn of equality from either's request, so asking twice as often would find nothing
 more. Each must still ask sometimes, because only the initiator repairs and settles leaves.
+
+Read ``session.py`` next for the descent, ``leaf_repair.py`` for the repair, and ``responder.py`` for the peer's side.
 """
 
 from collections.abc import Callable, Mapping
