@@ -60,7 +60,7 @@ def main():
         cache.set("text", VALUE)
         get = partial(cache.get, "text")
         report("client.plain", get, type(cache.pool), "prepare_alone", lambda *_: 0, general=partial(get, level=None))
-        report("Link.send_alone", get, Link, "send_alone", lambda *_: False)
+        report("Link.send_frame", get, Link, "send_frame", lambda *_: False)
         hit = hits_of(cache)
         report("plain_loads", hit, plain_loads, "ORIGINAL_RUN", None)
         with patch.object(plain_loads, "ORIGINAL_RUN", None):

@@ -48,6 +48,11 @@ def _refuses_writes(backpressure: Backpressure) -> bool:
     return backpressure.is_full(Urgency.WRITE) and hooks.observer is None and not UNSETTLED
 
 
+def _gather(router: Router, lock: threading.RLock, sets: Sequence[Call[object]]) -> None:
+    with lock:
+        router.gather(sets)
+
+
 @attrs.define(eq=False, repr=False, on_setattr=attrs.setters.NO_OP)
 class Pool:
     """Routes and retries calls, with the router behind a lock. Each client adds its way of holding links."""
@@ -70,7 +75,8 @@ class Pool:
 
     def __attrs_post_init__(self) -> None:
         self.monitor.attach(self.settings)
-        self.bulk = BulkWriter(self.host.monotonic, partial(_refuses_writes, self.backpressure))
+        gather = partial(_gather, self.router, self.lock)
+        self.bulk = BulkWriter(self.host.monotonic, partial(_refuses_writes, self.backpressure), gather)
         self._random = self.host.new_random()
         settings = self.settings
         self._first_timeout_ms = lru_cache(partial(first_timeout_ms, settings.policy, settings.options.timeout_s))

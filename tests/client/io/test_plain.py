@@ -110,7 +110,7 @@ def history(shell, **options):
 def test_a_request_alone_ends_as_one_in_a_batch(shell, monkeypatch):
     short = history(shell)
     monkeypatch.setattr(Pool, "prepare_alone", lambda *_: 0)
-    monkeypatch.setattr("dynacache.client.io.link.Link.send_alone", lambda *_: False)
+    monkeypatch.setattr("dynacache.client.io.link.Link.send_frame", lambda *_: False)
     assert history(shell, level=None) == short
 
 

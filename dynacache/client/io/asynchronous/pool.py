@@ -88,7 +88,8 @@ class AsyncPool(Pool):
             return call.reply if call else unsent.result(0)
         now_s = self.host.monotonic()
         link = self.link_to(owner)
-        if not (self.callers or link.lone or link.backlog) and link.ready and link.send_alone(message, now_s):
+        is_busy = self.callers or link.lone or link.backlog
+        if not is_busy and link.ready and link.send_frame(link.protocol.frame_alone(message, now_s)):
             link.lone = lone = LoneRequest(message, now_s, self.waiter(1), call)
             if link.backlog:
                 link.track_lone()

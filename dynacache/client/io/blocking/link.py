@@ -17,8 +17,6 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.io.host import Host
 from dynacache.client.io.link import Link
-from dynacache.client.protocol import request_timeout_ms
-from dynacache.client.retries import attempt_deadline_s
 
 _WAIT_LIMIT_S: Final = 60.0
 _BRIEF_WAIT_MS: Final = 5
@@ -45,32 +43,10 @@ class BlockingLink(Link):
 
 def attempt(leased: Mapping[BlockingLink, Sequence[Call[object]]], now_s: float) -> None:
     """Make one attempt of the calls of some idle links. Each node works while the next one's calls are encoded."""
-    alone: dict[BlockingLink, Call[object]] = {}
     for link, calls in leased.items():
-        if len(calls) == 1 and _send_alone(link, calls[0], now_s):
-            alone[link] = calls[0]
-        else:
-            link.submit(calls, now_s)
-            link.send()
-    is_prompt = len(alone) == len(leased)
-    for link, call in alone.items():
-        data = link.read() if is_prompt and not link.backlog and link.wait(_BRIEF_WAIT_MS) else b""
-        call.reply = link.protocol.reply_alone(data)
-        if call.reply is None:
-            is_prompt = False
-            link.expect(call, now_s)
-            link.take(data)
-    if not is_prompt:
-        exchange(list(leased))
-
-
-def _send_alone(link: BlockingLink, call: Call[object], now_s: float) -> bool:
-    if not link.ready or link.backlog or not link.endpoint.is_preferred:
-        return False
-    if call.timeout_position:
-        left_s = attempt_deadline_s(call, link.settings.policy, now_s) - now_s
-        call.message[call.timeout_position] = request_timeout_ms(left_s, call.repeatable)
-    return link.send_alone(call.message, now_s)
+        link.submit(calls, now_s)
+        link.send()
+    exchange(list(leased))
 
 
 def exchange(links: Sequence[BlockingLink]) -> None:

@@ -7,8 +7,10 @@ import threading
 import pytest
 
 from dynacache import Client
-from dynacache.client.io.blocking.link import BlockingLink, attempt
+from dynacache.client.io.blocking.fan_out import FanOut
+from dynacache.client.io.blocking.link import BlockingLink, attempt, exchange
 from dynacache.client.io.host import THIS_MACHINE
+from dynacache.client.retries import first_timeout_ms
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.messages import ERROR, PONG, TIME
 from tests.client.fake_peer import FakePeer
@@ -38,7 +40,38 @@ STREAMS = {  # what was read before the call, and what arrives after it
 }
 
 
-def outcome(build, before, after, is_short):
+def submitted(link, call, now_s):
+    attempt({link: [call]}, now_s)
+
+
+def put_timeout(link, call):
+    if call.timeout_position:
+        call.message[call.timeout_position] = first_timeout_ms(link.settings.policy, 5, None, call.repeatable)
+
+
+def alone(link, call, now_s):
+    put_timeout(link, call)
+    assert link.send_frame(link.protocol.frame_alone(call.message, now_s))
+    data = link.read()
+    call.reply = link.protocol.reply_alone(data)
+    if call.reply is None:
+        link.expect(call, now_s)
+        link.take(data)
+        exchange([link])
+
+
+def fanned_out(link, call, now_s):
+    put_timeout(link, call)
+    fan_out = FanOut([call.message], now_s)
+    fan_out.send([link], [[0]])
+    if fan_out.collect(0):
+        [call.reply] = fan_out.replies
+    else:
+        fan_out.hand_over([call])
+        exchange([link])
+
+
+def outcome(build, before, after, send):
     peer, (near, far) = FakePeer.greeted(), socket.socketpair()
     with near, far, Client("127.0.0.1:1", lazy=True) as client:
         peer.now_s = 100.0
@@ -54,14 +87,14 @@ def outcome(build, before, after, is_short):
         far.sendall(after)
         far.shutdown(socket.SHUT_WR)
         call.deadline_s = THIS_MACHINE.monotonic() + 5
-        link.endpoint.is_preferred = is_short
-        attempt({link: [call]}, THIS_MACHINE.monotonic())
+        send(link, call, THIS_MACHINE.monotonic())
         return far.recv(1000), call.reply, repr(call.error), repr(link.failure), peer.protocol.node_ahead_ms
 
 
 @pytest.mark.parametrize("stream", STREAMS)
 @pytest.mark.parametrize("now_s", [101.0, 200.0], ids=["clock known", "clock due"])
-def test_a_lone_call_equals_a_submitted_one(stream, now_s, monkeypatch):
+@pytest.mark.parametrize("send", [alone, fanned_out])
+def test_a_lone_call_equals_a_submitted_one(send, stream, now_s, monkeypatch):
     monkeypatch.setattr(THIS_MACHINE, "monotonic", lambda: now_s)
     for build in (lambda r: r.get("k"), lambda r: r.increment("k"), lambda r: r.ping()):
-        assert outcome(build, *STREAMS[stream], True) == outcome(build, *STREAMS[stream], False)
+        assert outcome(build, *STREAMS[stream], send) == outcome(build, *STREAMS[stream], submitted)
