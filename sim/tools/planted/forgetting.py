@@ -16,7 +16,8 @@ from ...runner.run import Scenario, draw_scenario
 from .bug import Bug, Patch
 
 _HOT_KEYS = 24
-_TOUCHED_KEYS = 24
+_TOUCHED_KEYS = 16
+_HOP_S = 0.005
 
 
 def _always_evict(original: Callable[..., Any]) -> Callable[..., Any]:
@@ -53,13 +54,16 @@ def _hot_keys_on_full_nodes() -> Scenario:
 
 
 def _cut_off_during_touches(is_overwritten: bool) -> Scenario:
-    """A node is cut off while it extends TTLs. The keys are overwritten or read, and expire before it returns."""
-    script = Script.of(seed=3 if is_overwritten else 4, clients=_TOUCHED_KEYS)
+    """A node is cut off while it extends TTLs. The keys are overwritten or read, and expire before it returns.
+
+    Every message takes the same time, and the touches start half a hop apart, so the cut meets each step of a touch.
+    """
+    script = Script.of(clients=_TOUCHED_KEYS, delay_minimum_s=_HOP_S, delay_mean_s=_HOP_S / 1000)
     owners = script.owners()
     for index, key in enumerate(script.keys_of(owners, _TOUCHED_KEYS)):
         about: dict[str, Any] = {"key": key, "client": index, "level": 3}
         script.set(1.0, ttl_s=1.5, **about)
-        script.at(2.0 - (index + 1) * script.options.delay_mean_s / 5, OperationKind.TOUCH, ttl_s=600.0, **about)
+        script.at(2.0 - (index + 0.5) * _HOP_S / 2, OperationKind.TOUCH, ttl_s=600.0, **about)
         if is_overwritten:
             script.set(8.0, ttl_s=2.0, **about)
         else:

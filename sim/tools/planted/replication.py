@@ -150,14 +150,13 @@ def _sloppy_start(original: Callable[..., Any]) -> Callable[..., Any]:
 
 def _two_sides() -> Scenario:
     """A strict write reaches one owner and fallbacks; a strict read then asks the other two."""
-    script = Script.of(seed=2, nodes=5, hint_settle_s=40.0)
-    first, *others = script.owners()
+    script = Script.of(nodes=5, hint_settle_s=40.0)
+    _, *others = script.owners()
     script.set(0.5, level=3)
-    script.part(1.0, 12.0, list(others))
+    script.part(1.0, 12.0, [*others, "client0"])
     script.set(3.0, level=3, client=1)
-    script.fault(4.0, "isolate", node=first, duration_s=8.0)
     for step in range(6):
-        script.get(6.0 + step / 2, level=3)
+        script.get(6.0 + step / 2, level=3, owner=1)
     return script.scenario(14.0)
 
 

@@ -42,6 +42,19 @@ def _unheard(before: Calls, here: Calls, tag: bytes = b"a") -> Scenario:
     return script.scenario(11.0)
 
 
+def _bits_around_an_invalidation() -> Scenario:
+    """The first owner sets two bits of one cell, and misses the invalidation of the first bit's tag in between.
+
+    An owner starts new cells once it has lost the others, so both calls come after that.
+    """
+    script = _split()
+    script.call(0.5, "bitmap.set", 4, True, level=_ALL)
+    script.call(4.0, "bitmap.set", 5, True, client=1, level=_ONE, tags=[b"a"])
+    script.at(4.5, OperationKind.INVALIDATE_TAG, key=b"", tag=b"a")
+    script.call(5.5, "bitmap.set", 6, True, client=1, level=_ONE, tags=[b"b"])
+    return script.scenario(11.0)
+
+
 def _counted_on() -> Scenario:
     """An owner misses an invalidation of everything, and keeps incrementing its counter."""
     script = _split(counters=1)
@@ -77,8 +90,7 @@ BUGS = (
     Bug(
         "what is added to is as new as what is added", "I3",
         "bits that were invalidated come back with the next one that is set beside them",
-        (Patch(collection_write, "continued_cell", _all_new),),
-        lambda: _unheard([("bitmap.set", 5, True)], [("bitmap.set", 6, True)]),
+        (Patch(collection_write, "continued_cell", _all_new),), _bits_around_an_invalidation,
     ),
     Bug(
         "a counter is as new as its latest increment", "I3",

@@ -50,17 +50,19 @@ def _resume_own(original: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _own_base_resumed() -> Scenario:
-    """The first owner evicts a version that only it held, and gets the previous version back from another."""
-    script = Script.of(hint_settle_s=12.0, healing=False)
-    first = script.owners()[0]
-    script.hide(0.0, 9.0, 0, [first])
-    script.set(0.5, client=1)
-    script.part(1.0, 9.0, [first])
-    script.set(2.0, client=1, level=1, size=60_000)
-    script.fault(3.0, "memory", node=first, limit_bytes=1, duration_s=2.0)
-    script.set(5.0, client=0)
-    script.set(9.2, client=1, level=1)  # before a hint can bring the evicted version back
-    return script.scenario(27.0)
+    """The first owner evicts a version that only it held. Another owner's write then brings back its older dot.
+
+    Only the messages from the first owner are held up, so that write arrives without waiting for repair.
+    """
+    script = Script.of(hint_settle_s=1.0, value_bytes_maximum=60_000)
+    first, *others = script.owners()
+    script.set(0.5, level=4)
+    script.cut(1.0, 3.0, [first], others)
+    script.set(1.05, level=1, size=60_000)
+    script.fault(1.1, "memory", node=first, limit_bytes=1, duration_s=1.1)
+    script.set(2.3, client=1, level=1, owner=1)
+    script.set(2.5, level=1)
+    return script.scenario(4.0)
 
 
 def _forget_superseded(original: Merge) -> Merge:
