@@ -9,8 +9,8 @@ nothing else has arrived and nothing is due, the core takes no turn. In the comp
 most of them while it waits for the sockets, and most plain sets too (``node.services.direct_writes``).
 
 All sockets are read into one buffer, because allocating one per read is slow in a heap fragmented by a full store. One
-cancel scope serves many turns and has a deadline only during sleep, since a scope per turn costs as much as several
-requests.
+cancel scope serves many turns, since a scope per turn costs as much as several requests. Its deadline is set only
+before a sleep, and only if it has moved.
 
 Waiting through Trio costs about 15 µs more than waiting in the selector, three times per replicated write. A dedicated
 process therefore sets `linger_s`, and blocks in the selector for that long before it lets Trio wait. Other tasks run
@@ -69,6 +69,7 @@ THROTTLED_BYTES: Final = 16 * 1024
 """The bytes read from all clients in one throttled turn, shared evenly."""
 SHARE_S: Final = 0.025
 SWEEP_INTERVAL_S: Final = 1.0
+_EARLY_SWEEP_SHARE: Final = 0.8
 LAG_NOTICE_S: Final = 0.05
 """A wake-up later than this is reported to the core."""
 LONG_PAUSE_S: Final = 2.0
@@ -161,6 +162,8 @@ class DataLoop:
     _poll: Callable[[int, float], list[tuple[int, int]]] = attrs.field(init=False)
     _encoder: Encoder = attrs.field(factory=Encoder, init=False)
     _sleep: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
+    _sweep_from_s: float = attrs.field(default=-math.inf, init=False)
+    """A turn after this time sweeps a little early, which saves a wake-up at `_sweep_due_s`."""
     _sweep_due_s: float = attrs.field(factory=monotonic_now, init=False)
     _sweep_interval_s: float = attrs.field(init=False)
     _finish_by_s: float = attrs.field(default=math.inf, init=False)
@@ -278,6 +281,7 @@ class DataLoop:
         self.due_s = yielded_s = monotonic_now()
         try:
             while self._finish_by_s == math.inf or not self._drained():
+                alarm_s = math.inf
                 with trio.CancelScope() as self._sleep:
                     while self._finish_by_s == math.inf or not self._drained():
                         now_s = monotonic_now()
@@ -292,10 +296,11 @@ class DataLoop:
                             and (now_s := monotonic_now()) < self.due_s
                             and not self.has_served
                         ):
-                            wait_s = min(self.due_s, self._finish_by_s) - now_s
-                            self._sleep.deadline = trio.current_time() + wait_s
+                            wake_s = min(self.due_s, self._finish_by_s)
+                            if wake_s != alarm_s:
+                                alarm_s = wake_s
+                                self._sleep.deadline = trio.current_time() + (wake_s - now_s)
                             await wait_readable(descriptor)
-                            self._sleep.deadline = math.inf
                             events = self._poll(EVENT_LIMIT, 0.0)
                             now_s = yielded_s = monotonic_now()
                         if events or inputs or now_s >= self.due_s:
@@ -303,6 +308,7 @@ class DataLoop:
                         if now_s - yielded_s > linger_s:  # after the turn, so that no request waits for it
                             yielded_s = now_s
                             await checkpoint()
+                yielded_s = monotonic_now()  # the cancelled wait has let other tasks run
         finally:
             self._close_everything()
 
@@ -340,7 +346,7 @@ class DataLoop:
         del received  # frees large values before their messages to the replicas are encoded
         self.deliver(effects)
         self.direct = self.core.direct
-        if now_s >= self._sweep_due_s:
+        if now_s >= self._sweep_from_s:
             self._sweep(now_s)
         due_s = self.core.next_deadline()
         if self.admission.flows:
@@ -636,6 +642,7 @@ class DataLoop:
 
     def _sweep(self, now_s: float) -> None:
         self._sweep_due_s = now_s + self._sweep_interval_s
+        self._sweep_from_s = now_s + self._sweep_interval_s * _EARLY_SWEEP_SHARE
         self.transport.sweep(now_s)
         self.listeners.resume()
 

@@ -39,6 +39,8 @@ _TRIM_TOP_BYTES: Final = 1024 * 1024
 _TRIM_INTERVAL_S: Final = 0.5
 _TRIM_SHARE: Final = 1 / 1000
 _URGENT_TRIM_SHARE: Final = 1 / 20
+_ROOMY_SHARE: Final = 0.5
+_REPEAT_INTERVAL_S: Final = 1.0
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
 _PR_SET_THP_DISABLE = 41
 _RUSAGE_INFO_V2 = 2
@@ -88,6 +90,25 @@ class ResidentMemory:
 
 def _nothing() -> int | None:
     return None
+
+
+@attrs.define(eq=False)
+class MeasurementFilter:
+    """Drops most repeats of one resident size far below the limit, because each would wake an idle node for a turn."""
+
+    limit_bytes: int
+    _passed_bytes: int = attrs.field(default=0, init=False)
+    _repeat_s: float = attrs.field(default=0.0, init=False)
+
+    def passes(self, resident_bytes: int, now_s: float) -> bool:
+        """Return whether the node should get this measurement."""
+        has_room = resident_bytes < self.limit_bytes * _ROOMY_SHARE
+        is_repeat = resident_bytes == self._passed_bytes and now_s < self._repeat_s
+        if has_room and is_repeat:
+            return False
+        self._passed_bytes = resident_bytes
+        self._repeat_s = now_s + _REPEAT_INTERVAL_S
+        return True
 
 
 def _c_library() -> Any:

@@ -11,12 +11,16 @@ from typing import Any, Final
 import attrs
 import trio
 
+from dynacache.cluster.placement.identity import has_machine, split_location
+from dynacache.cluster.placement.table import MemberState
+from dynacache.cluster.swim.state import Liveness
 from dynacache.config import Config
 from dynacache.entropy import monotonic_now, wall_ms_now
 from dynacache.errors import InvalidRequest, OutOfMemory
 from dynacache.events import Note
 from dynacache.node import Node
 from dynacache.node.admin.conditions import observed_conditions
+from dynacache.node.peers.members import GONE
 from dynacache.observability.alerts import Alerts
 from dynacache.observability.latency import merged
 from dynacache.observability.readings import History, Reading, Scrape
@@ -30,8 +34,8 @@ from dynacache.types import MissReason
 
 INTERVAL_S: Final = 1.0
 METRICS_OFF: Final = "metrics are off on this node: observability.metrics is false"
-FORMER_PLACES: Final = ("left", "removed")
-_STATES: Final = ("alive", "suspect", "dead", "left")
+_NUMBERS: Final = (int, float)
+_STATES: Final = {state: state.name.lower() for state in Liveness}
 
 
 @attrs.define(eq=False)
@@ -84,22 +88,23 @@ class Monitor:
         node = self._node
         transport = self.loop.transport
         engine = self._node.engine
-        status = node.reports.status()
+        owned = node.members.placement.owned_by(self.node_id)
         pacing = self.loop.admission.pacing.statistics
         gossip = node.members.swim.statistics().counters
         requests = self.meter.requests()
-        members = [row for row in status["members"] if row["place"] not in FORMER_PLACES]
-        states = Counter(row["state"] for row in members)
+        members = [entry for entry in node.members.table.entries.values() if entry.state not in GONE]
+        liveness = {entry.node_id: _STATES[node.reports.neighbors.liveness(entry.node_id)] for entry in members}
+        states = Counter(liveness.values())
         reads = sum(requests[name] for name in READ_OPERATIONS)
         values = {
             "memory_at_floor": 0,
             **DiskFigures().by_name(),
-            **{name: value for name, value in node.statistics().items() if isinstance(value, int | float)},
-            **{f"members_{state}": states[state] for state in _STATES},
+            **{name: value for name, value in node.statistics().items() if isinstance(value, _NUMBERS)},
+            **{f"members_{state}": states[state] for state in _STATES.values()},
             "uptime_s": monotonic_now() - self._started_s,
-            "ready": status["ready"],
-            "warming_partitions": status["warming_partitions"],
-            "owned_partitions": len(node.members.placement.owned_by(self.node_id)),
+            "ready": node.state.why_not_ready is None,
+            "warming_partitions": len(engine.warming & owned),
+            "owned_partitions": len(owned),
             "requests": sum(requests.values()),
             "read_requests": reads,
             "write_requests": sum(requests.values()) - reads,
@@ -121,14 +126,17 @@ class Monitor:
             "probes": gossip.probes,
             "probes_failed": gossip.probes_failed + gossip.probes_answered_by_stream_only,
         }
-        silent = [row for row in members if not row["linked"] and row["place"] != "outside"]
+        unlinked = [
+            entry for entry in members if entry.node_id != self.node_id and not node.links.usable(entry.node_id)
+        ]
+        silent = {entry.node_id: entry.zone for entry in unlinked if entry.state is not MemberState.OUTSIDE}
         return Reading(
             monotonic_now(),
             values,
             merged(self.meter.latency[name] for name in KEY_OPERATIONS),
-            down={row["node"]: row["state"] for row in silent if row["state"] in ("dead", "left")},
-            unreachable=[row["node"] for row in silent if row["state"] == "alive"],
-            machine_of={row["node"]: row["machine"] for row in silent if row["machine"]},
+            down={name: liveness[name] for name in silent if liveness[name] in ("dead", "left")},
+            unreachable=[name for name in silent if liveness[name] == "alive"],
+            machine_of={name: split_location(zone)[1] for name, zone in silent.items() if has_machine(zone)},
             hidden=node.links.hidden_peers(),
         )
 

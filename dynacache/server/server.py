@@ -66,7 +66,15 @@ from dynacache.server.data_loop import DataLoop, Other
 from dynacache.server.disk import Disk
 from dynacache.server.listener import bind
 from dynacache.server.logs import LogWriter
-from dynacache.server.memory import ResidentMemory, Trimmer, buffer_budget, calm_allocator, config_within, request_limit
+from dynacache.server.memory import (
+    MeasurementFilter,
+    ResidentMemory,
+    Trimmer,
+    buffer_budget,
+    calm_allocator,
+    config_within,
+    request_limit,
+)
 from dynacache.server.monitor import Monitor
 from dynacache.server.peer_links import PeerLinks
 from dynacache.server.peer_reads import PeerReads
@@ -495,12 +503,16 @@ class Server:
     async def _watch_memory(self) -> None:
         settings = self.config.memory
         transport = self.loop.transport
+        measurements = MeasurementFilter(settings.limit_bytes)
         with closing(ResidentMemory()) as memory:
             while True:
                 await trio.sleep(settings.interval_s)
-                self.loop.throttled = self._trimmer.is_urgent = (memory.bytes() or 0) > settings.pressing_bytes
-                self._trimmer.catch_up()
-                self.loop.add_input(MemoryMeasured(memory.bytes() or 0, transport.buffered_bytes()))
+                resident_bytes = memory.bytes() or 0
+                self.loop.throttled = self._trimmer.is_urgent = resident_bytes > settings.pressing_bytes
+                if self._trimmer.catch_up():
+                    resident_bytes = memory.bytes() or 0
+                if measurements.passes(resident_bytes, monotonic_now()):
+                    self.loop.add_input(MemoryMeasured(resident_bytes, transport.buffered_bytes()))
 
 
 def _bootstrap_of(config: Config, address: Address, founding_refusal: DynacacheError | None) -> Bootstrap:

@@ -8,16 +8,16 @@ import trio
 from dynacache.errors import DynacacheError
 from dynacache.gateway.http.endpoints import Gateway
 from dynacache.parsing import bracket_ipv6
-from dynacache.server.monitor import FORMER_PLACES
 
 REPORT_TIMEOUT_S: Final = 1.0
+_FORMER_PLACES: Final = ("left", "removed")
 
 _Report = Mapping[str, Any]
 
 
 def present_members(status: _Report) -> list[_Report]:
     """Return the members in a status report that have neither left nor been removed."""
-    present = (member for member in status["members"] if member["place"] not in FORMER_PLACES)
+    present = (member for member in status["members"] if member["place"] not in _FORMER_PLACES)
     return sorted(present, key=lambda member: member["node"])
 
 
