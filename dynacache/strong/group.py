@@ -12,7 +12,6 @@ from typing import Any, Final
 import attrs
 
 from dynacache import features
-from dynacache.cluster.placement.ring_rules import voters
 from dynacache.cluster.placement.table import MemberTable
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.cluster_view import ClusterView
@@ -206,7 +205,7 @@ class Group:
         that has not restarted since joining.
         """
         table = self.table()
-        voting = voters(table)
+        voting = table.voters
         present = [table.entries[name] for name in voting if name in nodes]
         unbroken = [each for each in present if self._peers.get(each.node_id, (0, each.generation))[1] == each.place]
         return bool(present) and (len(present) == len(voting) or 2 * len(unbroken) > len(voting))

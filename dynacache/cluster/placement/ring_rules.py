@@ -12,14 +12,13 @@ Gossip alone is not enough. Concurrent joins and removals break quorum reads in 
 from collections.abc import Collection, Iterable
 
 from dynacache.cluster.placement.placement import Owners, Placement
-from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.cluster.placement.table import VOTING, MemberEntry, MemberState, MemberTable
 from dynacache.types import NodeId
 
 TRANSITIONS = frozenset({MemberState.JOINING, MemberState.SETTLING, MemberState.LEAVING, MemberState.RETIRING})
 IN_RING = TRANSITIONS | {MemberState.NORMAL, MemberState.REMOVING}
 """States of members that own partitions."""
 _LATE = frozenset({MemberState.SETTLING, MemberState.RETIRING})
-_VOTING = frozenset({MemberState.NORMAL, MemberState.SETTLING, MemberState.LEAVING})
 
 
 def blocking(table: MemberTable, node_id: NodeId) -> list[MemberEntry]:
@@ -45,18 +44,13 @@ def yields_to(table: MemberTable, own: MemberEntry) -> MemberEntry | None:
     return None
 
 
-def voters(table: MemberTable) -> list[NodeId]:
-    """Return the members of which a majority must confirm a change."""
-    return [entry.node_id for entry in table.entries.values() if entry.state in _VOTING and not entry.removal]
-
-
 def stalemate(table: MemberTable) -> tuple[MemberEntry, ...]:
     """Return all ring members if every possible voter is condemned, and otherwise nothing.
 
     No change can proceed then. It happens when the two sides of a network partition condemn each other.
     """
     members = tuple(entry for entry in table.entries.values() if entry.state in IN_RING)
-    if voters(table) or not any(entry.removal and entry.written in _VOTING for entry in members):
+    if table.voters or not any(entry.removal and entry.written in VOTING for entry in members):
         return ()
     return members
 
@@ -64,7 +58,7 @@ def stalemate(table: MemberTable) -> tuple[MemberEntry, ...]:
 def reprieved(members: Iterable[MemberEntry]) -> MemberEntry:
     """Return the member to reinstate in a stalemate: the one whose removal is least advanced, then the lowest id."""
     return min(
-        (entry for entry in members if entry.removal and entry.written in _VOTING),
+        (entry for entry in members if entry.removal and entry.written in VOTING),
         key=lambda entry: (entry.removal, entry.written is not MemberState.NORMAL, entry.node_id),
     )
 

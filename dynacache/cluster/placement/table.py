@@ -70,6 +70,7 @@ class MemberState(enum.IntEnum):
 
 
 NOT_IN_RING = frozenset({MemberState.OUTSIDE, MemberState.LEFT, MemberState.REMOVED})
+VOTING = frozenset({MemberState.NORMAL, MemberState.SETTLING, MemberState.LEAVING})
 _STATES = {int(state): state for state in MemberState}
 _BY_OTHERS = frozenset({MemberState.REMOVING, MemberState.REMOVED})
 
@@ -212,6 +213,11 @@ class MemberTable:
         """A 64-bit hash that is the same in every process."""
         packed: bytes = msgpack.packb(self.wire)
         return int.from_bytes(blake2b(packed, digest_size=8).digest(), "big")
+
+    @cached_property
+    def voters(self) -> tuple[NodeId, ...]:
+        """The members of which a majority must confirm a change."""
+        return tuple(entry.node_id for entry in self.entries.values() if entry.state in VOTING and not entry.removal)
 
     def merge(self, other: "MemberTable") -> "MemberTable":
         """Return the merge of two tables, which is ``self`` if ``other`` adds nothing.

@@ -31,7 +31,6 @@ from dynacache.cluster.placement.ring_rules import (
     enough_know,
     has_majority,
     sets_of,
-    voters,
     witnesses,
     yields_to,
 )
@@ -173,7 +172,7 @@ class RingChange:
         return self.ring.table.entries[self.port.node_id]
 
     def _is_last(self) -> bool:
-        return all(name == self.port.node_id for name in voters(self.ring.table))
+        return all(name == self.port.node_id for name in self.ring.table.voters)
 
     def _step(self) -> None:
         own = self._own
@@ -220,7 +219,7 @@ class RingChange:
         others = blocking(table, own.node_id)
         if others:
             return f"the ring change of {others[0].node_id} ({_shown(others[0])})"
-        voting = voters(table)
+        voting = table.voters
         if not has_majority(self.confirmations.claims, voting):
             missing = [name for name in voting if name not in self.confirmations.claims]
             return f"a majority of members to confirm; missing: {', '.join(missing)}"

@@ -36,7 +36,6 @@ from dynacache.cluster.placement.ring_rules import (
     has_majority,
     reprieved,
     sets_of,
-    voters,
 )
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.cluster.rebalance.confirmations import Confirmations
@@ -107,7 +106,7 @@ class Removals:
         liveness = self.ring.liveness(node_id)
         if node_id == self.port.node_id or liveness not in ("dead", "stopped"):
             raise InvalidRequest(f"remove: {node_id} is {liveness}, only a dead or stopped member can be removed")
-        if voters(self.ring.table) == [node_id]:
+        if self.ring.table.voters == (node_id,):
             raise InvalidRequest(f"remove: {node_id} is the last member of the ring; no node could take over its data")
         return entry
 
@@ -120,7 +119,7 @@ class Removals:
         pending = [name for name in node_ids if name in down]
         if not pending:
             return None
-        voting = [name for name in voters(table) if name not in pending]
+        voting = [name for name in table.voters if name not in pending]
         is_confirmed = has_majority(live, voting) or all(table.entries[name].removal > 1 for name in pending)
         for name in pending:
             table = table.with_entry(table.entries[name].at_removal(2))
@@ -141,7 +140,7 @@ class Removals:
         table = self.ring.table
         placement = self.port.placement
         own = table.entries[self.port.node_id]
-        if own.node_id not in voters(table):
+        if own.node_id not in table.voters:
             raise InvalidRequest(f"remove: {own.node_id} is not a full member of the ring; ask one that is")
         if live := [name for name in node_ids if not self._is_down(name)]:
             raise InvalidRequest(f"remove: {live[0]} is running, only a dead or stopped member can be removed")
@@ -217,16 +216,16 @@ class Removals:
 
     def _leads(self, table: MemberTable) -> bool:
         """Return whether this node is the first live voter."""
-        live = (node_id for node_id in voters(table) if node_id == self.port.node_id or not self._is_down(node_id))
+        live = (node_id for node_id in table.voters if node_id == self.port.node_id or not self._is_down(node_id))
         return next(live, None) == self.port.node_id
 
     def _is_stalled(self, entry: MemberEntry) -> bool:
         _, since_s = self._unchanged_since.get(entry.node_id, (entry, self.port.now_s))
-        return self.port.now_s - since_s >= _TAKE_OVER_S and self.port.node_id in voters(self.ring.table)
+        return self.port.now_s - since_s >= _TAKE_OVER_S and self.port.node_id in self.ring.table.voters
 
     def _condemn_overdue(self, table: MemberTable) -> None:
         """Requires a live majority of the voters, so that a minority never removes the rest."""
-        voting = voters(table)
+        voting = table.voters
         if not has_majority([node_id for node_id in voting if node_id not in self._down_since_s], voting):
             return
         for node_id, since_s in sorted(self._down_since_s.items()):
@@ -250,7 +249,7 @@ class Removals:
     def _advance(self, entry: MemberEntry, known: set[NodeId]) -> None:
         """Write the next removal level if enough members have confirmed this one."""
         if entry.removal == 1:
-            if not has_majority(known, voters(self.ring.table)):
+            if not has_majority(known, self.ring.table.voters):
                 return
         elif not enough_know(self._old_sets(entry), known):
             return

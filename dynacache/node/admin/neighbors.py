@@ -4,7 +4,7 @@ import attrs
 
 from dynacache import features
 from dynacache.cluster.placement.identity import has_machine, shortened
-from dynacache.cluster.placement.ring_rules import IN_RING, voters
+from dynacache.cluster.placement.ring_rules import IN_RING
 from dynacache.cluster.placement.table import MemberEntry, MemberState
 from dynacache.cluster.swim.state import Liveness
 from dynacache.config import NetworkConfig
@@ -55,7 +55,7 @@ class Neighbors:
         """
         cluster = self.members.cluster
         answering = {link.node_id for link in cluster.links.by_node.values() if link.connection and link.health.answers}
-        ring = voters(self.members.table)
+        ring = self.members.table.voters
         unreached = [name for name in ring if name != cluster.node_id and name not in answering]
         return unreached if 2 * len(unreached) > len(ring) else []
 

@@ -12,7 +12,6 @@ from pyroaring import AbstractBitMap
 
 from dynacache.cluster.placement.identity import split_location
 from dynacache.cluster.placement.partitions import factor_in, partition_of_key
-from dynacache.cluster.placement.ring_rules import voters
 from dynacache.cluster.placement.table import MemberEntry
 from dynacache.cluster.rebalance.change import RingChange
 from dynacache.cluster.swim.state import Liveness
@@ -237,7 +236,7 @@ class Reports:
 
         That needs a data directory: the node then lacks only what the absent members alone may have stored.
         """
-        ring = voters(self.members.table)
+        ring = self.members.table.voters
         down = [name for name in ring if self.members.liveness(name) in ("dead", "stopped")]
         warming = self._warming_partitions()
         is_minority = 2 * len(down) < len(ring)

@@ -222,8 +222,13 @@ class ClockWatch:
         oldest_s = now.monotonic_s - _SAMPLE_MAX_AGE_S
         found = {}
         for machine in linked:
-            fresh = [sample for sample in self._samples.get(machine, ()) if sample.at_s >= oldest_s]
-            if fresh:
+            samples = self._samples.get(machine)
+            if samples is None:
+                continue
+            best = self._latest[machine]
+            if best.at_s >= oldest_s:
+                found[machine] = self._difference(best)
+            elif fresh := [sample for sample in samples if sample.at_s >= oldest_s]:
                 found[machine] = self._difference(_most_accurate(fresh))
         return found
 

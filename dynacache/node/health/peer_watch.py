@@ -21,12 +21,11 @@ from typing import Final
 import attrs
 
 from dynacache import features
-from dynacache.cluster.placement.ring_rules import voters
 from dynacache.events import ConnectionId
 from dynacache.node.peers.members import Members
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.links import Link
-from dynacache.runtime.machines import MachineId
+from dynacache.runtime.machines import MachineId, Machines
 from dynacache.runtime.peer_health import ROUND_S
 from dynacache.runtime.turn import Turn
 from dynacache.types import NodeId
@@ -70,6 +69,15 @@ class _Suspect:
 
 
 @attrs.define(eq=False)
+class _Path:
+    """Links of which one stands for all."""
+
+    links: list[Link] = attrs.field(factory=list)
+    quiet_since_s: float = -math.inf
+    """When one of them last answered or was checked. It is brought up to date only when a check seems due."""
+
+
+@attrs.define(eq=False)
 class PeerWatch:
     """Reports the results of pings to each ``PeerHealth``, and maintains ``Links.is_isolated``."""
 
@@ -83,6 +91,8 @@ class PeerWatch:
     """The connections with an unanswered ping, and when it was sent."""
     _rounds: int = 0
     _checked_s: dict[Link, float] = attrs.field(factory=dict)
+    _paths: list[_Path] = attrs.field(factory=list)
+    _paths_built_from: tuple[list[Link], Machines] | None = None
 
     def handle_reply(self, peer: NodeId) -> None:
         """Note the answer to a ping."""
@@ -108,23 +118,26 @@ class PeerWatch:
 
     def tick(self) -> None:
         """Look for late answers and closed connections, at no cost to the requests themselves."""
-        for link in self._connected():
+        connected = self._connected()
+        for link in connected:
             was_late = link.latency_ms > self._latencies_ms.get(link, link.latency_ms) + _LATENCY_STEP_MS
             self._latencies_ms[link] = link.latency_ms
             if was_late or link.health.is_late:
                 self.suspect(link)
         if self.cluster.version in features.HIDDEN_PEERS:
-            self._check_quiet_links()
-        self._update_isolation()
+            self._check_quiet_links(connected)
+        self._update_isolation(connected)
 
-    def _check_quiet_links(self) -> None:
+    def _check_quiet_links(self, connected: list[Link]) -> None:
         """Ping the peers that have been quiet. A broken link closes no connection, and gossip goes around it."""
         now_s = self.turn.now_s
-        quiet = [
-            min(links, key=self._quiet_since_s)
-            for links in self._paths()
-            if now_s - max(map(self._quiet_since_s, links)) >= _CHECK_AFTER_S
-        ]
+        quiet = []
+        for path in self._paths_of(connected):
+            if now_s - path.quiet_since_s < _CHECK_AFTER_S:
+                continue
+            path.quiet_since_s = max(map(self._quiet_since_s, path.links))
+            if now_s - path.quiet_since_s >= _CHECK_AFTER_S:
+                quiet.append(min(path.links, key=self._quiet_since_s))
         if quiet:
             self._checked_s |= dict.fromkeys(quiet, now_s)
             for link in quiet:
@@ -132,15 +145,18 @@ class PeerWatch:
                 link.distance.asked(self.turn.now_s)
             self.turn.call_at(now_s + _CHECK_TIMEOUT_S, partial(self._suspect_unanswered, quiet, now_s))
 
-    def _paths(self) -> list[list[Link]]:
-        """Return the links in groups, in each of which one link stands for all."""
-        connected = self._connected()
-        if len(connected) <= _MANY_PEERS:
-            return [[link] for link in connected]
-        by_machine: dict[MachineId, list[Link]] = {}
-        for link in connected:
-            by_machine.setdefault(self.cluster.routes.machines.of(link.node_id), []).append(link)
-        return list(by_machine.values())
+    def _paths_of(self, connected: list[Link]) -> list[_Path]:
+        """Return a path for each link, or in a large cluster, for each machine."""
+        machines = self.cluster.routes.machines
+        if self._paths_built_from != (connected, machines):
+            self._paths_built_from = (connected, machines)
+            is_small = len(connected) <= _MANY_PEERS
+            paths: dict[MachineId, _Path] = {}
+            for link in connected:
+                target = link.node_id if is_small else machines.of(link.node_id)
+                paths.setdefault(target, _Path()).links.append(link)
+            self._paths = list(paths.values())
+        return self._paths
 
     def _quiet_since_s(self, link: Link) -> float:
         return max(link.answered_s, self._checked_s.get(link, 0.0), link.connected_at_s)
@@ -188,7 +204,7 @@ class PeerWatch:
                 del self._suspects[link]
                 self._set_slow(link, False)
                 self.members.topology_changed |= suspect.is_notified  # silence may have ended its slowness
-        self._update_isolation()
+        self._update_isolation(connected)
         self.cluster.routes.refresh()
         if self._suspects:
             self._rounds += 1
@@ -246,18 +262,20 @@ class PeerWatch:
             if is_slow:
                 self.turn.note("peer.slow", "warning", peer=link.node_id)
 
-    def _update_isolation(self) -> None:
+    def _update_isolation(self, connected: list[Link]) -> None:
         links = self.cluster.links
-        ring = voters(self.members.table)
-        reached = {self.cluster.node_id, *(link.node_id for link in self._connected() if link.health.answers)}
-        count = sum(node in reached or links.is_awaited(node, self.turn.now_s) for node in ring)
+        ring = self.members.table.voters
+        reached = {link.node_id for link in connected if link.health.answers}
+        reached.add(self.cluster.node_id)
+        unreached = [node for node in ring if node not in reached]
+        count = len(ring) - sum(not links.is_awaited(node, self.turn.now_s) for node in unreached)
         is_isolated = 2 * count < len(ring)
         if is_isolated == links.is_isolated:
             return
         links.is_isolated = is_isolated
         self.members.topology_changed = True
         if is_isolated:
-            stopped = sum(self.members.liveness(node) == "stopped" for node in ring if node not in reached)
+            stopped = sum(self.members.liveness(node) == "stopped" for node in unreached)
             is_expected = self.turn.state.is_ending or 2 * (count + stopped) >= len(ring)
             self.turn.note("node.isolated", "info" if is_expected else "warning", reached=count, members=len(ring))
         else:

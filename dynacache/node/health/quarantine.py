@@ -146,10 +146,12 @@ class Quarantine:
 
     def _workers(self) -> dict[MachineId, list[Link]]:
         """Return the connected workers of each other machine. They share a clock, which has one vote."""
+        machines = self.cluster.routes.machines
         workers: dict[MachineId, list[Link]] = {}
         for peer, link in self.cluster.links.by_node.items():
-            if link.connection and self.cluster.is_witness(peer):
-                workers.setdefault(self.cluster.routes.machines.of(peer), []).append(link)
+            if link.connection:
+                workers.setdefault(machines.of(peer), []).append(link)
+        workers.pop(machines.of(self.cluster.node_id), None)
         return workers
 
     def _differences_by_peer(self, now: Instant) -> dict[NodeId, Difference]:
@@ -166,7 +168,8 @@ class Quarantine:
         if was_unsafe and not self._has_peer_to_ask(linked):
             self.watch.trust = Trust.UNSURE
         trust = self.watch.assess(now, linked)
-        agreed_ms = self.watch.agreed_ms(now, linked)
+        is_in_doubt = trust is Trust.UNSAFE or self.watch.doubtful
+        agreed_ms = self.watch.agreed_ms(now, linked) if is_in_doubt else None
         if agreed_ms is not None:
             self._check_ran_ahead(trust, agreed_ms)
 

@@ -8,6 +8,7 @@ The author of a table change sends it to every peer. Others send their table onl
 table is seen to differ. In case an author could not reach everyone, each node sends its digest to one peer per second.
 """
 
+from bisect import bisect_right
 from collections.abc import Callable
 from hashlib import blake2b
 from typing import Final
@@ -39,6 +40,12 @@ from dynacache.wire.rows import build
 
 GONE: Final = frozenset({MemberState.LEFT, MemberState.REMOVED})
 """The states of nodes that are no longer members."""
+_LIVENESS_NAMES: Final = {
+    Liveness.ALIVE: "alive",
+    Liveness.SUSPECT: "suspect",
+    Liveness.DEAD: "dead",
+    Liveness.LEFT: "stopped",
+}
 _COMPARE_INTERVAL_S: Final = 1.0
 _PUSH_TOGETHER_LIMIT: Final = 16
 _PUSH_SLOT_MS: Final = 50
@@ -149,7 +156,7 @@ class Members:
         member = self.swim.member(node_id)
         if member is None:
             return "dead"
-        return "stopped" if member.state is Liveness.LEFT else member.state.name.lower()
+        return _LIVENESS_NAMES[member.state]
 
     def table_message(self) -> Message:
         """Return the message that carries our table."""
@@ -318,7 +325,9 @@ class Members:
     def _send_digest(self) -> None:
         """Send the table's digest to the next reachable peer in turn."""
         links = self.cluster.links
-        in_turn = sorted(self.peers, key=lambda peer: (peer <= self._compared_with, peer))
+        peers = sorted(self.peers)
+        start = bisect_right(peers, self._compared_with)
+        in_turn = peers[start:] + peers[:start]
         peer = next(filter(links.usable, in_turn), None)
         if peer is not None:
             self._compared_with = peer

@@ -344,11 +344,12 @@ class AntiEntropy:
     def _begin(self) -> None:
         """Start the sessions that are due, longest overdue first."""
         port = self.port
-        due = sorted((view.due_s, view.node_id) for view in self._idle_peers() if view.due_s <= port.now_s)
+        now_s = port.now_s
+        due = sorted((view.due_s, view.node_id) for view in self._idle_peers() if view.due_s <= now_s)
         for _, node_id in due:
             view = self.context.peers[node_id]
             if not port.is_up(node_id):
-                view.due_s = port.now_s + _UNREACHABLE_RETRY_S
+                view.due_s = now_s + _UNREACHABLE_RETRY_S
                 continue
             if not self.runner.has_room:
                 return

@@ -12,7 +12,6 @@ from dynacache.cluster.placement.ring_rules import (
     reprieved,
     sets_of,
     stalemate,
-    voters,
     witnesses,
     yields_to,
 )
@@ -68,11 +67,11 @@ def test_a_removal_goes_before_a_join_or_leave() -> None:
 
 
 def test_voters() -> None:
-    assert voters(having(S.JOINING, S.SETTLING, S.LEAVING, S.RETIRING, S.OUTSIDE)) == [
+    assert having(S.JOINING, S.SETTLING, S.LEAVING, S.RETIRING, S.OUTSIDE).voters == (
         *(f"node-{index}" for index in range(4)),
         *("x1", "x2"),
-    ]
-    assert "x0" not in voters(having(S.NORMAL, removal=1))
+    )
+    assert "x0" not in having(S.NORMAL, removal=1).voters
 
 
 @pytest.mark.parametrize(("known", "voting", "expected"), [(1, 1, True), (1, 2, False), (2, 3, True), (2, 4, False)])
