@@ -15,6 +15,7 @@ from dynacache.events import Note
 from dynacache.server.memory import (
     MAPPED_ABOVE_BYTES,
     TRIM_NOTICE_S,
+    MeasurementFilter,
     ResidentMemory,
     Trimmer,
     calm_allocator,
@@ -172,3 +173,9 @@ def test_huge_pages_are_turned_off_without_glibc():
     calls = []
     calm_allocator(SimpleNamespace(prctl=lambda option, flag, *_: calls.append((option, flag.value))))
     assert calls == [(41, 1)]
+
+
+@pytest.mark.parametrize(("first_mib", "step_bytes", "passed"), [(40, 0, 3), (40, 4096, 30), (50, 0, 30)])
+def test_only_an_unchanged_size_far_below_the_limit_is_reported_less_often(first_mib, step_bytes, passed) -> None:
+    measurements = MeasurementFilter(100 * MIB)
+    assert sum(measurements.passes(first_mib * MIB + step * step_bytes, step / 10) for step in range(30)) == passed

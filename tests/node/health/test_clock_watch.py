@@ -204,3 +204,11 @@ def test_a_peer_that_connects_at_the_last_moment_gets_one_second_to_answer():
         watch.due_requests(_at(now_s, ahead_ms), linked)
         verdicts.append(watch.assess(_at(now_s, ahead_ms), linked))
     assert verdicts == [*[Trust.UNSURE] * 4, Trust.SAFE]
+
+
+def test_the_most_accurate_sample_counts_only_until_it_is_too_old() -> None:
+    watch = _watch()
+    _round(watch, 1, {"a": 0.0}, trip_s=0.01)
+    _round(watch, 30, {"a": 0.0}, trip_s=0.1)
+    assert [round(watch.differences_ms(_at(now_s), PEERS)["a"].error_ms) for now_s in (31, 70)] == [5, 50]
+    assert watch.differences_ms(_at(100), PEERS) == {}
