@@ -52,16 +52,27 @@ _OWN_LAGS: Final = 4
 
 Avoiding a peer moves its load to the others, and makes it read quorums. Among saturated nodes, that would never end.
 """
+_FALSE_ALARM_MEMORY_S: Final = 2.0
 _LATENCY_STEP_MS: Final = 1.5
 """One answer that takes a round raises a peer's mean latency by this much."""
 
 
 @attrs.define(eq=False)
 class _Suspect:
+    suspected_s: float
+    """When there was last a reason to suspect it."""
     lateness: deque[bool] = attrs.field(factory=lambda: deque(maxlen=_HISTORY_ROUNDS))
     """For each recent round, whether a ping was late."""
     is_notified: bool = False
     """It has been marked as lagging for being slow."""
+
+    def has_stayed_prompt(self) -> bool:
+        return self.lateness.count(False) == _HISTORY_ROUNDS
+
+    def is_false_alarm(self, link: Link) -> bool:
+        """Return whether the peer has answered since it was last suspected, and was never late."""
+        was_late = self.is_notified or any(self.lateness)
+        return link.answered_s > self.suspected_s and not was_late
 
     def is_often_late(self) -> bool:
         late_answers = sum(1 for before, after in pairwise(self.lateness) if before and not after)
@@ -90,6 +101,8 @@ class PeerWatch:
     _pinged: dict[ConnectionId, float] = attrs.field(factory=dict)
     """The connections with an unanswered ping, and when it was sent."""
     _rounds: int = 0
+    _false_alarm_s: float = -math.inf
+    """When one answer last cleared a suspect."""
     _checked_s: dict[Link, float] = attrs.field(factory=dict)
     _paths: list[_Path] = attrs.field(factory=list)
     _paths_built_from: tuple[list[Link], Machines] | None = None
@@ -171,23 +184,33 @@ class PeerWatch:
 
     def suspect(self, link: Link) -> None:
         """Ping a peer until it has been prompt for a while."""
-        if link in self._suspects or not link.connection or link.down:
+        if link in self._suspects:
+            self._suspects[link].suspected_s = self.turn.now_s
+            return
+        if not link.connection or link.down:
             return
         if not self._suspects:
             self._rounds = 0
             connected = self._connected()
             self._ping(connected if len(connected) <= _MANY_PEERS else [link])
             self.turn.call_at(self.turn.now_s + ROUND_S, self._run_round)
-        self._suspects[link] = _Suspect()
+        self._suspects[link] = _Suspect(self.turn.now_s)
 
     def _ping(self, links: list[Link]) -> None:
-        late = [link.node_id for link in self._suspects if link.health.quiet_s]
+        late = [link.node_id for link in self._worth_reporting()]
         names_peers = late and self.cluster.version in features.SHARED_SUSPICION
         ping = build(Clock, number=0, late_peers=late) if names_peers else _PING
         for link in links:
             self._pinged.setdefault(link.connection, self.turn.now_s)
             self.turn.effects.send(link.connection, ping)
             link.distance.asked(self.turn.now_s)
+
+    def _worth_reporting(self) -> list[Link]:
+        """Return the quiet suspects. After a false alarm, leave out those whose delay this node's own lag explains."""
+        quiet = [link for link in self._suspects if link.health.quiet_s]
+        if self.turn.now_s >= self._false_alarm_s + _FALSE_ALARM_MEMORY_S:
+            return quiet
+        return [link for link in quiet if link.connection in self._pinged and self._is_late(link)]
 
     def _run_round(self) -> None:
         connected = self._connected()
@@ -197,8 +220,13 @@ class PeerWatch:
             if link.connection in self._pinged:
                 self.suspect(link)
         few_are_late = self._few_are_late(connected)
+        saves_pings = self._must_save_pings(connected)
         for link, suspect in list(self._suspects.items()):
-            if link.connection and not link.down and suspect.lateness.count(False) < _HISTORY_ROUNDS:
+            is_false_alarm = saves_pings and suspect.is_false_alarm(link)
+            if is_false_alarm:
+                self._false_alarm_s = self.turn.now_s
+            is_cleared = is_false_alarm or suspect.has_stayed_prompt()
+            if link.connection and not link.down and not is_cleared:
                 self._assess(link, suspect, few_are_late=few_are_late)
             else:
                 del self._suspects[link]
@@ -211,6 +239,13 @@ class PeerWatch:
             self._ping(self._due(connected, few_are_late=few_are_late))
             self.turn.call_at(self.turn.now_s + ROUND_S, self._run_round)
 
+    def _must_save_pings(self, connected: list[Link]) -> bool:
+        """Return whether this node is short of CPU in a large cluster, so that one answer has to clear a suspect.
+
+        Nodes that share a saturated CPU soon suspect each other. A ping to each in every round would keep it saturated.
+        """
+        return len(connected) > _MANY_PEERS and self.cluster.links.loop_lags.longest_s(self.turn.now_s) > 0
+
     def _due(self, connected: list[Link], *, few_are_late: bool) -> list[Link]:
         """Return the peers to ping in this round.
 
@@ -220,7 +255,7 @@ class PeerWatch:
         is_small = len(connected) <= _MANY_PEERS
         answered = [link for link in self._suspects if link.connection not in self._pinged]
         if self._rounds % _SURVEY_ROUNDS == _FIRST_SURVEY_ROUND:
-            is_any_quiet = any(link.health.quiet_s > ROUND_S for link in self._suspects)
+            is_any_quiet = any(link.health.quiet_s > ROUND_S for link in self._worth_reporting())
             return connected if is_small or is_any_quiet else answered
         return answered if is_small or few_are_late else [link for link in answered if link.health.is_late]
 

@@ -1,5 +1,7 @@
 """Nodes work around a silent or slow peer, and report their own isolation."""
 
+from collections import Counter
+
 import pytest
 
 from dynacache.errors import TimedOut
@@ -183,3 +185,51 @@ def test_a_large_cluster_is_surveyed_only_for_a_peer_that_stays_quiet():
     cluster.paused = set(cluster.nodes) - {"n1"}
     cluster.run(2.1)
     assert cluster.nodes["n1"].links.is_isolated
+
+
+def pings_from(cluster, name):
+    return [content for source, *_, content in cluster.seen if source == name and content[:2] == [CLOCK, 0]]
+
+
+def with_false_alarms():
+    """Return a large cluster in which n1 is short of CPU, and has just suspected every peer for nothing."""
+    cluster = FakeCluster(18, repair=False)
+    cluster.tell("n1", LoopLag(0.2))
+    cluster.ask("n1", [PING, list(cluster.nodes)[1:]], 0.35)
+    return cluster
+
+
+def test_a_saturated_node_of_a_large_cluster_pings_a_prompt_suspect_only_once():
+    cluster = with_false_alarms()
+    cluster.run(1.5)
+    assert len(pings_from(cluster, "n1")) == 17
+
+
+def test_after_false_alarms_a_short_delay_is_not_passed_on_and_silence_is_found_as_soon():
+    cluster = with_false_alarms()
+    cluster.seen.clear()
+    cluster.paused.add("n2")
+    cluster.ask("n1", [PING, ["n2"]], 0.7)
+    assert pings_from(cluster, "n1") == []  # the one to n2 has not arrived
+    cluster.run(0.35)
+    assert not cluster.nodes["n1"].links.link("n2").health.answers
+    cluster.run(1.3)
+    assert len({name for name, note in cluster.notes if note.event == "peer.silent"}) == 17
+
+
+def test_without_false_alarms_a_saturated_node_passes_a_suspicion_on_at_once():
+    cluster = FakeCluster(18, repair=False)
+    for name in cluster.nodes:
+        cluster.tell(name, LoopLag(0.2))
+    cluster.paused.add("n2")
+    cluster.ask("n1", [PING, ["n2"]], 1.3)
+    assert len({name for name, note in cluster.notes if note.event == "peer.silent"}) == 17
+
+
+def test_an_idle_node_of_a_large_cluster_checks_each_machine_and_not_each_worker():
+    cluster = FakeCluster(18, repair=False, machines="aaabbbcccdddeeefff")
+    cluster.run(10)
+    asked = [target for source, target, _, content in cluster.seen if source == "n1" and content[0] == CLOCK]
+    per_machine = Counter(map(cluster.nodes["n1"].cluster.routes.machines.of, asked))
+    assert len(per_machine) == 6
+    assert all(3 <= count <= 7 for count in per_machine.values())
