@@ -69,7 +69,6 @@ THROTTLED_BYTES: Final = 16 * 1024
 """The bytes read from all clients in one throttled turn, shared evenly."""
 SHARE_S: Final = 0.025
 SWEEP_INTERVAL_S: Final = 1.0
-_EARLY_SWEEP_SHARE: Final = 0.8
 LAG_NOTICE_S: Final = 0.05
 """A wake-up later than this is reported to the core."""
 LONG_PAUSE_S: Final = 2.0
@@ -162,8 +161,6 @@ class DataLoop:
     _poll: Callable[[int, float], list[tuple[int, int]]] = attrs.field(init=False)
     _encoder: Encoder = attrs.field(factory=Encoder, init=False)
     _sleep: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
-    _sweep_from_s: float = attrs.field(default=-math.inf, init=False)
-    """A turn after this time sweeps a little early, which saves a wake-up at `_sweep_due_s`."""
     _sweep_due_s: float = attrs.field(factory=monotonic_now, init=False)
     _sweep_interval_s: float = attrs.field(init=False)
     _finish_by_s: float = attrs.field(default=math.inf, init=False)
@@ -346,7 +343,7 @@ class DataLoop:
         del received  # frees large values before their messages to the replicas are encoded
         self.deliver(effects)
         self.direct = self.core.direct
-        if now_s >= self._sweep_from_s:
+        if now_s >= self._sweep_due_s:
             self._sweep(now_s)
         due_s = self.core.next_deadline()
         if self.admission.flows:
@@ -642,7 +639,6 @@ class DataLoop:
 
     def _sweep(self, now_s: float) -> None:
         self._sweep_due_s = now_s + self._sweep_interval_s
-        self._sweep_from_s = now_s + self._sweep_interval_s * _EARLY_SWEEP_SHARE
         self.transport.sweep(now_s)
         self.listeners.resume()
 
