@@ -49,6 +49,19 @@ def hits_of(cache):
     return lambda: function(next(numbers))
 
 
+def report_batches(cache):
+    batches = [[f"{first}:{number}" for number in range(5)] for first in range(200)]
+    for keys in batches:
+        cache.set_many(dict.fromkeys(keys, VALUE))
+    turns = itertools.cycle(batches)
+
+    def get_many(**options):
+        cache.get_many(next(turns), **options)
+
+    general = partial(get_many, level=None)
+    report("plain_batches", get_many, type(cache.pool), "_run_few", lambda *_: False, general=general)
+
+
 def user(number: int):
     return VALUE
 
@@ -61,6 +74,7 @@ def main():
         get = partial(cache.get, "text")
         report("client.plain", get, type(cache.pool), "prepare_alone", lambda *_: 0, general=partial(get, level=None))
         report("Link.send_frame", get, Link, "send_frame", lambda *_: False)
+        report_batches(cache)
         hit = hits_of(cache)
         report("plain_loads", hit, plain_loads, "ORIGINAL_RUN", None)
         with patch.object(plain_loads, "ORIGINAL_RUN", None):

@@ -39,12 +39,13 @@ class FanOut:
         self._is_all_sent = True
         self.replies: list[Any] = [None] * len(messages)
 
-    def send(self, links: Iterable[BlockingLink], groups: Iterable[list[int]]) -> None:
-        """Send each link the requests at the positions in its group."""
+    def send(self, links: Iterable[BlockingLink], groups: Iterable[list[int]], is_dated: bool) -> None:
+        """Send each link the requests at the positions in its group, with a STAMP if ``is_dated``."""
         message_at = self._messages.__getitem__
         for link, positions in zip(links, groups, strict=True):
             first_id = link.protocol.last_id + 1
-            is_sent = link.send_frame(link.protocol.frame_together(list(map(message_at, positions)), self._sent_s))
+            frame = link.protocol.frame_together(list(map(message_at, positions)), self._sent_s, is_dated)
+            is_sent = link.send_frame(frame)
             self._shares.append(_Share(link, positions, first_id, is_sent))
             if not is_sent or link.backlog:
                 self._is_all_sent = False

@@ -10,12 +10,12 @@ from dynacache.client.bulk.multi_key import LEAST_KEYS, raise_failed
 from dynacache.client.calls import DECODING_ERRORS, PAYLOAD_AT, Call, raise_undecodable
 from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.io import hooks
+from dynacache.client.io.blocking.driver import perform_here
 from dynacache.client.io.blocking.session import ORIGINAL_RUN, BlockingSession
 from dynacache.client.options import Duration
 from dynacache.client.plain import KEY_AT, SET_TIMEOUT_AT, plain_call, plain_set
 from dynacache.client.requests import Requests
 from dynacache.client.retries import LARGE_BYTES
-from dynacache.client.steps import perform
 from dynacache.cluster.placement.partitions import key_hash
 from dynacache.wire.messages import GET
 
@@ -65,7 +65,7 @@ def set_few(
     calls = _send_sets(client, messages, requests.options.write_level)
     if calls is None:  # go on from the messages, so that no value is serialized twice
         calls = list(map(plain_call, messages))
-        perform(client.pool.bulk.write_each(requests, calls), client.run)
+        perform_here(client.pool.host, client.run, client.pool.bulk.write_each(requests, calls))
     return calls
 
 

@@ -10,6 +10,7 @@ from dynacache import Client
 from dynacache.client.io.blocking.fan_out import FanOut
 from dynacache.client.io.blocking.link import BlockingLink, attempt, exchange
 from dynacache.client.io.host import THIS_MACHINE
+from dynacache.client.protocol import needs_stamp
 from dynacache.client.retries import first_timeout_ms
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.messages import ERROR, PONG, TIME
@@ -63,7 +64,7 @@ def alone(link, call, now_s):
 def fanned_out(link, call, now_s):
     put_timeout(link, call)
     fan_out = FanOut([call.message], now_s)
-    fan_out.send([link], [[0]])
+    fan_out.send([link], [[0]], needs_stamp(call.message))
     if fan_out.collect(0):
         [call.reply] = fan_out.replies
     else:

@@ -11,6 +11,7 @@ from dynacache.client.io import hooks
 from dynacache.client.io.blocking import fan_out
 from dynacache.client.io.blocking.pool import BlockingPool
 from dynacache.cluster.placement.partitions import key_hash
+from dynacache.contrib.django import DynacacheCache
 from dynacache.errors import DynacacheError, InvalidRequest, OutOfMemory, Overloaded
 from dynacache.types import MEMBER_ISOLATED
 from dynacache.wire.messages import GET, SET, TIME, TOPOLOGY
@@ -174,3 +175,19 @@ def test_a_hot_key_is_spread_until_a_batch_writes_it(client):
     assert list(client.shortcuts.spreader._answers) == [b"key-3"]
     client.set_many(VALUES)
     assert not client.shortcuts.spreader._answers
+
+
+def test_django_builds_no_call_and_still_returns_the_keys_that_failed(cluster, monkeypatch):
+    monkeypatch.setattr("dynacache.client.io.blocking.pool.STALL_MS", 60_000)
+    cache = DynacacheCache(cluster.addresses, {"OPTIONS": {"timeout": 60, "retries": PATIENT}})
+    with cache.client:
+        cache.get("first")  # a lazy client learns the topology here
+        cache.set_many(VALUES)
+        with monkeypatch.context() as patch:
+            patch.setattr(Call, "__init__", None)
+            assert cache.set_many(VALUES) == []
+            assert cache.get_many(VALUES) == VALUES
+        cluster.behaviour = lambda _, request: [OutOfMemory.code, "full"] if request[2].endswith(b"-3") else ANSWER
+        assert cache.set_many(VALUES) == ["key-3"]
+        with pytest.raises(OutOfMemory):
+            cache.set_many({"key-3": 3})
