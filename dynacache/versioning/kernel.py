@@ -8,21 +8,12 @@ A state has a vector clock (``context``), dots beyond the vector (``cloud``), an
 dot without a version was superseded. See Almeida, Baquero et al. on dotted version vectors and delta-state CRDTs (arXiv
 1410.2803).
 
-``merge`` is associative, commutative and idempotent, and resolves no conflict. Only ``write`` supersedes, and only what
-its writer saw.
+``merge`` is commutative, idempotent and, except for some TTLs (``_with_ttl``), associative. It resolves no conflict.
+Only ``write`` supersedes, and only what its writer saw. On each read, ``resolve`` picks the visible sibling.
 
 A TTL is changed in place, so replicas can disagree about it. The change with the later ``ttl_time`` wins, and at equal
 times the longer TTL (0 means never). It wins even against the tombstone of an earlier expiry, so a replica that missed
 a change does not undo it. ``extension`` keeps an extended version from outliving its successor.
-
-The TTL of a STAMPED version merges apart from its content (``_with_ttl``), so an increment or append does not undo a
-concurrent TTL change. An expired cell keeps its subtotal for that, which makes the merge of such versions converge
-without being strictly associative.
-
-``resolve`` picks the visible version on each read, by (time, actor, n). A tombstone loses to a concurrent value, unless
-it is BLIND and competes by timestamp. An expired register stays as an EXPIRED tombstone while it has siblings, so that
-an older one does not take its place. Counter cells are summed and expire together, and an expired register never hides
-them.
 
 These rules work on decoded state, and the fast paths on packed records (``records/``) are tested against them. Read
 ``hybrid_clock.py`` next, for the timestamps that order siblings.
@@ -205,7 +196,12 @@ def write(state: State, dot: Dot, version: Version, context: Mapping[Actor, int]
 
 
 def resolve(dots: Mapping[Dot, Version], now_ms: int | None) -> Resolution:
-    """Decide what a reader sees at ``now_ms``. None ignores expiry."""
+    """Decide what a reader sees at ``now_ms``. None ignores expiry.
+
+    Siblings are ordered by (time, actor, n). A tombstone loses to a concurrent value, unless it is BLIND and competes
+    by timestamp. An expired register stays as an EXPIRED tombstone while it has siblings, so that an older one does not
+    take its place. Counter cells are summed and expire together, and an expired register never hides them.
+    """
     deleted = hidden = (-1, ((0, 0), 0))
     registers: list[tuple[int, Dot]] = []
     cells: list[tuple[int, Dot]] = []
@@ -427,6 +423,10 @@ def _join_version(first: Version, second: Version) -> Version:
 
 def _with_ttl(version: Version, other: Version) -> Version:
     """Return a version with the TTL of another, if that is the later change and still applies to its content.
+
+    The TTL of a STAMPED version merges apart from its content, so an increment or append does not undo a concurrent TTL
+    change. An expired cell keeps its subtotal for that, which makes the merge of such versions converge without being
+    strictly associative.
 
     An expired cell comes back to life, and expires again when it is stored if the new TTL is over too.
     """

@@ -1,7 +1,9 @@
-"""A simulated cluster: machines, clients, network and faults on one event heap.
+"""The deterministic simulator: the real node and client code in one process, on a virtual clock and network.
 
-A world is a pure function of its options, operations and faults. The phases of a run are in ``run``, so that tests
-can choose their own.
+Every message, timer and fault is an event in one queue, ordered by virtual time. A `World` depends only on its options,
+operations and faults, so the same seed always gives the same run.
+
+Read ``sim.runner.run`` next, which takes a world through the phases of a run, and then ``sim.checkers``.
 """
 
 from collections.abc import Callable, Sequence

@@ -4,8 +4,9 @@ In each period, a node pings one member. If no reply comes, it asks a few others
 it. A suspect that does not refute the suspicion in time is declared dead. Each such *claim* about a member spreads by
 gossip. Pairs of nodes also exchange their whole member tables (*push-pull*), which repairs what gossip has missed.
 
-`Swim` connects the parts. `handle_datagram`, `handle_stream` and `tick` each return effects, and no input raises. The
-driver passes all waiting input before it calls `tick`, and reads `next_deadline()` after every call.
+`Swim` connects the parts. `handle_datagram`, `handle_stream` and `tick` return *effects*, such as messages to send,
+and no input raises. The driver passes all waiting input before it calls `tick`, and reads `next_deadline()` after every
+call.
 
 datagram -> codec -> evidence (claims first, so that replies carry what they changed)
                       -> prober (pings and replies) -> outbox -> effects
@@ -13,7 +14,7 @@ datagram -> codec -> evidence (claims first, so that replies carry what they cha
     time     -> evidence (deaths), prober, gossip, push-pull -> outbox -> effects
 
 A call long after the deadline means that this process was paused and may have unread messages. It then declares no
-death for one probe period, and its local health score rises. Liveness never changes who owns data.
+death for one probe period, and lengthens its own timeouts. Liveness never changes who owns data.
 
 Read ``suspicion.py`` next for the timeouts, ``prober.py`` for the pings, and ``rumours.py`` for the gossip queue.
 """

@@ -8,8 +8,8 @@ A `Quorum` is computed once for each consistency level and *route*: a partition'
 owner is one bit, and a fallback node sets the bit of the owner that it replaces. A write is answered when enough bits
 of every *owner set* are set. There is usually one set, and more while the partition moves to new owners.
 
-Above level ``one`` the first reachable owner is a set of its own, because it decides conditional writes and answers
-misses alone. If that owner is slow or silent, it is marked as lagging and the write goes on without it.
+Above level ``one``, a write also waits for the first reachable owner, which decides conditional writes and answers
+misses alone. That owner forms a set of one. If it is slow or silent, it is marked as lagging and the write goes on.
 
 Read ``write.py`` next, which counts the acknowledgements, and then ``dynacache.repair.hints``.
 """
