@@ -144,7 +144,7 @@ def _check_flags(seeds: int, plot: Path | None, key: str | None) -> None:
     if not plot.parent.is_dir():
         raise InvalidOption(f"--plot: the folder {str(plot.parent)!r} does not exist")
     if find_spec("matplotlib") is None:
-        raise InvalidOption("--plot needs matplotlib: pip install 'dynacache[sim]'")
+        raise InvalidOption("--plot needs matplotlib: pip install matplotlib")
 
 
 def _check_key(scenario: Scenario, seed: int, key: str) -> None:

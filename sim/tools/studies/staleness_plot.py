@@ -24,7 +24,7 @@ def plot(found: Sequence[Windows], until_ms: float, stream: IO[bytes]) -> None:
         from matplotlib.backends.backend_agg import FigureCanvasAgg
         from matplotlib.figure import Figure
     except ImportError as error:
-        raise PlottingMissing("a plot needs matplotlib: pip install 'dynacache[sim]'") from error
+        raise PlottingMissing("a plot needs matplotlib: pip install matplotlib") from error
     figure = Figure(figsize=(8, 5), layout="constrained")
     FigureCanvasAgg(figure)
     axes = figure.subplots()

@@ -22,5 +22,5 @@ def test_a_plot_is_a_png() -> None:
 def test_without_matplotlib_the_error_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "matplotlib.figure", None)
     monkeypatch.setitem(sys.modules, "matplotlib.backends.backend_agg", None)
-    with pytest.raises(PlottingMissing, match=r"dynacache\[sim\]"):
+    with pytest.raises(PlottingMissing, match="pip install matplotlib"):
         plot(WINDOWS, 30.0, BytesIO())
