@@ -202,8 +202,6 @@ class Topology(NamedTuple):
     """The key prefixes of the namespaces whose default levels are not one and quorum. Nil stands for all."""
     slotted: Annotated[Sequence[str] | None, Since(6)] = None
     """The namespaces that are partitioned by hash slot."""
-    cluster_version: Annotated[int | None, Since(9)] = None
-    """The protocol version that every member supports. Its change alone causes no push."""
 
 
 @REPLIES.row(kinds.TIME)

@@ -58,8 +58,6 @@ class BulkWriter:
     clock: Callable[[], float]
     refuses_writes: Callable[[], bool] = lambda: False
     """Returns whether a small write would now fail unsent (``backpressure``), and no hook needs to see it."""
-    gather: Callable[[Sequence[Call[object]]], None] = lambda sets: None
-    """Directs a few plain sets to few owners (``gathering``)."""
     paused_until_s: float = 0.0
 
     def set_many(
@@ -90,8 +88,7 @@ class BulkWriter:
                 rounds = _rounds(requests, group, model, dict(zip(encoded, payloads, strict=True)))
                 yield from self._write(requests, rounds, timeout)
                 return
-        calls = set_calls(requests, values, ttl, level, timeout, tags)
-        yield from self._write(requests, self._rounds_of_singles(calls), timeout)
+        yield from self._write(requests, list(chunks(set_calls(requests, values, ttl, level, timeout, tags))), timeout)
 
     def delete_many(
         self,
@@ -113,14 +110,9 @@ class BulkWriter:
 
     def write_each(self, requests: Requests, calls: Sequence[Call[object]]) -> Steps[None]:
         """Run ordinary writes with the default timeout in rounds, and leave the outcome of each in its call."""
-        yield from self._write_rounds(requests, self._rounds_of_singles(calls), timeout=None)
+        yield from self._write_rounds(requests, list(chunks(calls)), timeout=None)
         for call in calls:
             call.timeout_s = None  # a database transaction may repeat it, and needs the whole timeout
-
-    def _rounds_of_singles(self, calls: Sequence[Call[object]]) -> list[_Round]:
-        if 1 < len(calls) < LEAST_KEYS and calls[0].message[0] == SET:
-            self.gather(calls)
-        return list(chunks(calls))
 
     def _may_send(self, requests: Requests, count: int) -> bool:
         is_plain = not requests.is_of_session and requests.namespace not in requests.strong

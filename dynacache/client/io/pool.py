@@ -48,11 +48,6 @@ def _refuses_writes(backpressure: Backpressure) -> bool:
     return backpressure.is_full(Urgency.WRITE) and hooks.observer is None and not UNSETTLED
 
 
-def _gather(router: Router, lock: threading.RLock, sets: Sequence[Call[object]]) -> None:
-    with lock:
-        router.gather(sets)
-
-
 @attrs.define(eq=False, repr=False, on_setattr=attrs.setters.NO_OP)
 class Pool:
     """Routes and retries calls, with the router behind a lock. Each client adds its way of holding links."""
@@ -75,8 +70,7 @@ class Pool:
 
     def __attrs_post_init__(self) -> None:
         self.monitor.attach(self.settings)
-        gather = partial(_gather, self.router, self.lock)
-        self.bulk = BulkWriter(self.host.monotonic, partial(_refuses_writes, self.backpressure), gather)
+        self.bulk = BulkWriter(self.host.monotonic, partial(_refuses_writes, self.backpressure))
         self._random = self.host.new_random()
         settings = self.settings
         self._first_timeout_ms = lru_cache(partial(first_timeout_ms, settings.policy, settings.options.timeout_s))

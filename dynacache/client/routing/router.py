@@ -19,7 +19,6 @@ from typing import Final, NamedTuple, TypeVar
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.routing.gathering import fewest_owners
 from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint, Misdirected
 from dynacache.client.routing.health.steering import Steering
 from dynacache.cluster.placement.partitions import (
@@ -47,7 +46,6 @@ from dynacache.parsing import Address, format_address
 from dynacache.types import MEMBER_ISOLATED, MEMBER_SLOW, MEMBER_STOPPING
 from dynacache.wire.deadlines import SILENCE_S
 from dynacache.wire.messages import GET_HITS
-from dynacache.wire.requests import KEY_AT, field_of
 
 MEMBER_ALIVE: Final = 0
 """The state of a live member in a pushed topology."""
@@ -175,28 +173,6 @@ class Router:
         except (LookupError, ZeroDivisionError):  # no topology or no owners
             return None
         return owner if owner.is_preferred else None
-
-    def coordinators_of(self, keys: Sequence[bytes], level: int) -> dict[bytes, Endpoint]:
-        """Return few owners for plain sets in one namespace (``gathering``), or nothing if the first owners must do.
-
-        Like `preferred_owner`, this needs no lock.
-        """
-        if not self.steering.awaits_first_owner(keys[0], level) or keys[0].startswith(tuple(self._layouts)):
-            return {}
-        partitions = self._partitions
-        shift = self._shift
-        try:
-            owners = {key: partitions[key_hash(key) >> shift if key[0] else self._numbered(key)] for key in keys}
-        except LookupError:  # no topology
-            return {}
-        return fewest_owners(owners) if all(owners.values()) else {}
-
-    def gather(self, sets: Sequence[Call[object]]) -> None:
-        """Make new calls start at the owners that `coordinators_of` chooses."""
-        keys = [call.message[KEY_AT] for call in sets]
-        if chosen := self.coordinators_of(keys, field_of(sets[0].message, "level")):
-            for key, call in zip(keys, sets, strict=True):
-                call.spread = self._owners_of_key(key).index(chosen[key])
 
     def choose_for(self, call: Call[object], now_s: float) -> Endpoint:
         """Return the best endpoint for a call."""

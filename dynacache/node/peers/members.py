@@ -286,7 +286,6 @@ class Members:
             colocated=namespaces.colocated_for_clients(),
             own_levels=namespaces.own_levels_for_clients(self.cluster.links.settings),
             slotted=namespaces.slotted_for_clients(),
-            cluster_version=self.cluster.version,
         )
 
     def states(self) -> dict[NodeId, int]:

@@ -45,8 +45,7 @@ def test_clients_get_the_table_and_every_change() -> None:
     cluster.join("n4")
     cluster.run(1.0)
     kind, rid, table, states, clock_ms, *settings = cluster.pushed[-1]
-    compressions, factors, strong, hot, colocated, levels, slotted, version = settings
-    assert version == cluster.nodes["n1"].cluster.version
+    compressions, factors, strong, hot, colocated, levels, slotted = settings
     assert levels == []
     assert colocated == slotted == []
     assert strong == hot == []

@@ -62,14 +62,14 @@ def set_few(
         if message is None:
             return None
         messages.append(message)
-    calls = _send_sets(client, messages, requests.options.write_level)
+    calls = _send_sets(client, messages)
     if calls is None:  # go on from the messages, so that no value is serialized twice
         calls = list(map(plain_call, messages))
         perform_here(client.pool.host, client.run, client.pool.bulk.write_each(requests, calls))
     return calls
 
 
-def _send_sets(client: BlockingSession, messages: list[list[Any]], level: int) -> Sequence[Call[object]] | None:
+def _send_sets(client: BlockingSession, messages: list[list[Any]]) -> Sequence[Call[object]] | None:
     pool = client.pool
     names = []
     payload_bytes = 0
@@ -79,8 +79,7 @@ def _send_sets(client: BlockingSession, messages: list[list[Any]], level: int) -
         payload_bytes += len(message[PAYLOAD_AT])
     if payload_bytes >= LARGE_BYTES or len(set(names)) < len(names):
         return None
-    chosen = pool.router.coordinators_of(names, level)
-    owners = map(chosen.get, names) if chosen else map(pool.router.preferred_owner, names)
+    owners = map(pool.router.preferred_owner, names)
     try:
         answers = pool.ask_all(owners, messages, pool.plain_timeout_ms, is_read=False)
     finally:

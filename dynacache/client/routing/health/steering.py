@@ -11,7 +11,6 @@ from typing import Final
 
 import attrs
 
-from dynacache import features
 from dynacache.client.calls import Call
 from dynacache.namespaces.names import is_in_named_namespace, prefix_of
 from dynacache.types import Level
@@ -20,7 +19,6 @@ from dynacache.wire.requests import LEVEL_AT, field_of, only_reads
 
 PINS_LIMIT: Final = 4_096
 """The most keys that stay at a slow owner. The oldest, whose write has had the most time to replicate, is dropped."""
-_DEFAULT_OR_QUORUM: Final = (0, Level.QUORUM.value)
 
 
 @attrs.define(eq=False)
@@ -29,13 +27,10 @@ class Steering:
 
     _own_levels: frozenset[bytes] | None = None
     """The key prefixes of the namespaces whose default levels are not ``one`` and ``quorum``. None if unknown."""
-    _cluster_version: int = 0
-    """The protocol version that every member supports; 0 if unknown."""
     _pins: dict[bytes, None] = attrs.field(factory=dict)
 
-    def learn(self, own_levels: object, cluster_version: object = None) -> None:
-        """Take the namespaces with their own default levels, and the protocol version, from a pushed topology."""
-        self._cluster_version = min(cluster_version, features.NEWEST_VERSION) if type(cluster_version) is int else 0
+    def learn(self, own_levels: object) -> None:
+        """Take the namespaces with their own default levels from a pushed topology."""
         if isinstance(own_levels, list | tuple):
             self._own_levels = frozenset(each for each in own_levels if isinstance(each, bytes))
         else:
@@ -60,11 +55,6 @@ class Steering:
             call.put("level", Level.QUORUM.value)
             call.may_lower_level = True
         return True
-
-    def awaits_first_owner(self, key: bytes, level: int) -> bool:
-        """Return whether a plain set is known to run at ``quorum``, and to wait for the first owner at any owner."""
-        is_supported = self._cluster_version in features.FIRST_OWNER_WRITES
-        return is_supported and level in _DEFAULT_OR_QUORUM and self._has_usual_levels(key)
 
     def _has_usual_levels(self, key: bytes) -> bool:
         has_namespace = is_in_named_namespace(key)

@@ -50,6 +50,14 @@ def test_a_small_batch_builds_no_call_and_one_frame_for_each_node(client, cluste
     assert [field_of(each, "tags") for each in cluster.requests if each[0] == SET] == [[b"t"]] * len(VALUES)
 
 
+def test_a_set_of_a_batch_goes_to_the_same_node_as_a_single_set(client, cluster):
+    client.set_many(VALUES)
+    batched = [[request[2] for request in node.requests] for node in cluster.nodes]
+    for key, value in VALUES.items():
+        client.set(key, value)
+    assert [[request[2] for request in node.requests] for node in cluster.nodes] == [2 * keys for keys in batched]
+
+
 def history(**options):
     random = Random(1)
     seen = []
