@@ -5,7 +5,6 @@ taken before the final reads, so read repair does not help. Eviction excuses the
 others only if the evicted version is newer than theirs.
 """
 
-from dynacache.storage.memory.admission import ADMIT_SHARE
 from dynacache.storage.records import is_tombstone
 from dynacache.versioning.hybrid_clock import without_counter
 from dynacache.versioning.records import packed
@@ -16,7 +15,6 @@ from ..recording.ledger import dots_of
 from . import i02_lag, i02_settings
 from .case import Case
 from .exemptions import Exemption, exempt
-from .invalidations import namespace_of
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -40,7 +38,7 @@ def check(evidence: Evidence) -> list[Violation]:
             node_id: _prefix(record)
             for node_id, record in held.items()
             if not exempt("I2", Exemption.EVICTION, node_id in ghosts or _took_over(case, node_id, key, held))
-            and not exempt("I2", Exemption.FULL_STORE, _refused(case, node_id, key, held))
+            and not exempt("I2", Exemption.FULL_STORE, key in evidence.snapshots[node_id].refused)
             and not exempt("I2", Exemption.WATERMARK, _below_watermark(case, node_id, key, held))
             and not exempt("I2", Exemption.LONG_ABSENCE, _invalidated(case, node_id, key, held))
             and not exempt(
@@ -139,17 +137,6 @@ def _below_watermark(case: Case, node_id: str, key: bytes, held: dict[str, bytes
     """Return whether an owner lacks only records that it may have evicted. Anti-entropy compares whole ms."""
     watermark = case.evidence.snapshots[node_id].watermarks.get(case.evidence.partitions.get(key, -1), 0)
     return held[node_id] is None and without_counter(_newest(held)) <= watermark
-
-
-def _refused(case: Case, node_id: str, key: bytes, held: dict[str, bytes | None]) -> bool:
-    """Return whether a node's full store has declined what others hold of a key, or refused to merge it."""
-    snapshot = case.evidence.snapshots[node_id]
-    claimed_bytes = snapshot.used_bytes + snapshot.promised_bytes
-    if held[node_id] is None and claimed_bytes > case.evidence.options.storage_limit_bytes * ADMIT_SHARE:
-        return True
-    if held[node_id] is None and namespace_of(key)[0].decode() in snapshot.without_room:
-        return True
-    return key in snapshot.refused
 
 
 def _held(snapshot: NodeSnapshot, key: bytes, now_ms: int) -> bytes | None:

@@ -94,8 +94,6 @@ class NodeSnapshot:
     catalogue_digest: int = 0
     settings: dict[bytes, tuple[int, bytes]] = attrs.field(factory=dict)
     """The namespace settings in its catalogue: entry name to (stamp, value)."""
-    without_room: frozenset[str] = frozenset()
-    """Namespaces that are nearly at their memory share here, so repair adds no keys to them."""
     member_states: dict[str, int] = attrs.field(factory=dict)
     """Its view of each member's state (a ``Liveness`` as int)."""
     counters: dict[str, int] = attrs.field(factory=dict)

@@ -16,7 +16,6 @@ from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.node import Node
 from dynacache.storage.engine import Engine
 from dynacache.storage.memory.accounting import stored_bytes
-from dynacache.storage.memory.admission import ADMIT_SHARE
 from dynacache.storage.records import is_tombstone
 from dynacache.storage.statistics import StorageStatistics
 from dynacache.versioning.layout import decode
@@ -105,12 +104,6 @@ def _group_limits(node: Node, shares: dict[str, float], statistics: StorageStati
     return {name: int(share * entries_bytes) for name, share in shares.items()}
 
 
-def _without_room(node: Node) -> frozenset[str]:
-    shares = _shares(node)
-    limits = _group_limits(node, shares, node.engine.statistics())
-    return frozenset(name for name, size in _group_bytes(node, shares).items() if size >= ADMIT_SHARE * limits[name])
-
-
 def _settings(node: Node) -> dict[bytes, tuple[int, bytes]]:
     entries = node.catalogue.entries
     return {name: entry for name, entry in entries.items() if name[:1] == SETTINGS_KIND}
@@ -171,7 +164,6 @@ def snapshot(machine: Machine, node: Node, left_out: Iterable[bytes] = ()) -> No
         table_digest=members.table.digest,
         catalogue_digest=node.catalogue.digest,
         settings=_settings(node),
-        without_room=_without_room(node),
         member_states=members.states(),
         counters=_counters(node),
         refused=refused(machine) | _witnessed(machine, node, left_out),

@@ -74,14 +74,13 @@ def test_a_full_store_may_lack_what_it_refused_and_nothing_else() -> None:
     assert len(check(with_c(story, used_bytes=story.options.storage_limit_bytes))) == 1
 
 
-def test_a_full_store_declines_what_it_does_not_hold() -> None:
+def test_a_full_store_must_take_a_write_that_it_missed() -> None:
     story = Story()
     story.set("a", b"1:", "b")
-    assert check(with_c(story, used_bytes=story.options.storage_limit_bytes)) == []
-    assert check(with_c(story, promised_bytes=story.options.storage_limit_bytes)) == []
-    assert len(check(with_c(story, used_bytes=1_000))) == 1
-    assert check(with_c(story, used_bytes=1_000, without_room=frozenset({""}))) == []
-    assert len(check(with_c(story, used_bytes=1_000, without_room=frozenset({"other"})))) == 1
+    limit_bytes = story.options.storage_limit_bytes
+    assert len(check(with_c(story, used_bytes=limit_bytes))) == 1
+    assert len(check(with_c(story, promised_bytes=limit_bytes))) == 1
+    assert check(with_c(story, used_bytes=limit_bytes, refused=frozenset({KEY}))) == []
 
 
 def test_a_limit_that_was_lowered_for_a_while_excuses_nobody_afterwards() -> None:
