@@ -17,6 +17,7 @@ _PAGE_BYTES: Final = 1_000
 
 
 def write_pages(script: Script, at_s: float, count: int = PAGES, **given: Any) -> None:
+    """Add sets of different keys. The default count is more than a store holds."""
     for number in range(count):
         script.set(at_s + number / 200, key=b"page%d" % number, size=_PAGE_BYTES, **given)
 
