@@ -83,7 +83,8 @@ def _has_hot_keys(scenario: Scenario) -> bool:
 def _has_touch_before_partition(scenario: Scenario) -> bool:
     touches = [operation.at_s for operation in scenario.operations if operation.kind is OperationKind.TOUCH]
     cuts = [fault.at_s for fault in scenario.faults if fault.kind == "isolate"]
-    return any(0 <= cut_s - touch_s < 10 * scenario.options.delay_mean_s for cut_s in cuts for touch_s in touches)
+    hop_s = scenario.options.delay_minimum_s + scenario.options.delay_mean_s
+    return any(0 <= cut_s - touch_s < 10 * hop_s for cut_s in cuts for touch_s in touches)
 
 
 BUGS = (
