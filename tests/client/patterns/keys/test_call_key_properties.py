@@ -119,6 +119,8 @@ def released_maker(missing):
         source = subprocess.run(command, cwd=Path(__file__).parent, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError):
         missing("history", "needs a Git clone that has commit 0ccaa6d (git fetch --unshallow)")
+    for moved in (b"tags", b"values"):
+        source = source.replace(b"dynacache.client." + moved, b"dynacache.client.encoding." + moved)
     module = types.ModuleType("released_keys")
     exec(source, vars(module))
     return module.KeyMaker
