@@ -70,6 +70,8 @@ _INSTANT_S = 0.01
 _LONGEST_REST_S = 12.0
 _EXCHANGES_S = 4.5
 """Two nodes compare once in two intervals, with 10% jitter, so each starts at least once in this time."""
+_EXPIRY_REPORT_S = 2.0
+"""A node reports an expiry within this time. A final read can store a value again just after it has expired."""
 _TELLING_LIMIT_S = 20.0
 """Subscribers receive every event within this time, including their longest backoff."""
 _FINAL_NUMBER = 1_000_000
@@ -258,6 +260,8 @@ def _live(world: World, scenario: Scenario) -> tuple[str, dict[str, Any]]:
     world.phase("read")
     if options.healing:
         _read_back(world, scenario)
+    if world.subscribers:
+        world.advance(_EXPIRY_REPORT_S)
     world.advance_until(world.subscribers_know_all, _TELLING_LIMIT_S)
     world.phase("end")
     if world.heap.halted:

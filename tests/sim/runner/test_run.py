@@ -117,6 +117,14 @@ def test_faults_of_a_scenario_are_applied_and_end() -> None:
     assert sorted(result.evidence.snapshots) == ["n1", "n2", "n3"]
 
 
+def test_subscribers_have_time_to_hear_of_a_key_that_expires_in_the_final_reads() -> None:
+    result = run(5, keep=True, duration_s=4.0, nodes=3, subscribers=1, **FAIR)
+    assert result.verdict == "held"
+    assert result.evidence is not None
+    last_read_s = max(record.return_s for record in result.evidence.history if record.return_s)
+    assert result.evidence.end_s - last_read_s >= 2.0
+
+
 def test_a_checker_decides_the_verdict() -> None:
     violation = Violation("I1", b"k", "made up")
     seen: list[Evidence] = []
