@@ -2,6 +2,9 @@
 
 That node is the first owner of the request's key. It coordinates an update, and a set waits for its acknowledgement.
 The other acknowledgements may come from whichever owners are quickest. A wrong answer here only affects the pace.
+
+A request counts for the first owner even while another owner stands in for it. Otherwise the writes that have piled up
+for a silent node would take the credit of the next owner, and delay that owner's own keys.
 """
 
 from collections.abc import Callable
@@ -78,7 +81,8 @@ class Coordinators:
             if is_all_by_default and not only_reads(message):
                 return ANY_NODE
             placed = key if key[0] else self.namespaces.placed(key)
-            return self.cluster.routes.route(partition_of_key(placed, self.cluster.partition_shift)).first
+            partition = partition_of_key(placed, self.cluster.partition_shift)
+            return self.cluster.routes.placement.owners(partition)[0]
         except (DynacacheError, LookupError, TypeError, ValueError):
             return ANY_NODE
 
@@ -94,6 +98,7 @@ class Coordinators:
         farthest_s, *nearer_s = sorted(by_machine.values(), reverse=True) or [0.0]
         may_skip_farthest = nearer_s and len(self.cluster.routes.placement.owners(0)) >= _FEWEST_TO_SKIP_ONE
         quorum_s = nearer_s[0] if may_skip_farthest else farthest_s
-        round_trips_s = {link.node_id: max(quorum_s, by_machine.get(machine_of(link.node_id), 0.0)) for link in links}
+        round_trips_s = dict.fromkeys(self.cluster.links.by_node, farthest_s)  # any node may stand in for a lost one
+        round_trips_s |= {link.node_id: max(quorum_s, by_machine.get(machine_of(link.node_id), 0.0)) for link in links}
         round_trips_s |= {self.cluster.node_id: quorum_s, ANY_NODE: farthest_s}
         return {node_id: _ROUND_TRIPS * each_s for node_id, each_s in round_trips_s.items()}

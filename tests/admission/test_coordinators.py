@@ -123,6 +123,20 @@ def test_a_write_waits_for_the_first_owner_or_at_level_all_for_any_node():
     assert coordinators.of(build(SET, key=b"key", payload=b"")) == ANY_NODE
 
 
+def test_the_keys_of_a_lost_owner_keep_their_credit_and_allow_for_the_distance_of_the_others():
+    cluster = FakeCluster(3)
+    node = cluster.nodes["n1"]
+    key = next(key for key in (b"%d" % number for number in range(20)) if cluster.owners(key)[0] == "n2")
+    for name in ("n1", "n3"):
+        cluster.cut_link(name, "n2")
+    cluster.run(5)
+    assert not node.links.usable("n2")
+    node.links.link("n3").distance.round_trip_s = 0.1
+    coordinators = Coordinators.seen_by(node)
+    assert coordinators.of(build(INCREMENT, key=key, delta=1)) == "n2"
+    assert coordinators.travel_times_s()["n2"] == pytest.approx(0.3)
+
+
 def test_a_malformed_request_has_no_coordinator():
     coordinators = Coordinators.seen_by(FakeCluster(3).nodes["n1"])
     for key in (None, 7, "text", b"", b"\0", b"\0\7a", b"\0\2a\5key", [], [[0, 1, 2]], [[1]], {}, {0: {0: 0}}):

@@ -24,6 +24,13 @@ def test_bystanders_wait_only_if_coordinators_share_their_credit(fault, nodes):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seed", [2, 4])
+def test_bystanders_do_not_wait_when_the_crowd_moves_to_the_next_owner(seed):
+    result = run_scenario(crowd_at_a_slow_node(seed, "pause"))
+    assert (result.verdict, result.violations) == ("held", ())
+
+
+@pytest.mark.slow
 def test_a_refused_write_that_runs_is_found_at_its_start_and_in_the_stores():
     with active(BUGS["a busy refusal stays in the backlog"]):
         violations = run_scenario(crowd_at_a_slow_node()).violations
