@@ -43,7 +43,9 @@ def _observe_hints(hints: HintStore, observer: Observer) -> None:
             valid = hints.uninvalidated(key, before)
             if valid is not before:
                 observer.changed(place, key, valid, StoreCause.INVALIDATE)
-            left = packed.clean(valid, now_ms) if valid is not None and before[KIND_AT] == packed.MANY else valid
+            left = valid
+            if valid is not None and before[KIND_AT] == packed.MANY:
+                left = packed.clean_beside(valid, hint.record, now_ms)
             if left is not valid:
                 observer.changed(place, key, left, StoreCause.EXPIRE)
         observer.changed(place, key, hint.record, StoreCause.PUT if is_minted else StoreCause.MERGE)

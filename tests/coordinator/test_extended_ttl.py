@@ -1,5 +1,7 @@
 """A version whose TTL a disconnected node has extended does not outlive the write that replaces it."""
 
+from itertools import product
+
 import pytest
 
 from dynacache.storage.records import is_tombstone
@@ -11,6 +13,7 @@ from tests.coordinator.interruptions import (
     ADD,
     KEY,
     MEMBERS,
+    NUMBERS,
     OLD,
     after_healing,
     expiry,
@@ -77,6 +80,37 @@ def test_a_replica_that_missed_an_extension_does_not_undo_it_with_its_tombstone(
         after = cluster.ask(name, list(read))
         assert (after[0], sorted(after[-1])) == (before[0], sorted(before[-1]))
     assert before[0] in (VALUE, RESULT)
+
+
+@pytest.mark.parametrize("writing_owners", [1, 2])
+@pytest.mark.parametrize("is_created_again", [False, True])
+def test_changes_of_members_survive_an_extension_that_their_side_of_a_partition_missed(
+    writing_owners, is_created_again
+):
+    cluster = FakeCluster(4)
+    owners = cluster.owners(KEY)
+    fallback = next(iter(cluster.nodes.keys() - set(owners)))
+    writing = owners[:2] if writing_owners == 2 else [owners[0], fallback]
+    cluster.ask(owners[0], [CALL, KEY, ADD, [[b"\x01kept", b"\x01removed"]], Level.ALL, 0, 10_000])
+    for name, other in product(writing, cluster.nodes.keys() - set(writing)):
+        cluster.cut_link(name, other)
+    cluster.run(4.0)
+    assert cluster.ask(owners[0], [CALL, KEY, ADD, [[b"\x01added"]], Level.QUORUM]).result == 1
+    assert cluster.ask(owners[0], [CALL, KEY, NUMBERS["set.remove"], [[b"\x01removed"]], Level.QUORUM]).result == 1
+    if is_created_again:
+        cluster.run(7.0)
+        assert cluster.ask(owners[2], [CALL, KEY, ADD, [[b"\x01new"]], Level.QUORUM, 0, 600_000]).result == 1
+    else:
+        assert cluster.ask(owners[2], [TOUCH, KEY, 600_000]).applied is True
+    cluster.run(8.0)
+    assert is_tombstone(cluster.record(owners[0], KEY))
+    if writing_owners == 1:
+        cluster.kill(owners.pop(0))  # the fallback node's hint is all that is left of the changes
+    cluster.heal()
+    cluster.run(30.0)
+    expected = [b"\x01new"] if is_created_again else [b"\x01added", b"\x01kept"]
+    for name in owners:
+        assert sorted(cluster.ask(name, [CALL, KEY, MEMBERS, [], Level.ONE]).result) == expected
 
 
 @pytest.mark.slow

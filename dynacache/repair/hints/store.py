@@ -292,14 +292,14 @@ class HintStore:
         """Return the hints of a key by target."""
         return [(target, hint) for target in list(self._by_target) if (hint := self.get(target, key))]
 
-    def left(self, key: bytes, record: bytes, now_ms: int) -> bytes | None:
-        """Return a record without its invalidated versions, or None.
+    def left(self, key: bytes, record: bytes, now_ms: int, beside: bytes | None = None) -> bytes | None:
+        """Return a record without its invalidated versions, or None. ``beside`` is what it will be merged with.
 
         A collection or counter also loses its expired ones: it lives as long as its newest write, so a merge would
         revive them.
         """
         valid = self.uninvalidated(key, record)
-        return valid if valid is None or record[KIND_AT] != packed.MANY else packed.clean(valid, now_ms)
+        return valid if valid is None or record[KIND_AT] != packed.MANY else packed.clean_beside(valid, beside, now_ms)
 
     def revalidate(self, target: NodeId, key: bytes) -> bytes | None:
         """Remove what has been invalidated from a hint. Return its record, or None if the hint no longer exists."""
@@ -415,8 +415,8 @@ class HintStore:
         return self._merge(key, known.record, record, now_ms)
 
     def _merge(self, key: bytes, held: bytes, incoming: bytes, now_ms: int) -> bytes:
-        left = self.left(key, held, now_ms)
-        coming = self.left(key, incoming, now_ms)
+        left = self.left(key, held, now_ms, beside=incoming)
+        coming = self.left(key, incoming, now_ms, beside=held)
         if left is None:
             return incoming
         return left if coming is None else packed.merge(left, coming)

@@ -86,6 +86,13 @@ def expire(collection: Collection, now_ms: int) -> Collection:
     return Collection(_without_members(state), is_partial=collection.is_partial)
 
 
+def is_extended_by(collection: Collection, other: Collection) -> bool:
+    """Return whether a merge with ``other`` would discard the tombstones that a collection leaves when it expires."""
+    own = collection.state
+    versions = [version for version in own.dots.values() if version.kind == COLLECTION]
+    return all(_is_outlived(kernel.remains(version), other.state, own) for version in versions)
+
+
 @attrs.define(eq=False)
 class CheckedPages:
     """A cache of pages and whole collections, by digest, that have no member with an invalidated tag.

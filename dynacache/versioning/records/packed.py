@@ -18,8 +18,8 @@ from dynacache.versioning import kernel, ttl_changes
 from dynacache.versioning.actors import FLOOR, Actor, Dot
 from dynacache.versioning.attachments import HAS_STAMP
 from dynacache.versioning.collections.merge import expire as expire_collection
+from dynacache.versioning.collections.merge import is_extended_by, newer
 from dynacache.versioning.collections.merge import merge as merge_collections
-from dynacache.versioning.collections.merge import newer
 from dynacache.versioning.collections.record import (
     Collected,
     Collection,
@@ -88,6 +88,7 @@ __all__ = [
     "TOMBSTONE",
     "VALUE",
     "clean",
+    "clean_beside",
     "delete",
     "delete_anew",
     "has_one_live_version",
@@ -250,6 +251,18 @@ def clean(record: bytes, now_ms: int) -> bytes | None:
         return encode_collection(collection, _local_flags_after(record, before, collection))
     state = kernel.expire(decode(record), now_ms)
     return None if kernel.is_spent(state) else encode(state, record[LOCAL_AT])
+
+
+def clean_beside(record: bytes, other: bytes | None, now_ms: int) -> bytes | None:
+    """As ``clean``, for a record that will be merged with ``other``.
+
+    A write to a collection keeps its members if ``other`` lives on by a TTL that the write had missed.
+    """
+    left = clean(record, now_ms)
+    if left is record or other is None or not (is_collected(record) and is_collected(other)):
+        return left
+    is_live = clean(other, now_ms) is other
+    return record if is_live and is_extended_by(decode_collection(record), decode_collection(other)) else left
 
 
 _ENDED: Final = kernel.EXPIRED | kernel.BLIND | kernel.YIELDING
