@@ -182,6 +182,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     except (cyclopts.CycloptsError, DynacacheError, ValueError) as error:
         sys.stderr.write(f"sim: {' '.join(str(error).split())} (see --help)\n")
         code = _EXIT_USAGE
+    except BrokenPipeError:
+        code = 1
     except KeyboardInterrupt:
         code = 130
     sys.exit(code if isinstance(code, int) else 0)
