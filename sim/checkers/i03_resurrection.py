@@ -13,12 +13,13 @@ from dynacache.versioning.kernel import TOMBSTONE
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
-from ..recording.ledger import Mint, Seen, covered, dots_of
+from ..recording.ledger import Breach, Mint, Seen, covered, dots_of
 from ..recording.states import decode
 from . import i03_invalidations, i03_ttls
 from .case import Case
 from .exemptions import Exemption, exempt
 from .ordering import named
+from .withdrawals import is_withdrawal
 
 _DOUBT_S = 1.0
 """After its clock jumps, a node that has links to peers waits this long for their answers."""
@@ -32,10 +33,14 @@ def check(evidence: Evidence) -> list[Violation]:
     found = [
         Violation("I3", breach.key, breach.text, (breach.sequence,))
         for breach in case.ledger.breaches
-        if breach.invariant == "I3"
+        if breach.invariant == "I3" and not _is_withdrawal(case, breach)
     ]
     found += [*_alive_at_the_end(case), *_too_early(case), *_reads(case)]
     return [*found, *i03_invalidations.check(evidence), *i03_ttls.check(evidence)]
+
+
+def _is_withdrawal(case: Case, breach: Breach) -> bool:
+    return any(is_withdrawal(case, each) for each in case.events_of(breach.key) if each.sequence == breach.sequence)
 
 
 def _alive_at_the_end(case: Case) -> list[Violation]:

@@ -6,14 +6,17 @@ superseded loses that write wherever it is merged.
 """
 
 from dynacache.types import Level
+from dynacache.versioning.actors import Dot
 from dynacache.versioning.collections.record import is_collected
+from dynacache.versioning.kernel import COLLECTION, EXPIRED
 
 from ..recording.evidence import Evidence, Violation
-from ..recording.history import OperationKind, OperationRecord, StoreCause
+from ..recording.history import OperationKind, OperationRecord, StoreCause, StoreEvent
 from ..recording.ledger import Breach, Mint, Seen, covered, dots_of
 from ..recording.states import decode
 from .case import Case
 from .exemptions import Exemption, exempt
+from .withdrawals import is_withdrawal
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -49,11 +52,23 @@ def _departures(case: Case) -> list[Violation]:
                 continue
             if change.lawful and (case.last_writes.taken_by(event, dot) or case.last_writes.winners(key, dot)):
                 continue
+            if change.lawful and (is_withdrawal(case, event) or _lost_to_an_expiry(case, event, dot)):
+                continue
             reason = "what replaced it had superseded nothing" if change.lawful else "what replaced it had not seen it"
             text = f"{event.node_id} dropped {dot}: {reason}"
             found.append(Violation("I14", key, text, (event.sequence,)))
             break
     return found
+
+
+def _lost_to_an_expiry(case: Case, event: StoreEvent, dot: Dot) -> bool:
+    """A collection's version expires by the latest TTL change. Last-write-wins keeps only the newest tombstone."""
+    mint = case.ledger.mints.get((event.key, dot))
+    if mint is None or mint.version.kind != COLLECTION or event.after is None:
+        return False
+    ended = [each for each in decode(event.after).dots.values() if each.flags & EXPIRED]
+    is_ended = any(each.time > mint.version.time and each.ttl_time > mint.version.ttl_time for each in ended)
+    return is_ended and case.last_writes.rules_at(event.node_id, event.key, event.sequence)
 
 
 def _overreaching(case: Case) -> list[Violation]:

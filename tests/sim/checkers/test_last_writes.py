@@ -5,7 +5,7 @@ import msgpack
 import pytest
 
 from dynacache.datatypes.counter import increment
-from dynacache.versioning.kernel import State
+from dynacache.versioning.kernel import State, remains
 from dynacache.versioning.layout import MANY, decode, encode
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.last_write_wins import keep_newest
@@ -131,3 +131,18 @@ def test_rivals_count_as_held_unless_their_record_was_invalid_on_arrival(is_inva
         story.put("c", keep_newest(story.held["c", KEY])[0], cause=StoreCause.INVALIDATE)
         story.events[-1] = attrs.evolve(story.events[-1], at_s=story.events[-2].at_s)
     assert ("I4" not in story.broken()) == is_invalid
+
+
+@pytest.mark.parametrize(
+    ("mode", "ttl_time", "is_lawful"),
+    [("last_write_wins", 1, True), ("last_write_wins", 0, False), ("causal", 1, False)],
+)
+def test_a_collection_may_lose_only_to_the_expiry_of_a_later_ttl_change(mode, ttl_time, is_lawful) -> None:
+    story = Lossy()
+    story.perform("a", "set.add", [b"first"])
+    story.perform("b", "set.add", [b"second"])
+    both = decode(packed.merge(story.held["a", KEY], story.held["b", KEY]))
+    later = decode(story.held["b", KEY]).dots
+    ended = {dot: attrs.evolve(remains(version), ttl_time=ttl_time) for dot, version in later.items()}
+    story.put("a", encode(State(both.context, both.cloud, ended), 0), cause=StoreCause.MERGE)
+    assert ("I14" not in story.broken(mode)) is is_lawful
