@@ -14,6 +14,7 @@ RELEASES = {
     "0.6.0": "a6ad2711",
     "0.7.0": "25aef1d0",
     "0.8.0": "9c3f9e19",
+    "0.9.0": "1c4be1d5",
 }
 OLDEST, *_, PREVIOUS = RELEASES
 

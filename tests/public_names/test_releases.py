@@ -9,7 +9,7 @@ import pytest
 
 from tests.public_names.listing import FAULTS, members_of, parameters_of, read
 
-RELEASES = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"]
+RELEASES = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"]
 
 
 def check_calls(function, written):
