@@ -7,33 +7,31 @@ Only the text between ``<!-- generated: NAMES -->`` and ``<!-- end -->`` is repl
 - ``cache.method``, for one operation under its own heading. ``cache.method()`` gives only its first paragraph.
 """
 
-import ast
 import enum
 import inspect
 import itertools
-import json
 import pkgutil
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import lru_cache, partial
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
-from types import ModuleType, NoneType, UnionType
-from typing import Any, get_args, get_origin
+from typing import Any
 
 import attrs
 
 import dynacache
+from docs.generators import messages, numbers, vectors
+from docs.generators.text import field_docs, markdown, table
 from dynacache.config import Config
-from dynacache.wire import control, metadata, peers, replies, requests
-from dynacache.wire.rows import ABSENT, Field, Table
 from sim.faults.kinds import KINDS, short_name
-from tests.architecture_rules import FOLDERS, KIND_NAMES, RANKS
+from tests.architecture_rules import FOLDERS, RANKS
 
 _DOCS = Path(__file__).parent
 PAGES = [
     *(_DOCS / "reference" / name for name in ("api.md", "configuration.md", "tuning.md", "protocol.md")),
     _DOCS / "reference" / "scenarios.md",
     _DOCS / "internals" / "architecture.md",
+    _DOCS / "internals" / "messages.md",
 ]
 _BLOCK = re.compile(r"(<!-- generated: (.*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 _INTERNAL = {
@@ -52,58 +50,6 @@ _MAIN_OPTIONS = {
     "transfer": "bytes_per_s",
 }
 """With the sections above, what an operator may need to set. Every other option is on the tuning page."""
-_WIRE_TYPES = {
-    Sequence: "array",
-    list: "array",
-    Mapping: "map",
-    dict: "map",
-    bytes: "bin",
-    NoneType: "nil",
-    object: "any",
-    Any: "any",
-}
-COMMON_FIELDS = {
-    "rid": "Rid",
-    "metadata": "Metadata",
-    "request_id": "RequestId",
-    "clock": "Timestamp",
-    "digest": "Digest",
-    "state": "ReplicaState",
-}
-"""The fields that are described once, each by the docstring of its type."""
-
-
-def markdown(docstring: str) -> list[str]:
-    """Convert a docstring to paragraphs of one line each. Parameters and fields become a Markdown list."""
-    text = re.sub(
-        r"^:(?:param|ivar) (\w+):", r"\n- `\1`:", inspect.cleandoc(docstring).replace("``", "`"), flags=re.MULTILINE
-    )
-    return [" ".join(paragraph.split()) for paragraph in re.split(r"\n\n+", text) if paragraph]
-
-
-def table(columns: list[str], rows: list[list[str]]) -> Iterator[str]:
-    """Yield a table, unless it has no rows."""
-    if rows:
-        lines = ["| " + " | ".join(cell.replace("|", r"\|") for cell in row) + " |" for row in [columns, *rows]]
-        yield "\n".join([lines[0], "|---" * len(columns) + "|", *lines[1:]])
-
-
-@lru_cache(maxsize=1)
-def _statements(module: ModuleType) -> list[ast.stmt]:
-    return ast.parse(inspect.getsource(module)).body
-
-
-def field_docs(owner: Any) -> dict[str, str]:
-    """Return each public field that a class or module declares, with the docstring below it."""
-    body = _statements(inspect.getmodule(owner))
-    if inspect.isclass(owner):
-        body = next(each.body for each in body if isinstance(each, ast.ClassDef) and each.name == owner.__name__)
-    docs = {}
-    for field, after in itertools.pairwise([*body, None]):
-        if isinstance(field, ast.AnnAssign | ast.Assign):
-            name = ast.unparse(field.target if isinstance(field, ast.AnnAssign) else field.targets[0])
-            docs[name] = " ".join(markdown(after.value.value)) if isinstance(after, ast.Expr) else ""
-    return {name: text for name, text in docs.items() if not name.startswith("_") and name != "type_name"}
 
 
 def toml(default: Any) -> str:
@@ -131,73 +77,6 @@ def options(*, tuning: bool) -> Iterator[str]:
             yield from table(["Option", "Default", "Meaning"], rows)
 
 
-def wire_type(annotation: Any) -> str:
-    """Return the msgpack type of a field."""
-    origin = get_origin(annotation) or annotation
-    if origin is UnionType:
-        return " or ".join(map(wire_type, get_args(annotation)))
-    return _WIRE_TYPES.get(origin, origin.__name__)
-
-
-def wire_field(name: str, field: Field) -> str:
-    """Format the name of a field with its default."""
-    if field.default is ...:
-        return name
-    if field.default is ABSENT:
-        return f"{name}?"
-    return f"{name}={json.dumps(field.default).replace('null', 'nil')}"
-
-
-def message_sections(rows_by_kind: Table) -> Iterator[str]:
-    """Yield a section for each kind of message. Its table leaves out the common fields, which have no docstring."""
-    for kind, rows in rows_by_kind.items():
-        yield f"### {KIND_NAMES[kind]}"
-        for row in rows:
-            fields = ", ".join(itertools.starmap(wire_field, row.fields.items()))
-            yield f"`[{kind}, {fields}]`" + (f", from version {row.since}" if row.since > 1 else "")
-            yield from markdown(row.declaration.__doc__)
-            docs = field_docs(row.declaration)
-            cells = [
-                [f"`{name}`", wire_type(field.type), str(field.since), docs[name]]
-                for name, field in row.fields.items()
-                if docs[name]
-            ]
-            yield from table(["Field", "Type", "Version", "Meaning"], cells)
-
-
-def common_fields() -> Iterator[str]:
-    """Yield the fields that many messages share."""
-    docs = field_docs(replies) | field_docs(peers)
-    yield from table(["Field", "Meaning"], [[f"`{name}`", docs[alias]] for name, alias in COMMON_FIELDS.items()])
-    yield from markdown(peers.__doc__)[1:]
-
-
-def reserved_values() -> Iterator[str]:
-    """Yield the values that have a special meaning in a message between nodes."""
-    documented = {name: text for name, text in field_docs(peers).items() if name.isupper() and text}
-    rows = [[f"`{name}`", f"`{getattr(peers, name)!r}`", text] for name, text in documented.items()]
-    yield from table(["Name", "Value", "Meaning"], rows)
-
-
-def request_table() -> Iterator[str]:
-    """Yield the requests, each with the comment above its row in ``wire.requests``."""
-    commented = re.findall(r"((?:^ +#.*\n)*) +RequestType\(\s*kinds\.(\w+)", inspect.getsource(requests), re.MULTILINE)
-    comments = {name: " ".join(markdown(comment.replace("#", ""))) for comment, name in commented}
-    rows = []
-    for row in requests.REQUESTS.values():
-        name = row.name.upper()
-        fields = (field if default is ... else f"{field}={default!r}" for field, default in row.fields.items())
-        rows.append([f"`{name}`", str(row.kind), f"`{', '.join(fields).replace('=None', '=nil')}`", comments[name]])
-    yield from table(["Request", "Kind", "Fields", "Notes"], rows)
-
-
-def metadata_table() -> Iterator[str]:
-    """Yield the fields of a reply's metadata."""
-    documented = field_docs(metadata).items()
-    rows = [[f"`{getattr(metadata, name)}`", text] for name, text in documented if name.startswith("META_")]
-    yield from table(["Key", "Meaning"], rows)
-
-
 def import_order() -> Iterator[str]:
     """Yield the order of packages and of their folders, as the tests enforce it."""
     layers = itertools.groupby(sorted(RANKS, key=RANKS.__getitem__), key=RANKS.__getitem__)
@@ -223,14 +102,10 @@ _LISTS: dict[str, Callable[[], Iterator[str]]] = {
     "options": partial(options, tuning=False),
     "tuning": partial(options, tuning=True),
     "faults": faults,
-    "common_fields": common_fields,
-    "control": partial(message_sections, control.CONTROL),
-    "replies": partial(message_sections, replies.REPLIES),
-    "peers": partial(message_sections, peers.PEERS),
-    "reserved_values": reserved_values,
-    "requests": request_table,
-    "metadata": metadata_table,
     "import_order": import_order,
+    **messages.LISTS,
+    **numbers.LISTS,
+    **vectors.LISTS,
 }
 
 

@@ -4,8 +4,8 @@ The initiator sends HELLO, the acceptor answers WELCOME with its proof, and the 
 A side is `done` when both have the same secret (or none), share a version, and do not belong to different clusters.
 The caller supplies 32 unpredictable bytes as the nonce.
 
-A proof is a BLAKE2b-256 of the transcript, keyed with the secret and compared in constant time. The transcript is
-msgpack, so it is unambiguous. It contains both nonces (against replay), the side (reflection), the identities (use
+A proof is a BLAKE2b-256 of the transcript, keyed with a hash of the secret and compared in constant time. It signs
+msgpack, which is unambiguous. That has both nonces (against replay), the side (reflection), the identities (use
 on another connection) and the offered versions (downgrade). This challenge and response, in the manner of RFC 2195
 and ISO/IEC 9798-4, authenticates only the start of a connection. Integrity and encryption need TLS.
 
@@ -55,7 +55,7 @@ def refusal_of(error: DynacacheError) -> Message:
 
 
 @attrs.frozen
-class _Transcript:
+class Transcript:
     """Everything that both ends have sent, as input to the proofs."""
 
     version: int
@@ -72,12 +72,18 @@ class _Transcript:
     def proof(self, secret: str | None, side: str) -> bytes:
         if not secret:
             return b""
-        key = hashlib.blake2b(secret.encode("utf-8", "surrogateescape"), digest_size=PROOF_BYTES).digest()
-        return self.signed(key, side)
+        return self.signed(secret_key(secret), side)
 
     def signed(self, key: bytes, side: str) -> bytes:
-        said = pack_message((MAGIC, side, *attrs.astuple(self)))
-        return hashlib.blake2b(said, key=key, digest_size=PROOF_BYTES).digest()
+        return hashlib.blake2b(self.packed(side), key=key, digest_size=PROOF_BYTES).digest()
+
+    def packed(self, side: str) -> bytes:
+        return pack_message((MAGIC, side, *attrs.astuple(self)))
+
+
+def secret_key(secret: str) -> bytes:
+    """Return the key of the proofs under a cluster secret."""
+    return hashlib.blake2b(secret.encode("utf-8", "surrogateescape"), digest_size=PROOF_BYTES).digest()
 
 
 def _xor(first: bytes, second: bytes) -> bytes:
@@ -97,7 +103,7 @@ def _check_proof(given: bytes, expected: bytes) -> None:
         raise AuthenticationFailed(_DIFFERENT)
 
 
-def _check_whitespace(secret: str | None, said: _Transcript, proof: bytes) -> None:
+def _check_whitespace(secret: str | None, said: Transcript, proof: bytes) -> None:
     """Name the cause if the secrets differ only in whitespace, which a file drops and a variable keeps."""
     if not secret or not proof or hmac.compare_digest(proof, said.proof(secret, "acceptor")):
         return
@@ -173,7 +179,7 @@ class Initiator:
             raise ProtocolError("the other side replied with this side's nonce")
         _check_clusters(self.cluster_id, cluster_id)
         offer = (version, self.version_min, self.version_max, int(self.role))
-        said = _Transcript(*offer, self.cluster_id, self.node_id, self.nonce, cluster_id, node_id, nonce)
+        said = Transcript(*offer, self.cluster_id, self.node_id, self.nonce, cluster_id, node_id, nonce)
         answer = self._prove(said, proof, unpack(Welcome, message).further_proofs)
         self.done = True
         self.version = version
@@ -181,7 +187,7 @@ class Initiator:
         self.peer_cluster_id = cluster_id
         return [[PROOF, answer]]
 
-    def _prove(self, said: _Transcript, proof: bytes, further: object) -> bytes:
+    def _prove(self, said: Transcript, proof: bytes, further: object) -> bytes:
         """Check the acceptor's proof, and return this side's."""
         if self.secret and is_token(self.secret):
             verifier = verifier_of(self.secret)
@@ -225,7 +231,7 @@ class Acceptor:
     """The token that the client has named, if any."""
     proven_secret: str | None = attrs.field(default=None, init=False, repr=False)
     _verifier: bytes = attrs.field(default=b"", init=False, repr=False)
-    _said: _Transcript | None = attrs.field(default=None, init=False)
+    _said: Transcript | None = attrs.field(default=None, init=False)
 
     def receive(self, message: Message) -> list[Message]:
         """Take HELLO, then PROOF; return what to send.
@@ -270,7 +276,7 @@ class Acceptor:
             raise ProtocolError("the other side opened with this side's nonce")
         _check_clusters(self.cluster_id, cluster_id)
         offer = (version, low, high, role)
-        said = _Transcript(*offer, cluster_id, node_id, nonce, self.cluster_id, self.node_id, self.nonce)
+        said = Transcript(*offer, cluster_id, node_id, nonce, self.cluster_id, self.node_id, self.nonce)
         self._said = said
         self.role = Role(role)
         self.version = version
@@ -279,7 +285,7 @@ class Acceptor:
         proofs = self._proofs(said, unpack(Hello, message).token_id)
         return [WELCOME, version, self.cluster_id, self.node_id, self.nonce, *proofs]
 
-    def _proofs(self, said: _Transcript, token: object) -> list[Any]:
+    def _proofs(self, said: Transcript, token: object) -> list[Any]:
         if type(token) is not str or not re.fullmatch("[0-9a-f]{16}", token):
             further = [said.proof(each, "acceptor") for each in self.further_secrets]
             return [said.proof(self.secret, "acceptor"), *([further] if further else [])]

@@ -149,7 +149,7 @@ FLAG_RECEIPT: Final = 2
 FLAG_SIBLINGS: Final = 4
 """Answer with every concurrent version."""
 FLAG_NO_PAYLOAD: Final = 8
-"""Leave the payload out (exists, ttl)."""
+"""Answer with an empty payload. It shows whether a key of any type exists."""
 FLAG_PREVIOUS: Final = 16
 """Answer a write with the value it replaced."""
 
@@ -166,9 +166,9 @@ FLAG_NEAR: Final = 16
 FLAG_MAY_MISS: Final = 32
 """Of a GET at level ``one``: the caller can load the value, so no second replica need confirm a miss (version 2)."""
 FLAG_APPEND: Final = 64
-"""Of a SET: append the payload to the value, and answer with the new length."""
+"""Of a SET: append the payload to the value, and answer by NUMBER with the new length."""
 FLAG_LENGTH: Final = 128
-"""Of a GET: answer with the length of a text or of bytes."""
+"""Of a GET: answer by NUMBER with the length of a text or of bytes."""
 FLAG_UNCOUNTED: Final = 1 << 16
 """Of a read: it is neither a hit nor a miss, because no user has asked for it (version 4).
 
@@ -177,12 +177,14 @@ Of a DELETE: it is a step of moving or replacing the key, and sends no keyspace 
 FLAG_STATES: Final = 1 << 17
 """Answer with ``META_KEY_STATES``, for up to 1,024 keys (version 4)."""
 
+# A record's flags have the same bits.
 PAYLOAD_MSGPACK: Final = 0
+"""The payload is one msgpack value."""
 PAYLOAD_RAW: Final = 1
-"""The payload is the application's bytes, untouched; the same bit as in a record's flags."""
+"""The payload is the application's bytes, untouched."""
 PAYLOAD_SLIDING: Final = 64
 """Of a SET only: each read renews the TTL."""
 PAYLOAD_COMPRESSED: Final = 128
-"""The payload is compressed with Zstandard; the same bit as in a record's flags."""
+"""The payload is compressed with Zstandard."""
 PAYLOAD_FLAGS: Final = PAYLOAD_RAW | PAYLOAD_COMPRESSED
 """The flags that are stored with a payload and returned with it."""

@@ -29,7 +29,7 @@ META_SIBLINGS: Final = "s"
 META_PREVIOUS: Final = "p"
 """The value that a write replaced: [payload flags, payload], or nil."""
 META_SESSION_MARK: Final = "v"
-"""The mark that a session sends with its next request (``versioning.marks``)."""
+"""The mark that a session sends with its next request."""
 META_RECEIPT: Final = "r"
 """A map with ``coordinator``, ``level``, ``asked`` and ``stood_in``. That of a read also has ``answered``, ``unknown``,
 ``unrepaired`` and ``degraded``. Nodes are named by their ids."""

@@ -32,7 +32,7 @@ class Miss(NamedTuple):
 
     rid: Rid
     reason: int
-    """The number of a ``MissReason``."""
+    """The miss reason."""
     metadata: Metadata = None
 
 

@@ -7,6 +7,7 @@ connection. Fields are append-only. Trailing ones may be omitted, and then have 
 ``level`` and ``timeout_ms`` are 0 for the node's default. ``seen`` is a session's mark (``versioning.marks``). A
 ``lease`` is [holder, lease_ms, the last share of a value's TTL in which to grant it as for a miss]. From version 8,
 the ``ttl_ms`` of a write to a key can be a date: 2 to the power of 48, plus the Unix time in ms.
+docs/reference/protocol.md#fields describes the other fields.
 """
 
 # ruff: noqa: C408 - keywords read better than quoted names in the table
@@ -82,13 +83,13 @@ _READ, _WRITE, _ADMIN, _BY_NAME = "read", "write", "admin", ""
 
 # fmt: off
 _ROWS: Final = (
-    # Answered by VALUE or MISS. ``part`` is [start, stop] of a string or bytes, as in a Python slice.
+    # Answered by VALUE or MISS.
     RequestType(
         kinds.GET, "get",
         dict(key=..., level=0, timeout_ms=0, flags=0, context=None, seen=None, part=None, lease=None),
         _READ, metric="get", reply=ReplySize.VALUE, keyed=True, in_batch=True, in_strong=True,
     ),
-    # Answered by DONE. ``fill`` is the token of a miss, and a fill releases its ``lease``.
+    # Answered by DONE, which is false if the condition does not hold or the fill is outdated.
     RequestType(
         kinds.SET, "set",
         dict(key=..., payload_flags=0, payload=..., level=0, timeout_ms=0, ttl_ms=0, flags=0, condition=0,
@@ -96,21 +97,20 @@ _ROWS: Final = (
         _WRITE, Retry.WITH_ID, writes=True, metric="set", reply=ReplySize.PREVIOUS, carries_data=True,
         keyed=True, in_batch=True, in_strong=True,
     ),
-    # Answered by DONE.
+    # Deletes a key of any type. Answered by DONE, which is false if the key was absent or the condition does not hold.
     RequestType(
         kinds.DELETE, "delete",
         dict(key=..., level=0, timeout_ms=0, flags=0, condition=0, context=None, operation_id=None, seen=None),
         _WRITE, Retry.WITH_ID, writes=True, metric="delete", reply=ReplySize.PREVIOUS,
         keyed=True, in_batch=True, in_strong=True,
     ),
-    # Answered by DONE. A ``ttl_ms`` of 0 means the namespace's default, and -1 no expiry.
+    # Sets the TTL. Answered by DONE, which is false if the key is absent.
     RequestType(
         kinds.TOUCH, "touch",
         dict(key=..., ttl_ms=0, level=0, timeout_ms=0, seen=None, operation_id=None, flags=0),
         _WRITE, writes=True, metric="touch", keyed=True, in_batch=True, in_strong=True,
     ),
-    # Answered by NUMBER. With ``then_touch`` (version 7), a lone INCREMENT or CALL sets its TTL even if it fails on
-    # what the key holds. It is then answered by BATCHED, with its ERROR and the DONE of that touch.
+    # Adds to a number, which is 0 if the key is absent. Answered by NUMBER, the new total.
     RequestType(
         kinds.INCREMENT, "increment",
         dict(key=..., delta=..., level=0, timeout_ms=0, ttl_ms=0, operation_id=None, seen=None, ttl_on_create=False,
@@ -118,7 +118,7 @@ _ROWS: Final = (
         _WRITE, Retry.NEVER, writes=True, metric="increment",
         keyed=True, in_batch=True, in_strong=True, accumulates=True,
     ),
-    # A collection operation, answered by RESULT. ``call`` is its number in ``datatypes.operations``.
+    # A collection operation, answered by RESULT. One that only reads is repeatable.
     RequestType(
         kinds.CALL, "call",
         dict(key=..., call=..., arguments=..., level=0, timeout_ms=0, ttl_ms=0, tags=None, seen=None, flags=0,
@@ -169,8 +169,7 @@ _ROWS: Final = (
         dict(keys=..., level=0, timeout_ms=0, tells_misses=False, describes=False),
         _READ, reply=ReplySize.HITS,
     ),
-    # Renews a loader's lease, or releases it with a time of 0. Its flags are in `wire.leases`. Answered by DONE,
-    # which says whether the holder had it.
+    # Renews a loader's lease, or releases it with a time of 0. Answered by DONE, which says whether the holder had it.
     RequestType(
         kinds.LEASE, "lease",
         dict(key=..., lease=..., level=0, timeout_ms=0, flags=0),
@@ -197,7 +196,7 @@ _ROWS: Final = (
         dict(key=..., payload_flags=..., payload=..., id=None),
         _WRITE, Retry.NEVER, writes=True,
     ),
-    # Key events, answered by SUBSCRIBED. ``changes`` has the bits of ``KeyChange``. The client chooses the number of
+    # Key events, answered by SUBSCRIBED. ``changes`` is a sum of key changes. The client chooses the number of
     # the ``subscription``, or else the node does.
     RequestType(
         kinds.SUBSCRIBE, "subscribe",

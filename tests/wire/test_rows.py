@@ -2,7 +2,8 @@
 
 import pytest
 
-from docs.generate import COMMON_FIELDS, field_docs
+from docs.generators.messages import COMMON_FIELDS
+from docs.generators.text import field_docs
 from dynacache.features import NEWEST_VERSION
 from dynacache.wire import positions
 from dynacache.wire.control import CONTROL
