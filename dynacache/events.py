@@ -15,7 +15,7 @@ import attrs
 from dynacache.types import NodeId, Role
 
 ConnectionId = int
-"""A newer connection has a higher number."""
+"""A newer connection has a higher number. ``-n`` stands for the requests that peer connection ``n`` has forwarded."""
 Address = tuple[str, int]
 Message = list[Any] | tuple[Any, ...]
 Received = tuple[ConnectionId, list[Message]]

@@ -9,7 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.storage.merkle.contributions import PREFIX_BITS
-from dynacache.storage.merkle.trees import KEYS_A_LEAF, LEAST_LEVEL, MOST_LEVEL, Trees, fold, leaves_bytes, wanted_level
+from dynacache.storage.merkle.trees import (
+    KEYS_PER_LEAF,
+    LEAST_LEVEL,
+    MOST_LEVEL,
+    Trees,
+    fold,
+    leaves_bytes,
+    wanted_level,
+)
 from dynacache.storage.primitives import key_hash
 
 Entry = tuple[int, int]
@@ -144,12 +152,12 @@ def test_a_tree_grows_at_twice_its_entries_and_shrinks_at_a_quarter() -> None:
     trees = trees_of()
     assert trees.misfit(0, 10_000) == LEAST_LEVEL, "no leaves, nothing to grow"
     trees.toggle(0, 5, 77)
-    least = KEYS_A_LEAF << LEAST_LEVEL
+    least = KEYS_PER_LEAF << LEAST_LEVEL
     assert trees.misfit(0, 2 * least) == LEAST_LEVEL
     assert trees.misfit(0, 2 * least + 1) == LEAST_LEVEL + 1
     grow(trees, 0, 9, [(5, 77)])
-    assert trees.misfit(0, (KEYS_A_LEAF << 9) // 4) == 9
-    assert trees.misfit(0, (KEYS_A_LEAF << 9) // 4 - 1) == 6, "seven would be nearly as crowded as allowed"
+    assert trees.misfit(0, (KEYS_PER_LEAF << 9) // 4) == 9
+    assert trees.misfit(0, (KEYS_PER_LEAF << 9) // 4 - 1) == 6, "seven would be nearly as crowded as allowed"
     assert trees.misfit(0, 10**9) == MOST_LEVEL
     assert wanted_level(0) == LEAST_LEVEL
 
@@ -185,7 +193,7 @@ def test_trees_of_the_right_size_are_not_resized(counts: list[int], level: int) 
         grow(trees, 0, level, [])
     if trees.all_fit(sum(counts)):
         assert all(trees.misfit(shard, count) == trees.level(shard) for shard, count in enumerate(counts))
-    assert trees.all_fit(2 * KEYS_A_LEAF << LEAST_LEVEL) == (level == LEAST_LEVEL)
+    assert trees.all_fit(2 * KEYS_PER_LEAF << LEAST_LEVEL) == (level == LEAST_LEVEL)
 
 
 def test_a_journal_of_any_length_is_shortened_in_slices_without_loss() -> None:
