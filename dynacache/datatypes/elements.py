@@ -1,7 +1,7 @@
 """The elements of a list, by name (their position) and by index.
 
 Positions never change, so pages store elements in order (``pages.IN_ORDER``), and a lookup decodes only the pages it
-needs. Unlike a sorted set, a list needs no separate index (``orders``).
+needs. Unlike a sorted set, a list needs no separate index (``sorted_views``).
 """
 
 from bisect import bisect_left, bisect_right
