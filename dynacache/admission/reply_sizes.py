@@ -14,7 +14,7 @@ from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.coordinator.request.locality import is_elsewhere
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.listings import MEMBER_OVERHEAD_BYTES
-from dynacache.datatypes.operations import BITMAP, OPERATIONS, is_read
+from dynacache.datatypes.operations import BITMAP, OPERATIONS, Reply
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.runtime.cluster_view import ClusterView
@@ -47,19 +47,12 @@ MESSAGE_BYTES: Final = 160
 Estimate = tuple[list[int], list[int], int]
 """The bytes of each request, the positions of those that were guessed, and the bytes that are writes."""
 
-_WHOLE_NAMES: Final = (
-    *("set.members", "hash.get_all", "hash.fields", "hash.values"),
-    *("sorted_set.entries", "bitmap.chunks"),
+_LISTED: Final = frozenset(
+    number
+    for number, each in OPERATIONS.items()
+    if each.reply in (Reply.WHOLE, Reply.RANGE) and each.type_code != BITMAP
 )
-_WHOLE: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _WHOLE_NAMES)
-_RANGES: Final = frozenset(number for number, each in OPERATIONS.items() if each.name.endswith(".range"))
-_LISTED: Final = frozenset(number for number in _WHOLE | _RANGES if OPERATIONS[number].type_code != BITMAP)
-_COUNTED: Final = frozenset(
-    number for number, each in OPERATIONS.items() if ".pop" in each.name or each.name == "set.random"
-)
-_RETURN_MEMBERS: Final = frozenset(
-    number for number, each in OPERATIONS.items() if is_read(number) or ".pop" in each.name
-)
+_RETURN_MEMBERS: Final = frozenset(number for number, each in OPERATIONS.items() if each.reply is not Reply.SMALL)
 _PROGRAM_KEYS: Final = 4
 _PLAIN_BYTES: Final = 4 * 1024
 _REPORT_BYTES: Final = 16 * 1024
@@ -261,10 +254,10 @@ def _is_listing(message: Message) -> bool:
 def _changes_bytes(message: Message, size_bytes: int) -> int:
     """Return the memory for the changes that an unchecked call makes to members."""
     try:
-        if message[0] != CALL or not OPERATIONS[message[_CALL_AT]].writes:
+        if message[0] != CALL or not (operation := OPERATIONS[message[_CALL_AT]]).writes:
             return 0
         first = message[_CALL_AT + 1][0]
-        if message[_CALL_AT] in _COUNTED:  # what is popped is also in the pages that it leaves
+        if operation.reply is Reply.COUNTED:  # what is popped is also in the pages that it leaves
             return CALL_MEMBER_WRITE_BYTES * min(int(first), ITEMS_LIMIT, size_bytes // _FRAMING_BYTES) + 2 * size_bytes
         return CALL_MEMBER_WRITE_BYTES * min(len(first), ITEMS_LIMIT) if type(first) is list else 0
     except (LookupError, TypeError, ValueError, ArithmeticError):
@@ -273,14 +266,14 @@ def _changes_bytes(message: Message, size_bytes: int) -> int:
 
 def _count_asked(message: Message, members: int) -> int | None:
     """Return how many of a collection's members a call returns, or None if its arguments do not tell."""
-    call = message[_CALL_AT]
+    reply = OPERATIONS[message[_CALL_AT]].reply
     arguments = message[_CALL_AT + 1]
-    if call in _RANGES:
+    if reply is Reply.RANGE:
         start, stop = [*arguments, None, None][:2]
         return len(range(members)[start:stop])
-    if call in _COUNTED and arguments and type(arguments[0]) is int:
+    if reply is Reply.COUNTED and arguments and type(arguments[0]) is int:
         return max(0, min(arguments[0], members))
-    return members if call in _WHOLE else None
+    return members if reply is Reply.WHOLE else None
 
 
 _Sizer = Callable[[ReplySizes, Message, int], int | None]

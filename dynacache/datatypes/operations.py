@@ -4,8 +4,10 @@ An operation's number is 16 times its type code, plus its row. Numbers and argum
 protocol, so only append: a new operation after the last of its type, and a new argument at the end, with a default.
 """
 
+import enum
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -53,24 +55,68 @@ _ROWS: Final = 16
 """The operation numbers reserved for each type."""
 
 
+class Reply(enum.Enum):
+    """How much of a collection an operation returns, for admission control."""
+
+    SMALL = enum.auto()
+    """No members."""
+    WHOLE = enum.auto()
+    """Every member."""
+    RANGE = enum.auto()
+    """The members between two indexes, which are its first arguments."""
+    COUNTED = enum.auto()
+    """At most as many members as its first argument says."""
+    UNKNOWN = enum.auto()
+    """The size has to be guessed."""
+
+
+def _never(arguments: Sequence[Any]) -> bool:
+    return False
+
+
+def _always(arguments: Sequence[Any]) -> bool:
+    return True
+
+
+def _has_no_condition(arguments: Sequence[Any]) -> bool:
+    _, options, *_ = arguments
+    return not options & ~sorted_sets.COUNT_CHANGED
+
+
+def _sets_bit(arguments: Sequence[Any]) -> bool:
+    _, bit, *_ = arguments
+    return bool(bit)
+
+
 @attrs.frozen
 class Operation:
     """One operation of one type."""
 
-    number: int
     name: str
-    type_code: int
+    """Such as ``set.add``. A row of the table leaves out the type."""
+    operate: Operate
+    parameters: tuple[Parameter, ...]
     writes: bool
     """Whether it may return changes."""
-    parameters: tuple[Parameter, ...]
-    operate: Operate
+    reply: Reply
+    only_adds: Callable[[Sequence[Any]], bool] = _never
+    """Whether, with these checked arguments, it means the same whatever the collection contains."""
+    is_sliced: bool = False
+    """Whether it is a write that may take several turns, and so cannot share a transaction with others."""
+    may_change_nothing: bool = False
+    """Whether it may write only what the members hold already, in which case it does not abort a ``WATCH``."""
+    type_code: int = 0
+    number: int = 0
+    """This and ``type_code`` follow from the row's position in the table."""
 
     def check(self, arguments: Sequence[Any]) -> list[Any]:
         """Return the checked arguments. Raises InvalidRequest."""
         return checked(self.name, self.parameters, arguments)
 
 
-_READS, _WRITES = False, True
+_read = partial(Operation, writes=False, reply=Reply.UNKNOWN)
+_write = partial(Operation, writes=True, reply=Reply.SMALL)
+
 _INDEX: Final = integer(-(2**63), 2**63 - 1)
 _COUNT: Final = integer(0, 2**63 - 1)
 _OFFSET: Final = integer(0, OFFSET_LIMIT - 1)
@@ -99,90 +145,99 @@ _offsets = (Parameter("start", _OFFSET, 0), Parameter("stop", optional(_END), No
 _chunks = Parameter("chunks", groups(integer(0, (OFFSET_LIMIT - 1) // CHUNK_BITS), check_chunk))
 _blocks = Parameter("blocks", groups(integer(0, REGISTERS // BLOCK_REGISTERS - 1), check_block))
 
-_Row = tuple[str, bool, Operate, tuple[Parameter, ...]]
-
-_TABLE: Final[dict[int, tuple[_Row, ...]]] = {
+_TABLE: Final[dict[int, tuple[Operation, ...]]] = {
     SET: (
-        ("add", _WRITES, sets.add, (_members,)),
-        ("remove", _WRITES, sets.remove, (_members,)),
-        ("contains", _READS, sets.contains, (_members,)),
-        ("members", _READS, sets.list_members, ()),
-        ("size", _READS, sets.size, ()),
-        ("random", _READS, sets.random, (_taken,)),
-        ("pop", _WRITES, sets.pop, (_taken,)),
+        _write("add", sets.add, (_members,), only_adds=_always, may_change_nothing=True),
+        _write("remove", sets.remove, (_members,)),
+        _read("contains", sets.contains, (_members,)),
+        _read("members", sets.list_members, (), reply=Reply.WHOLE),
+        _read("size", sets.size, ()),
+        _read("random", sets.random, (_taken,), reply=Reply.COUNTED),
+        _write("pop", sets.pop, (_taken,), reply=Reply.COUNTED),
     ),
     HASH: (
-        ("set", _WRITES, hashes.set_fields, (Parameter("entries", groups(member, _flags.check, payload)),)),
-        ("set_if_absent", _WRITES, hashes.set_if_absent, (_field, _flags, _value)),
-        ("get", _READS, hashes.get, (_fields,)),
-        ("get_all", _READS, hashes.get_all, ()),
-        ("fields", _READS, sets.list_members, ()),
-        ("values", _READS, hashes.list_values, ()),
-        ("size", _READS, hashes.size, ()),
-        ("contains", _READS, hashes.contains, (_fields,)),
-        ("remove", _WRITES, hashes.remove, (_fields,)),
-        ("increment", _WRITES, hashes.increment, (_field, Parameter("by", number, 1))),
+        _write(
+            "set", hashes.set_fields, (Parameter("entries", groups(member, _flags.check, payload)),), only_adds=_always
+        ),
+        _write("set_if_absent", hashes.set_if_absent, (_field, _flags, _value)),
+        _read("get", hashes.get, (_fields,)),
+        _read("get_all", hashes.get_all, (), reply=Reply.WHOLE),
+        _read("fields", sets.list_members, (), reply=Reply.WHOLE),
+        _read("values", hashes.list_values, (), reply=Reply.WHOLE),
+        _read("size", hashes.size, ()),
+        _read("contains", hashes.contains, (_fields,)),
+        _write("remove", hashes.remove, (_fields,)),
+        _write("increment", hashes.increment, (_field, Parameter("by", number, 1)), only_adds=_always),
     ),
     SORTED_SET: (
-        (
+        _write(
             "add",
-            _WRITES,
             sorted_sets.add,
             (Parameter("entries", groups(score, member)), Parameter("flags", sorted_sets.check_flags, 0)),
+            only_adds=_has_no_condition,
+            may_change_nothing=True,
         ),
-        ("increment", _WRITES, sorted_sets.increment, (_member, Parameter("by", score, 1.0))),
-        ("remove", _WRITES, sorted_sets.remove, (_members,)),
-        ("scores", _READS, sorted_sets.scores, (_members,)),
-        ("size", _READS, sorted_sets.size, ()),
-        ("rank", _READS, sorted_sets.rank, (_member, _reverse)),
-        ("range", _READS, sorted_sets.get_range, (*_slice, _reverse)),
-        ("range_by_score", _READS, sorted_sets.range_by_score, (*_scores, *_page)),
-        ("range_by_member", _READS, sorted_sets.range_by_member, (*_names, *_page)),
-        ("count", _READS, sorted_sets.count, _scores),
-        ("pop_min", _WRITES, sorted_sets.pop_min, (_taken,)),
-        ("pop_max", _WRITES, sorted_sets.pop_max, (_taken,)),
-        ("remove_range", _WRITES, sorted_sets.remove_range, _slice),
-        ("remove_by_score", _WRITES, sorted_sets.remove_by_score, _scores),
-        ("entries", _READS, sorted_sets.list_entries, ()),  # from protocol 3
+        _write(
+            "increment",
+            sorted_sets.increment,
+            (_member, Parameter("by", score, 1.0)),
+            only_adds=_always,
+            may_change_nothing=True,
+        ),
+        _write("remove", sorted_sets.remove, (_members,)),
+        _read("scores", sorted_sets.scores, (_members,)),
+        _read("size", sorted_sets.size, ()),
+        _read("rank", sorted_sets.rank, (_member, _reverse)),
+        _read("range", sorted_sets.get_range, (*_slice, _reverse), reply=Reply.RANGE),
+        _read("range_by_score", sorted_sets.range_by_score, (*_scores, *_page)),
+        _read("range_by_member", sorted_sets.range_by_member, (*_names, *_page)),
+        _read("count", sorted_sets.count, _scores),
+        _write("pop_min", sorted_sets.pop_min, (_taken,), reply=Reply.COUNTED),
+        _write("pop_max", sorted_sets.pop_max, (_taken,), reply=Reply.COUNTED),
+        _write("remove_range", sorted_sets.remove_range, _slice, is_sliced=True),
+        _write("remove_by_score", sorted_sets.remove_by_score, _scores, is_sliced=True),
+        _read("entries", sorted_sets.list_entries, (), reply=Reply.WHOLE),  # from protocol 3
     ),
     LIST: (
-        ("push_left", _WRITES, lists.push_left, (_values,)),
-        ("push_right", _WRITES, lists.push_right, (_values,)),
-        ("pop_left", _WRITES, lists.pop_left, (_taken,)),
-        ("pop_right", _WRITES, lists.pop_right, (_taken,)),
-        ("range", _READS, lists.get_range, _slice),
-        ("get", _READS, lists.get, (_index,)),
-        ("set", _WRITES, lists.set_value, (_index, _value)),
-        (
-            "insert",
-            _WRITES,
-            lists.insert,
-            (Parameter("pivot", payload), _value, Parameter("before", boolean, True)),
-        ),
-        ("remove", _WRITES, lists.remove, (_value, Parameter("count", _INDEX, 0))),
-        ("trim", _WRITES, lists.trim, _slice),
-        ("length", _READS, lists.length, ()),
-        ("position", _READS, lists.position, (_value,)),
+        _write("push_left", lists.push_left, (_values,), only_adds=_always),
+        _write("push_right", lists.push_right, (_values,), only_adds=_always),
+        _write("pop_left", lists.pop_left, (_taken,), reply=Reply.COUNTED),
+        _write("pop_right", lists.pop_right, (_taken,), reply=Reply.COUNTED),
+        _read("range", lists.get_range, _slice, reply=Reply.RANGE),
+        _read("get", lists.get, (_index,)),
+        _write("set", lists.set_value, (_index, _value)),
+        _write("insert", lists.insert, (Parameter("pivot", payload), _value, Parameter("before", boolean, True))),
+        _write("remove", lists.remove, (_value, Parameter("count", _INDEX, 0)), is_sliced=True),
+        _write("trim", lists.trim, _slice, is_sliced=True),
+        _read("length", lists.length, ()),
+        _read("position", lists.position, (_value,)),
     ),
     BITMAP: (
-        ("set", _WRITES, bitmaps.set_bit, (_offset, Parameter("bit", boolean, True))),
-        ("get", _READS, bitmaps.get, (_offset,)),
-        ("count", _READS, bitmaps.count, _offsets),
-        ("find", _READS, bitmaps.find, (Parameter("bit", boolean, True), _offsets[0])),
-        (
+        _write(
+            "set",
+            bitmaps.set_bit,
+            (_offset, Parameter("bit", boolean, True)),
+            only_adds=_sets_bit,
+            may_change_nothing=True,
+        ),
+        _read("get", bitmaps.get, (_offset,)),
+        _read("count", bitmaps.count, _offsets),
+        _read("find", bitmaps.find, (Parameter("bit", boolean, True), _offsets[0])),
+        _read(
             "positions",
-            _READS,
             bitmaps.get_positions,
             (_offsets[0], Parameter("count", integer(0, POSITIONS_LIMIT), ITEMS_LIMIT)),
         ),
-        ("chunks", _READS, bitmaps.list_chunks, ()),
-        ("merge_in", _WRITES, bitmaps.merge_in, (_chunks,)),
+        _read("chunks", bitmaps.list_chunks, (), reply=Reply.WHOLE),
+        _write("merge_in", bitmaps.merge_in, (_chunks,), only_adds=_always),
     ),
     HYPERLOGLOG: (
-        ("add", _WRITES, hyperloglogs.add, (Parameter("items", items(member)),)),
-        ("count", _READS, hyperloglogs.count, ()),
-        ("blocks", _READS, hyperloglogs.list_blocks, ()),
-        ("merge_in", _WRITES, hyperloglogs.merge_in, (_blocks,)),
+        _write(
+            "add", hyperloglogs.add, (Parameter("items", items(member)),), only_adds=_always, may_change_nothing=True
+        ),
+        _read("count", hyperloglogs.count, ()),
+        _read("blocks", hyperloglogs.list_blocks, ()),
+        _write("merge_in", hyperloglogs.merge_in, (_blocks,), only_adds=_always),
     ),
 }
 
@@ -191,8 +246,9 @@ def _numbered() -> dict[int, Operation]:
     operations = {}
     for code, rows in _TABLE.items():
         assert len(rows) <= _ROWS, "the next type's numbers begin here"
-        for row, (name, writes, operate, parameters) in enumerate(rows, code * _ROWS):
-            operations[row] = Operation(row, f"{TYPE_NAMES[code]}.{name}", code, writes, parameters, operate)
+        for position, row in enumerate(rows, code * _ROWS):
+            name = f"{TYPE_NAMES[code]}.{row.name}"
+            operations[position] = attrs.evolve(row, name=name, type_code=code, number=position)
     return operations
 
 

@@ -11,7 +11,6 @@ import attrs
 
 from dynacache.backup.core.entries import ENTRY_LIMIT_BYTES
 from dynacache.datatypes.operations import OPERATIONS
-from dynacache.datatypes.sorted_sets import COUNT_CHANGED
 from dynacache.errors import InvalidRequest, LevelNotAvailable
 from dynacache.events import Message
 from dynacache.namespaces.settings import NEVER_MS
@@ -57,19 +56,6 @@ _OPTIONS: Final = {kind: tuple(REQUESTS[kind].fields.items())[1:] for kind in KE
 _REQUIRED: Final = {kind: {name for name, default in names if default is ...} for kind, names in _OPTIONS.items()}
 WRITE_TIMEOUT_AT: Final = {kind: at for kind, at in TIMEOUT_AT.items() if REQUESTS[kind].writes or kind == LEASE}
 """The requests that are late after their timeouts. A lease writes no data, but a late one would block other loaders."""
-_ADDING: Final = frozenset(
-    {
-        "set.add",
-        "hash.set",
-        "hash.increment",
-        "sorted_set.increment",
-        "list.push_left",
-        "list.push_right",
-        "bitmap.merge_in",
-        "hyperloglog.add",
-        "hyperloglog.merge_in",
-    }
-)
 
 _Check = Callable[[str, Any], object]
 """Raises ``InvalidRequest`` unless the value is valid for the named field."""
@@ -128,14 +114,7 @@ class Request:
         """Whether this is a change to a counter or collection that means the same whatever that contains."""
         if self.operation != CALL:
             return self.operation == INCREMENT
-        name = OPERATIONS[self.call].name
-        if name == "sorted_set.add":
-            _, options, *_ = self.arguments
-            return not options & ~COUNT_CHANGED
-        if name == "bitmap.set":
-            _, bit, *_ = self.arguments
-            return bool(bit)
-        return name in _ADDING
+        return OPERATIONS[self.call].only_adds(self.arguments)
 
 
 def parse(

@@ -52,9 +52,7 @@ _LIMIT_COUNT: Final = 1_024
 """Writes of one transaction."""
 _DEADLINE_SHARE: Final = 0.25
 """A write joins others only if their deadlines differ by at most this part of the timeout."""
-_SLICED_NAMES: Final = ("list.remove", "list.trim", "sorted_set.remove_range", "sorted_set.remove_by_score")
-_SLICED: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _SLICED_NAMES)
-"""Operations that may take several turns."""
+_SLICED: Final = frozenset(number for number, each in OPERATIONS.items() if each.is_sliced)
 
 
 _Answers = list[tuple[ConnectionId, Message]]

@@ -35,8 +35,6 @@ from dynacache.wire.messages import CALL, DELETE
 
 _LIMIT_COUNT: Final = 1_024
 _LIFETIME_S: Final = 60.0
-_MAYBE_NO_OP_NAMES: Final = ("set.add", "sorted_set.add", "sorted_set.increment", "bitmap.set", "hyperloglog.add")
-_MAYBE_NO_OPS: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _MAYBE_NO_OP_NAMES)
 _NUMBERS: Final = {each.name: number for number, each in OPERATIONS.items()}
 _TRIM: Final = _NUMBERS["list.trim"]
 _MERGE: Final = _NUMBERS["hyperloglog.merge_in"]
@@ -157,9 +155,10 @@ class Watches:
         request = update.request
         if request.operation != CALL:
             return request.operation == DELETE and not update.found
-        if request.call not in _MAYBE_NO_OPS or request.ttl_ms or request.tags:
+        operation = OPERATIONS[request.call]
+        if not operation.may_change_nothing or request.ttl_ms or request.tags:
             return False
-        is_no_op = partial(_is_no_op, OPERATIONS[request.call].operate)
+        is_no_op = partial(_is_no_op, operation.operate)
         return bool(self._inspect(update, is_no_op, arguments, operations))
 
     def _inspect(self, update: Update, operate: Operate, arguments: Sequence[Any], operations: Operations) -> Any:
