@@ -15,6 +15,11 @@ def _since(version: int) -> Feature:
     return frozenset(range(version, NEWEST_VERSION + 1))
 
 
+def first_release(feature: Feature) -> str:
+    """Return the release that introduced a feature. Each release has added one protocol version."""
+    return f"0.{min(feature)}.0"
+
+
 STRONG_NAMESPACES: Final = _since(2)
 """Strong namespaces and locks."""
 TOKENS: Final = _since(2)

@@ -137,10 +137,10 @@ class NodeHost:
         node = self._find_node()
         return node is not None and node.cluster.version in features.REDIS_FLAGS
 
-    def has_dumps(self) -> bool:
-        """Return whether every member of the cluster can run ``DUMP`` and ``RESTORE``."""
+    def has_feature(self, feature: features.Feature) -> bool:
+        """Return whether every member of the cluster has a feature."""
         node = self._find_node()
-        return node is not None and node.cluster.version in features.DUMPS
+        return node is not None and node.cluster.version in feature
 
     def has_dates(self) -> bool:
         """Return whether every member accepts an expiry date in place of a TTL."""

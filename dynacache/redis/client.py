@@ -9,6 +9,7 @@ import attrs
 from dynacache.config.resp import RespConfig
 from dynacache.coordinator.push.channels import Channels
 from dynacache.events import Message
+from dynacache.features import Feature
 from dynacache.namespaces.names import DEFAULT, namespace_of, prefix, qualify
 from dynacache.redis.lua.scripts import Scripts
 from dynacache.redis.native import Entry
@@ -61,8 +62,8 @@ class Host(Protocol):
     def has_request_flags(self) -> bool:
         """Return whether every member of the cluster knows ``FLAG_UNCOUNTED`` and ``FLAG_STATES``."""
 
-    def has_dumps(self) -> bool:
-        """Return whether every member of the cluster can run ``DUMP`` and ``RESTORE``."""
+    def has_feature(self, feature: Feature) -> bool:
+        """Return whether every member of the cluster has a feature."""
 
     def has_dates(self) -> bool:
         """Return whether every member accepts an expiry date in place of a TTL."""

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple, TypeVar
 
 import attrs
 
+from dynacache.features import Feature
 from dynacache.redis.arguments import wrong_count
 from dynacache.redis.plans import Plan, Script
 from dynacache.redis.replies import CommandError, shown
@@ -69,6 +70,8 @@ class Command:
     """The number of words in its name."""
     numkeys_at: int = 0
     """The position of the argument that gives the number of keys after it, or 0 if there is none."""
+    since: Feature | None = None
+    """The command is refused until every member has this feature, because an older coordinator could not run it."""
     has_keys: bool = attrs.field(init=False)
     """It reads or writes the keys that it names, which ``WATCH`` does not."""
 
@@ -139,6 +142,7 @@ class Group:
         *,
         keys: KeyRange | None = None,
         numkeys_at: int = 0,
+        since: Feature | None = None,
         note: str = "",
         **bound: object,
     ) -> Callable[[F], F]:
@@ -159,6 +163,7 @@ class Group:
                     note=note,
                     words=2 if subcommand else 1,
                     numkeys_at=numkeys_at,
+                    since=since,
                 )
             return function
 

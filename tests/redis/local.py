@@ -2,7 +2,6 @@
 
 from random import Random
 
-from dynacache import features
 from dynacache.bench.load.resp import encode_command
 from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.cluster.placement.bootstrap_record import BootstrapRecord, Candidate
@@ -132,8 +131,8 @@ class Local:
     def has_request_flags(self):
         return self.is_upgraded
 
-    def has_dumps(self):
-        return self.node.cluster.version in features.DUMPS
+    def has_feature(self, feature):
+        return self.node.cluster.version in feature
 
     def has_dates(self):
         return self.is_upgraded

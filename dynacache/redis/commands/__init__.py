@@ -5,6 +5,7 @@ from random import Random
 from typing import Final
 
 from dynacache.config import Config
+from dynacache.features import first_release
 from dynacache.redis.client import Client
 from dynacache.redis.commands import (
     bitmaps,
@@ -89,8 +90,8 @@ def _check_state(client: Client, command: Command) -> None:
     elif "cluster" in command.flags:
         name, _, _ = command.name.partition("|")
         raise CommandError(f"ERR unknown command '{name}': it is supported only on the port of --resp-cluster-port")
-    if command.name in ("DUMP", "RESTORE") and not client.shared.host.has_dumps():
-        refusal = f"ERR {command.name} needs release 0.7.0 or later on every node"
+    if command.since and not client.shared.host.has_feature(command.since):
+        refusal = f"ERR {command.name} needs release {first_release(command.since)} or later on every node"
         raise CommandError(client.shared.host.unavailable() or refusal)
     if (client.channels or client.patterns) and client.protocol == 2 and "subscribed" not in command.flags:
         raise CommandError(

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from dynacache import features
 from dynacache.errors import InvalidRequest
 from dynacache.redis import native
 from dynacache.redis.arguments import each_option, integer, syntax_error
@@ -25,7 +26,9 @@ _COPIES: Final = 6
 """How often the content of a key is in memory on its way to the reply."""
 
 
-@command("DUMP", 2, READ, note="The payload has [dynacache's own format](redis.md#dump-and-restore).")
+@command(
+    "DUMP", 2, READ, since=features.DUMPS, note="The payload has [dynacache's own format](redis.md#dump-and-restore)."
+)
 def _dump(client: Caller, key: bytes) -> Script[bytes | None]:
     key = client.key(key)
     entry: Entry = yield native.fetch(key, with_value=True)
@@ -41,7 +44,13 @@ def _dump(client: Caller, key: bytes) -> Script[bytes | None]:
     return (yield from encode_dump(Dump(entry.type_code, items, entry.tags or [])))
 
 
-@command("RESTORE", -4, f"{WRITE} bulk", note="Refuses a payload from Redis. `IDLETIME` and `FREQ` have no effect.")
+@command(
+    "RESTORE",
+    -4,
+    f"{WRITE} bulk",
+    since=features.DUMPS,
+    note="Refuses a payload from Redis. `IDLETIME` and `FREQ` have no effect.",
+)
 def _restore(client: Caller, key: bytes, ttl: bytes, payload: bytes, *rest: bytes) -> Script[str]:
     key = client.key(key)
     given = _parse_options(rest)
