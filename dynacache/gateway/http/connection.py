@@ -1,5 +1,33 @@
-"""One HTTP connection in the data loop. It serves one request at a time; pipelined ones wait unparsed."""
+"""One HTTP connection in the data loop. It serves one request at a time; pipelined ones wait unparsed.
 
+A common request takes a *shortcut* (``shortcuts``): one native request, whose usual reply is rendered directly. Any
+other runs as a generator of *steps* (``steps``), each of which yields what it waits for. The state names that wait:
+
+=========== ======================================= ==================================================================
+State       Waits for                               Leads to
+=========== ======================================= ==================================================================
+IDLE        A request, and empty output             REPLIES or SHORT_BODY for a shortcut, or else the first step.
+                                                    SENDING for input that cannot be parsed.
+SHORT_BODY  The body of a possible shortcut, which  REPLIES. The first step if the body is a second late, or the
+            many clients send after the head        request takes no shortcut after all.
+REPLIES     The node's replies to native requests   IDLE after a shortcut's usual reply, or else the next step.
+BODY        The request's body                      The next step, with an error if the body is late or too large.
+                                                    SENDING if it is malformed or cut short.
+TURN        The next turn of the data loop          The next step.
+ROOM        Buffer memory                           The next step.
+TASK        The result of a Trio task               The next step.
+SKIP        The end of an unwanted body, so that    SENDING, also if the body is a second late.
+            the connection can be used again
+SENDING     The socket, to take the next piece      IDLE.
+STREAMING   The end of the task that writes a       IDLE, or SENDING if the task fails before it has sent the head.
+            stream
+=========== ======================================= ==================================================================
+
+A step leads to REPLIES, BODY, TURN, ROOM or TASK. The last one gives the response, and leads to SKIP, SENDING or
+STREAMING. The connection can close in any state.
+"""
+
+import enum
 import traceback
 from collections import deque
 from collections.abc import Coroutine, Iterator
@@ -30,18 +58,25 @@ from dynacache.server.tls_stream import HANDSHAKE_LIMIT_BYTES
 from dynacache.wire.messages import MISS
 from dynacache.wire.requests import only_reads
 
-_IDLE: Final = 0
-_BODY: Final = 1
-_SKIP: Final = 2
-"""The response is an error, and waits for the end of the body: the connection can then be used again."""
-_TURN: Final = 3
-_REPLIES: Final = 4
-_TASK: Final = 5
-_SENDING: Final = 6
-_STREAMING: Final = 7
-_ROOM: Final = 8
-_SHORT_BODY: Final = 9
-"""The request may take a shortcut once it is complete. Many clients send the head and the body separately."""
+
+class _State(enum.Enum):
+    """What a connection waits for. See the table above."""
+
+    IDLE = enum.auto()
+    SHORT_BODY = enum.auto()
+    REPLIES = enum.auto()
+    BODY = enum.auto()
+    TURN = enum.auto()
+    ROOM = enum.auto()
+    TASK = enum.auto()
+    SKIP = enum.auto()
+    SENDING = enum.auto()
+    STREAMING = enum.auto()
+
+
+_IDLE: Final = _State.IDLE
+_REPLIES: Final = _State.REPLIES
+"""Every shortcut passes through these two, and a global is faster to read than an enum member."""
 
 _TURN_BYTES: Final = 64 * 1024
 """The most that a connection parses or renders in one turn."""
@@ -103,9 +138,11 @@ class HttpConnection:
         self._state = _IDLE
         self._progress = 0
         """Grows with every request and every piece of output, which each get their own time limit."""
-        self._seen: tuple[int, int, bool] = 0, _IDLE, True
+        self._seen: tuple[int, _State, bool] = 0, _IDLE, True
+        """The progress, state and `_awaits_request` that `overdue` last saw. A change restarts the time limit."""
         self._seen_s = connection.opened_s
         self._last_id = 0
+        """The id of the latest native request."""
 
         self._request: Request | None = None
         self.started: Started | None = None
@@ -114,14 +151,17 @@ class HttpConnection:
         self._steps: Steps[Response] | None = None
         self._body_limit_bytes = 0
         self._calls: dict[int, Call[Any]] = {}
+        """The unanswered calls of the current step, by id."""
         self._outgoing: list[Message] = []
+        """Native requests that the data loop has not taken yet."""
         self._withheld: list[Message] = []
         """Replies that keep their buffer reservation while they are converted."""
         self._held_bytes = 0
         """The memory of the current request's replies and response."""
         self._wanted_bytes = 0
+        """The memory that the current step waits for."""
         self._response: Response | None = None
-        """One whose head has not been sent."""
+        """The current response, until its head is sent."""
         self._pieces: Iterator[bytes] = iter(())
         self._scope: trio.CancelScope | None = None
         self._drained: trio.Event | None = None
@@ -139,7 +179,7 @@ class HttpConnection:
         parser = self._parser
         connection = self.connection
         requests = parser.requests
-        if self._state or self._has_work() or len(data) > SLICE_BYTES:
+        if self._state is not _IDLE or self._has_work() or len(data) > SLICE_BYTES:
             self._keep_unread(data)
         else:
             parser.feed(data)
@@ -165,9 +205,9 @@ class HttpConnection:
                     if not call.changes:
                         call.deadline_s += self._queued_s()
                     self._withheld.append(reply)
-            if self._state == _REPLIES and not self._calls:
+            if self._state is _REPLIES and not self._calls:
                 self._step()
-            elif self._state == _REPLIES:  # the others may be waiting for these reservations
+            elif self._state is _REPLIES:  # the others may be waiting for these reservations
                 self._release()
             elif not replies:  # the compiled loop has left output
                 self._admission.sent(connection, [], 0)
@@ -211,13 +251,13 @@ class HttpConnection:
             if self._drained is not None:
                 self._drained.set()
                 self._loop.share()
-            if self._state == _SENDING or (self._state == _IDLE and self._has_work()):
+            if self._state is _State.SENDING or (self._state is _IDLE and self._has_work()):
                 self._owner.call_soon(self)
         return not (self._has_hung_up or connection.paused or self._unread)
 
     def hang_up(self) -> None:
         """Finish the requests that have arrived. A second call means that the socket has failed."""
-        is_endless = self._state == _STREAMING and self._request is not None and self._request.method != b"HEAD"
+        is_endless = self._state is _State.STREAMING and self._request is not None and self._request.method != b"HEAD"
         if self.is_idle or self._has_hung_up or is_endless or not self.connection.open:
             self._transport.lose(self.connection)
         else:
@@ -240,7 +280,7 @@ class HttpConnection:
         elif connection.output_bytes:
             self._seen_s = max(self._seen_s, connection.progress_s)
         limit_s = config.http.client_timeout_s
-        if state in (_SKIP, _SHORT_BODY):
+        if state in (_State.SKIP, _State.SHORT_BODY):
             limit_s = min(limit_s, _SKIP_S)
         elif self._server.access.tls is not None and not self._progress and self._is_shaking_hands():
             limit_s = config.network.hello_timeout_s
@@ -250,16 +290,16 @@ class HttpConnection:
             return
         if connection.output_bytes:
             self._transport.lose(connection)
-        elif state == _IDLE:
+        elif state is _IDLE:
             self.close()
-        elif state == _SKIP:
+        elif state is _State.SKIP:
             self._send_response()
-        elif state == _SHORT_BODY:
+        elif state is _State.SHORT_BODY:
             assert self._request is not None
             self._route(self._request)
             self._seen = (self._progress, self._state, False)  # its time limit keeps running
             self._owner.call_soon(self)
-        elif state == _BODY:
+        elif state is _State.BODY:
             self._step(error=Problem(408, "RequestTimeout", f"the request body did not arrive within {limit_s:g} s"))
 
     def _awaits_request(self) -> bool:
@@ -277,12 +317,12 @@ class HttpConnection:
     def refusal(self, error: DynacacheError) -> bytes:
         """Return the bytes that explain why the connection is being closed."""
         request = self._request
-        if self._state == _SENDING:
+        if self._state is _State.SENDING:
             return b""
-        if self._state == _STREAMING and self._response is None:
+        if self._state is _State.STREAMING and self._response is None:
             return self._chunk(failure_event(error)) + self._chunk(b"")
         is_write = request is not None and request.method not in (b"GET", b"HEAD")
-        may_have_applied = is_write and self._state not in (_BODY, _SHORT_BODY, _SKIP)
+        may_have_applied = is_write and self._state not in (_State.BODY, _State.SHORT_BODY, _State.SKIP)
         if isinstance(error, TlsFailed) and self.connection.tls is None:
             problem = Problem(400, "TlsFailed", f"{error}; use https://")
         elif isinstance(error, AuthenticationFailed):
@@ -314,11 +354,11 @@ class HttpConnection:
     @property
     def awaits_body(self) -> bool:
         """Whether all that is missing is more of the body of a request that may take a shortcut."""
-        return self._state == _SHORT_BODY and not self._parser.is_between_requests and not self._has_work()
+        return self._state is _State.SHORT_BODY and not self._parser.is_between_requests and not self._has_work()
 
     def is_plain(self) -> bool:
         """Return whether the next input belongs to a request that may take a shortcut, and overtakes nothing."""
-        is_between_requests = self._state == _IDLE and self._parser.is_between_requests and not self._has_work()
+        is_between_requests = self._state is _IDLE and self._parser.is_between_requests and not self._has_work()
         if not (is_between_requests or self.awaits_body):
             return False
         tls = self.connection.tls
@@ -373,7 +413,7 @@ class HttpConnection:
     @property
     def is_idle(self) -> bool:
         """Whether everything that was read has been answered."""
-        return self._state == _IDLE and not (self._has_work() or self.connection.output_bytes)
+        return self._state is _IDLE and not (self._has_work() or self.connection.output_bytes)
 
     def retire(self) -> None:
         """End the connection with ``Connection: close``. Closing it between requests would race with the next one."""
@@ -409,7 +449,7 @@ class HttpConnection:
         if not self._has_slot and self._gateway.secrets:
             if self._received_bytes > self._server.config.http.body_limit_bytes + 2 * HEAD_LIMIT_BYTES:
                 self._transport.lose(connection)
-            elif self._received_bytes > _STRANGER_FREE_BYTES and self._state == _IDLE and connection.open:
+            elif self._received_bytes > _STRANGER_FREE_BYTES and self._state is _IDLE and connection.open:
                 self._owner.add_stranger(self)
         elif self._has_slot and session is None:
             self._is_screened = False
@@ -431,17 +471,17 @@ class HttpConnection:
         connection = self.connection
         if not connection.open:
             return []
-        if self._state in (_BODY, _SKIP):
+        if self._state in (_State.BODY, _State.SKIP):
             self._read_body()
-        elif self._state == _SHORT_BODY:
+        elif self._state is _State.SHORT_BODY:
             self._read_short_body(now_s)
-        elif self._state == _TURN:
+        elif self._state is _State.TURN:
             self._step()
-        elif self._state == _ROOM:
+        elif self._state is _State.ROOM:
             self._take_room()
-        elif self._state == _SENDING:
+        elif self._state is _State.SENDING:
             self._send_pieces(b"")
-        elif self._state == _IDLE and not connection.output_bytes:
+        elif self._state is _IDLE and not connection.output_bytes:
             if self._unread and not (parser.requests or parser.failure or self._is_last):
                 parser.feed(self._unread.popleft())
             if self._is_last:
@@ -466,8 +506,10 @@ class HttpConnection:
             return []
         outgoing = self._outgoing
         self._outgoing = []
-        connection.reader.pending_bytes = len(request.body) if request is not None and state in (_BODY, _TURN) else 0
-        if self._unread and state in (_BODY, _SKIP):
+        connection.reader.pending_bytes = (
+            len(request.body) if request is not None and state in (_State.BODY, _State.TURN) else 0
+        )
+        if self._unread and state in (_State.BODY, _State.SKIP):
             self._owner.call_soon(self)
         self._transport.watch(connection)
         return outgoing
@@ -480,7 +522,7 @@ class HttpConnection:
     def _await_body(self, request: Request) -> None:
         self._request = request
         self._progress += 1
-        self._state = _SHORT_BODY
+        self._state = _State.SHORT_BODY
 
     def _read_short_body(self, now_s: float) -> None:
         request = self._request
@@ -499,7 +541,7 @@ class HttpConnection:
                 parser.feed(self._unread.popleft())
         size_bytes = max(request.length, len(request.body))
         is_broken = not request.is_complete and (parser.failure or (self._has_hung_up and not self._unread))
-        if self._state == _SKIP:
+        if self._state is _State.SKIP:
             request.body.clear()
             if request.is_complete or is_broken:
                 self._send_response()
@@ -521,7 +563,7 @@ class HttpConnection:
             if started is not None and (self._has_slot or self._take_slot() is None):
                 self._outgoing.append(self.await_reply(request, started, now_s))
                 return
-        if self._state == _IDLE and self._may_await_body(request):
+        if self._state is _IDLE and self._may_await_body(request):
             self._await_body(request)
         else:
             self._route(request)
@@ -538,7 +580,7 @@ class HttpConnection:
         """Begin a request that takes a shortcut, and return its native request, which now has an id."""
         self._request = request
         self._progress += 1
-        message = started[2]
+        _, _, message = started
         message[1] = self._last_id = self._last_id + 1
         self.started = started
         self._started_s = now_s
@@ -555,12 +597,13 @@ class HttpConnection:
     def _fall_back(self, started: Started, reply: Message) -> None:
         request = self._request
         assert request is not None
+        shortcut, key, message = started
         request.read_head()
         self._withheld.append(reply)
         sent_s = self._started_s
-        if only_reads(started[2]):
+        if only_reads(message):
             sent_s += self._queued_s()
-        self._steps = started[0].fall_back(request, started[1], started[2], reply, sent_s)
+        self._steps = shortcut.fall_back(request, key, message, reply, sent_s)
         self._step()
 
     def _queued_s(self) -> float:
@@ -582,22 +625,22 @@ class HttpConnection:
             self._respond(self._problem_of(failure, request).response())
             return
         if step is None:
-            self._state = _TURN
+            self._state = _State.TURN
             self._owner.call_soon(self)
             return
         self._release()
         if isinstance(step, int):
-            self._state = _BODY
+            self._state = _State.BODY
             self._body_limit_bytes = step
             self._read_body()
         elif isinstance(step, list):
             self._submit(step)
         elif isinstance(step, Room):
-            self._state = _ROOM
+            self._state = _State.ROOM
             self._wanted_bytes = step.size_bytes
             self._take_room()
         else:
-            self._state = _TASK
+            self._state = _State.TASK
             self._spawn(step)
 
     def _problem_of(self, error: Exception, request: Request) -> Problem:
@@ -668,7 +711,7 @@ class HttpConnection:
 
     def _task_done(self, result: Any, error: Exception | None) -> None:
         self._scope = None
-        if self._state == _TASK:
+        if self._state is _State.TASK:
             self._step(result, error)
         else:
             self._end_stream(error)
@@ -684,9 +727,9 @@ class HttpConnection:
         if request is None or (not request.is_complete and (self._parser.failure or self._has_hung_up)):
             self._send_response()
         elif not request.is_complete and "expect" not in request.headers and response.status not in (408, 413):
-            self._state = _SKIP
+            self._state = _State.SKIP
         elif response.stream is not None:
-            self._state = _STREAMING
+            self._state = _State.STREAMING
             self._spawn(response.stream(self._write))
         else:
             self._release()
@@ -715,7 +758,7 @@ class HttpConnection:
         response = self._response
         assert response is not None
         self._pieces = pieces_of(() if request is not None and request.method == b"HEAD" else response.parts)
-        self._state = _SENDING
+        self._state = _State.SENDING
         self._send_pieces(self._head())
 
     def _send_pieces(self, head: bytes) -> None:
@@ -739,7 +782,7 @@ class HttpConnection:
         self._release()
         if size_bytes < _TURN_BYTES:
             self._finish()
-        if connection.open and (self._state == _SENDING or self._has_work() or connection.reader.pending_bytes):
+        if connection.open and (self._state is _State.SENDING or self._has_work() or connection.reader.pending_bytes):
             self._owner.call_soon(self)
 
     def _finish(self) -> None:
@@ -747,7 +790,9 @@ class HttpConnection:
         if self._request is not None:
             self._hold(0)
             self._request.body = bytearray()
-        self._state, self._request, self._steps, self.started, self._pieces = _IDLE, None, None, None, iter(())
+        self._state = _IDLE
+        self._request = self._steps = self.started = None
+        self._pieces = iter(())
 
     def _chunk(self, data: bytes) -> bytes:
         request = self._request

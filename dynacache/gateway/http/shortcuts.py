@@ -238,6 +238,7 @@ def _tags_field(tags: list[bytes]) -> bytes:
 
 def usual_response(started: Started, reply: Message, date: bytes) -> bytes | None:
     """Return the whole response to a usual reply, or None. It has status 404 for a miss, and otherwise 200."""
+    shortcut, key, _ = started
     kind = reply[0]
     try:
         if kind == VALUE:
@@ -245,7 +246,7 @@ def usual_response(started: Started, reply: Message, date: bytes) -> bytes | Non
             if META_COLLECTION in metadata or len(payload) > SLICE_BYTES:  # a collection, or too long
                 return None
             version = metadata[META_CONTEXT].hex().encode()
-            if started[0].wants_bytes:
+            if shortcut.wants_bytes:
                 return _BYTES % (len(payload), version, date, payload) if flags == PAYLOAD_RAW else None
             if flags == PAYLOAD_MSGPACK:
                 value = unpackb(payload)  # this and json_bytes refuse what is not plain JSON
@@ -256,7 +257,7 @@ def usual_response(started: Started, reply: Message, date: bytes) -> bytes | Non
                 return None
             expiry_ms = metadata[META_EXPIRE_MS]
             body = _ENTRY % (
-                encode_basestring(started[1].decode()).encode(),
+                encode_basestring(key.decode()).encode(),
                 text,
                 b"%d" % max(1, (expiry_ms - metadata[META_NODE_TIME_MS] + 999) // 1000) if expiry_ms else b"null",
                 _timestamp(metadata[META_UPDATED_MS] // 1000),
@@ -273,7 +274,7 @@ def usual_response(started: Started, reply: Message, date: bytes) -> bytes | Non
         if kind == MISS:
             body = b'%b, "key": %b, "reason": "%b"}\n' % (
                 _MISS,
-                json_bytes(started[1].decode()),
+                json_bytes(key.decode()),
                 _REASONS[reply[MISS_REASON_AT]],
             )
             return _NOT_FOUND % (len(body), date, body)
