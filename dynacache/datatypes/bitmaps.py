@@ -39,6 +39,25 @@ def set_bit(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     return Outcome(not bit, changes if bits else changes + _swept(members, name, call))
 
 
+def set_bits(offsets: Sequence[int], members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
+    """Set the bits at some offsets in turn, and return their previous values. Each chunk is rewritten once."""
+    chunks: dict[bytes, BitMap] = {}
+    changed: dict[bytes, BitMap] = {}
+    previous = []
+    for offset in offsets:
+        number, position = divmod(offset, CHUNK_BITS)
+        name = _name(number)
+        if name not in chunks:
+            chunks[name] = _bits(members, name)
+        bits = chunks[name]
+        was_set = position in bits
+        previous.append(was_set)
+        if not was_set:
+            bits.add(position)
+            changed[name] = bits
+    return Outcome(previous, _rewritten_chunks(members, changed, call))
+
+
 def get(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return the bit at an offset."""
     number, position = divmod(arguments[0], CHUNK_BITS)
@@ -96,8 +115,7 @@ def merge_in(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
         if len(union) > len(held):
             total += len(union) - len(held)
             merged[name] = union
-    changes = [rewritten(name, members.cells(name), bits, call) for name, bits in merged.items()]
-    return Outcome(total, [change for some in changes for change in some])
+    return Outcome(total, _rewritten_chunks(members, merged, call))
 
 
 def chunk_of(cells: Cells) -> bytes:
@@ -105,6 +123,10 @@ def chunk_of(cells: Cells) -> bytes:
     if type(cells) is bytes and is_plain(payload := cell_payload(cells)):
         return payload
     return pack_bits(bits) if (bits := bits_of(cells)) else b""
+
+
+def _rewritten_chunks(members: Members, chunks: dict[bytes, BitMap], call: Call) -> list[MemberChange]:
+    return [change for name, bits in chunks.items() for change in rewritten(name, members.cells(name), bits, call)]
 
 
 def _swept(members: Members, emptied: bytes, call: Call) -> list[MemberChange]:

@@ -6,6 +6,7 @@ from itertools import accumulate, chain, pairwise
 from typing import Any, Final
 
 from dynacache.datatypes.arguments import ITEMS_LIMIT
+from dynacache.datatypes.bitmaps import set_bits
 from dynacache.datatypes.members import Call, Members, Operate, Outcome
 from dynacache.datatypes.operations import OPERATIONS
 
@@ -14,11 +15,14 @@ _Calls = Sequence[Sequence[Any]]
 _ITEMS_AT: Final = 0
 """The first argument is a flat list of items, or the count of a pop."""
 _CONDITION_AT: Final = 1
+_SET_BIT: Final = "bitmap.set"
 
 
 def combined(number: int, calls: _Calls) -> Operate | None:
     """Return an operation that ignores its arguments and makes these calls, or None if they must be made singly."""
     operation = OPERATIONS[number]
+    if operation.name == _SET_BIT:
+        return _setting_bits(calls)
     combine = _COMBINERS.get(operation.name)
     if combine is None:
         return None
@@ -29,6 +33,17 @@ def combined(number: int, calls: _Calls) -> Operate | None:
     if sum(sizes) > ITEMS_LIMIT or not all(sizes):
         return None
     return partial(combine, operation.operate, calls, sizes)
+
+
+def unchanged_count(number: int, results: list[Any]) -> int:
+    """Return how many combined calls changed no member: pops that found nothing, or bits that were set already."""
+    return results.count(True if OPERATIONS[number].name == _SET_BIT else [])
+
+
+def _setting_bits(calls: _Calls) -> Operate | None:
+    """Bits are cleared singly, because clearing the last one removes the key with its TTL and tags."""
+    offsets = [offset for offset, bit in calls if bit]
+    return partial(set_bits, offsets) if len(offsets) == len(calls) else None
 
 
 def _together(calls: _Calls) -> list[Any]:

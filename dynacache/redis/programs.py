@@ -77,7 +77,9 @@ _MERGING_AFTER_READ: Final = frozenset(
     )
 )
 """Commands that read before they change a TTL or a collection. A stale read does them no more harm than a pop."""
-_RUN_NAMES: Final = frozenset(["INCR", "INCRBY", "DECR", "DECRBY", "LPUSH", "RPUSH", "SADD", "HSET", "HMSET", "ZADD"])
+_RUN_NAMES: Final = frozenset(
+    ["INCR", "INCRBY", "DECR", "DECRBY", "LPUSH", "RPUSH", "SADD", "HSET", "HMSET", "ZADD", "SETBIT"]
+)
 _HARMLESS_NAMES: Final = frozenset(["EVAL_RO", "SELECT", "PING", "ECHO", "TIME"])
 """The commands of a program that change nothing, although they lack the ``READ`` flag."""
 _SMALL_WORK: Final = 2_048
@@ -256,7 +258,7 @@ class Program(Caller):
             asks = [command.handler(self, *words[1:]) for words in run]
         except (CommandError, DynacacheError):
             return None
-        if not all(type(ask) is Ask and len(ask.requests) == 1 and ask.fallback is None for ask in asks):
+        if not all(type(ask) is Ask and len(ask.requests) == 1 for ask in asks):
             return None
         requests = [ask.requests[0] for ask in asks]
         work = WRITE_WORK * sum(map(_member_count, requests))

@@ -2,12 +2,14 @@
 
 import itertools
 import tracemalloc
+from random import Random
 
 import pytest
 
 from dynacache.errors import ConnectionLost, InvalidRequest
 from dynacache.redis.programs import LANGUAGE, WORK_LIMIT, WRITE_WORK
 from dynacache.types import KeyChange
+from dynacache.versioning.layout import decode
 from dynacache.wire.messages import BATCH, ERROR, GET, SET, SUBSCRIBE, TRANSACT
 from tests.redis.local import Local
 
@@ -355,6 +357,35 @@ def test_removing_the_tombstone_of_a_watched_key_is_no_change(local):
     assert local.ask(session, "MULTI", "EXISTS k", "EXEC").endswith(b"*1\r\n:0\r\n")
 
 
+@pytest.mark.parametrize("before", [["DEL k"], ["SETBIT k 5 1", "EXPIRE k 900"], ["SET k text"], ["SADD k a"]])
+@pytest.mark.parametrize("first", ["SETBIT k 5 1", "SETBIT k 5 0", "SETBIT k 5 2"])
+def test_bits_that_are_set_together_answer_as_they_do_one_by_one(local, before, first):
+    random, session = Random(1), local.open()
+    offsets = [4096 * random.randrange(3) + random.randrange(8) for _ in range(30)]
+    commands = [first, *(f"SETBIT k {offset} 1" for offset in offsets), "GET k", "PERSIST k", "DEL k"]
+    local.ask(session, *before)
+    singly = b"".join(local.ask(session, command) for command in commands)
+    local.ask(session, *before)
+    assert local.ask(session, "MULTI", *commands, "EXEC").endswith(b"*%d\r\n%b" % (len(commands), singly))
+    local.ask(session, *before)
+    assert local.ask(session, *commands[:-3]) + b"".join(local.ask(session, each) for each in commands[-3:]) == singly
+
+
+def test_the_bits_of_a_bloom_filter_are_set_in_a_few_writes():
+    local = Local(value_limit_bytes=1 << 20)
+    commands = [f"SETBIT k {7 * number} 1" for number in range(2_000)]
+    assert local.ask(local.open(), "MULTI", *commands, "EXEC", "BITCOUNT k").endswith(b":0\r\n" * 2_000 + b":2000\r\n")
+    ((_, version_count),) = decode(local.node.engine.peek(local.partition_of(b"k"), b"k")).dots
+    assert version_count == 2
+
+
+@pytest.mark.parametrize(("offsets", "aborts"), [((1, 1), False), ((1, 2), True), ((2, 2), True)])
+def test_bits_that_are_set_together_abort_a_watcher_only_if_one_changes(local, offsets, aborts):
+    local.ask(session := local.open(), "SETBIT k 1 1", "WATCH k")
+    local.ask(local.open(), "MULTI", *(f"SETBIT k {offset} 1" for offset in offsets), "EXEC")
+    assert local.ask(session, "MULTI", "DEL k", "EXEC").endswith(ABORTED if aborts else b":1\r\n")
+
+
 def test_each_of_several_like_writes_has_its_event(local):
     events, session = [], local.open()
     node = local.node
@@ -363,3 +394,6 @@ def test_each_of_several_like_writes_has_its_event(local):
     node.sampling.key_events.on_event = lambda change, key: events.append(change)
     local.ask(session, "MULTI", "INCR {t}n", "INCR {t}n", *["RPUSH {t}l a"] * 3, "EXEC", *["LPOP {t}l"] * 5, "GET a")
     assert events == [KeyChange.SET] * 7 + [KeyChange.DELETE]
+    events.clear()
+    local.ask(session, "MULTI", *(f"SETBIT b {offset} 1" for offset in (1, 2, 1, 3, 2)), "EXEC")
+    assert events == [KeyChange.SET] * 3

@@ -12,7 +12,7 @@ import attrs
 
 from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction.transaction import Transaction
-from dynacache.datatypes.combining import combined
+from dynacache.datatypes.combining import combined, unchanged_count
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
@@ -79,8 +79,10 @@ class Combining(Transaction):
         if results is None:
             del self.events[first_event:]
         elif len(self.events) > first_event:
-            # The run has produced the last write's event. Insert those of the others, except pops that found nothing.
-            missing = len(results) - results.count([]) - 1
+            # The run has produced the last write's event. Insert those of the others that changed something.
+            missing = len(results) - 1
+            if request.operation == CALL:
+                missing -= unchanged_count(request.call, results)
             self.events[first_event:first_event] = [(KeyChange.SET, request.key)] * missing
         return results
 
