@@ -18,6 +18,7 @@ from typing import Final
 
 import attrs
 
+from dynacache import fast_paths
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import NAME_AT, bare, prefix_length
 from dynacache.storage.pattern_index import PatternIndex
@@ -35,7 +36,7 @@ from dynacache.versioning.layout import (
     RECORD_FLAGS_AT,
     TOMBSTONE,
 )
-from dynacache.versioning.records.invalidate import invalidate, remains
+from dynacache.versioning.records.invalidate import age_and_tags, invalidate, remains
 from dynacache.versioning.records.packed import MAY_BE_OUTLIVED, SLIDING, TAGGED
 from dynacache.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG
 from dynacache.wire.patterns import compile_pattern, whole_prefix
@@ -159,6 +160,12 @@ class _NamespaceMarkers:
             if self.patterns.stamps:
                 marker = max(marker, self.patterns.newest_for(key, max(marker, time)))
         return marker
+
+    def spares(self, key: bytes, time: int, blocks: list[bytes]) -> bool:
+        """Return whether all markers of a key, and of some packed lists of tags, are older than ``time``."""
+        if time <= self.newest_for_key(key, time):
+            return False
+        return not blocks or time > max(map(self.newest_for_block, blocks))
 
     def newest_for_block(self, block: bytes) -> int:
         """Return the newest marker of a packed list of tags, or 0."""
@@ -285,6 +292,9 @@ class Markers:
         if space is None:
             return record
         if kind == MANY:
+            oldest, blocks = age_and_tags(record)
+            if fast_paths.enabled and (oldest > self.newest or space.spares(key, oldest, blocks)):
+                return record
             if max(len(space.unaffected.pages), len(space.unaffected.wholes)) >= self.pages_limit:
                 space.unaffected.clear()
             return invalidate(record, self._fate(space, key), space.unaffected)

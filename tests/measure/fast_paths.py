@@ -21,8 +21,10 @@ from dynacache.coordinator.transaction.coalescing import Coalescer
 from dynacache.gateway.http.shortcuts import Shortcuts
 from dynacache.node.services.direct_reads import DirectReads
 from dynacache.redis.inline import InlineCommands
-from dynacache.storage import engine
+from dynacache.storage import engine, markers
+from dynacache.versioning.hybrid_clock import timestamp_at
 from dynacache.versioning.records import packed
+from dynacache.wire.marker_names import FLUSH
 from sim.world.loop_call import NoDirectWrites
 from tests.gateway.exchanges import request
 from tests.gateway.services import serve_all_protocols
@@ -135,6 +137,15 @@ def loop_cases(cluster, cache, http, redis):
     }
 
 
+def marker_cases(cluster, cache, http, redis):
+    """The same in a namespace that was flushed a minute ago."""
+    for server in cluster.servers:
+        invalidation = server.node.engine.invalidation
+        invalidation.markers.raise_to(FLUSH, b"", b"", timestamp_at(cluster.now.wall_ms - 60_000))
+        invalidation.active = True
+    return {"age and tags": (partial(cache.increment, "count"), [(markers, "age_and_tags", lambda _: (0, []))])}
+
+
 def measure(node_count, cases_of):
     with patch.object(lockstep, "serve", serve_all_protocols), lockstep.lockstep(node_count) as (cluster, cache):
         lockstep.prepare(cluster)
@@ -146,5 +157,6 @@ def measure(node_count, cases_of):
 
 if __name__ == "__main__":
     measure(3, cases)
+    measure(3, marker_cases)
     measure(4, forwarded_cases)
     measure(4, loop_cases)
