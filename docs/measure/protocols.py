@@ -21,6 +21,7 @@ import redis
 
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.rounds import compare
+from dynacache.bench.systems import invalidate_once
 from dynacache.harness.local_cluster import LocalCluster
 from dynacache.harness.processes import ProcessGroup
 from dynacache.harness.resources import cpu_seconds
@@ -84,6 +85,7 @@ def cluster_with_all_ports(count: int) -> Iterator[LocalCluster]:
         with contextlib.closing(cluster):
             cluster.start()
             cluster.wait_until_agreed()
+            invalidate_once(cluster)
             yield cluster
 
 

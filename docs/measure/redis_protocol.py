@@ -1,9 +1,11 @@
 """Runs redis-benchmark on one node, and on primaries that feed two replicas without waiting."""
 
+import itertools
 import operator
 from collections.abc import Callable
 from functools import partial
 
+from dynacache.bench.application_calls import WRITES_PER_NEW_KEY
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.redis_benchmark import run_redis_benchmark
 from dynacache.bench.rounds import OURS, run_rounds
@@ -14,11 +16,13 @@ GET = "GET k:__rand_int__"
 COMMANDS = (
     SET,
     GET,
-    "INCR n:__rand_int__",
+    "INCR n{run}:__rand_int__",
     "LPUSH l abc",
-    "HSET h:__rand_int__ f abc",
+    "HSET h{run}:__rand_int__ f abc",
     "ZADD z __rand_int__ m:__rand_int__",
 )
+"""A command with ``{run}`` starts each run on new keys, so that a fixed share of its requests create one."""
+_RUN_NUMBERS = itertools.count()
 _WARMUPS = 3
 """The first is so short that it mostly measures connecting."""
 _WARMUP_S = 0.2
@@ -43,11 +47,13 @@ def measure_commands(options: BenchOptions) -> dict[str, dict[str, list[float]]]
 def calibrated(options: BenchOptions, port: int, command: str, depth: int) -> Callable[[], float]:
     """Return a round. The tool takes a number of requests, so warm-ups find how many fill one."""
     keys = options.keys or 1000
-    words = command.format(value="v" * options.value_size()).split(" ")
+    creates_keys = "{run}" in command
 
     def rate(requests: int) -> float:
+        words = command.format(value="v" * options.value_size(), run=next(_RUN_NUMBERS)).split(" ")
+        key_count = max(1, requests // WRITES_PER_NEW_KEY) if creates_keys else keys
         rates = run_redis_benchmark(
-            port, *words, connections=options.connections, depth=depth, keys=keys, requests=requests
+            port, *words, connections=options.connections, depth=depth, keys=key_count, requests=requests
         )
         (only,) = rates.values()
         return only
@@ -56,4 +62,6 @@ def calibrated(options: BenchOptions, port: int, command: str, depth: int) -> Ca
     requests = warmup
     for seconds in (*[_WARMUP_S] * (_WARMUPS - 1), options.seconds_wanted):
         requests = options.requests or max(warmup, round(min(rate(requests), 1e6) * seconds))
+    if creates_keys and not options.requests:  # with fewer keys, a node would combine more of their writes
+        requests = max(requests, WRITES_PER_NEW_KEY * keys)
     return partial(rate, requests)

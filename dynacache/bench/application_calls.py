@@ -8,7 +8,7 @@ import pickle
 import random
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from dynacache.client.io.blocking.client import Client
 
@@ -20,6 +20,8 @@ MIXED: Final = {"ten gets to a set": 10, "four gets to a set": 4}
 CACHED_HIT: Final = "cached function, hit"
 CACHED_MISS: Final = "cached function, miss"
 CACHED_MIX: Final = "cached function, 90% hits"
+WRITES_PER_NEW_KEY: Final = 10
+"""One in so many increments and hash sets creates its key, as the windows of a rate limiter and new sessions do."""
 _TTL_S: Final = 900
 _ZIPF_EXPONENT: Final = 1.4
 _SKEWED_DRAWS: Final = 10_000
@@ -27,6 +29,7 @@ _SIZE_COUNT: Final = 37
 """A prime, so that the cycles of keys and sizes do not coincide."""
 _FIELDS: Final = {f"f{number}": "x" * 20 for number in range(20)}
 
+T = TypeVar("T")
 CallsByName = dict[str, Callable[[], object]]
 
 
@@ -42,11 +45,16 @@ class Data:
         self.next_new_key = (f"{PREFIX}new:{number}" for number in itertools.count()).__next__
         self.next_hash = itertools.cycle(self.hashes).__next__
         self.next_counter = itertools.cycle([f"{key}:count" for key in self.keys[::2]]).__next__
+        self.next_written_counter = self._with_new_keys(self.next_counter)
+        self.next_written_hash = self._with_new_keys(self.next_hash)
         self.hundreds = [self.keys[first : first + 100] for first in range(0, key_count, 100)]
         self.next_hundred = itertools.cycle(self.hundreds).__next__
         self.next_five = itertools.cycle([self.keys[first : first + 5] for first in range(0, key_count, 5)]).__next__
         weights = [rank**-_ZIPF_EXPONENT for rank in range(1, key_count + 1)]
         self.next_skewed_key = itertools.cycle(random.Random(1).choices(self.keys, weights, k=_SKEWED_DRAWS)).__next__
+
+    def _with_new_keys(self, next_existing: Callable[[], str]) -> Callable[[], str]:
+        return _in_turn(*[next_existing] * (WRITES_PER_NEW_KEY - 1), self.next_new_key)
 
     def entries(self, keys: list[str]) -> dict[str, bytes]:
         """Return some keys with the next values."""
@@ -82,8 +90,8 @@ def our_calls(cache: Client, data: Data) -> CallsByName:
         "set_many of 5": lambda: cache.set_many(data.entries(data.next_five()), ttl=_TTL_S),
         "get_many of 100": lambda: cache.get_many(data.next_hundred()),
         SET_HUNDRED: lambda: cache.set_many(data.entries(data.next_hundred()), ttl=_TTL_S),
-        "increment": lambda: cache.increment(data.next_counter()),
-        "hash set": lambda: cache.hash(data.next_hash()).set("f1", "y"),
+        "increment": lambda: cache.increment(data.next_written_counter()),
+        "hash set": lambda: cache.hash(data.next_written_hash()).set("f1", "y"),
         "hash get_all": lambda: cache.hash(data.next_hash()).get_all(),
         "sorted set increment": lambda: scores.increment(data.next_key(), 1),
     }
@@ -127,8 +135,8 @@ def redis_calls(redis: Any, data: Data) -> CallsByName:
         "set_many of 5": partial(set_many, data.next_five),
         "get_many of 100": lambda: redis.mget(data.next_hundred()),
         SET_HUNDRED: partial(set_many, data.next_hundred),
-        "increment": lambda: waited("INCR", data.next_counter()),
-        "hash set": lambda: waited("HSET", data.next_hash(), "f1", "y"),
+        "increment": lambda: waited("INCR", data.next_written_counter()),
+        "hash set": lambda: waited("HSET", data.next_written_hash(), "f1", "y"),
         "hash get_all": lambda: redis.hgetall(data.next_hash()),
         "sorted set increment": lambda: waited("ZINCRBY", f"{PREFIX}scores", 1, data.next_key()),
     }
@@ -154,6 +162,6 @@ def _cached_calls(function: Callable[[str], object], data: Data) -> CallsByName:
     return {CACHED_HIT: hit, CACHED_MISS: miss, CACHED_MIX: _in_turn(*[hit] * 9, miss)}
 
 
-def _in_turn(*calls: Callable[[], object]) -> Callable[[], object]:
+def _in_turn(*calls: Callable[[], T]) -> Callable[[], T]:
     turns = itertools.cycle(calls)
     return lambda: next(turns)()

@@ -12,7 +12,7 @@ from dynacache.bench.credentials import Credentials, create_token, temporary_cre
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.redis_servers import start_redis
 from dynacache.bench.rounds import OURS
-from dynacache.bench.systems import our_cluster, rival_programs, rivals
+from dynacache.bench.systems import invalidate_once, our_cluster, rival_programs, rivals
 from dynacache.harness.local_cluster import running_cluster
 from dynacache.harness.processes import Child, ProcessGroup, free_ports
 
@@ -48,6 +48,7 @@ def secured_full_servers(options: BenchOptions) -> Iterator[dict[str, Servers]]:
         running_cluster(options.nodes, str(_FULL_BYTES), files.tls_settings, client=files.tls_client) as cluster,
         ProcessGroup() as group,
     ):
+        invalidate_once(cluster)
         arguments = {"addresses": cluster.addresses, "tls": files.ca, "token": create_token(cluster, PREFIX)}
         with cluster.connect(30.0) as cache:
             for entries in _fillers(max(1, options.nodes // 2) * _FULL_BYTES):

@@ -11,8 +11,9 @@ from dynacache.bench.redis_benchmark import run_redis_benchmark
 from dynacache.bench.redis_servers import has_redis, start_redis
 from dynacache.bench.report import Record, Target, log, table, with_targets
 from dynacache.bench.rounds import changed, job_for, run_rounds, without_errors
+from dynacache.bench.systems import our_cluster
 from dynacache.cli.output import Result
-from dynacache.harness.local_cluster import LocalCluster, running_cluster
+from dynacache.harness.local_cluster import LocalCluster
 
 _SLOWDOWN_LIMIT = round(1 / 0.7, 2)
 _TOOL_REQUESTS = 20_000
@@ -21,7 +22,7 @@ _TOOL_REQUESTS = 20_000
 def measure_resp(options: BenchOptions) -> Result:
     """Start a cluster and measure its first node. Raises ValueError if a request fails."""
     options = attrs.evolve(options, seconds=options.seconds or 1.0, depth=options.depth or (1, 16))
-    with running_cluster(options.nodes, "1GiB", resp=True) as cluster:
+    with our_cluster(options, resp=True) as cluster:
         # Level 0 is the node's default, which is what RESP gets.
         native = job_for(options, cluster.ports[0], cluster.children, read_level=0, write_level=0)
         resp = job_for(options, cluster.resp_ports[0], cluster.children, dialect="redis", wait="none")

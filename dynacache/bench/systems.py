@@ -11,11 +11,18 @@ from dynacache.harness.local_cluster import LocalCluster, running_cluster
 from dynacache.harness.processes import ProcessGroup
 
 
-def our_cluster(
-    options: BenchOptions, settings: Sequence[str] = (), **arguments: Any
-) -> contextlib.AbstractContextManager[LocalCluster]:
-    """Start a cluster with room for every key. Raises StartFailed."""
-    return running_cluster(options.nodes, "1GiB", settings, **arguments)
+@contextlib.contextmanager
+def our_cluster(options: BenchOptions, settings: Sequence[str] = (), **arguments: Any) -> Iterator[LocalCluster]:
+    """Start a cluster that has room for every key, and has had an invalidation. Raises StartFailed."""
+    with running_cluster(options.nodes, "1GiB", settings, **arguments) as cluster:
+        invalidate_once(cluster)
+        yield cluster
+
+
+def invalidate_once(cluster: LocalCluster) -> None:
+    """Leave a marker in the default namespace. Most real caches have one, and check every write against it."""
+    with cluster.connect(30.0) as cache:
+        cache.invalidate_tag("bench")
 
 
 @contextlib.contextmanager

@@ -16,6 +16,7 @@ from dynacache.bench.options import BenchOptions
 from dynacache.bench.redis_servers import RedisLink, has_redis, start_redis
 from dynacache.bench.report import Record, describe, log, table, with_errors
 from dynacache.bench.rounds import OURS, REDIS
+from dynacache.bench.systems import invalidate_once
 from dynacache.cli.output import Result
 from dynacache.client.io.asynchronous.client import connect
 from dynacache.harness.local_cluster import running_cluster
@@ -85,6 +86,7 @@ def _plan(options: BenchOptions) -> _Plan:
 
 def _measure_nodes(system: str, plan: _Plan, nodes: int, limit_bytes: int) -> Record:
     with running_cluster(nodes, str(limit_bytes)) as cluster:
+        invalidate_once(cluster)
         row = asyncio.run(_measure(system, plan, connect(cluster.addresses), cluster.children))
         with cluster.connect() as client:
             statistics = client.report("statistics")
