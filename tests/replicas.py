@@ -18,7 +18,7 @@ import msgpack
 from dynacache import features
 from dynacache.datatypes.counter import increment
 from dynacache.errors import TooManySiblings, WrongType
-from dynacache.versioning import kernel
+from dynacache.versioning import expiry, kernel
 from dynacache.versioning.actors import ActorIssuer, Dot
 from dynacache.versioning.kernel import COUNTER, EMPTY, TOMBSTONE, State
 from dynacache.versioning.layout import decode, encode
@@ -138,7 +138,7 @@ class World:
             return
         self.deltas[self.updates] = operation.amount - 50
         state = decode(local)
-        held = {} if old is None else kernel.expire(decode(old), self.now_ms).dots
+        held = {} if old is None else expiry.expire(decode(old), self.now_ms).dots
         (dot,) = [dot for dot, version in state.dots.items() if version.time == time]
         if dot in held:  # a subtotal lives as its first increment, and only the replica that minted it adds to it
             assert (held[dot].kind, dot[0][1]) == (COUNTER, self.issuers[replica].writer)
@@ -218,7 +218,7 @@ class World:
         record = self.records[replica]
         if record is not None:
             remains = packed.clean(record, self.now_ms)
-            expired = kernel.expire(decode(record), self.now_ms)
+            expired = expiry.expire(decode(record), self.now_ms)
             if remains is None:
                 assert kernel.is_spent(expired)
                 self.do_evict(replica, operation)

@@ -24,7 +24,7 @@ from dynacache.datatypes.emptiness import is_emptied
 from dynacache.datatypes.register import number_of
 from dynacache.datatypes.sums import bounded, bounded_total, check_increment
 from dynacache.errors import WrongType
-from dynacache.versioning import kernel
+from dynacache.versioning import expiry, kernel, ttl_changes
 from dynacache.versioning.actors import ActorIssuer, Dot
 from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, tags_of, union_tags, value_start
 from dynacache.versioning.encoding import pack
@@ -59,13 +59,6 @@ from dynacache.versioning.layout import (
 from dynacache.versioning.records.fast_merge import plain_counter, with_cell
 from dynacache.versioning.records.packed import mint, split
 from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM, Number, total
-from dynacache.versioning.ttl_changes import (
-    inherited_ttl_time,
-    last_ttl_time,
-    next_ttl_time,
-    set_expiry,
-    with_expiry,
-)
 
 _unpack = msgpack.unpackb
 _OWN: Final = bytes((OWN_BASE,))
@@ -126,7 +119,7 @@ def increment(
         expire_ms = _held_expiry(state, seen)
     if protocol not in features.SHORTER_COUNTER_TTLS:
         parts = tuple(part for part in parts if part == seen.base or part[0] != dot[0])
-        expire_ms = reduce(kernel.longest, [state.dots[part].expire_ms for part in parts], expire_ms)
+        expire_ms = reduce(ttl_changes.longest, [state.dots[part].expire_ms for part in parts], expire_ms)
     own_dot = next((cell for cell in seen.cells if cell[0] == dot[0]), None)
     own = None if own_dot is None else state.dots[own_dot]
     cell_sum = bounded(delta if own is None else _number(own) + delta)
@@ -140,7 +133,7 @@ def increment(
         # The cell gains tags, whose earlier invalidations must not cover it.
         began_ms = max(began_ms, (invalidated_until(tags_of(TAGGED, tags)) >> COUNTER_BITS) + 1)
     if len(seen.parts) < len(state.dots):  # what is visible has not expired
-        state = kernel.expire(state, now_ms)
+        state = expiry.expire(state, now_ms)
     if protocol in features.DATED_TTL_CHANGES:
         flags |= STAMPED
     state, ttl_time = _with_ttl(state, parts, expire_ms, time, keeps_ttl or ttl_yields, protocol)
@@ -166,8 +159,8 @@ def _first_expired(state: State, now_ms: int) -> dict[Dot, Version]:
     """
     unconfirmed = {
         dot: version
-        for dot, version in kernel.expire(state, now_ms).dots.items()
-        if version.flags & EXPIRED and 0 < version.created_ms <= now_ms and not kernel.is_confirmed(version)
+        for dot, version in expiry.expire(state, now_ms).dots.items()
+        if version.flags & EXPIRED and 0 < version.created_ms <= now_ms and not ttl_changes.is_confirmed(version)
     }
     first_ms = min((version.created_ms for version in unconfirmed.values()), default=0)
     return {dot: version for dot, version in unconfirmed.items() if version.created_ms == first_ms}
@@ -180,10 +173,10 @@ def _with_ttl(
     versions = [state.dots[part] for part in parts]
     differing = [part for part in parts if state.dots[part].expire_ms != expire_ms]
     if protocol not in features.DATED_TTL_CHANGES:
-        state = set_expiry(state, parts, expire_ms, time, protocol) if differing else state
-        return state, last_ttl_time([state.dots[part] for part in parts])
-    ttl_time = inherited_ttl_time(versions) if is_kept else next_ttl_time(versions, time)
-    return with_expiry(state, differing if is_kept else parts, expire_ms, ttl_time, STAMPED), ttl_time
+        state = ttl_changes.set_expiry(state, parts, expire_ms, time, protocol) if differing else state
+        return state, ttl_changes.last_ttl_time([state.dots[part] for part in parts])
+    ttl_time = ttl_changes.inherited_ttl_time(versions) if is_kept else ttl_changes.next_ttl_time(versions, time)
+    return ttl_changes.with_expiry(state, differing if is_kept else parts, expire_ms, ttl_time, STAMPED), ttl_time
 
 
 def plain_sum(versions: list[list[Any]]) -> int | None:
@@ -271,10 +264,10 @@ def _base_number(state: State, seen: Resolution, digits: bool) -> Number | None:
 
 def _held_expiry(state: State, seen: Resolution) -> int:
     """Return the expiry of the visible number, or 0."""
-    expiries = [kernel.cells_expiry(state.dots)] if seen.cells else []
+    expiries = [ttl_changes.cells_expiry(state.dots)] if seen.cells else []
     if seen.base is not None:
         expiries.append(state.dots[seen.base].expire_ms)
-    return reduce(kernel.longest, expiries) if expiries else 0
+    return reduce(ttl_changes.longest, expiries) if expiries else 0
 
 
 def _with_cell(state: State, minted: Dot, dot: Dot, cell: Version, spared: dict[Dot, Version]) -> State:

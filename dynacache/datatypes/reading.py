@@ -12,7 +12,7 @@ from dynacache.datatypes.counter import payload_of, plain_sum
 from dynacache.datatypes.emptiness import is_empty
 from dynacache.datatypes.operations import BITMAP
 from dynacache.datatypes.register import number_of
-from dynacache.versioning import kernel
+from dynacache.versioning import kernel, ttl_changes
 from dynacache.versioning.attachments import (
     ATTACHED,
     HAS_STAMP,
@@ -121,7 +121,7 @@ def _read_collected(record: bytes, now_ms: int) -> View:
     tags = union_tags([packed_tags(each.flags, each.payload) for each in live])
     flags = newest.flags & ~(TAGGED | UNEVEN) | (TAGGED if tags else 0)
     attached = newest.payload[: SLIDING_BYTES if flags & SLIDING else 0] + tags
-    times = newest.time, kernel.cells_expiry(state.dots, COLLECTION), newest.created_ms
+    times = newest.time, ttl_changes.cells_expiry(state.dots, COLLECTION), newest.created_ms
     return View(True, False, flags, b"", *times, tuple(siblings), attached, newest.payload[-1])
 
 
@@ -148,9 +148,9 @@ def _nothing(state: State, siblings: tuple[Sibling, ...]) -> View:
 
 def _read_with_cells(state: State, seen: Resolution, base: Version | None, siblings: list[Sibling]) -> View:
     cells = [state.dots[dot] for dot in seen.cells]
-    expire_ms = kernel.cells_expiry(state.dots)
+    expire_ms = ttl_changes.cells_expiry(state.dots)
     if base is not None and number_of(base.flags, base.payload) is not None:
-        expire_ms = kernel.longest(expire_ms, base.expire_ms)
+        expire_ms = ttl_changes.longest(expire_ms, base.expire_ms)
     elif base is not None and seen.winner == seen.base:
         hidden = _sibling(cells[0], payload_of(None, cells), expire_ms)
         return _found(base, _value(base), base.expire_ms, [hidden, *siblings])

@@ -13,20 +13,10 @@ from typing import Final
 import attrs
 
 from dynacache.versioning.actors import Dot
+from dynacache.versioning.expiry import remains
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.versioning.kernel import (
-    BLIND,
-    COLLECTION,
-    COUNTER,
-    MAY_BE_OUTLIVED,
-    TOMBSTONE,
-    YIELDING,
-    State,
-    Version,
-    has_subtotal,
-    remains,
-    unexpired,
-)
+from dynacache.versioning.kernel import BLIND, COLLECTION, COUNTER, MAY_BE_OUTLIVED, TOMBSTONE, YIELDING, State, Version
+from dynacache.versioning.ttl_changes import has_subtotal, unexpired
 
 ALIVE: Final = 0
 DEAD: Final = 1

@@ -8,99 +8,77 @@ A state has a vector clock (``context``), dots beyond the vector (``cloud``), an
 dot without a version was superseded. See Almeida, Baquero et al. on dotted version vectors and delta-state CRDTs (arXiv
 1410.2803).
 
-``merge`` is commutative, idempotent and, except for some TTLs (``_with_ttl``), associative. It resolves no conflict.
-Only ``write`` supersedes, and only what its writer saw. On each read, ``resolve`` picks the visible sibling.
-
-A TTL is changed in place, so replicas can disagree about it. The change with the later ``ttl_time`` wins, and at equal
-times the longer TTL (0 means never). It wins even against the tombstone of an earlier expiry, so a replica that missed
-a change does not undo it. ``extension`` keeps an extended version from outliving its successor.
+``merge`` is commutative, idempotent and, except for some TTLs, associative. It resolves no conflict. Only ``write``
+supersedes, and only what its writer saw. On each read, ``resolve`` picks the visible sibling. A TTL can change without
+a new dot, and has its own rules (``ttl_changes``).
 
 These rules work on decoded state, and the fast paths on packed records (``records/``) are tested against them. Read
 ``hybrid_clock.py`` next, for the timestamps that order siblings.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 import attrs
-import msgpack
 
 from dynacache.errors import TooManySiblings
+from dynacache.versioning import ttl_changes
 from dynacache.versioning.actors import FLOOR, Actor, Dot
-from dynacache.versioning.encoding import pack
-from dynacache.versioning.hybrid_clock import COUNTER_BITS
+from dynacache.versioning.version import (
+    BLIND,
+    COLLECTION,
+    COMPRESSED,
+    COUNTER,
+    EXPIRED,
+    FILL,
+    MAY_BE_OUTLIVED,
+    RAW,
+    REGISTER,
+    SLIDING,
+    STAMPED,
+    TAGGED,
+    TOMBSTONE,
+    UNEVEN,
+    YIELDING,
+    State,
+    Version,
+)
 
-REGISTER: Final = 1
-TOMBSTONE: Final = 2
-COUNTER: Final = 3
-COLLECTION: Final = 4
-"""Version kinds: a plain value, a delete, one actor's subtotal of a counter, and a collection's type, TTL and tags."""
-
-RAW: Final = 1
-MAY_BE_OUTLIVED: Final = 2
-BLIND: Final = 4
-FILL: Final = 8
-EXPIRED: Final = 16
-TAGGED: Final = 32
-SLIDING: Final = 64
-COMPRESSED: Final = 128
-STAMPED: Final = 256
-"""Version flags.
-
-- RAW: the payload is bytes, not msgpack.
-- MAY_BE_OUTLIVED: an older version may expire later, so this one leaves a tombstone.
-- BLIND: a tombstone that competes by timestamp.
-- FILL: a cache fill, which loses to any concurrent write.
-- EXPIRED: the tombstone of an expiry or invalidation.
-- TAGGED, SLIDING: the payload starts with tags or a sliding TTL (``attachments``).
-- COMPRESSED: the client compressed the value.
-- STAMPED: every change of its TTL sets ``ttl_time``, not only a shortening (protocol 4).
-"""
-
-YIELDING: Final = FILL
-"""Flag of a collection created without a quorum read, and of its tombstone, which hides nothing by timestamp."""
-
-UNEVEN: Final = RAW
-"""Flag of a collection whose members may have only some of its tags."""
+__all__ = [
+    "BLIND",
+    "COLLECTION",
+    "COMPRESSED",
+    "COUNTER",
+    "EMPTY",
+    "EXPIRED",
+    "FILL",
+    "MAY_BE_OUTLIVED",
+    "RAW",
+    "REGISTER",
+    "SIBLING_LIMIT",
+    "SLIDING",
+    "STAMPED",
+    "TAGGED",
+    "TOMBSTONE",
+    "UNEVEN",
+    "YIELDING",
+    "Resolution",
+    "State",
+    "Version",
+    "clock_covers",
+    "clock_includes",
+    "covers",
+    "is_spent",
+    "join_context",
+    "merge",
+    "outlives",
+    "resolve",
+    "trimmed",
+    "write",
+]
 
 SIBLING_LIMIT: Final = 8
 """A coordinator refuses a write that would leave more concurrent versions. A merge has no limit."""
-
-_NEVER: Final = 1 << 64
-_APPEND_TICKS: Final = 1 << COUNTER_BITS
-"""An append advances the timestamp by one tick, so its version stays this close to the one that it continues."""
-
-
-@attrs.define(unsafe_hash=True)
-class Version:
-    """One version of a key.
-
-    ``time`` is a hybrid timestamp. ``expire_ms`` is 0 for never, and in tombstones. ``created_ms`` is when the key, the
-    tombstone or the counter cell was created. ``payload`` is the value, or a counter cell's subtotal as msgpack.
-    ``ttl_time`` is the hybrid time of the last TTL change that was dated (``ttl_changes``), or 0.
-    """
-
-    kind: int
-    flags: int
-    time: int
-    expire_ms: int
-    created_ms: int
-    payload: bytes
-    ttl_time: int = 0
-
-    def fields(self) -> list[int | bytes]:
-        """Return the fields as a record lists them. Only protocol 2 accepts the last one."""
-        fields: list[int | bytes] = [self.kind, self.flags, self.time, self.expire_ms, self.created_ms, self.payload]
-        return [*fields, self.ttl_time] if self.ttl_time else fields
-
-
-@attrs.define(unsafe_hash=True)
-class State:
-    """A replica's state for one key. Treat the mappings as immutable."""
-
-    context: Mapping[Actor, int]
-    cloud: frozenset[Dot]
-    dots: Mapping[Dot, Version]
 
 
 @attrs.define(unsafe_hash=True)
@@ -124,13 +102,6 @@ class Resolution:
 
 
 EMPTY: Final = State({}, frozenset(), {})
-
-
-def longest(first_ms: int, second_ms: int) -> int:
-    """Return the later of two expiries, where 0 means never."""
-    if first_ms == 0 or second_ms == 0:
-        return 0
-    return max(first_ms, second_ms)
 
 
 def join_context(first: Mapping[Actor, int], second: Mapping[Actor, int]) -> dict[Actor, int]:
@@ -170,7 +141,7 @@ def merge(first: State, second: State) -> State:
     dots.update((dot, version) for dot, version in news if dot not in first.dots and not covers(first, dot))
     if any(version.flags & STAMPED for version in dots.values()):
         dropped = [version for side in (first, second) for dot, version in side.dots.items() if dot not in dots]
-        dots = _with_latest_ttl(dots, dropped)
+        dots = ttl_changes.with_continued_ttls(dots, dropped)
     context = join_context(first.context, second.context)
     return trimmed(State(context, _compact(context, first.cloud | second.cloud), dots))
 
@@ -225,10 +196,10 @@ def resolve(dots: Mapping[Dot, Version], now_ms: int | None) -> Resolution:
                 hidden = max(hidden, key)
         elif version.flags & BLIND:
             deleted = max(deleted, key)
-    if now_ms is not None and 0 < cells_expiry(dots) <= now_ms:
+    if now_ms is not None and 0 < ttl_changes.cells_expiry(dots) <= now_ms:
         cells.clear()
     if collections:
-        if now_ms is not None and 0 < cells_expiry(dots, COLLECTION) <= now_ms:
+        if now_ms is not None and 0 < ttl_changes.cells_expiry(dots, COLLECTION) <= now_ms:
             hidden = max(hidden, *collections)
         collections = sorted((key for key in collections if key > deleted and key > hidden), reverse=True)
     registers.sort(reverse=True)
@@ -254,101 +225,6 @@ def _fills_yield(dots: Mapping[Dot, Version]) -> bool:
     )
 
 
-def cells_expiry(dots: Mapping[Dot, Version], kind: int = COUNTER) -> int:
-    """Return the shared expiry of the counter cells or collection versions, or 0 if there is none."""
-    source = ttl_source(dots, kind)
-    return 0 if source is None else end_of(source)
-
-
-def ttl_source(dots: Mapping[Dot, Version], kind: int = COUNTER) -> Version | None:
-    """Return the version whose TTL the counter cells or collection versions share, or None if there are none.
-
-    It has the latest TTL change. Cells also follow a change that was made to the rest of their counter. Hidden versions
-    count only if there are no others.
-    """
-    versions = [version for version in dots.values() if version.kind == kind]
-    if len(dots) < 2 or not versions:
-        return versions[0] if versions else None
-    others: list[Version] = []
-    if len(versions) < len(dots):
-        until = _hidden_until(dots, kind)
-        visible = [version for dot, version in dots.items() if (version.time, dot) > until]
-        versions = [version for version in visible if version.kind == kind] or versions
-        if kind == COUNTER:
-            others = [version for version in visible if version.flags & STAMPED and version.kind < COUNTER]
-    newest = max(versions, key=lambda version: version.time)
-    current = [each for each in (*versions, *others) if not (each.flags & STAMPED and _ends_before(each, newest))]
-    return max(current or versions, key=_ttl_rank)
-
-
-def end_of(version: Version) -> int:
-    """Return when a version expires or did expire, or 0 for never."""
-    return version.created_ms if version.flags & EXPIRED else version.expire_ms
-
-
-def _ttl_rank(version: Version) -> tuple[int, int]:
-    return version.ttl_time, end_of(version) or _NEVER
-
-
-def _ends_before(ttl: Version, written: Version) -> bool:
-    """Return whether one version's TTL was over when another was written, so that it must not remove that write."""
-    return 0 < end_of(ttl) <= written.time >> COUNTER_BITS
-
-
-def _hidden_until(dots: Mapping[Dot, Version], kind: int) -> tuple[int, Dot]:
-    """Return the (time, dot) up to which a blind delete hides versions of a kind. An expiry hides collections too."""
-    hidden = (-1, ((0, 0), 0))
-    for dot, version in dots.items():
-        if version.kind == TOMBSTONE and version.flags & BLIND and (kind == COLLECTION or not version.flags & EXPIRED):
-            hidden = max(hidden, (version.time, dot))
-    return hidden
-
-
-def next_change(dots: Mapping[Dot, Version]) -> int:
-    """Return the time of the next expiry, or 0."""
-    instants = [version.expire_ms for version in dots.values() if version.kind == REGISTER]
-    instants += (cells_expiry(dots), cells_expiry(dots, COLLECTION))
-    return min(filter(None, instants), default=0)
-
-
-def expire(state: State, now_ms: int) -> State:
-    """Turn expired versions into tombstones. Returns the argument if there are none.
-
-    Hidden counter cells and collection versions go with the visible ones, and may survive on other replicas.
-    """
-    sources = {kind: ttl_source(state.dots, kind) for kind in (COUNTER, COLLECTION)}
-    expired: dict[Dot, Version] = {}
-    for dot, version in state.dots.items():
-        source = sources.get(version.kind) or version
-        if version.kind != TOMBSTONE and 0 < end_of(source) <= now_ms:
-            expired[dot] = _expired(version, source, now_ms)
-    return State(state.context, state.cloud, {**state.dots, **expired}) if expired else state
-
-
-def _expired(version: Version, source: Version, now_ms: int) -> Version:
-    """Return the tombstone of a version that has expired by the TTL of ``source``."""
-    if not 0 < version.expire_ms <= now_ms:
-        version = attrs.evolve(version, flags=version.flags | MAY_BE_OUTLIVED)
-    if version.ttl_time < source.ttl_time:  # it must beat the copy at a replica that missed the change
-        version = attrs.evolve(version, expire_ms=end_of(source), ttl_time=source.ttl_time)
-    tombstone = remains(version)
-    if version.kind == COUNTER and version.flags & STAMPED:
-        return attrs.evolve(tombstone, payload=pack([version.flags & TAGGED, version.created_ms, version.payload]))
-    return tombstone
-
-
-def has_subtotal(version: Version) -> bool:
-    """Return whether a version is the tombstone of an expired cell that a longer TTL can still bring back."""
-    return version.kind == TOMBSTONE and bool(version.payload)
-
-
-def unexpired(tombstone: Version) -> Version:
-    """Return the counter cell that a tombstone with a subtotal was."""
-    tagged, created_ms, payload = msgpack.unpackb(tombstone.payload)
-    flags = tombstone.flags & (MAY_BE_OUTLIVED | STAMPED) | tagged
-    return Version(COUNTER, flags, tombstone.time, tombstone.created_ms, created_ms, payload, tombstone.ttl_time)
-
-
 def is_spent(state: State) -> bool:
     """Return whether the key may be forgotten: it has only expired versions that no older one can outlive."""
     return all(v.flags & EXPIRED and not v.flags & MAY_BE_OUTLIVED for v in state.dots.values())
@@ -364,22 +240,6 @@ def outlives(dots: Mapping[Dot, Version], expire_ms: int) -> bool:
     )
 
 
-def apply_touch(state: State, expire_ms: int, dot: Dot | None) -> State:
-    """Extend the visible value's expiry to ``expire_ms``, without minting a dot.
-
-    Returns the argument if ``dot`` is not part of that value, or if nothing is extended.
-    """
-    seen = resolve(state.dots, None)
-    parts = [*seen.parts, *seen.collections]
-    if dot is not None and dot != seen.base and dot not in seen.cells and dot not in seen.collections:
-        return state
-    raised = {part: attrs.evolve(state.dots[part], expire_ms=expire_ms) for part in parts}
-    raised = {part: v for part, v in raised.items() if longest(state.dots[part].expire_ms, expire_ms) == expire_ms}
-    if all(state.dots[part] == version for part, version in raised.items()):
-        return state
-    return State(state.context, state.cloud, {**state.dots, **raised})
-
-
 def trimmed(state: State) -> State:
     """Return the canonical form of a state: below its floor, the clock names only the dots of live versions."""
     floor = state.context.get(FLOOR)
@@ -390,27 +250,12 @@ def trimmed(state: State) -> State:
     return State(context, frozenset([dot for dot in state.cloud if dot[0][0] >= floor]), state.dots)
 
 
-def remains(version: Version) -> Version:
-    """Return the tombstone of an expired or invalidated version."""
-    flags = version.flags & (MAY_BE_OUTLIVED | STAMPED) | EXPIRED
-    if version.kind == COLLECTION and version.flags & YIELDING:
-        flags |= YIELDING
-    elif version.kind != COUNTER:
-        flags |= BLIND
-    return Version(TOMBSTONE, flags, version.time, 0, version.expire_ms, b"", version.ttl_time)
-
-
-def is_confirmed(version: Version) -> bool:
-    """Return whether a version is the tombstone of an expiry that a quorum has confirmed (``extension``)."""
-    return version.kind == TOMBSTONE and 0 < version.created_ms <= version.ttl_time >> COUNTER_BITS
-
-
 def _rank(version: Version) -> tuple[bool, int, tuple[int, int], bool, int, int, int, int, bytes]:
     """A total order over the forms that one dot's version can take. Only increments and ``pruning`` change its time."""
-    is_final_cell = not version.flags & (BLIND | YIELDING) and is_confirmed(version)
+    is_final_cell = not version.flags & (BLIND | YIELDING) and ttl_changes.is_confirmed(version)
     alive = version.kind != TOMBSTONE
     rest = (version.kind, version.flags, version.created_ms, version.expire_ms, version.payload)
-    return (is_final_cell, version.time, _ttl_rank(version), alive, *rest)
+    return (is_final_cell, version.time, ttl_changes.ttl_rank(version), alive, *rest)
 
 
 def _join_version(first: Version, second: Version) -> Version:
@@ -418,52 +263,7 @@ def _join_version(first: Version, second: Version) -> Version:
     if first == second:
         return first
     older, newer = sorted((first, second), key=_rank)
-    return _with_ttl(newer, older) if (older.flags | newer.flags) & STAMPED else newer
-
-
-def _with_ttl(version: Version, other: Version) -> Version:
-    """Return a version with the TTL of another, if that is the later change and still applies to its content.
-
-    The TTL of a STAMPED version merges apart from its content, so an increment or append does not undo a concurrent TTL
-    change. An expired cell keeps its subtotal for that, which makes the merge of such versions converge without being
-    strictly associative.
-
-    An expired cell comes back to life, and expires again when it is stored if the new TTL is over too.
-    """
-    if _ttl_rank(other) <= _ttl_rank(version) or _ends_before(other, version):
-        return version
-    added = other.flags & MAY_BE_OUTLIVED | STAMPED
-    if version.kind == TOMBSTONE:
-        if is_confirmed(version):
-            return version
-        if not version.payload:
-            return attrs.evolve(version, flags=version.flags | added, created_ms=end_of(other), ttl_time=other.ttl_time)
-        version = unexpired(version)
-    return attrs.evolve(version, flags=version.flags | added, expire_ms=end_of(other), ttl_time=other.ttl_time)
-
-
-def _with_latest_ttl(dots: Mapping[Dot, Version], dropped: Iterable[Version]) -> dict[Dot, Version]:
-    """Apply the TTL changes that were made under one dot to the versions that continue it under another.
-
-    An appended value follows a change to the value that it has replaced. An expired cell follows a change that was
-    made to its counter in time.
-    """
-    changed = [version for version in dropped if version.flags & STAMPED]
-    source = ttl_source(dots)
-    result = dict(dots)
-    for dot, version in dots.items():
-        if version.kind == REGISTER and version.flags & STAMPED:
-            for replaced in changed:
-                if 0 < version.time - replaced.time < _APPEND_TICKS:
-                    result[dot] = _with_ttl(result[dot], replaced)
-        elif has_subtotal(version) and source is not None and _extends_in_time(source, version):
-            result[dot] = _with_ttl(version, source)
-    return result
-
-
-def _extends_in_time(change: Version, expired: Version) -> bool:
-    """Return whether a TTL change was made before a version expired, and makes it last longer."""
-    return 0 < change.ttl_time >> COUNTER_BITS < end_of(expired) < (end_of(change) or _NEVER)
+    return ttl_changes.with_later_ttl(newer, older) if (older.flags | newer.flags) & STAMPED else newer
 
 
 def _compact(context: dict[Actor, int], cloud: frozenset[Dot]) -> frozenset[Dot]:

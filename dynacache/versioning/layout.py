@@ -33,19 +33,11 @@ from dynacache.errors import Overloaded
 from dynacache.versioning.actors import FLOOR, Actor, Dot, active_since
 from dynacache.versioning.attachments import HAS_STAMP, STAMP_BYTES, value_start
 from dynacache.versioning.encoding import pack
-from dynacache.versioning.kernel import (
-    COUNTER,
-    REGISTER,
-    STAMPED,
-    State,
-    Version,
-    has_subtotal,
-    is_confirmed,
-    next_change,
-    trimmed,
-)
+from dynacache.versioning.expiry import next_change
+from dynacache.versioning.kernel import COUNTER, REGISTER, STAMPED, State, Version, trimmed
 from dynacache.versioning.kernel import TOMBSTONE as TOMBSTONE_VERSION
 from dynacache.versioning.pruning import pruned
+from dynacache.versioning.ttl_changes import has_subtotal, is_confirmed
 
 HEADER: Final = struct.Struct(">BBBBBQQQ")
 """local, kind, flags, entry_count, dot_index, time, expire_ms, created_ms."""

@@ -20,7 +20,7 @@ from typing import Final
 import attrs
 import msgpack
 
-from dynacache.versioning import kernel
+from dynacache.versioning import kernel, ttl_changes
 from dynacache.versioning.actors import ACTIVE_ACTORS, FLOOR, Dot
 from dynacache.versioning.attachments import packed_tags
 from dynacache.versioning.encoding import pack
@@ -57,7 +57,7 @@ def _newest(siblings: Mapping[Dot, Version]) -> Mapping[Dot, Version]:
         return siblings
     dot = max(siblings, key=lambda dot: (siblings[dot].time, dot))
     winner = siblings[dot]
-    source = kernel.ttl_source(siblings, COLLECTION) or winner
+    source = ttl_changes.ttl_source(siblings, COLLECTION) or winner
     flags = winner.flags | MAY_BE_OUTLIVED | source.flags & kernel.STAMPED
     return {dot: attrs.evolve(winner, flags=flags, expire_ms=source.expire_ms, ttl_time=source.ttl_time)}
 
@@ -74,7 +74,7 @@ def _summed(cells: Mapping[Dot, Version], tags: bytes) -> Mapping[Dot, Version]:
         COUNTER,
         reduce(or_, [v.flags for v in versions]),
         cells[dot].time + len(cells) - 1,
-        kernel.cells_expiry(cells),
+        ttl_changes.cells_expiry(cells),
         min(v.created_ms for v in versions),
         tags + pack(total(msgpack.unpackb(v.payload[len(tags) :]) for v in versions)),
         max(v.ttl_time for v in versions),

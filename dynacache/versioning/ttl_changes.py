@@ -4,11 +4,31 @@ A merge keeps the change with the later ``ttl_time`` (``kernel``). From protocol
 a shortening is, so of two extensions the longer one wins.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+import attrs
+import msgpack
 
 from dynacache import features
 from dynacache.versioning.actors import Dot
-from dynacache.versioning.kernel import MAY_BE_OUTLIVED, REGISTER, STAMPED, State, Version, longest
+from dynacache.versioning.hybrid_clock import COUNTER_BITS
+from dynacache.versioning.version import (
+    BLIND,
+    COLLECTION,
+    COUNTER,
+    EXPIRED,
+    MAY_BE_OUTLIVED,
+    REGISTER,
+    STAMPED,
+    TOMBSTONE,
+    State,
+    Version,
+)
+
+_NEVER: Final = 1 << 64
+_APPEND_TICKS: Final = 1 << COUNTER_BITS
+"""An append advances the timestamp by one tick, so its version stays this close to the one that it continues."""
 
 
 def set_expiry(state: State, parts: Sequence[Dot], expire_ms: int, time: int, protocol: int) -> State:
@@ -53,3 +73,122 @@ def next_ttl_time(versions: Iterable[Version], time: int) -> int:
 
 def _shortens(versions: Iterable[Version], expire_ms: int) -> bool:
     return any(longest(version.expire_ms, expire_ms) != expire_ms for version in versions)
+
+
+def longest(first_ms: int, second_ms: int) -> int:
+    """Return the later of two expiries, where 0 means never."""
+    if first_ms == 0 or second_ms == 0:
+        return 0
+    return max(first_ms, second_ms)
+
+
+def end_of(version: Version) -> int:
+    """Return when a version expires or did expire, or 0 for never."""
+    return version.created_ms if version.flags & EXPIRED else version.expire_ms
+
+
+def ttl_rank(version: Version) -> tuple[int, int]:
+    return version.ttl_time, end_of(version) or _NEVER
+
+
+def _ends_before(ttl: Version, written: Version) -> bool:
+    """Return whether one version's TTL was over when another was written, so that it must not remove that write."""
+    return 0 < end_of(ttl) <= written.time >> COUNTER_BITS
+
+
+def with_later_ttl(version: Version, other: Version) -> Version:
+    """Return a version with the TTL of another, if that is the later change and still applies to its content.
+
+    The TTL of a STAMPED version merges apart from its content, so an increment or append does not undo a concurrent TTL
+    change. An expired cell keeps its subtotal for that, which makes the merge of such versions converge without being
+    strictly associative.
+
+    An expired cell comes back to life, and expires again when it is stored if the new TTL is over too.
+    """
+    if ttl_rank(other) <= ttl_rank(version) or _ends_before(other, version):
+        return version
+    added = other.flags & MAY_BE_OUTLIVED | STAMPED
+    if version.kind == TOMBSTONE:
+        if is_confirmed(version):
+            return version
+        if not version.payload:
+            return attrs.evolve(version, flags=version.flags | added, created_ms=end_of(other), ttl_time=other.ttl_time)
+        version = unexpired(version)
+    return attrs.evolve(version, flags=version.flags | added, expire_ms=end_of(other), ttl_time=other.ttl_time)
+
+
+def with_continued_ttls(dots: Mapping[Dot, Version], dropped: Iterable[Version]) -> dict[Dot, Version]:
+    """Apply the TTL changes that were made under one dot to the versions that continue it under another.
+
+    An appended value follows a change to the value that it has replaced. An expired cell follows a change that was
+    made to its counter in time.
+    """
+    changed = [version for version in dropped if version.flags & STAMPED]
+    source = ttl_source(dots)
+    result = dict(dots)
+    for dot, version in dots.items():
+        if version.kind == REGISTER and version.flags & STAMPED:
+            for replaced in changed:
+                if 0 < version.time - replaced.time < _APPEND_TICKS:
+                    result[dot] = with_later_ttl(result[dot], replaced)
+        elif has_subtotal(version) and source is not None and _extends_in_time(source, version):
+            result[dot] = with_later_ttl(version, source)
+    return result
+
+
+def _extends_in_time(change: Version, expired: Version) -> bool:
+    """Return whether a TTL change was made before a version expired, and makes it last longer."""
+    return 0 < change.ttl_time >> COUNTER_BITS < end_of(expired) < (end_of(change) or _NEVER)
+
+
+def has_subtotal(version: Version) -> bool:
+    """Return whether a version is the tombstone of an expired cell that a longer TTL can still bring back."""
+    return version.kind == TOMBSTONE and bool(version.payload)
+
+
+def unexpired(tombstone: Version) -> Version:
+    """Return the counter cell that a tombstone with a subtotal was."""
+    tagged, created_ms, payload = msgpack.unpackb(tombstone.payload)
+    flags = tombstone.flags & (MAY_BE_OUTLIVED | STAMPED) | tagged
+    return Version(COUNTER, flags, tombstone.time, tombstone.created_ms, created_ms, payload, tombstone.ttl_time)
+
+
+def cells_expiry(dots: Mapping[Dot, Version], kind: int = COUNTER) -> int:
+    """Return the shared expiry of the counter cells or collection versions, or 0 if there is none."""
+    source = ttl_source(dots, kind)
+    return 0 if source is None else end_of(source)
+
+
+def ttl_source(dots: Mapping[Dot, Version], kind: int = COUNTER) -> Version | None:
+    """Return the version whose TTL the counter cells or collection versions share, or None if there are none.
+
+    It has the latest TTL change. Cells also follow a change that was made to the rest of their counter. Hidden versions
+    count only if there are no others.
+    """
+    versions = [version for version in dots.values() if version.kind == kind]
+    if len(dots) < 2 or not versions:
+        return versions[0] if versions else None
+    others: list[Version] = []
+    if len(versions) < len(dots):
+        until = _hidden_until(dots, kind)
+        visible = [version for dot, version in dots.items() if (version.time, dot) > until]
+        versions = [version for version in visible if version.kind == kind] or versions
+        if kind == COUNTER:
+            others = [version for version in visible if version.flags & STAMPED and version.kind < COUNTER]
+    newest = max(versions, key=lambda version: version.time)
+    current = [each for each in (*versions, *others) if not (each.flags & STAMPED and _ends_before(each, newest))]
+    return max(current or versions, key=ttl_rank)
+
+
+def _hidden_until(dots: Mapping[Dot, Version], kind: int) -> tuple[int, Dot]:
+    """Return the (time, dot) up to which a blind delete hides versions of a kind. An expiry hides collections too."""
+    hidden = (-1, ((0, 0), 0))
+    for dot, version in dots.items():
+        if version.kind == TOMBSTONE and version.flags & BLIND and (kind == COLLECTION or not version.flags & EXPIRED):
+            hidden = max(hidden, (version.time, dot))
+    return hidden
+
+
+def is_confirmed(version: Version) -> bool:
+    """Return whether a version is the tombstone of an expiry that a quorum has confirmed (rule 7)."""
+    return version.kind == TOMBSTONE and 0 < version.created_ms <= version.ttl_time >> COUNTER_BITS

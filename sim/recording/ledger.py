@@ -15,7 +15,8 @@ import attrs
 
 from dynacache.versioning.actors import WRITER_LIMIT, WRITER_STEP, Actor, Dot
 from dynacache.versioning.hybrid_clock import timestamp_at
-from dynacache.versioning.kernel import COLLECTION, COUNTER, EXPIRED, REGISTER, STAMPED, TOMBSTONE, Version, longest
+from dynacache.versioning.kernel import COLLECTION, COUNTER, EXPIRED, REGISTER, STAMPED, TOMBSTONE, Version
+from dynacache.versioning.ttl_changes import longest
 
 from .history import StoreCause, StoreEvent
 from .states import decode

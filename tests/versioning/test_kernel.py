@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.errors import TooManySiblings
-from dynacache.versioning import kernel
+from dynacache.versioning import expiry, kernel, ttl_changes
 from dynacache.versioning.actors import Actor, Dot
 from dynacache.versioning.kernel import (
     BLIND,
@@ -91,11 +91,11 @@ def test_one_dot_keeps_its_longest_ttl() -> None:
 
 
 def test_a_ttl_extended_elsewhere_beats_the_tombstone_of_the_shorter_one() -> None:
-    expired = kernel.expire(state({(A, 1): register(1, expire_ms=5)}), 5)
+    expired = expiry.expire(state({(A, 1): register(1, expire_ms=5)}), 5)
     assert expired.dots[A, 1].kind == TOMBSTONE
     touched = state({(A, 1): register(1, expire_ms=9)})
     assert kernel.merge(expired, touched) == touched
-    again = kernel.expire(touched, 9)
+    again = expiry.expire(touched, 9)
     assert kernel.merge(again, state({(A, 1): register(1, expire_ms=5)})) == again
 
 
@@ -148,21 +148,21 @@ def test_an_older_sibling_does_not_take_the_place_of_a_winner_that_expired() -> 
     assert kernel.resolve(siblings.dots, 99).winner == (B, 1)
     before = kernel.resolve(siblings.dots, 100)
     assert before == Resolution(None, None, (), ((A, 1),))
-    assert kernel.resolve(kernel.expire(siblings, 100).dots, 100) == before
+    assert kernel.resolve(expiry.expire(siblings, 100).dots, 100) == before
 
 
 def test_an_expired_register_does_not_hide_increments() -> None:
     both = state({(A, 1): register(5, expire_ms=100), (B, 1): cell(4)})
     assert kernel.resolve(both.dots, 100).winner == (B, 1)
-    assert kernel.resolve(kernel.expire(both, 100).dots, 100).winner == (B, 1)
+    assert kernel.resolve(expiry.expire(both, 100).dots, 100).winner == (B, 1)
 
 
 def test_cells_expire_together_at_the_latest_expiry_and_never_if_one_never_does() -> None:
-    assert kernel.cells_expiry({(A, 1): cell(1, 50), (B, 1): cell(1, 90), (C, 1): register(1)}) == 90
-    assert kernel.cells_expiry({(A, 1): cell(1, 50), (B, 1): cell(1, 0)}) == 0
+    assert ttl_changes.cells_expiry({(A, 1): cell(1, 50), (B, 1): cell(1, 90), (C, 1): register(1)}) == 90
+    assert ttl_changes.cells_expiry({(A, 1): cell(1, 50), (B, 1): cell(1, 0)}) == 0
     held = state({(A, 1): cell(1, 50), (B, 1): cell(1, 90)})
-    assert kernel.expire(held, 89) is held
-    assert {v.kind for v in kernel.expire(held, 90).dots.values()} == {TOMBSTONE}
+    assert expiry.expire(held, 89) is held
+    assert {v.kind for v in expiry.expire(held, 90).dots.values()} == {TOMBSTONE}
 
 
 def test_a_hidden_version_does_not_extend_the_visible_ones() -> None:
@@ -174,31 +174,31 @@ def test_a_hidden_version_does_not_extend_the_visible_ones() -> None:
     for kind, hides in ((COLLECTION, ended), (COLLECTION, tombstone(5, BLIND)), (COUNTER, tombstone(5, BLIND))):
         old, new = Version(kind, 0, 4, 0, 0, b"\x01"), Version(kind, 0, 6, 100, 0, b"\x01")
         held = state({(A, 1): old, (B, 1): hides, (C, 1): new})
-        assert kernel.next_change(held.dots) == 100
+        assert expiry.next_change(held.dots) == 100
         assert kernel.resolve(held.dots, 99).winner == (C, 1)
         assert kernel.resolve(held.dots, 100).winner is None
-        left = kernel.expire(held, 100)
+        left = expiry.expire(held, 100)
         assert {version.kind for version in left.dots.values()} == {TOMBSTONE}
         assert left.dots[A, 1].flags & MAY_BE_OUTLIVED, "it may live on elsewhere"
-        assert kernel.next_change({(A, 1): old, (B, 1): hides}) == 0
-    assert kernel.next_change({(A, 1): cell(4), (B, 1): ended, (C, 1): cell(6, 100)}) == 0, "cells are not hidden by it"
+        assert expiry.next_change({(A, 1): old, (B, 1): hides}) == 0
+    assert expiry.next_change({(A, 1): cell(4), (B, 1): ended, (C, 1): cell(6, 100)}) == 0, "cells are not hidden by it"
 
 
 @given(states(), instants)
 def test_nothing_expires_before_the_next_change_and_something_does_then(held: State, now_ms: int) -> None:
-    change_ms = kernel.next_change(held.dots)
+    change_ms = expiry.next_change(held.dots)
     if change_ms == 0:
-        assert kernel.expire(held, now_ms + 2**50) is held
+        assert expiry.expire(held, now_ms + 2**50) is held
     else:
-        assert kernel.expire(held, change_ms - 1) is held
-        assert kernel.expire(held, change_ms) != held
+        assert expiry.expire(held, change_ms - 1) is held
+        assert expiry.expire(held, change_ms) != held
 
 
 @given(states(), instants)
 def test_expiring_keeps_dots_and_context_and_happens_once(held: State, now_ms: int) -> None:
-    expired = kernel.expire(held, now_ms)
+    expired = expiry.expire(held, now_ms)
     assert (expired.context, expired.dots.keys()) == (held.context, held.dots.keys())
-    assert kernel.expire(expired, now_ms) is expired
+    assert expiry.expire(expired, now_ms) is expired
     assert kernel.resolve(expired.dots, now_ms) == kernel.resolve(held.dots, now_ms)
 
 
@@ -227,22 +227,22 @@ def test_which_versions_can_outlive_a_write(held: Version, expire_ms: int, outli
 
 @given(states(), st.one_of(st.just(0), st.integers(1, 10)))
 def test_a_touch_only_lengthens_and_never_changes_the_winner(held: State, expire_ms: int) -> None:
-    touched = kernel.apply_touch(held, expire_ms, None)
+    touched = expiry.apply_touch(held, expire_ms, None)
     assert kernel.resolve(touched.dots, None) == kernel.resolve(held.dots, None)
     assert touched.context == held.context
     for dot, version in held.dots.items():
         after = touched.dots[dot].expire_ms
-        assert kernel.longest(version.expire_ms, after) == after
+        assert ttl_changes.longest(version.expire_ms, after) == after
     assert kernel.merge(held, touched) == touched
 
 
 def test_a_touch_of_an_invisible_dot_does_nothing() -> None:
     held = state({(A, 1): register(1, 50), (B, 1): register(2, 50)})
-    assert kernel.apply_touch(held, 90, (A, 1)) is held
-    assert kernel.apply_touch(held, 90, (B, 1)).dots[B, 1].expire_ms == 90
+    assert expiry.apply_touch(held, 90, (A, 1)) is held
+    assert expiry.apply_touch(held, 90, (B, 1)).dots[B, 1].expire_ms == 90
 
 
 def test_a_touch_of_a_number_with_increments_reaches_both() -> None:
     held = state({(A, 1): register(1, 50), (B, 1): cell(2, 50)})
-    touched = kernel.apply_touch(held, 90, None)
+    touched = expiry.apply_touch(held, 90, None)
     assert {version.expire_ms for version in touched.dots.values()} == {90}

@@ -48,7 +48,7 @@ from dynacache.coordinator.write.write import Write
 from dynacache.errors import DynacacheError, RequestError, Unconfirmed
 from dynacache.events import ConnectionId, Message
 from dynacache.types import Level
-from dynacache.versioning import kernel
+from dynacache.versioning import kernel, ttl_changes
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.kernel import State, Version
@@ -270,7 +270,7 @@ class _Correction(Transaction):
         """Set the expiry of the write or of a later change. Clock skew can make a missed write look like one."""
         missed_dates = set(map(date_of_ttl, self.missed.values()))
         changes = [each for each in self.at_first_report.dots.values() if each.ttl_time not in {0, *missed_dates}]
-        expire_ms = kernel.end_of(max((*self.written.dots.values(), *changes), key=date_of_ttl))
+        expire_ms = ttl_changes.end_of(max((*self.written.dots.values(), *changes), key=date_of_ttl))
         update = self.load(self._touch(max(1, expire_ms - self.context.turn.now_ms) if expire_ms else 0))
         update.ttl_time = self.ttl_time
         self.apply(update)

@@ -6,7 +6,7 @@ difference.
 
 When a collection expires, the dots of its members are forgotten too. The members may survive on a replica that has seen
 a longer TTL, and must then be able to merge back. This is why members have their own actors. Older members cannot
-return, because the tombstone of the last write hides them by timestamp (``kernel.expire``).
+return, because the tombstone of the last write hides them by timestamp (``expiry.expire``).
 
 A collection created without a quorum read (YIELDING) must not hide by timestamp, because an older collection may exist
 elsewhere. It keeps the dots of its members instead, and so removes only those it has seen, until it merges with a
@@ -20,7 +20,7 @@ from typing import Final
 
 import attrs
 
-from dynacache.versioning import invalidation_rules, kernel
+from dynacache.versioning import expiry, invalidation_rules, kernel, ttl_changes
 from dynacache.versioning.actors import WRITER_LIMIT, Dot, may_write_members
 from dynacache.versioning.attachments import ANY_TAG, join_tags, tags_of
 from dynacache.versioning.collections.cells import (
@@ -74,7 +74,7 @@ def merge(first: Collection, second: Collection) -> Collection:
 
 def expire(collection: Collection, now_ms: int) -> Collection:
     """Expire versions. Members go with the last COLLECTION version. Returns the argument if nothing expires."""
-    state = kernel.expire(collection.state, now_ms)
+    state = expiry.expire(collection.state, now_ms)
     if state is collection.state:
         return collection
     if any(version.kind == COLLECTION for version in state.dots.values()):
@@ -90,7 +90,7 @@ def is_extended_by(collection: Collection, other: Collection) -> bool:
     """Return whether a merge with ``other`` would discard the tombstones that a collection leaves when it expires."""
     own = collection.state
     versions = [version for version in own.dots.values() if version.kind == COLLECTION]
-    return all(_is_outlived(kernel.remains(version), other.state, own) for version in versions)
+    return all(_is_outlived(expiry.remains(version), other.state, own) for version in versions)
 
 
 @attrs.define(eq=False)
@@ -278,7 +278,7 @@ def _with_missed_expiry(collection: Collection, other: Collection) -> Collection
     current = [dot for dot in live if dot in known.dots or not kernel.covers(known, dot)]
     if len(current) == len(live):
         return collection
-    expired = {dot: known.dots[dot] for dot in current if known.dots.get(dot) == kernel.remains(dots[dot])}
+    expired = {dot: known.dots[dot] for dot in current if known.dots.get(dot) == expiry.remains(dots[dot])}
     end_ms = max([dots[dot].expire_ms for dot in expired], default=0)
     # Another version may have extended the TTL, unless it belongs to a collection created after the expiry.
     if not end_ms or any(dots[dot].created_ms < end_ms for dot in current if dot not in expired):
@@ -292,7 +292,7 @@ def _is_outlived(tombstone: Version, other: State, own: State) -> bool:
     The tombstone would otherwise hide the older members of a live collection.
     """
     end_ms = tombstone.created_ms
-    return not kernel.is_confirmed(tombstone) and any(
+    return not ttl_changes.is_confirmed(tombstone) and any(
         each.kind == COLLECTION
         and each.created_ms <= milliseconds(tombstone.time) < end_ms < (each.expire_ms or inf)
         and each.time > tombstone.time
@@ -309,7 +309,7 @@ def _with_confirmed_expiry(state: State, replaced: Version) -> State:
     """
     end_ms = replaced.created_ms
     is_extended = any(each.kind == COLLECTION and each.created_ms < end_ms for each in state.dots.values())
-    if not (is_extended and kernel.is_confirmed(replaced) and replaced.flags & BLIND):
+    if not (is_extended and ttl_changes.is_confirmed(replaced) and replaced.flags & BLIND):
         return state
     actor = timestamp_at(end_ms), WRITER_LIMIT
     return kernel.merge(state, State({actor: 1}, frozenset(), {(actor, 1): replaced}))
@@ -320,7 +320,7 @@ def _without_yielded_dots(collection: Collection, other: Collection) -> Collecti
     if collection.pages.count:
         return collection
     for dot, version in collection.state.dots.items():
-        is_yielding = version.kind == TOMBSTONE and version.flags & YIELDING and not kernel.is_confirmed(version)
+        is_yielding = version.kind == TOMBSTONE and version.flags & YIELDING and not ttl_changes.is_confirmed(version)
         if is_yielding and kernel.covers(other.state, dot):
             held = other.state.dots.get(dot)
             is_live_there = _has_covered_member(other, collection.state) if held is None else held.kind != TOMBSTONE

@@ -39,7 +39,8 @@ from dynacache.versioning.collections.packed_pages import (
 )
 from dynacache.versioning.collections.pages import DIGEST_BYTES, NO_PAGES, PAGE_BYTES, Pages, from_packed, unpack_page
 from dynacache.versioning.encoding import pack
-from dynacache.versioning.kernel import COLLECTION, SLIDING, State, Version, next_change
+from dynacache.versioning.expiry import next_change
+from dynacache.versioning.kernel import COLLECTION, SLIDING, State, Version
 from dynacache.versioning.layout import (
     COLLECTED,
     COLLECTED_HEAD,

@@ -14,7 +14,7 @@ from typing import Final
 import attrs
 import mmh3
 
-from dynacache.versioning import kernel, ttl_changes
+from dynacache.versioning import expiry, kernel, ttl_changes
 from dynacache.versioning.actors import FLOOR, Actor, Dot
 from dynacache.versioning.attachments import HAS_STAMP
 from dynacache.versioning.collections.merge import expire as expire_collection
@@ -197,14 +197,14 @@ def touch(old: bytes, expire_ms: int, dot: Dot | None = None) -> bytes:
         return old
     if kind == MANY:
         state = decode(old)
-        touched = kernel.apply_touch(state, expire_ms, dot)
+        touched = expiry.apply_touch(state, expire_ms, dot)
         if touched is state:
             return old
         if is_collected(old):
             return encode_collection(attrs.evolve(decode_collection(old), state=touched), old[LOCAL_AT])
         return encode(touched, old[LOCAL_AT])
     held: int = _EXPIRY.unpack_from(old, EXPIRY_AT)[0]
-    if kernel.longest(held, expire_ms) == held or (dot is not None and live_dot(old) != dot):
+    if ttl_changes.longest(held, expire_ms) == held or (dot is not None and live_dot(old) != dot):
         return old
     return old[:EXPIRY_AT] + _EXPIRY.pack(expire_ms) + old[EXPIRY_END:]
 
@@ -249,7 +249,7 @@ def clean(record: bytes, now_ms: int) -> bytes | None:
         if kernel.is_spent(collection.state):
             return None
         return encode_collection(collection, _local_flags_after(record, before, collection))
-    state = kernel.expire(decode(record), now_ms)
+    state = expiry.expire(decode(record), now_ms)
     return None if kernel.is_spent(state) else encode(state, record[LOCAL_AT])
 
 

@@ -14,11 +14,11 @@ import attrs
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.collections.record import decode_collection, encode_collection, is_collected, is_single
 from dynacache.versioning.hybrid_clock import milliseconds, timestamp_at
-from dynacache.versioning.kernel import COUNTER, EXPIRED, MAY_BE_OUTLIVED, REGISTER, Version, has_subtotal
+from dynacache.versioning.kernel import COUNTER, EXPIRED, MAY_BE_OUTLIVED, REGISTER, Version
 from dynacache.versioning.layout import ENTRY_COUNT_AT, HEADER, KIND_AT, LOCAL_AT, MANY, RECORD_FLAGS_AT, VALUE, decode
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.fast_merge import is_live_counter
-from dynacache.versioning.ttl_changes import last_ttl_time
+from dynacache.versioning.ttl_changes import has_subtotal, last_ttl_time
 
 
 def lacks_mark(record: bytes) -> bool:

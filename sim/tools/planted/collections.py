@@ -16,7 +16,7 @@ from dynacache.coordinator.write import replica
 from dynacache.datatypes import collections
 from dynacache.repair.hints import store as hints
 from dynacache.types import Level
-from dynacache.versioning import kernel
+from dynacache.versioning import ttl_changes
 from dynacache.versioning.collections import merge as collection_merge
 from dynacache.versioning.collections import write as collection_write
 from dynacache.versioning.collections.cells import Cells, listed
@@ -276,7 +276,7 @@ BUGS = (
     Bug(
         "the earlier TTL counts", "I5",
         "of two TTLs that a collection has from concurrent writers the next write takes the earlier change",
-        (Patch(kernel, "_ttl_rank", _earliest_change),), lambda: _beside(OperationKind.TOUCH, ttl_s=600.0),
+        (Patch(ttl_changes, "ttl_rank", _earliest_change),), lambda: _beside(OperationKind.TOUCH, ttl_s=600.0),
     ),
     Bug(
         "members are numbered anew", "I5",

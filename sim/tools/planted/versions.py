@@ -227,7 +227,7 @@ BUGS = (
     Bug(
         "an increment undoes a TTL change", "I21",
         "of two forms of a subtotal the later one wins with its TTL, even if it has expired",
-        (Patch(kernel, "_with_ttl", _keep_own_ttl),), _renewed_in_an_outage,
+        (Patch(ttl_changes, "with_later_ttl", _keep_own_ttl),), _renewed_in_an_outage,
         lambda scenario: scenario.options.renewed_ttls,
     ),
     Bug(

@@ -5,7 +5,8 @@ import msgpack
 import pytest
 
 from dynacache.datatypes.counter import increment
-from dynacache.versioning.kernel import State, remains
+from dynacache.versioning.expiry import remains
+from dynacache.versioning.kernel import State
 from dynacache.versioning.layout import MANY, decode, encode
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.last_write_wins import keep_newest
