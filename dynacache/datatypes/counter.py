@@ -10,7 +10,7 @@ before protocol 3. A cell that the set or delete has not seen at all survives.
 
 A key has one TTL, which an increment sets on every cell and on the register (``ttl_changes``). A cell also inherits the
 key's tags. After an invalidation, an actor's next cell starts at zero. If the actor missed the invalidation, its whole
-cell is invalidated later (``fates``).
+cell is invalidated later (``invalidation_rules``).
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -59,6 +59,9 @@ from dynacache.versioning.layout import (
 from dynacache.versioning.records.fast_merge import plain_counter, with_cell
 from dynacache.versioning.records.packed import mint, split
 from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM, Number, total
+
+_ENTRY, _N, _KIND, _FLAGS, _TIME, _EXPIRE_MS, _CREATED_MS, _PAYLOAD, _TTL_TIME = range(9)
+"""The fields of a version, as ``layout`` lists them."""
 
 _unpack = msgpack.unpackb
 _OWN: Final = bytes((OWN_BASE,))
@@ -183,7 +186,11 @@ def plain_sum(versions: list[list[Any]]) -> int | None:
     """Return the value of a ``plain_counter``, or None unless it is a sum of integers within 64 bits."""
     value = 0
     for version in versions:
-        number = _unpack(version[7]) if version[2] == COUNTER else number_of(version[3], version[7], digits=False)
+        number = (
+            _unpack(version[_PAYLOAD])
+            if version[_KIND] == COUNTER
+            else number_of(version[_FLAGS], version[_PAYLOAD], digits=False)
+        )
         if type(number) is not int:
             return None
         value += number
@@ -204,7 +211,7 @@ def _count_on(
     versions = plain_counter(old)
     if versions is None or (value := plain_sum(versions)) is None:
         return None
-    held_ms = versions[0][5]
+    held_ms = versions[0][_EXPIRE_MS]
     expire_ms = held_ms if new_expire_ms is None else new_expire_ms
     if 0 < held_ms <= now_ms or not (expire_ms == held_ms or 0 < held_ms < expire_ms):
         return None
@@ -216,14 +223,14 @@ def _count_on(
     flags = MAY_BE_OUTLIVED if history_unknown else 0
     ttl_time = 0
     for at, version in enumerate(versions):
-        flags |= version[3]
-        if len(version) > 8:
-            ttl_time = max(ttl_time, version[8])
-        elif version[2] == REGISTER and is_stamped:
-            ttl_time = max(ttl_time, version[4])
-        if version[0] == index:
+        flags |= version[_FLAGS]
+        if len(version) > _TTL_TIME:
+            ttl_time = max(ttl_time, version[_TTL_TIME])
+        elif version[_KIND] == REGISTER and is_stamped:
+            ttl_time = max(ttl_time, version[_TIME])
+        if version[_ENTRY] == index:
             place = at
-    _, _, kind, _, own_time, _, began_ms, payload = versions[place][:8]
+    _, _, kind, _, own_time, _, began_ms, payload = versions[place][:_TTL_TIME]
     if place < 0 or kind != COUNTER:
         return None
     if is_stamped and new_expire_ms is not None:

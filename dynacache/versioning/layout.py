@@ -12,8 +12,8 @@ An entry is (birth 8 B, writer 4 B, n 4 B). A pruned clock begins with (0 8 B, f
 - TOMBSTONE is the same without a value. If it is STAMPED, its payload is its ``ttl_time``.
 - MANY is everything else. The payload is a msgpack list of ``[entry_index, n, kind, flags, time, expire_ms, created_ms,
   payload]``, sorted by dot. A version with a dated TTL change adds ``ttl_time``. The header has the newest
-  ``time`` and the next expiry. With the flag COLLECTED the payload is different (``collected``), and ``decode`` returns
-  only the versions.
+  ``time`` and the next expiry. With the flag COLLECTED the payload is different (``collections.record``), and
+  ``decode`` returns only the versions.
 
 Equal states have equal bytes, except for byte 0, which is local to the process and 0 on the wire. Integers are
 big-endian, so packed clocks compare as bytes.
@@ -104,6 +104,11 @@ def fitted(state: State, is_partial: bool = False) -> State:
     if len(state.context) > ENTRY_LIMIT:
         raise Overloaded(f"the key's version vector needs {len(state.context)} actors, the limit is {ENTRY_LIMIT}")
     return state
+
+
+def expiry_of(record: bytes) -> int:
+    """Return when the next version of a record expires, or 0 for never."""
+    return int.from_bytes(record[EXPIRY_AT:EXPIRY_END])
 
 
 def has_dots_below_floor(record: bytes) -> bool:

@@ -37,7 +37,7 @@ from dynacache.storage.memory.workspace import Use
 from dynacache.types import Level
 from dynacache.versioning.collections.packed_pages import is_packed, packed_limit
 from dynacache.versioning.collections.record import SLIDES, member_count
-from dynacache.versioning.layout import RECORD_FLAGS_AT
+from dynacache.versioning.layout import RECORD_FLAGS_AT, expiry_of
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import FLAG_STATES, FLAG_UNCOUNTED, RESULT
 from dynacache.wire.metadata import META_KEY_STATES, META_SESSION_MARK
@@ -179,7 +179,7 @@ def _has_one_replica(route: Route) -> bool:
 
 def _has_members(record: bytes, now_ms: int) -> bool:
     """Return cheaply whether a record is an unexpired collection with members."""
-    is_expired = 0 < packed.HEADER.unpack_from(record)[6] <= now_ms
+    is_expired = 0 < expiry_of(record) <= now_ms
     return packed.is_collected(record) and not (is_expired or is_emptied(record))
 
 

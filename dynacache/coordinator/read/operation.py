@@ -30,7 +30,7 @@ from dynacache.runtime.in_flight import InFlight
 from dynacache.runtime.routes import Route, Target
 from dynacache.runtime.turn import NO_CLIENT, Turn
 from dynacache.types import Level, MissReason, NodeId
-from dynacache.versioning.layout import KIND_AT
+from dynacache.versioning.layout import KIND_AT, expiry_of
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.context import Context, reaches
 from dynacache.versioning.records.page_diff import from_answer, is_large, sketch
@@ -504,7 +504,7 @@ class ReadOperation:
         if not is_quorum_read or not self._is_for_client():
             return None
         final = confirmed(found, self.turn.now_ms)
-        expire_ms = packed.HEADER.unpack_from(found)[6]
+        expire_ms = expiry_of(found)
         has_expired = final is not found or 0 < expire_ms <= self.turn.now_ms
         if not has_expired or not self._is_confirmed(found):
             return None

@@ -1,6 +1,6 @@
 """Validation of collection records, after ``validation`` has checked the clock.
 
-``collected`` and ``collecting`` can process every accepted record. Page digests are combined but not recomputed, which
+``record`` and ``merge`` can process every accepted record. Page digests are combined but not recomputed, which
 would cost half a microsecond per member. A wrong digest only makes replicas differ.
 """
 

@@ -218,7 +218,7 @@ def _version(shape: Shape, time: int, now_ms: int, state: State, history_unknown
     versions = state.dots
     if unasked and all(version.flags & YIELDING for version in versions.values() if version.kind == COLLECTION):
         flags |= YIELDING
-    if shape.expire_ms:  # any later write may extend the TTL, without a quorum read (``extension``)
+    if shape.expire_ms:  # any later write may extend the TTL, without a quorum read (``records.ttl_extension``)
         flags |= MAY_BE_OUTLIVED
     if flags & TAGGED and (
         history_unknown or flags & UNEVEN or may_lack_a_tag(flags, shape.payload, versions.values())

@@ -38,6 +38,9 @@ from dynacache.versioning.layout import (
 FAST_ENTRY_LIMIT: Final = 24
 """Longer clocks take the general path."""
 
+_ENTRY, _N, _KIND, _FLAGS, _TIME, _EXPIRE_MS, _CREATED_MS, _PAYLOAD, _TTL_TIME = range(9)
+"""The fields of a version, as ``layout`` lists them."""
+
 _FLOOR_END: Final = HEADER_BYTES + ENTRY_BYTES
 
 # For each clock length, a reader that returns a flat tuple: actor as bytes, n, actor, n, ...
@@ -148,14 +151,14 @@ def plain_counter(record: bytes) -> list[list[Any]] | None:
         return None
     versions: list[list[Any]] = _unpack(record[clock_end:])
     if len(versions) == 1:
-        return versions if versions[0][2] == COUNTER and versions[0][3] in _PLAIN_FLAGS else None
+        return versions if versions[0][_KIND] == COUNTER and versions[0][_FLAGS] in _PLAIN_FLAGS else None
     registers = 0
     for version in versions:
-        if version[3] not in _PLAIN_FLAGS or version[5] != versions[0][5]:
+        if version[_FLAGS] not in _PLAIN_FLAGS or version[_EXPIRE_MS] != versions[0][_EXPIRE_MS]:
             return None
-        if version[2] == REGISTER:
+        if version[_KIND] == REGISTER:
             registers += 1
-        elif version[2] != COUNTER:
+        elif version[_KIND] != COUNTER:
             return None
     return versions if registers < 2 and registers < len(versions) else None
 
@@ -176,7 +179,7 @@ def with_cell(
     Returns None unless the cell is its actor's only one, its time advances, and the counter stays plain. Changes
     ``versions``.
     """
-    index, n, kind, _, held_time, held_ms = versions[place][:6]
+    index, n, kind, _, held_time, held_ms = versions[place][:_CREATED_MS]
     newest = time
     layout: struct.Struct = _HEADS[record[ENTRY_COUNT_AT]][index]
     head, _, _, before, last_n, after = layout.unpack_from(record)
@@ -184,9 +187,9 @@ def with_cell(
         return None
     if len(versions) > 1:
         others = versions[:place] + versions[place + 1 :]
-        if expire_ms != held_ms or any(other[0] == index and other[2] == COUNTER for other in others):
+        if expire_ms != held_ms or any(other[_ENTRY] == index and other[_KIND] == COUNTER for other in others):
             return None
-        newest = max(time, *[other[4] for other in others])
+        newest = max(time, *[other[_TIME] for other in others])
     versions[place] = [index, n, COUNTER, flags, time, expire_ms, created_ms, pack(number)]
     if ttl_time:
         versions[place].append(ttl_time)
@@ -202,7 +205,9 @@ def _next_counter(held: bytes, incoming: bytes) -> bytes | None:
     while arrived[place] == versions[place]:
         place += 1
     cell = arrived[place]
-    checked = _CELL_RANGES.pack(*cell[3:7], _unpack(cell[7]), cell[8] if len(cell) > 8 else 0)
+    checked = _CELL_RANGES.pack(
+        *cell[_FLAGS:_PAYLOAD], _unpack(cell[_PAYLOAD]), cell[_TTL_TIME] if len(cell) > _TTL_TIME else 0
+    )
     flags, time, expire_ms, created_ms, number, ttl_time = _CELL_RANGES.unpack(checked)
     if flags not in _PLAIN_FLAGS or not _has_later_ttl(ttl_time, expire_ms, versions[place]):
         return None
@@ -213,6 +218,6 @@ def _next_counter(held: bytes, incoming: bytes) -> bytes | None:
 
 def _has_later_ttl(ttl_time: int, expire_ms: int, held: list[Any]) -> bool:
     """Return whether a cell's TTL wins over that of its form held here, which may have a change that it has missed."""
-    held_time = held[8] if len(held) > 8 else 0
-    held_ms = held[5]
+    held_time = held[_TTL_TIME] if len(held) > _TTL_TIME else 0
+    held_ms = held[_EXPIRE_MS]
     return ttl_time > held_time or (ttl_time == held_time and (expire_ms == held_ms or 0 < held_ms < expire_ms))

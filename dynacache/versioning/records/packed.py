@@ -1,8 +1,8 @@
 """Merge, expiry and comparison of packed records (``layout``).
 
 Common cases, such as one live version or a dominating clock, are decided on the bytes, which is about ten times cheaper
-than decoding. The rest goes through ``kernel`` or ``collecting``. Both paths give the same canonical bytes, and the
-tests compare them.
+than decoding. The rest goes through ``kernel`` or ``collections.merge``. Both paths give the same canonical bytes,
+and the tests compare them.
 
 Byte 0 never leaves the process: pass a record through ``wire`` before sending it.
 """

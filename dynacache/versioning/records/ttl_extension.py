@@ -15,7 +15,16 @@ from dynacache.versioning.actors import Dot
 from dynacache.versioning.collections.record import decode_collection, encode_collection, is_collected, is_single
 from dynacache.versioning.hybrid_clock import milliseconds, timestamp_at
 from dynacache.versioning.kernel import COUNTER, EXPIRED, MAY_BE_OUTLIVED, REGISTER, Version
-from dynacache.versioning.layout import ENTRY_COUNT_AT, HEADER, KIND_AT, LOCAL_AT, MANY, RECORD_FLAGS_AT, VALUE, decode
+from dynacache.versioning.layout import (
+    ENTRY_COUNT_AT,
+    KIND_AT,
+    LOCAL_AT,
+    MANY,
+    RECORD_FLAGS_AT,
+    VALUE,
+    decode,
+    expiry_of,
+)
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.fast_merge import is_live_counter
 from dynacache.versioning.ttl_changes import has_subtotal, last_ttl_time
@@ -25,7 +34,7 @@ def lacks_mark(record: bytes) -> bool:
     """Return whether some version of a record would expire without a tombstone."""
     if record[KIND_AT] == MANY:
         return any(map(_lacks_mark, decode(record).dots.values()))
-    return not record[RECORD_FLAGS_AT] & MAY_BE_OUTLIVED and HEADER.unpack_from(record)[6] != 0
+    return not record[RECORD_FLAGS_AT] & MAY_BE_OUTLIVED and expiry_of(record) != 0
 
 
 def may_lack_quorum_mark(record: bytes, new_writer: int) -> bool:
@@ -49,9 +58,9 @@ def may_lack_quorum_mark(record: bytes, new_writer: int) -> bool:
 
 def extends(before: bytes, after: bytes, now_ms: int) -> bool:
     """Return whether a change makes a live key expire later."""
-    before_ms = HEADER.unpack_from(before)[6]
-    after_ms = HEADER.unpack_from(after)[6]
-    return bool(before_ms > now_ms and not 0 < after_ms <= before_ms)
+    before_ms = expiry_of(before)
+    after_ms = expiry_of(after)
+    return before_ms > now_ms and not 0 < after_ms <= before_ms
 
 
 def marked(record: bytes) -> bytes:
