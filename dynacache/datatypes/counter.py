@@ -95,7 +95,7 @@ def increment(
     digits is not a number, and only a counter with one cell can have its TTL shortened. ``invalidated_until`` returns
     the key's newest invalidation time for some tags.
 
-    Two options are for a coordinator that cannot ask most owners. With ``ttl_yields`` the TTL gets no date, so that
+    Two options are for a coordinator that cannot ask all owners. With ``ttl_yields`` the TTL gets no date, so that
     the TTL of an existing counter wins. With ``spares_expired``, the cells that have expired here are not superseded,
     because the other owners may have extended them.
 
@@ -178,8 +178,11 @@ def _with_ttl(
     if protocol not in features.DATED_TTL_CHANGES:
         state = ttl_changes.set_expiry(state, parts, expire_ms, time, protocol) if differing else state
         return state, ttl_changes.last_ttl_time([state.dots[part] for part in parts])
-    ttl_time = ttl_changes.inherited_ttl_time(versions) if is_kept else ttl_changes.next_ttl_time(versions, time)
-    return ttl_changes.with_expiry(state, differing if is_kept else parts, expire_ms, ttl_time, STAMPED), ttl_time
+    if is_kept:
+        ttl_time = ttl_changes.inherited_ttl_time(versions)
+        return ttl_changes.with_expiry(state, differing, expire_ms, ttl_time, STAMPED), ttl_time
+    ttl_time = ttl_changes.next_ttl_time(ttl_changes.last_ttl_time(versions), time)
+    return ttl_changes.with_expiry(state, parts, expire_ms, ttl_time, STAMPED), ttl_time
 
 
 def plain_sum(versions: list[list[Any]]) -> int | None:

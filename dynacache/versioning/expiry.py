@@ -18,7 +18,6 @@ from dynacache.versioning.version import (
     STAMPED,
     TAGGED,
     TOMBSTONE,
-    YIELDING,
     State,
     Version,
 )
@@ -60,9 +59,7 @@ def _expired(version: Version, source: Version, now_ms: int) -> Version:
 def remains(version: Version) -> Version:
     """Return the tombstone of an expired or invalidated version."""
     flags = version.flags & (MAY_BE_OUTLIVED | STAMPED) | EXPIRED
-    if version.kind == COLLECTION and version.flags & YIELDING:
-        flags |= YIELDING
-    elif version.kind != COUNTER:
+    if version.kind != COUNTER:
         flags |= BLIND
     return Version(TOMBSTONE, flags, version.time, 0, version.expire_ms, b"", version.ttl_time)
 

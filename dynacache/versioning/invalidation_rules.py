@@ -15,7 +15,7 @@ import attrs
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.expiry import remains
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.versioning.kernel import BLIND, COLLECTION, COUNTER, MAY_BE_OUTLIVED, TOMBSTONE, YIELDING, State, Version
+from dynacache.versioning.kernel import BLIND, COLLECTION, COUNTER, MAY_BE_OUTLIVED, TOMBSTONE, State, Version
 from dynacache.versioning.ttl_changes import has_subtotal, unexpired
 
 ALIVE: Final = 0
@@ -62,5 +62,5 @@ def _tombstone_of(version: Version, outcome: int) -> Version:
         return attrs.evolve(left, flags=left.flags | MAY_BE_OUTLIVED)
     if version.kind == COLLECTION:
         # Members that this replica has not seen may have other tags, so the tombstone must not hide by timestamp.
-        return attrs.evolve(left, flags=left.flags & ~(BLIND | YIELDING))
+        return attrs.evolve(left, flags=left.flags & ~BLIND)
     return left

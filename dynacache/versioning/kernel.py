@@ -31,6 +31,7 @@ from dynacache.versioning.version import (
     COUNTER,
     EXPIRED,
     FILL,
+    LEGACY,
     MAY_BE_OUTLIVED,
     RAW,
     REGISTER,
@@ -39,7 +40,6 @@ from dynacache.versioning.version import (
     TAGGED,
     TOMBSTONE,
     UNEVEN,
-    YIELDING,
     State,
     Version,
 )
@@ -52,6 +52,7 @@ __all__ = [
     "EMPTY",
     "EXPIRED",
     "FILL",
+    "LEGACY",
     "MAY_BE_OUTLIVED",
     "RAW",
     "REGISTER",
@@ -61,7 +62,6 @@ __all__ = [
     "TAGGED",
     "TOMBSTONE",
     "UNEVEN",
-    "YIELDING",
     "Resolution",
     "State",
     "Version",
@@ -220,7 +220,7 @@ def _fills_yield(dots: Mapping[Dot, Version]) -> bool:
     return any(
         v.kind == COLLECTION
         or (v.kind == REGISTER and not v.flags & FILL)
-        or (v.kind == TOMBSTONE and (not v.flags & EXPIRED or v.flags & (BLIND | YIELDING)))
+        or (v.kind == TOMBSTONE and (not v.flags & EXPIRED or v.flags & (BLIND | LEGACY)))
         for v in dots.values()
     )
 
@@ -252,7 +252,7 @@ def trimmed(state: State) -> State:
 
 def _rank(version: Version) -> tuple[bool, int, tuple[int, int], bool, int, int, int, int, bytes]:
     """A total order over the forms that one dot's version can take. Only increments and ``pruning`` change its time."""
-    is_final_cell = not version.flags & (BLIND | YIELDING) and ttl_changes.is_confirmed(version)
+    is_final_cell = not version.flags & (BLIND | LEGACY) and ttl_changes.is_confirmed(version)
     alive = version.kind != TOMBSTONE
     rest = (version.kind, version.flags, version.created_ms, version.expire_ms, version.payload)
     return (is_final_cell, version.time, ttl_changes.ttl_rank(version), alive, *rest)

@@ -1,7 +1,28 @@
-"""Changes the TTL of a value or counter in place. No dot is minted, so no concurrent write is superseded.
+"""Which TTL a key has when replicas disagree: the rules, each with an example and the places that apply it.
 
-A merge keeps the change with the later ``ttl_time`` (``kernel``). From protocol 4 every change is dated. Before it only
-a shortening is, so of two extensions the longer one wins.
+A value or counter changes its TTL in place, so the change supersedes no concurrent write. A collection writes a new
+version. Either way the change has a *date*, ``ttl_time``. Before protocol 4 only a shortening has one. Below, A and B
+are the sides of a network partition, and the numbers are seconds.
+
+1. The later change wins, and at equal dates the longer TTL (``ttl_rank``). A sets an hour at 1, and B a minute at 2:
+   the key gets the minute. ``kernel.merge`` applies this, and so do the fast paths ``packed._by_stamps`` and
+   ``fast_merge._has_later_ttl``. ``addition_checks`` and ``checked_writes`` ask ``has_change_after``.
+2. A new change is dated after those that it has seen (``next_ttl_time``). A node whose clock shows 4 replaces a change
+   from 5: it dates its own just after 5. ``datatypes.counter`` and ``datatypes.collections`` call this, and the fast
+   paths ``counter._count_on`` and ``Settled._next_version`` repeat it.
+3. A value's write counts as a change, and a collection's default TTL as the oldest one (``date_of_ttl``,
+   ``DEFAULT_TTL_TIME``). A touches a hash at 1, and B creates it at 2 with its namespace's default: A's TTL holds.
+   Increments and appends pass that date on (``inherited_ttl_time``, and the fast path ``counter._count_on``).
+4. A TTL merges apart from the content, unless it was over before that was written (``with_later_ttl``). A touches a
+   counter at 1, and B increments it at 2: the sum has A's TTL. The cells of a counter share one TTL, and so do the
+   versions of a collection (``ttl_source``). ``kernel`` and ``expiry`` apply this.
+5. A sliding renewal lengthens the change that it continues, and keeps its date (``renews``). A read on A moves the
+   expiry from 30 to 50, and B adds a member: all members live until 50. The fast path ``Settled.merge`` declines.
+6. The later change also wins against an expiry. A moves the expiry from 30 to 90, and B adds a member and lets the key
+   expire: A's members live until 90. A tombstone keeps its TTL's date, so rule 1 decides under one dot.
+   ``collections.merge`` asks ``undoes_expiry`` for the tombstone of another write.
+7. A confirmed expiry is final (``is_confirmed``). A strict read on B misses that key at 40: it stays expired.
+   ``records.ttl_extension`` confirms, and ``coordinator.read.final_expiry`` says which reads may.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -20,11 +41,15 @@ from dynacache.versioning.version import (
     EXPIRED,
     MAY_BE_OUTLIVED,
     REGISTER,
+    SLIDING,
     STAMPED,
     TOMBSTONE,
     State,
     Version,
 )
+
+DEFAULT_TTL_TIME: Final = 1
+"""The date of a collection's default TTL. Without one, its tombstone would look like that of a plain value."""
 
 _NEVER: Final = 1 << 64
 _APPEND_TICKS: Final = 1 << COUNTER_BITS
@@ -34,11 +59,12 @@ _APPEND_TICKS: Final = 1 << COUNTER_BITS
 def set_expiry(state: State, parts: Sequence[Dot], expire_ms: int, time: int, protocol: int) -> State:
     """Change the expiry of some versions (0 for never) at the hybrid time ``time``."""
     versions = [state.dots[dot] for dot in parts]
+    last_time = last_ttl_time(versions)
     if protocol in features.DATED_TTL_CHANGES:
-        return with_expiry(state, parts, expire_ms, next_ttl_time(versions, time), STAMPED)
+        return with_expiry(state, parts, expire_ms, next_ttl_time(last_time, time), STAMPED)
     if _shortens(versions, expire_ms):
-        return with_expiry(state, parts, expire_ms, next_ttl_time(versions, time))
-    return with_expiry(state, parts, expire_ms, last_ttl_time(versions))
+        return with_expiry(state, parts, expire_ms, next_ttl_time(last_time, time))
+    return with_expiry(state, parts, expire_ms, last_time)
 
 
 def with_expiry(state: State, parts: Sequence[Dot], expire_ms: int, ttl_time: int, flags: int = 0) -> State:
@@ -61,14 +87,26 @@ def last_ttl_time(versions: Iterable[Version]) -> int:
     return max([version.ttl_time for version in versions], default=0)
 
 
+def has_change_after(versions: Iterable[Version], ttl_time: int) -> bool:
+    """Return whether one of these versions has a TTL change that wins over one of this date (rule 1)."""
+    return last_ttl_time(versions) > ttl_time
+
+
+def date_of_ttl(version: Version) -> int:
+    """Return when a version got its TTL (rule 3): by a change, or else by its write. An increment decides no TTL."""
+    if version.ttl_time > DEFAULT_TTL_TIME:
+        return version.ttl_time
+    return 0 if version.kind == COUNTER else version.time
+
+
 def inherited_ttl_time(versions: Iterable[Version]) -> int:
-    """Return the date of the TTL that an increment or append keeps. A value's own write counts as a change."""
-    return max([each.ttl_time or (each.time if each.kind == REGISTER else 0) for each in versions], default=0)
+    """Return the date of the TTL that an increment or append keeps."""
+    return max([date_of_ttl(each) if each.kind == REGISTER else each.ttl_time for each in versions], default=0)
 
 
-def next_ttl_time(versions: Iterable[Version], time: int) -> int:
-    """Return the date of a change at ``time``, which must win over those that it has seen."""
-    return max(time, last_ttl_time(versions) + 1)
+def next_ttl_time(last_time: int, time: int) -> int:
+    """Return the date of a change at ``time``, which must win over the last one that it has seen (rule 2)."""
+    return max(time, last_time + 1)
 
 
 def _shortens(versions: Iterable[Version], expire_ms: int) -> bool:
@@ -88,6 +126,7 @@ def end_of(version: Version) -> int:
 
 
 def ttl_rank(version: Version) -> tuple[int, int]:
+    """Return a key by which the winning TTL sorts last (rule 1)."""
     return version.ttl_time, end_of(version) or _NEVER
 
 
@@ -121,7 +160,7 @@ def with_continued_ttls(dots: Mapping[Dot, Version], dropped: Iterable[Version])
     """Apply the TTL changes that were made under one dot to the versions that continue it under another.
 
     An appended value follows a change to the value that it has replaced. An expired cell follows a change that was
-    made to its counter in time.
+    made to its counter in time. A collection follows a renewal of the version that it has replaced.
     """
     changed = [version for version in dropped if version.flags & STAMPED]
     source = ttl_source(dots)
@@ -131,6 +170,10 @@ def with_continued_ttls(dots: Mapping[Dot, Version], dropped: Iterable[Version])
             for replaced in changed:
                 if 0 < version.time - replaced.time < _APPEND_TICKS:
                     result[dot] = with_later_ttl(result[dot], replaced)
+        elif version.kind == COLLECTION:
+            for replaced in changed:
+                if replaced.created_ms == version.created_ms and renews(replaced, result[dot]):
+                    result[dot] = attrs.evolve(version, expire_ms=replaced.expire_ms)
         elif has_subtotal(version) and source is not None and _extends_in_time(source, version):
             result[dot] = with_later_ttl(version, source)
     return result
@@ -187,6 +230,33 @@ def _hidden_until(dots: Mapping[Dot, Version], kind: int) -> tuple[int, Dot]:
         if version.kind == TOMBSTONE and version.flags & BLIND and (kind == COLLECTION or not version.flags & EXPIRED):
             hidden = max(hidden, (version.time, dot))
     return hidden
+
+
+def renews(sliding: Version, other: Version) -> bool:
+    """Return whether a collection version has the same TTL change as another, and reads have lengthened it (rule 5)."""
+    is_same_change = 0 < sliding.ttl_time == other.ttl_time
+    return bool(sliding.flags & SLIDING) and is_same_change and outlasts(sliding, other)
+
+
+def undoes_expiry(version: Version, tombstone: Version, *, was_seen: bool) -> bool:
+    """Return whether a collection version wins against the tombstone of another write's expiry (rule 6).
+
+    ``was_seen`` means that the tombstone's replica knew the version, so that only a renewal can be news to it.
+    """
+    if is_confirmed(tombstone) or not outlasts(version, tombstone):
+        return False
+    if was_seen:
+        return renews(version, tombstone)
+    if not tombstone.ttl_time:  # it may be a plain value's, which has replaced all that was written before it
+        return version.time > tombstone.time
+    return ttl_rank(version) > ttl_rank(tombstone)
+
+
+def outlasts(version: Version, other: Version) -> bool:
+    """Return whether a version belongs to a collection that existed when ``other`` was written, and expires later."""
+    if version.kind != COLLECTION:
+        return False
+    return version.created_ms <= other.time >> COUNTER_BITS < end_of(other) < (version.expire_ms or _NEVER)
 
 
 def is_confirmed(version: Version) -> bool:

@@ -34,8 +34,11 @@ STAMPED: Final = 256
 - STAMPED: every change of its TTL sets ``ttl_time``, not only a shortening (protocol 4).
 """
 
-YIELDING: Final = FILL
-"""Flag of a collection created without a quorum read, and of its tombstone, which hides nothing by timestamp."""
+LEGACY: Final = FILL
+"""Flag that only releases up to 0.9.0 set, on some collections. It has no effect there.
+
+The tombstone that such a release leaves has it in place of BLIND, and a clock that still covers the members.
+"""
 
 UNEVEN: Final = RAW
 """Flag of a collection whose members may have only some of its tags."""

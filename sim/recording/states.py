@@ -6,7 +6,7 @@ import attrs
 
 from dynacache.versioning import layout
 from dynacache.versioning.actors import FLOOR, Dot
-from dynacache.versioning.kernel import BLIND, COUNTER, EXPIRED, YIELDING, State, Version
+from dynacache.versioning.kernel import BLIND, COUNTER, EXPIRED, LEGACY, State, Version
 from dynacache.versioning.layout import KIND_AT
 
 
@@ -24,7 +24,7 @@ def decode(record: bytes, collections: Container[Dot] = ()) -> State:
 
 
 def _latest(state: State, dot: Dot, version: Version) -> Dot:
-    is_cell = version.kind == COUNTER or (version.flags & (EXPIRED | BLIND | YIELDING) == EXPIRED and not state.cloud)
+    is_cell = version.kind == COUNTER or (version.flags & (EXPIRED | BLIND | LEGACY) == EXPIRED and not state.cloud)
     if not is_cell or dot[0][0] < state.context.get(FLOOR, 0):
         return dot
     later = [n for (actor, n), each in state.dots.items() if actor == dot[0] and each.time > version.time]

@@ -8,10 +8,10 @@ from dynacache.versioning.kernel import (
     COLLECTION,
     COUNTER,
     EXPIRED,
+    LEGACY,
     MAY_BE_OUTLIVED,
     REGISTER,
     TOMBSTONE,
-    YIELDING,
     State,
     Version,
 )
@@ -29,7 +29,7 @@ def state_of(version: Version) -> State:
         (REGISTER, 0, DEAD, EXPIRED | BLIND),
         (COLLECTION, 0, GUARDED, EXPIRED | BLIND | MAY_BE_OUTLIVED),
         (COLLECTION, MAY_BE_OUTLIVED, DEAD, EXPIRED | MAY_BE_OUTLIVED),
-        (COLLECTION, YIELDING, DEAD, EXPIRED),
+        (COLLECTION, LEGACY, DEAD, EXPIRED),
     ],
 )
 def test_a_collection_invalidated_by_tag_hides_nothing_by_timestamp(kind: int, flags: int, met: int, left: int) -> None:

@@ -21,6 +21,7 @@ from dynacache import features
 from dynacache.coordinator.local.store import LocalStore
 from dynacache.coordinator.local.watermarks import absence
 from dynacache.coordinator.read.answers import Answers, StaleAnswer
+from dynacache.coordinator.read.final_expiry import may_miss_extension
 from dynacache.coordinator.read.repair import ReadRepair
 from dynacache.datatypes.reading import read
 from dynacache.errors import DynacacheError, NotEnoughReplicas, Overloaded
@@ -506,12 +507,19 @@ class ReadOperation:
         final = confirmed(found, self.turn.now_ms)
         expire_ms = expiry_of(found)
         has_expired = final is not found or 0 < expire_ms <= self.turn.now_ms
-        if not has_expired or not self._is_confirmed(found):
+        if not has_expired or not self._is_confirmed(found) or self._leaves_expiry_open():
             return None
         if final is found:
             self.restart()
             return None
         return final
+
+    def _leaves_expiry_open(self) -> bool:
+        """Return whether an extension on another owner must still be able to win (``final_expiry``)."""
+        is_strict_read = self.level in STRICT_LEVELS and not self.flags & FLAG_EXTEND  # every touch reads strictly
+        if is_strict_read or self.answers.has_all_owners():
+            return False
+        return may_miss_extension(self.cluster, self.route)
 
     def _is_confirmed(self, record: bytes) -> bool:
         return self.cluster.version in features.CONFIRMED_REPAIR and self.answers.has_majority(packed.time_of(record))

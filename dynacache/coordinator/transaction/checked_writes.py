@@ -37,7 +37,6 @@ from dynacache.coordinator.transaction.transaction import Transaction, Transacti
 from dynacache.coordinator.transaction.update import Additions, Update
 from dynacache.coordinator.write.addition_checks import (
     LATER_TTL,
-    date_of_ttl,
     has_missed_overwrite,
     missed_versions,
     newest_dot,
@@ -48,12 +47,13 @@ from dynacache.coordinator.write.write import Write
 from dynacache.errors import DynacacheError, RequestError, Unconfirmed
 from dynacache.events import ConnectionId, Message
 from dynacache.types import Level
-from dynacache.versioning import kernel, ttl_changes
+from dynacache.versioning import kernel
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.kernel import State, Version
 from dynacache.versioning.layout import decode
 from dynacache.versioning.records import packed
+from dynacache.versioning.ttl_changes import DEFAULT_TTL_TIME, date_of_ttl, end_of, has_change_after
 from dynacache.wire.messages import DONE, ERROR, TOUCH
 from dynacache.wire.requests import RESULT_AT, RID_AT
 
@@ -264,13 +264,13 @@ class _Correction(Transaction):
     def _has_later_ttl(self, current: State, later: dict[Dot, Version]) -> bool:
         """Return whether a TTL change has followed the first report, or an overwrite has followed the additions."""
         is_replaced = any(each.kind < kernel.COUNTER or date_of_ttl(each) > self.ttl_time for each in later.values())
-        return is_replaced or any(each.ttl_time > self.ttl_time for each in current.dots.values())
+        return is_replaced or has_change_after(current.dots.values(), self.ttl_time)
 
     def _repeat_ttl_change(self) -> None:
         """Set the expiry of the write or of a later change. Clock skew can make a missed write look like one."""
-        missed_dates = set(map(date_of_ttl, self.missed.values()))
-        changes = [each for each in self.at_first_report.dots.values() if each.ttl_time not in {0, *missed_dates}]
-        expire_ms = ttl_changes.end_of(max((*self.written.dots.values(), *changes), key=date_of_ttl))
+        other_dates = {0, DEFAULT_TTL_TIME, *map(date_of_ttl, self.missed.values())}
+        changes = [each for each in self.at_first_report.dots.values() if each.ttl_time not in other_dates]
+        expire_ms = end_of(max((*self.written.dots.values(), *changes), key=date_of_ttl))
         update = self.load(self._touch(max(1, expire_ms - self.context.turn.now_ms) if expire_ms else 0))
         update.ttl_time = self.ttl_time
         self.apply(update)

@@ -16,6 +16,7 @@ from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import State, Version
 from dynacache.versioning.layout import KIND_AT, decode
 from dynacache.versioning.records import packed
+from dynacache.versioning.ttl_changes import date_of_ttl, has_change_after
 
 REPORTS_LIMIT_BYTES: Final = 256 * 1024
 """The records in one acknowledgement. The coordinator compares all their members in one turn."""
@@ -23,11 +24,6 @@ LATER_TTL: Final = b"\x01"
 """Reported in place of a record that has only a later TTL change."""
 TOO_LARGE: Final = b"\x02"
 """Reported in place of a record that does not fit."""
-
-
-def date_of_ttl(version: Version) -> int:
-    """Return the hybrid time at which a version's TTL was decided. A counter cell without a date has decided none."""
-    return version.ttl_time or (0 if version.kind == kernel.COUNTER else version.time)
 
 
 def newest_dot(written: State) -> Dot:
@@ -60,8 +56,7 @@ def find_ttl_conflict(held: bytes | None, written: bytes, reported: Sequence[tup
     state = decode(held)
     changed_at = max(map(date_of_ttl, arrived.dots.values()))
     if not missed_versions(state, arrived, writer_of(newest_dot(arrived))):
-        has_later_ttl = any(version.ttl_time > changed_at for version in state.dots.values())
-        return LATER_TTL if has_later_ttl else None
+        return LATER_TTL if has_change_after(state.dots.values(), changed_at) else None
     return _report_of(held, reported)
 
 

@@ -30,6 +30,7 @@ from dynacache.versioning.attachments import SLIDING_BYTES, sliding_ms_of
 from dynacache.versioning.kernel import COLLECTION
 from dynacache.versioning.layout import ENTRY_BYTES, HEADER_BYTES, KIND_AT, decode
 from dynacache.versioning.records import packed
+from dynacache.versioning.ttl_changes import ttl_source
 from dynacache.wire.messages import DONE
 
 RETRY_AFTER_S: Final = 1.0
@@ -55,11 +56,10 @@ _NOT_SLIDING: Final = SlidingTtl(ttl_ms=0, expire_ms=0)
 def sliding_ttl_of(record: bytes) -> SlidingTtl:
     """Return the TTL and expiry time of a sliding value or collection. The TTL is 0 for any other record."""
     if packed.is_collected(record):
-        versions = [version for version in decode(record).dots.values() if version.kind == COLLECTION]
-        if not versions:
+        source = ttl_source(decode(record).dots, COLLECTION)
+        if source is None:
             return _NOT_SLIDING
-        newest = max(versions, key=lambda version: version.time)
-        return SlidingTtl(sliding_ms_of(newest.flags, newest.payload), newest.expire_ms)
+        return SlidingTtl(sliding_ms_of(source.flags, source.payload), source.expire_ms)
     if record[KIND_AT] == packed.MANY:
         view = read(record, 0)
         if not view.flags & packed.SLIDING:

@@ -8,14 +8,11 @@ When a collection expires, the dots of its members are forgotten too. The member
 a longer TTL, and must then be able to merge back. This is why members have their own actors. Older members cannot
 return, because the tombstone of the last write hides them by timestamp (``expiry.expire``).
 
-A collection created without a quorum read (YIELDING) must not hide by timestamp, because an older collection may exist
-elsewhere. It keeps the dots of its members instead, and so removes only those it has seen, until it merges with a
-replica that has a longer TTL.
+A later change of the TTL wins against that tombstone, until a quorum has confirmed it (``ttl_changes``).
 """
 
 from collections.abc import Callable
 from itertools import starmap
-from math import inf
 from typing import Final
 
 import attrs
@@ -34,9 +31,9 @@ from dynacache.versioning.collections.cells import (
 )
 from dynacache.versioning.collections.pages import DIGEST_BYTES, NO_PAGES, Pages, pages_of, unpack_page
 from dynacache.versioning.collections.record import Collection
-from dynacache.versioning.hybrid_clock import milliseconds, timestamp_at
+from dynacache.versioning.hybrid_clock import timestamp_at
 from dynacache.versioning.invalidation_rules import ALIVE, DEAD, Fate
-from dynacache.versioning.kernel import BLIND, COLLECTION, EXPIRED, TAGGED, TOMBSTONE, UNEVEN, YIELDING, State, Version
+from dynacache.versioning.kernel import BLIND, COLLECTION, EXPIRED, LEGACY, TAGGED, TOMBSTONE, UNEVEN, State, Version
 from dynacache.versioning.layout import closed
 
 _ANY_BLOCK: Final = join_tags((ANY_TAG,))
@@ -53,14 +50,14 @@ def merge(first: Collection, second: Collection) -> Collection:
     if first.is_partial and not second.is_partial:
         first, second = second, first
     first, second = _with_missed_expiry(first, second), _with_missed_expiry(second, first)
-    first, second = _without_yielded_dots(first, second), _without_yielded_dots(second, first)
+    first, second = _without_legacy_dots(first, second), _without_legacy_dots(second, first)
     state = kernel.merge(first.state, second.state)
     for side, other in ((first.state, second.state), (second.state, first.state)):
         for dot, version in side.dots.items():
             if version.ttl_time and dot not in state.dots:
                 state = _with_confirmed_expiry(state, version)
-            elif version.flags & EXPIRED and not kernel.covers(other, dot) and _is_outlived(version, other, side):
-                state = attrs.evolve(state, dots={each: held for each, held in state.dots.items() if each != dot})
+            elif version.flags & EXPIRED and not kernel.covers(other, dot):
+                state = _without_undone_expiry(state, dot, side, other)
     if not first.is_partial and all(version.kind != COLLECTION for version in state.dots.values()):
         return Collection(state)  # the write that replaced the collection had seen the unlisted members
     if second.is_partial:
@@ -80,9 +77,6 @@ def expire(collection: Collection, now_ms: int) -> Collection:
     if any(version.kind == COLLECTION for version in state.dots.values()):
         return attrs.evolve(collection, state=state)
     state = State(state.context, frozenset(dot for dot in state.cloud if dot in state.dots), state.dots)
-    ended = [version for version in collection.state.dots.values() if version.kind == COLLECTION]
-    if ended and all(version.flags & YIELDING for version in ended):
-        return attrs.evolve(collection, state=state, pages=NO_PAGES)
     return Collection(_without_members(state), is_partial=collection.is_partial)
 
 
@@ -90,7 +84,7 @@ def is_extended_by(collection: Collection, other: Collection) -> bool:
     """Return whether a merge with ``other`` would discard the tombstones that a collection leaves when it expires."""
     own = collection.state
     versions = [version for version in own.dots.values() if version.kind == COLLECTION]
-    return all(_is_outlived(expiry.remains(version), other.state, own) for version in versions)
+    return all(_extensions(expiry.remains(version), own, other.state) for version in versions)
 
 
 @attrs.define(eq=False)
@@ -286,20 +280,26 @@ def _with_missed_expiry(collection: Collection, other: Collection) -> Collection
     return attrs.evolve(collection, state=attrs.evolve(collection.state, dots={**dots, **expired}))
 
 
-def _is_outlived(tombstone: Version, other: State, own: State) -> bool:
-    """Return whether a collection expired on a replica that missed a later write, with a longer TTL, to the same one.
+def _extensions(tombstone: Version, own: State, other: State) -> dict[Dot, Version]:
+    """Return the versions of ``other`` that win against an expiry in ``own``."""
+    return {
+        dot: version
+        for dot, version in other.dots.items()
+        if ttl_changes.undoes_expiry(version, tombstone, was_seen=kernel.covers(own, dot))
+    }
 
-    The tombstone would otherwise hide the older members of a live collection.
-    """
-    end_ms = tombstone.created_ms
-    return not ttl_changes.is_confirmed(tombstone) and any(
-        each.kind == COLLECTION
-        and each.created_ms <= milliseconds(tombstone.time) < end_ms < (each.expire_ms or inf)
-        and each.time > tombstone.time
-        and each.ttl_time >= tombstone.ttl_time
-        and not (each.flags & YIELDING or kernel.covers(own, dot))
-        for dot, each in other.dots.items()
-    )
+
+def _without_undone_expiry(merged: State, dot: Dot, own: State, other: State) -> State:
+    """Drop a tombstone of ``own`` if ``other`` has extended the collection, whose older members it would hide."""
+    tombstone = own.dots[dot]
+    extensions = _extensions(tombstone, own, other)
+    if not extensions:
+        return merged
+    dots = {each: version for each, version in merged.dots.items() if each != dot}
+    if extensions.keys().isdisjoint(dots):  # the expired write has superseded the renewed version, and takes its place
+        renewed = max(extensions.values(), key=ttl_changes.ttl_rank)
+        dots[dot] = attrs.evolve(renewed, time=tombstone.time)
+    return attrs.evolve(merged, dots=dots)
 
 
 def _with_confirmed_expiry(state: State, replaced: Version) -> State:
@@ -315,28 +315,18 @@ def _with_confirmed_expiry(state: State, replaced: Version) -> State:
     return kernel.merge(state, State({actor: 1}, frozenset(), {(actor, 1): replaced}))
 
 
-def _without_yielded_dots(collection: Collection, other: Collection) -> Collection:
-    """Forget the member dots of an expired YIELDING collection that is still live on the other replica."""
+def _without_legacy_dots(collection: Collection, other: Collection) -> Collection:
+    """Forget the member dots that a LEGACY tombstone has kept, if they would remove the members of an extension."""
     if collection.pages.count:
         return collection
-    for dot, version in collection.state.dots.items():
-        is_yielding = version.kind == TOMBSTONE and version.flags & YIELDING and not ttl_changes.is_confirmed(version)
-        if is_yielding and kernel.covers(other.state, dot):
-            held = other.state.dots.get(dot)
-            is_live_there = _has_covered_member(other, collection.state) if held is None else held.kind != TOMBSTONE
-            if is_live_there:
-                return attrs.evolve(collection, state=_without_members(collection.state))
+    own = collection.state
+    for dot, version in own.dots.items():
+        if version.kind != TOMBSTONE or not version.flags & LEGACY or ttl_changes.is_confirmed(version):
+            continue
+        is_outlasted = any(ttl_changes.outlasts(each, version) for each in other.state.dots.values())
+        if is_outlasted and (kernel.covers(other.state, dot) or _extensions(version, own, other.state)):
+            return attrs.evolve(collection, state=_without_members(own))
     return collection
-
-
-def _has_covered_member(collection: Collection, seen: State) -> bool:
-    """Return whether a collection may have members that ``seen`` covers.
-
-    If not, the write that replaced the expired version had seen it expire, so its member dots must stay covered.
-    """
-    if collection.is_partial:
-        return True
-    return any(kernel.covers(seen, cell_dot(cell)) for _, cells in collection.pages.items() for cell in listed(cells))
 
 
 def _merge_members(first: Collection, incoming: dict[bytes, Cells], delta: State) -> Pages:

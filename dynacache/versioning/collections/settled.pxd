@@ -12,7 +12,7 @@ cdef class Settled:
     cdef list _live, _tombstones
 
     cdef _keeps_tombstones(self, time, now_ms)
-    cdef list _next_version(self, actor, n, time, now_ms, expire_ms, unasked)
+    cdef list _next_version(self, actor, n, time, now_ms, expire_ms)
     cdef _is_later_version(self, version)
     cdef set _version_dots(self)
     cdef _encode(self, local, dict latest, list live, list versions, pages)

@@ -23,7 +23,7 @@ from dynacache.versioning.collections.record import PARTIAL, pack_delta, pages_i
 from dynacache.versioning.collections.write import HIDES_FOR_MS
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.versioning.kernel import BLIND, COLLECTION, EXPIRED, MAY_BE_OUTLIVED, STAMPED, TOMBSTONE, YIELDING
+from dynacache.versioning.kernel import BLIND, COLLECTION, EXPIRED, LEGACY, MAY_BE_OUTLIVED, SLIDING, STAMPED, TOMBSTONE
 from dynacache.versioning.layout import (
     COLLECTED,
     COLLECTED_HEAD,
@@ -41,7 +41,7 @@ from dynacache.versioning.layout import (
     RECORD_FLAGS_AT,
 )
 
-TTL_FLAGS: Final = MAY_BE_OUTLIVED | YIELDING | STAMPED
+TTL_FLAGS: Final = MAY_BE_OUTLIVED | LEGACY | STAMPED
 """The flags of a version without tags or a sliding TTL. Any write may change them."""
 
 _KIND, _FLAGS, _TIME, _EXPIRE_MS, _CREATED_MS, _PAYLOAD, _TTL_TIME = range(3, 10)
@@ -82,7 +82,7 @@ def _open(record: bytes) -> "Settled | None":
     for version in _unpack(record[versions_at : versions_at + length])[1]:
         if version[_KIND] == COLLECTION and live is None:
             live = version
-        elif version[_KIND] == TOMBSTONE and version[_FLAGS] & (BLIND | YIELDING) == BLIND:
+        elif version[_KIND] == TOMBSTONE and version[_FLAGS] & (BLIND | LEGACY) == BLIND:
             tombstones.append(version)
         else:
             return None
@@ -156,7 +156,6 @@ class Settled:
         time: int,
         now_ms: int,
         expire_ms: int | None,
-        unasked: bool,
     ) -> tuple[bytes, bytes] | None:
         """Apply changes by the rules of protocol 4, and an expiry unless it is None. Return (record, delta)."""
         if self._tombstones and not self._keeps_tombstones(time, now_ms):
@@ -195,7 +194,7 @@ class Settled:
         latest = _by_actor(self._clock)
         for each in (version_dot, _pack_dot(member_actor[0], member_actor[1], last_n)):
             latest[each[:_ACTOR_BYTES]] = each
-        version = self._next_version(version_actor, version_n + 1, time, now_ms, expire_ms, unasked)
+        version = self._next_version(version_actor, version_n + 1, time, now_ms, expire_ms)
         versions = sorted([version, *self._tombstones])
         sent = pack([b"".join(sorted(seen)), versions])
         delta = pack_delta(COLLECTED | PARTIAL, time, version[_EXPIRE_MS], sent, listing)
@@ -209,18 +208,14 @@ class Settled:
                 kinds.add(tombstone[_FLAGS] & EXPIRED)
         return len(kinds) == len(self._tombstones)
 
-    def _next_version(
-        self, actor: Actor, n: int, time: int, now_ms: int, expire_ms: int | None, unasked: bool
-    ) -> list[Any]:
+    def _next_version(self, actor: Actor, n: int, time: int, now_ms: int, expire_ms: int | None) -> list[Any]:
         live = self._live
         ttl_time = live[_TTL_TIME] if len(live) > _TTL_TIME else 0
         if expire_ms is None:
             expire_ms = self.expire_ms
         else:
             ttl_time = max(time, ttl_time + 1)
-        flags = self.flags & YIELDING if unasked else 0
-        if expire_ms:
-            flags |= MAY_BE_OUTLIVED
+        flags = MAY_BE_OUTLIVED if expire_ms else 0
         version = [actor[0], actor[1], n, COLLECTION, flags, time, expire_ms, self.created_ms or now_ms, live[_PAYLOAD]]
         if ttl_time:
             version[_FLAGS] |= STAMPED
@@ -268,6 +263,8 @@ class Settled:
         if set(map(type, numbers)) != {int} or min(numbers) < 0:
             return False
         if (version[_FLAGS] ^ self.flags) & ~TTL_FLAGS:
+            return False
+        if version[_EXPIRE_MS] < self.expire_ms and self.flags & SLIDING:  # its writer may have missed a renewal
             return False
         return bool(version[_PAYLOAD] == self._live[_PAYLOAD] and version[_TIME] >= self._live[_TIME])
 

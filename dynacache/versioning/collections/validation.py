@@ -32,6 +32,7 @@ from dynacache.versioning.kernel import (
     COUNTER,
     EXPIRED,
     FILL,
+    LEGACY,
     MAY_BE_OUTLIVED,
     RAW,
     REGISTER,
@@ -40,7 +41,6 @@ from dynacache.versioning.kernel import (
     TAGGED,
     TOMBSTONE,
     UNEVEN,
-    YIELDING,
     Version,
 )
 from dynacache.versioning.layout import (
@@ -57,9 +57,9 @@ from dynacache.versioning.layout import (
 
 ALLOWED_FLAGS: Final = {
     REGISTER: RAW | MAY_BE_OUTLIVED | FILL | TAGGED | SLIDING | COMPRESSED,
-    TOMBSTONE: MAY_BE_OUTLIVED | BLIND | EXPIRED | YIELDING,
+    TOMBSTONE: MAY_BE_OUTLIVED | BLIND | EXPIRED | LEGACY,
     COUNTER: MAY_BE_OUTLIVED | TAGGED,
-    COLLECTION: MAY_BE_OUTLIVED | TAGGED | SLIDING | YIELDING | UNEVEN,
+    COLLECTION: MAY_BE_OUTLIVED | TAGGED | SLIDING | LEGACY | UNEVEN,
 }
 """The flags that each kind of version may have, besides STAMPED."""
 

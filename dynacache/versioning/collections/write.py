@@ -31,7 +31,6 @@ from dynacache.versioning.kernel import (
     TAGGED,
     TOMBSTONE,
     UNEVEN,
-    YIELDING,
     State,
     Version,
 )
@@ -120,8 +119,7 @@ def write(
     """Apply ``edits``, remove the members in ``gone``, and return (record to store, record to send).
 
     ``before`` must have nothing expired. ``history_unknown`` means that it may lack earlier versions. ``unasked`` means
-    that there was no quorum read: a collection created that way is YIELDING until a write does one. ``actor`` is the
-    result of ``member_actor``, if the caller has it.
+    that there was no quorum read. ``actor`` is the result of ``member_actor``, if the caller has it.
     """
     old = before.state
     actor = actor or member_actor(before, is_own, issuer) or issuer.new_actor(issuer.member_writer, time, old.context)
@@ -147,11 +145,11 @@ def write(
     left, taken = visible.pages.without(gone) if gone else (visible.pages, [])
     pages = left.changed(minted, change)
     if pages.count:
-        version = _version(shape, time, now_ms, old, history_unknown, unasked)
+        version = _version(shape, time, now_ms, old, history_unknown)
     elif may_lack_members(before, is_own, issuer, unasked):
         # Date the empty version just after the one it replaces, so that it hides no concurrent write.
         replaced_time = max((each.time for each in old.dots.values()), default=time)
-        version = _version(shape, min(time, replaced_time + 1), now_ms, old, history_unknown, unasked)
+        version = _version(shape, min(time, replaced_time + 1), now_ms, old, history_unknown)
     else:
         version = _tombstone(time, now_ms)
     context = {**old.context, dot[0]: dot[1]}
@@ -213,11 +211,9 @@ def _tombstone(time: int, now_ms: int) -> Version:
     return Version(TOMBSTONE, 0, time, 0, now_ms, b"")
 
 
-def _version(shape: Shape, time: int, now_ms: int, state: State, history_unknown: bool, unasked: bool) -> Version:
+def _version(shape: Shape, time: int, now_ms: int, state: State, history_unknown: bool) -> Version:
     flags = shape.flags
     versions = state.dots
-    if unasked and all(version.flags & YIELDING for version in versions.values() if version.kind == COLLECTION):
-        flags |= YIELDING
     if shape.expire_ms:  # any later write may extend the TTL, without a quorum read (``records.ttl_extension``)
         flags |= MAY_BE_OUTLIVED
     if flags & TAGGED and (

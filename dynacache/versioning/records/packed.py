@@ -265,7 +265,7 @@ def clean_beside(record: bytes, other: bytes | None, now_ms: int) -> bytes | Non
     return record if is_live and is_extended_by(decode_collection(record), decode_collection(other)) else left
 
 
-_ENDED: Final = kernel.EXPIRED | kernel.BLIND | kernel.YIELDING
+_ENDED: Final = kernel.EXPIRED | kernel.BLIND | kernel.LEGACY
 
 
 def since(record: bytes, time: int, *, with_context: bool = False) -> bytes | None:

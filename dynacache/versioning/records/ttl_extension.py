@@ -7,6 +7,7 @@ later write meets the mark, at its coordinator or at a replica, inherits it, and
 An extension beats the tombstone of a replica that missed it, but one that reached no quorum must not bring back a key
 that a client has seen expire. So a quorum read that finds the tombstone *confirms* it, and stores that on a quorum
 before it answers. The confirmed tombstone has a ``ttl_time`` later than any change to the TTL, and wins every merge.
+``coordinator.read.final_expiry`` says when a read leaves it unconfirmed.
 """
 
 import attrs
@@ -27,7 +28,7 @@ from dynacache.versioning.layout import (
 )
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.fast_merge import is_live_counter
-from dynacache.versioning.ttl_changes import has_subtotal, last_ttl_time
+from dynacache.versioning.ttl_changes import last_ttl_time
 
 
 def lacks_mark(record: bytes) -> bool:
@@ -96,13 +97,11 @@ def _unconfirmed(record: bytes) -> dict[Dot, Version]:
 def confirmed(record: bytes, now_ms: int) -> bytes:
     """Return a record whose expiries are final, or the argument if they already are.
 
-    Confirming dates a TTL. An expired cell whose TTL has no date is left alone beside a live cell, because the date
-    would make its TTL that of the whole counter.
+    Confirming dates a TTL. Nothing is confirmed beside a live cell, because the date would make that TTL the one of
+    the whole counter.
     """
     ended = {dot: each for dot, each in _unconfirmed(record).items() if each.created_ms <= now_ms}  # else invalidated
-    if ended and any(version.kind == COUNTER for version in decode(record).dots.values()):
-        ended = {dot: each for dot, each in ended.items() if each.ttl_time or not has_subtotal(each)}
-    if not ended:
+    if not ended or any(version.kind == COUNTER for version in decode(record).dots.values()):
         return record
     return _with(
         record,

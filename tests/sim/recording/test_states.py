@@ -2,14 +2,14 @@
 
 import pytest
 
-from dynacache.versioning.kernel import BLIND, EXPIRED, TOMBSTONE, YIELDING, State, Version
+from dynacache.versioning.kernel import BLIND, EXPIRED, LEGACY, TOMBSTONE, State, Version
 from dynacache.versioning.layout import encode
 from sim.recording.states import decode
 
 
 @pytest.mark.parametrize(
     ("flags", "held", "named"),
-    [(EXPIRED, [2], [5]), (EXPIRED, [2, 5], [2, 5]), (EXPIRED | YIELDING, [2], [2]), (EXPIRED | BLIND, [2], [2])],
+    [(EXPIRED, [2], [5]), (EXPIRED, [2, 5], [2, 5]), (EXPIRED | LEGACY, [2], [2]), (EXPIRED | BLIND, [2], [2])],
 )
 def test_the_tombstone_of_a_collection_or_a_value_keeps_its_dot(flags, held, named) -> None:
     actor = (1 << 16, 1)

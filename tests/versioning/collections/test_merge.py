@@ -202,34 +202,6 @@ def test_a_write_that_expired_on_an_isolated_replica_hides_no_member_of_an_exten
         assert shown == ({b"new"} if is_confirmed else {b"old", b"new"})
 
 
-def test_a_yielding_collection_expires_only_the_members_it_has_seen() -> None:
-    first, second, third = Replica(1), Replica(2), Replica(3)
-    second.edit(1, b"older", b"")
-    first.record, whole = collect(None, first.issuer, 2, [Edit(b"a", b"", ())], unasked=True)
-    for replica in (second, third):
-        replica.take(whole)
-    shape = Shape(0, NOW_MS + 1_000, 0, b"\x01")
-    first.record, ending = collect(first.record, first.issuer, 3, [Edit(b"b", b"", ())], shape, unasked=True)
-    left = packed.clean(first.record, NOW_MS + 2_000)
-    assert left is not None
-    assert packed.is_well_formed(packed.wire(left))
-    for replica, stay in ((second, {b"older"}), (third, set())):
-        assert replica.record is not None
-        for merged in (packed.merge(left, packed.strip_local(replica.record)), packed.merge(replica.record, left)):
-            assert set(members(merged)) == stay
-
-    third.take(ending)
-    assert third.record is not None
-    longer = packed.strip_local(packed.touch(third.record, NOW_MS + 9_000))
-    merged = packed.merge(left, longer)
-    assert set(members(merged)) == {b"a", b"b"}, "it lives on where somebody gave it a longer life"
-    dots = {cell_dot(cell) for cells in members(merged).values() for cell in cells}
-    for heard in (longer, packed.without_members(longer)):
-        again, _ = collect(packed.merge(left, heard), first.issuer, 5, [Edit(b"c", b"", ())])
-        (cell,) = members(again)[b"c"]
-        assert cell_dot(cell) not in dots, "what was forgotten is not minted twice"
-
-
 def test_expired_members_stay_expired_when_a_sibling_tombstone_is_replaced() -> None:
     first, second = ActorIssuer(1), ActorIssuer(2)
     shape = Shape(0, NOW_MS + 1_000, 0, b"\x01")
@@ -242,7 +214,8 @@ def test_expired_members_stay_expired_when_a_sibling_tombstone_is_replaced() -> 
     both_left = packed.merge(one_left, packed.strip_local(other_left))
     _, next_begun = collect(other_left, second, 4, [Edit(b"d", b"", ())])
     merged = packed.merge(both_left, next_begun)
-    assert set(members(packed.merge(merged, elsewhere))) == {b"d"}, "who wrote b had seen a, and both have ended"
+    shown = without_hidden(decode_collection(packed.merge(merged, elsewhere))).pages
+    assert set(dict(shown.items())) == {b"d"}, "who wrote b had seen a, and both have ended"
 
 
 def test_members_with_a_longer_ttl_elsewhere_survive_after_that_version_is_replaced() -> None:

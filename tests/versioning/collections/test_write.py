@@ -6,7 +6,7 @@ from dynacache.versioning.actors import Actor, ActorIssuer, Dot
 from dynacache.versioning.collections.cells import cell_dot, listed
 from dynacache.versioning.collections.record import decode_collection
 from dynacache.versioning.collections.write import Edit, Shape, member_actor
-from dynacache.versioning.kernel import COLLECTION, MAY_BE_OUTLIVED, YIELDING
+from dynacache.versioning.kernel import COLLECTION, MAY_BE_OUTLIVED
 from dynacache.versioning.layout import OWN_BASE, decode
 from dynacache.versioning.records import packed
 from tests.sim.story import KEY, Story
@@ -57,25 +57,6 @@ def test_a_collection_that_expires_is_marked(history_unknown: bool) -> None:
     assert version.flags & MAY_BE_OUTLIVED
     (longer,) = decode(add(add(None, ActorIssuer(7), b"a"), ActorIssuer(8), b"b", shape)).dots.values()
     assert longer.flags & MAY_BE_OUTLIVED
-
-
-def test_a_collection_created_without_a_quorum_read_yields_until_a_write_does_one() -> None:
-    issuer = ActorIssuer(7)
-
-    def written(old: bytes | None, member: bytes, unasked: bool) -> bytes:
-        return collect(old, issuer, 1, [Edit(member, b"", ())], unasked=unasked)[0]
-
-    def yields(record: bytes) -> bool:
-        (version,) = decode(record).dots.values()
-        return version.flags & YIELDING != 0
-
-    begun = written(None, b"a", True)
-    assert yields(begun)
-    assert yields(written(begun, b"b", True))
-    asked = written(begun, b"b", False)
-    assert not yields(asked)
-    assert not yields(written(asked, b"c", True)), "a later write need not ask"
-    assert yields(written(packed.delete(asked, issuer, 2 << 16, NOW)[0], b"d", True)), "it begins anew"
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
