@@ -33,6 +33,7 @@ from dynacache.versioning.layout import (
     encode,
     stamp_of,
 )
+from dynacache.versioning.ttl_changes import unexpired
 
 _REMAINS: Final = bytes((TOMBSTONE, MAY_BE_OUTLIVED | EXPIRED | BLIND))
 _NEVER: Final = bytes(8)
@@ -73,7 +74,7 @@ def age_and_tags(record: bytes) -> tuple[int, list[bytes]]:
     for version in versions:
         kind, flags, time, _, created_ms, payload = version[fields]
         if kind == TOMBSTONE and payload:  # it has the subtotal of an expired cell
-            kind, flags, time, _, created_ms, payload, *_ = kernel.unexpired(Version(*version[fields])).fields()
+            kind, flags, time, _, created_ms, payload, *_ = unexpired(Version(*version[fields])).fields()
         if kind == COUNTER and created_ms << COUNTER_BITS < time:
             time = created_ms << COUNTER_BITS
         if time < oldest:
