@@ -1,7 +1,8 @@
 """Child processes that never outlive their ``with`` block, and free ports for them.
 
-Children run in their own session, so Ctrl-C reaches only the parent, which stops them in order. Ports lie below the
-ephemeral range; otherwise an outgoing connection could take the port of a node that is restarting.
+Children run in their own session, so Ctrl-C reaches only the parent, which stops them in order. If the parent is
+killed, a watchdog ends them. Ports lie below the ephemeral range; otherwise an outgoing connection could take the port
+of a node that is restarting.
 """
 
 import contextlib
@@ -22,6 +23,7 @@ from types import TracebackType
 import attrs
 
 from dynacache.extensions.loading import VARIABLE
+from dynacache.harness.watchdog import Watchdog
 
 PORTS = range(20_000, 32_000)
 """Where `free_ports` looks."""
@@ -75,6 +77,7 @@ class ProcessGroup:
         self.children: list[Child] = []
         self._stop_timeout_s = stop_timeout_s
         self._released = False
+        self._watchdog = Watchdog(self.folder)
 
     def start(self, name: str, command: Sequence[str]) -> Child:
         """Start a child. A name can be reused once its process has exited. Raises StartFailed."""
@@ -95,8 +98,9 @@ class ProcessGroup:
         return self.adopt(Child(name, process, log))
 
     def adopt(self, child: Child) -> Child:
-        """Add a child that was started elsewhere, and return it."""
+        """Add a child that was started elsewhere, in a session of its own, and return it."""
         self.children = [other for other in self.children if other.running] + [child]
+        self._watchdog.watch(child.pid)
         return child
 
     def release(self) -> None:
@@ -131,6 +135,7 @@ class ProcessGroup:
         finally:
             for child in self.children:
                 child.process.kill()
+            self._watchdog.dismiss()
             shutil.rmtree(self.folder, ignore_errors=True)
 
 

@@ -20,6 +20,7 @@ from dynacache.harness.processes import (
     child_environment,
     free_ports,
     terminate_as_exit,
+    wait_until,
 )
 
 SLEEP = [sys.executable, "-c", "import time; print('up', flush=True); time.sleep(60)"]
@@ -162,6 +163,29 @@ def test_sigterm_ends_children_of_a_process_that_is_told_to_stop(tmp_path: Path)
         parent.terminate()
         assert parent.wait(20) == 128 + signal.SIGTERM
     assert not alive(pid)
+
+
+def test_a_killed_process_leaves_neither_children_nor_their_folder(tmp_path: Path) -> None:
+    program = (
+        "import sys\n"
+        "from dynacache.harness.processes import ProcessGroup\n"
+        "with ProcessGroup() as group:\n"
+        "    group.start('gone', ['sleep', '600']).kill()\n"
+        "    group.start('a', ['sh', '-c', 'exec > \"$0\"; sleep 600 & wait', sys.argv[1]])\n"
+        "    print(group.folder, flush=True)\n"
+        "    input()\n"
+    )
+    os.mkfifo(tmp_path / "pipe")
+    command = [sys.executable, "-c", program, str(tmp_path / "pipe")]
+    with (
+        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=child_environment()) as parent,
+        (tmp_path / "pipe").open() as pipe,
+    ):
+        assert parent.stdout is not None
+        folder = Path(parent.stdout.readline().decode().strip())
+        parent.kill()
+        assert pipe.read() == ""  # returns when the child and its own child have exited
+    wait_until(lambda: not folder.exists(), "the folder was not removed", 60)
 
 
 def test_handlers_are_put_back() -> None:
