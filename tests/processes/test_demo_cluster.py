@@ -63,7 +63,7 @@ def test_a_cluster_is_broken_and_repaired_by_hand(demo, nodes):
     assert states()[::2] == ["down", "paused"]
     demo("resume n3")
 
-    demo("start n1")
+    assert demo("start") == "started n1\n"
     assert ask(nodes[0].redis_port, "PING") == "+PONG"
     assert nodes[3].address in demo("add")
     wait_until(lambda: states() == ["up"] * 4, "the nodes did not get their data", 120, interval_s=3)

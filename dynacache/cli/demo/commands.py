@@ -101,17 +101,19 @@ def stop(*nodes: _Name) -> None:
 
 @_command
 def start(*nodes: _Name) -> None:
-    """Start nodes again, and wait until they serve. They are empty, and copy their data from the others."""
+    """Start the nodes that are down, or those of them that you name, and wait until they serve.
+
+    They are empty, and copy their data from the others.
+    """
     with locked(state_folder()):
         cluster = _cluster()
-        chosen = cluster.named(nodes)
-        for node in chosen:
-            if node.is_paused():
-                raise StartFailed(f"{node.name} is paused; run `dynacache demo resume {node.name}`")
-            if node.pid():
-                raise StartFailed(f"{node.name} is already running")
-        cluster.start(chosen)
-    print(f"started {names_of(chosen)}")
+        if nodes:
+            chosen = _eligible(cluster.named(nodes), _why_not_down)
+        else:
+            chosen = [node for node in cluster.nodes if not node.pid()]
+        if chosen:
+            cluster.start(chosen)
+    print(f"started {names_of(chosen)}" if chosen else "no node is down")
 
 
 @_command
@@ -136,11 +138,14 @@ def pause(*nodes: _Name) -> None:
 
 @_command
 def resume(*nodes: _Name) -> None:
-    """Let paused nodes continue."""
-    with _running(nodes) as chosen:
-        for node in chosen:
+    """Let the paused nodes continue, or those of them that you name."""
+    with locked(state_folder()):
+        cluster = _cluster()
+        chosen = _eligible(cluster.named(nodes), _why_not_running) if nodes else cluster.nodes
+        paused = [node for node in chosen if node.is_paused()]
+        for node in paused:
             node.send(signal.SIGCONT)
-    print(f"resumed {names_of(chosen)}")
+    print(f"resumed {names_of(paused)}" if paused else f"not paused: {names_of(chosen)}")
 
 
 @_command
@@ -185,8 +190,24 @@ def _cluster() -> DemoCluster:
 @contextlib.contextmanager
 def _running(names: Sequence[str]) -> Iterator[list[DemoNode]]:
     with locked(state_folder()):
-        chosen = _cluster().named(names)
-        for node in chosen:
-            if not node.pid():
-                raise StartFailed(f"{node.name} is down; `dynacache demo start {node.name}` starts it")
-        yield chosen
+        yield _eligible(_cluster().named(names), _why_not_running)
+
+
+def _eligible(nodes: Sequence[DemoNode], obstacle_of: Callable[[DemoNode], str]) -> list[DemoNode]:
+    """Return the nodes that a command applies to, and report the others. Raises StartFailed if there is none."""
+    obstacles = {node: obstacle_of(node) for node in nodes}
+    if all(obstacles.values()):
+        raise StartFailed(". ".join(obstacles.values()))
+    for obstacle in filter(None, obstacles.values()):
+        print(f"dynacache demo: {obstacle}", file=sys.stderr)
+    return [node for node in nodes if not obstacles[node]]
+
+
+def _why_not_running(node: DemoNode) -> str:
+    return "" if node.pid() else f"{node.name} is down; `dynacache demo start {node.name}` starts it"
+
+
+def _why_not_down(node: DemoNode) -> str:
+    if node.is_paused():
+        return f"{node.name} is paused; run `dynacache demo resume {node.name}`"
+    return f"{node.name} is already running" if node.pid() else ""

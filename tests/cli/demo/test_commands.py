@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from dynacache.cli.demo.cluster import DemoCluster, remove_cluster
 from dynacache.cli.demo.state import state_folder
 
 
@@ -71,3 +72,28 @@ def test_down_clears_a_damaged_file(command, folder):
 def test_logs_do_not_control_the_terminal(command, folder, before_reboot):
     (folder / "n1.log").write_bytes(b"old\nnew \x1b[2J\n")
     assert command("demo logs N1 -n 1").out.splitlines()[1:] == ["new \\x1b[2J"]
+
+
+def test_a_command_acts_on_the_nodes_that_it_applies_to(command, folder, before_reboot, monkeypatch):
+    processes = []
+    monkeypatch.setattr(
+        DemoCluster, "start", lambda _, nodes: processes.extend(n.spawn(["sleep", "600"]) for n in nodes)
+    )
+    try:
+        for words, code, said in [
+            ("start n1", 0, "started n1\n"),
+            ("start n1", 1, "dynacache demo: n1 is already running\n"),
+            ("start n1 n2", 0, "dynacache demo: n1 is already running\nstarted n2\n"),
+            ("kill n2 n3", 0, "dynacache demo: n3 is down; `dynacache demo start n3` starts it\nkilled n2\n"),
+            ("start", 0, "started n2, n3\n"),
+            ("pause n2", 0, "paused n2\n"),
+            ("start", 0, "no node is down\n"),
+            ("resume n1", 0, "not paused: n1\n"),
+            ("resume", 0, "resumed n2\n"),
+        ]:
+            ran = command(f"demo {words}")
+            assert (ran.code, ran.err + ran.out) == (code, said)
+    finally:
+        remove_cluster(folder)
+        for process in processes:
+            process.wait()
