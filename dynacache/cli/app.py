@@ -10,6 +10,7 @@ from typing import Any
 
 from cyclopts import App, CycloptsError, Group
 
+from dynacache.cli.command_line import normalized
 from dynacache.cli.commands import atomic, channels, diagnostics, explain, invalidate, keys, scan, serve
 from dynacache.cli.output import escape_controls, print_error
 from dynacache.cli.usage import check_global_flags, check_integers, describe_error
@@ -115,6 +116,7 @@ app = _build_app()
 def run(arguments: Sequence[str]) -> int:
     """Run one command line and return its exit code."""
     try:
+        arguments = normalized(app, arguments)
         check_global_flags(app, arguments)
         code = app(list(arguments), exit_on_error=False, print_error=False, result_action="return_value")
     except CycloptsError as error:

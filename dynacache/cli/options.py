@@ -90,6 +90,17 @@ def encode_key(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
 
 
+def has_wildcard(text: str) -> bool:
+    """Return whether an argument looks like a glob pattern."""
+    return any(character in text for character in "*?[")
+
+
+def key_not_found(key: str, for_patterns: str, reason: str = "") -> str:
+    """Say that a key does not exist. If it looks like a pattern, name the command that takes one."""
+    message = f"key {key!r} not found" + (f" ({reason})" if reason else "")
+    return f"{message}; for a pattern, use `dynacache {for_patterns}`" if has_wildcard(key) else message
+
+
 def _reject_option(_: Any, value: str | None) -> None:
     if value and value.startswith("--"):
         raise ValueError("expected a file name, or - for a standard stream")

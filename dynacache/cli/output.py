@@ -50,6 +50,35 @@ class Result:
     error: str = ""
     """Printed to standard error in both formats."""
     exit_code: int = 0
+    content: bytes | None = None
+    """What a pipe or file gets in place of the text."""
+
+
+def value_result(record: Mapping[str, Any], value: Any) -> Result:
+    """Return the result that prints one value. A final newline would damage binary data, so only text gets one."""
+    if isinstance(value, bytes) and _is_binary(value):
+        return Result(record, text=format_value(value), content=value)
+    return lines_result(record, [value])
+
+
+def lines_result(record: Mapping[str, Any], values: Sequence[Any]) -> Result:
+    """Return the result that prints each value on a line."""
+    text = "\n".join(map(format_value, values))
+    if text and any(isinstance(each, bytes) for each in values):
+        return Result(record, text=text, content=b"".join(value_bytes(each) + b"\n" for each in values))
+    return Result(record, text=text)
+
+
+def value_bytes(value: Any) -> bytes:
+    """Return bytes as they are, and any other value as its text in UTF-8."""
+    return value if isinstance(value, bytes) else format_value(value).encode("utf-8")
+
+
+def _is_binary(value: bytes) -> bool:
+    try:
+        return "\0" in value.decode("utf-8")
+    except UnicodeDecodeError:
+        return True
 
 
 def jsonable(value: Any) -> Any:
@@ -93,7 +122,10 @@ def show(result: Result, output: Output, stream: TextIO | None = None, errors: T
     if output == "json":
         print(json.dumps({name: jsonable(each) for name, each in result.record.items()}), file=stream)
     else:
-        if result.text:
+        if result.content is not None and not stream.isatty() and hasattr(stream, "buffer"):
+            stream.flush()
+            stream.buffer.write(result.content)
+        elif result.text:
             print(escape_controls(result.text) if stream.isatty() else result.text, file=stream)
         for table in result.tables:
             _print_table(table, stream)

@@ -85,3 +85,21 @@ EQUIVALENTS: Final[Mapping[str, str]] = {
     "zrevrank": "sorted-set rank --reverse",
     "zscore": "sorted-set score",
 }
+
+_STOP: Final = "STOP is excluded, so `0 -1` misses the last {}: leave both out for the whole {}."
+
+DIFFERENCES: Final[Mapping[str, str]] = {
+    "bitcount": "START and STOP count bits, and STOP is excluded: leave both out for the whole bitmap.",
+    "bitpos": "START counts bits.",
+    "getrange": _STOP.format("character", "string"),
+    "lrange": _STOP.format("element", "list"),
+    "lrem": "The value comes before the count.",
+    "ltrim": "STOP is excluded, so `0 99` keeps 99 elements: leave STOP out to keep the end of the list.",
+    "setex": "The order is `set KEY VALUE --ttl SECONDS`.",
+    "zadd": "The member comes before its score.",
+    "zincrby": "The member comes before the amount.",
+    "zrange": _STOP.format("member", "set"),
+    "zremrangebyrank": _STOP.format("member", "set"),
+    "zrevrange": _STOP.format("member", "set"),
+}
+"""Where the arguments of Redis could be accepted with another meaning."""

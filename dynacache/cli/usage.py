@@ -4,6 +4,7 @@ Most messages come from cyclopts. Those that use its own terms, such as "unused 
 argument, are reworded.
 """
 
+import difflib
 import re
 from collections.abc import Sequence
 from typing import get_args
@@ -18,7 +19,7 @@ from cyclopts import (
     UnusedCliTokensError,
 )
 
-from dynacache.cli.redis_commands import EQUIVALENTS
+from dynacache.cli.redis_commands import DIFFERENCES, EQUIVALENTS
 from dynacache.errors import InvalidOption
 from dynacache.parsing import redact
 
@@ -79,11 +80,11 @@ def describe_error(app: App, error: CycloptsError, arguments: Sequence[str]) -> 
     """Describe a usage error. A line with secrets is parsed again with them masked, so no message can quote one."""
     masked = _masked(arguments)
     if masked == list(arguments):
-        return _reworded(error, arguments)
+        return _reworded(app, error, arguments)
     try:
         app.parse_args(masked, exit_on_error=False, print_error=False)
     except CycloptsError as masked_error:
-        return _reworded(masked_error, masked)
+        return _reworded(app, masked_error, masked)
     except InvalidOption as masked_error:
         return str(masked_error)
     return "--secret needs a value; write one that begins with - as --secret=VALUE"
@@ -107,13 +108,23 @@ def _masked(arguments: Sequence[str]) -> list[str]:
     return masked
 
 
-def _reworded(error: CycloptsError, arguments: Sequence[str]) -> str:
+def _unknown_command(app: App, word: str) -> str:
+    """For its own suggestions, cyclopts would import every group of commands."""
+    name = word.lower()
+    if name.startswith("-"):
+        return f"expected a command, got {word.partition('=')[0]}. Only connection options and --output can precede it."
+    if name in EQUIVALENTS:
+        difference = f". {DIFFERENCES[name]}" if name in DIFFERENCES else ""
+        return f"{word} is a Redis command; use `dynacache {EQUIVALENTS[name]}`{difference}"
+    similar = ["cluster status"] if name == "status" else difflib.get_close_matches(name, list(app), n=1)
+    suggestion = f" Did you mean `dynacache {similar[0]}`?" if similar else ""
+    return f'Unknown command "{word}".{suggestion}'
+
+
+def _reworded(app: App, error: CycloptsError, arguments: Sequence[str]) -> str:
+    if isinstance(error, UnknownCommandError) and not error.command_chain:
+        return _unknown_command(app, arguments[0])
     message = " ".join(str(error).split())
-    if isinstance(error, UnknownCommandError):
-        if arguments[0] == "status":
-            return 'Unknown command "status". Did you mean `dynacache cluster status`?'
-        meant = EQUIVALENTS.get(arguments[0].lower())
-        return f"{arguments[0]} is a Redis command; use `dynacache {meant}`" if meant else message
     if isinstance(error, UnusedCliTokensError):
         return f"unexpected arguments: {' '.join(error.unused_tokens or ())}"
     if isinstance(error, MissingArgumentError) and error.argument is not None and error.argument.index is not None:

@@ -166,8 +166,9 @@ class FakeClient:
 
     def delete(self, key: bytes | str, *, level: str | None = None) -> Any:
         self._note("delete", key, level)
+        existed = key_of(key) in self.values
         self.values.pop(key_of(key), None)
-        return Written(True)
+        return Written(existed)
 
     def exists(self, key: bytes | str, *, level: str | None = None) -> bool:
         self._note("exists", key, level)

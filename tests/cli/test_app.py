@@ -70,9 +70,10 @@ def test_of_several_servers_whichever_answers_tells_of_the_cluster(command, fake
     assert fake_client.calls == [("report", "status", None)]
 
 
-def test_help_starts_neither_client_nor_node():
+def test_help_and_unknown_commands_load_neither_client_nor_node():
     program = (
         "import sys; from dynacache.cli import main; main(['--help'])\n"
+        "main(['del', 'k']); main(['gte', '--secret', 'x']); main(['-p', '1', 'get', 'k'])\n"
         "late = {'trio', 'anyio', 'msgpack', 'dynacache.node', 'dynacache.simulator'}\n"
         "print('LOADED', sorted(late & set(sys.modules)))"
     )

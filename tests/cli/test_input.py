@@ -153,7 +153,13 @@ def test_flags_beat_the_url_which_beats_the_environment(command, fake_client, op
         *("serve --set memory.limit_bytes=1g,network.secret=hunter2", "serve DYNACACHE_SECRET=hunter2"),
         *("serve --seed dynacache://:hunter2@a", "serve --host dynacache://:hunter2@a", "get k --secret=hunter2"),
         *("get k --secret hunter2", "get k dynacache://:hunter2@a", "get k -s dynacache://:hunter2@a:x"),
-        *("--server=dynacache://:hunter2@a get k", "get k -s redis://:hunter2@a", "serve --port --secret=hunter2"),
+        *(
+            "--server=dynacache://:hunter2@a gte k",
+            "--server=dynacache://:hunter2@a serve",
+            "--sever=dynacache://:hunter2@a get k",
+            "get k -s redis://:hunter2@a",
+            "serve --port --secret=hunter2",
+        ),
     ],
 )
 def test_usage_errors_hide_the_secret(command, fake_client, line):

@@ -10,11 +10,17 @@ import pytest
         ("touch k", 'Command "touch" needs SECONDS.'),
         ("hash set k", 'Command "hash set" needs FIELD.'),
         ("set k v --ttl", 'Command "set" parameter --ttl requires an argument.'),
-        ("delete a b c", "unexpected arguments: b c"),
+        ("get a b c", "unexpected arguments: b c"),
         ("set k -x", "Unknown option: -x. A value that begins with - goes after --"),
         ("set k v --soon", "Unknown option: --soon."),
         ("status", 'Unknown command "status". Did you mean `dynacache cluster status`?'),
         ("hget k f", "hget is a Redis command; use `dynacache hash get`"),
+        ("-s a:1 DEL k", "DEL is a Redis command; use `dynacache delete`"),
+        ("lrange k 0 -1", "lrange is a Redis command; use `dynacache list range`. STOP is excluded, so `0 -1` misses"),
+        ("clutser status", 'Unknown command "clutser". Did you mean `dynacache cluster`?'),
+        ("-s a:1 hash gte k", 'Unknown command "gte".'),
+        ("--ttl 5 set k v", "expected a command, got --ttl."),
+        ("--server", "expected a command, got --server."),
     ],
 )
 def test_a_mistake_is_one_sentence(command, line: str, told: str):
@@ -22,3 +28,17 @@ def test_a_mistake_is_one_sentence(command, line: str, told: str):
     assert (ran.code, ran.out) == (2, "")
     assert ran.err.startswith(f"dynacache: {told}")
     assert ran.err.endswith(" (see --help)\n")
+
+
+@pytest.mark.parametrize(
+    "line", ["SET GET V -s set", "--server set Set GET V", "--tls --server=set --output json set -- GET V"]
+)
+def test_a_command_can_be_in_capitals_and_follow_its_connection_options(command, fake_client, opened, line):
+    assert command(line).code == 0
+    assert fake_client.values == {b"GET": "V"}
+    assert opened[0].addresses == ("set:7400",)
+
+
+def test_so_can_a_subcommand(command, fake_client):
+    assert command("-s a:1 CLUSTER STATUS").code == 0
+    assert fake_client.calls == [("report", "status", "a:1")]

@@ -12,7 +12,7 @@ from cyclopts import App, Parameter, Token
 
 from dynacache.cli.command import Context, key_command
 from dynacache.cli.options import Flag, LevelOption, TagOption, TtlOption, parse_json
-from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_value
+from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_value, lines_result, value_result
 from dynacache.client.encoding.members import Member
 from dynacache.client.handles import bitmaps, counters, hashes, hyperloglogs, lists, sets, sorted_sets
 from dynacache.client.handles.base import Writing
@@ -36,6 +36,7 @@ _BOOLEAN_LABELS: Final = {
 _SCORED: Final = str(sorted_sets.Scored)
 
 _JsonOption = Annotated[Flag, Parameter(help="Parse values as JSON, or members if the command takes no value.")]
+_STOP: Final = Parameter(help="Position to stop before, unlike in Redis. Leave it out to include the end.")
 _POSITIONAL: Final = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.VAR_POSITIONAL)
 _VALUE_TYPES: Final = (Any, Member, Iterable[Member])
 """Annotations of values and members, as opposed to keys and numbers."""
@@ -98,11 +99,13 @@ def _parameters(positional: list[inspect.Parameter], parameters: list[inspect.Pa
             taken.append(inspect.Parameter(parameter.name, inspect.Parameter.VAR_POSITIONAL, annotation=str))
         else:
             text = str if parameter.default is inspect.Parameter.empty else str | None
-            kind = (
+            kind: Any = (
                 text
                 if parameter.annotation in _VALUE_TYPES
                 else _CLI_TYPES.get(parameter.annotation, parameter.annotation)
             )
+            if parameter.name == "stop":
+                kind = Annotated[kind, _STOP]
             taken.append(parameter.replace(kind=inspect.Parameter.POSITIONAL_ONLY, annotation=kind))
     named = [
         parameter
@@ -169,7 +172,7 @@ def _result(key: str, method: Callable[..., Any], result: Any, labels: tuple[str
     returns = str(inspect.signature(method).return_annotation)
     record = {"key": key, "result": list(result) if isinstance(result, set | bitmaps.Bits) else result}
     if returns == "typing.Any":
-        return Result(record, text=format_value(result))
+        return value_result(record, result)
     if isinstance(result, bool):
         failed = not result and method.__name__ in _CONDITIONS
         return Result(record, text=labels[not result], exit_code=EXIT_NOT_FOUND if failed else 0)
@@ -181,11 +184,10 @@ def _result(key: str, method: Callable[..., Any], result: Any, labels: tuple[str
         rows = tuple((format_value(name), format_value(value)) for name, value in result.items())
         return Result(record, tables=(Table("", ("field", "value"), rows),) if rows else ())
     if isinstance(result, list | set | bitmaps.Bits):
-        lines = [format_value(each) for each in result]
-        return Result(record, text="\n".join(sorted(lines) if isinstance(result, set) else lines))
+        return lines_result(record, sorted(result, key=format_value) if isinstance(result, set) else list(result))
     if isinstance(result, float) and method.__qualname__.startswith("SortedSet."):
         return Result(record, text=_score(result))
-    return Result(record, text="done" if result is None else format_value(result))
+    return value_result(record, "done" if result is None else result)
 
 
 def _scored(record: Mapping[str, Any], scored: Iterable[sorted_sets.Scored]) -> Result:

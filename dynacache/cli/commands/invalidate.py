@@ -8,6 +8,8 @@ from dynacache.cli.command import Context, key_command
 from dynacache.cli.options import (
     Flag,
     LevelOption,
+    has_wildcard,
+    key_not_found,
     parse_version,
 )
 from dynacache.cli.output import (
@@ -35,7 +37,8 @@ def key(context: Context, name: str, *, level: LevelOption = None) -> Result:
     """
     if context.client.invalidate(name, level=level):
         return _done("key", name)
-    return Result({"key": name, "applied": False}, error=f"key {name!r} not found", exit_code=EXIT_NOT_FOUND)
+    message = key_not_found(name, "invalidate pattern")
+    return Result({"key": name, "applied": False}, error=message, exit_code=EXIT_NOT_FOUND)
 
 
 @app.command
@@ -64,7 +67,7 @@ def version(context: Context, name: str, version: str, *, level: LevelOption = N
 def tag(context: Context, tag: str, *, now: _Now = False, level: LevelOption = None) -> Result:
     """Invalidate every value in the namespace that has a tag."""
     context.client.invalidate_tag(tag, strict=not now, level=level)
-    return _done("tag", tag)
+    return _done("tag", tag, f"tags have no wildcards, so this covers only the tag {tag!r}" if "*" in tag else "")
 
 
 @app.command
@@ -78,7 +81,8 @@ def pattern(context: Context, pattern: str, *, now: _Now = False, level: LevelOp
         A glob pattern with `*`, `?` and `[a-z]`.
     """
     context.client.invalidate_pattern(pattern, strict=not now, level=level)
-    return _done("pattern", pattern)
+    warning = f"{pattern!r} has no wildcard, so it matches only one key; for a prefix, end it with *"
+    return _done("pattern", pattern, "" if has_wildcard(pattern) else warning)
 
 
 @key_command
@@ -88,5 +92,5 @@ def flush(context: Context, *, now: _Now = False, level: LevelOption = None) -> 
     return _done("namespace", context.namespace)
 
 
-def _done(field: str, name: str) -> Result:
-    return Result({field: name, "applied": True}, text="invalidated")
+def _done(field: str, name: str, warning: str = "") -> Result:
+    return Result({field: name, "applied": True}, text="invalidated", error=warning)

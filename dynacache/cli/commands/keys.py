@@ -14,6 +14,7 @@ from dynacache.cli.options import (
     LevelOption,
     TagOption,
     TtlOption,
+    key_not_found,
     parse_json,
     parse_version,
 )
@@ -24,14 +25,19 @@ from dynacache.cli.output import (
     format_bytes,
     format_cell,
     format_value,
+    value_bytes,
+    value_result,
 )
 from dynacache.errors import (
+    DynacacheError,
     InvalidRequest,
     WrongType,
 )
 from dynacache.formatting import format_timestamp
 
 _Index = Parameter(allow_leading_hyphen=True)
+_NOTHING = object()
+"""Passed as ``default``, to tell a missing value from a stored None."""
 _RECEIPT_LABELS = {"asked": "replicas contacted", "answered": "replicas that replied", "stood_in": "fallback nodes"}
 
 
@@ -46,7 +52,7 @@ def get(
     Parameters
     ----------
     raw_file
-        Write the raw bytes to this file instead; - for standard output.
+        Write the raw bytes to this file instead, with no final newline; - for standard output.
     """
     fetched = context.client.fetch(key, level=level)
     if not fetched.found:
@@ -56,11 +62,10 @@ def get(
         raise WrongType(f"key {key!r} holds a {fetched.type.replace('_', ' ')}: see dynacache {group} --help")
     record = {"key": key, "found": True, "value": fetched.value}
     if raw_file is None:
-        return Result(record, text=format_value(fetched.value))
-    content = fetched.value if isinstance(fetched.value, bytes) else format_value(fetched.value).encode("utf-8")
+        return value_result(record, fetched.value)
+    content = value_bytes(fetched.value)
     if raw_file == "-":
-        sys.stdout.buffer.write(content)
-        return Result(record)
+        return Result(record, text=format_value(fetched.value), content=content)
     try:
         Path(raw_file).write_bytes(content)
     except OSError as error:
@@ -122,28 +127,55 @@ def set_value(
         return Result({"key": key, "applied": False}, error=f"not stored: the key {reason}", exit_code=EXIT_NOT_FOUND)
     if not previous:
         return Result({"key": key, "applied": True}, text="stored")
-    text = "(nothing)" if written.previous is None else format_value(written.previous)
-    return Result({"key": key, "applied": True, "previous": written.previous}, text=text)
+    shown = "(nothing)" if written.previous is None else written.previous
+    return value_result({"key": key, "applied": True, "previous": written.previous}, shown)
 
 
 @key_command
-def delete(context: Context, key: str, *, previous: Flag = False, level: LevelOption = None) -> Result:
-    """Delete a key.
+def delete(context: Context, key: str, *more: str, previous: Flag = False, level: LevelOption = None) -> Result:
+    """Delete one or more keys.
 
-    Succeeds even if the key does not exist.
+    Names the keys that do not exist, and still succeeds. For wildcards, use `invalidate pattern`.
 
     Parameters
     ----------
+    more
+        Further keys. They are deleted in order, until one fails.
     previous
-        Print the deleted value, or exit with 3 if there was none.
+        Print the deleted value, or exit with 3 if there was none. Takes one key.
     """
     if not previous:
-        context.client.delete(key, level=level)
-        return Result({"key": key, "applied": True}, text="deleted")
-    value = context.client.get_and_delete(key, level=level)
-    if value is None:
-        return _not_found(key, None)
-    return Result({"key": key, "applied": True, "previous": value}, text=format_value(value))
+        return _delete_each(context, list(dict.fromkeys([key, *more])), level)
+    if more:
+        raise InvalidRequest(f"--previous: got {1 + len(more)} keys, expected one")
+    value = context.client.get_and_delete(key, _NOTHING, level=level)
+    if value is _NOTHING:
+        return _not_found(key, None, "invalidate pattern")
+    return value_result({"key": key, "applied": True, "previous": value}, value)
+
+
+def _delete_each(context: Context, keys: list[str], level: LevelOption) -> Result:
+    deleted = []
+    missing = []
+    messages = []
+    exit_code = 0
+    for position, key in enumerate(keys):
+        try:
+            existed = context.client.delete(key, level=level)
+        except DynacacheError as error:
+            if not position:
+                raise
+            messages.append(f"dynacache: stopped at key {key!r:.80}: {error}")
+            exit_code = error.exit_code
+            break
+        if existed:
+            deleted.append(key)
+        else:
+            missing.append(key)
+            messages.append(key_not_found(key, "invalidate pattern"))
+    text = "deleted" if len(keys) == 1 else f"deleted {len(deleted)} of {len(keys)} keys"
+    record = {"key": keys[0], "applied": not exit_code, "deleted": deleted, "missing": missing}
+    return Result(record, text=text if deleted else "", error="\n".join(messages), exit_code=exit_code)
 
 
 @key_command
@@ -280,7 +312,7 @@ def substring(
     found = context.client.range(key, start, stop, level=level)
     if found is None:
         return Result({"key": key, "found": False}, error=f"key {key!r} not found", exit_code=EXIT_NOT_FOUND)
-    return Result({"key": key, "found": True, "value": found}, text=format_value(found))
+    return value_result({"key": key, "found": True, "value": found}, found)
 
 
 @key_command
@@ -347,10 +379,10 @@ def _receipt(receipt: Any) -> dict[str, Any] | None:
     return {"level": None if level is None else level.name.lower()} | {name: getattr(receipt, name) for name in names}
 
 
-def _not_found(key: str, reason: Any) -> Result:
+def _not_found(key: str, reason: Any, for_patterns: str = "scan --pattern") -> Result:
     name = None if reason is None else reason.name.lower()
     return Result(
         {"key": key, "found": False, "reason": name},
-        error=f"key {key!r} not found" + (f" ({name.replace('_', ' ')})" if name else ""),
+        error=key_not_found(key, for_patterns, (name or "").replace("_", " ")),
         exit_code=EXIT_NOT_FOUND,
     )

@@ -66,8 +66,13 @@ def scan(
             found.append(key)
         else:
             print(format_key(key))
-    hint = f"no key starts with {prefix!r}; use --pattern for wildcards" if not count and "*" in prefix else ""
-    return Result({"keys": found, "count": count}, error=hint)
+    return Result({"keys": found, "count": count}, error="" if count else _prefix_hint(prefix))
+
+
+def _prefix_hint(prefix: str) -> str:
+    if prefix == "0":
+        return "no key starts with '0'; unlike in Redis, scan takes a prefix and needs no cursor"
+    return f"no key starts with {prefix!r}; use --pattern for wildcards" if "*" in prefix else ""
 
 
 @key_command

@@ -23,7 +23,7 @@ def test_lines_become_one_batch(atomic, fake_client):
     )
     assert fake_client.calls[0] == ("atomic", "all")
     assert fake_client.calls[1][1] == ("set", ("{t}a#1", " #two"), {"ttl": 600})
-    assert ran.record == {"applied": True, "results": [True, 5, 6, True]}
+    assert ran.record == {"applied": True, "results": [True, 5, 6, False]}
     assert list(ran.rows) == [1, 4, 5, 6]
 
 

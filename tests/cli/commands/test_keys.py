@@ -105,7 +105,6 @@ def test_raw_files_round_trip(command, fake_client, tmp_path, monkeypatch):
     assert command(f"set k --raw-file {tmp_path}/in").code == 0
     assert command(f"get k --raw-file {tmp_path}/out").code == 0
     assert (tmp_path / "out").read_bytes() == b"\r\n\x00\xff"
-    assert command("get k").out == "\r\n\x00\\xff\n"
     assert "cannot write" in command(f"get k --raw-file {tmp_path}/no/out").err
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"\xff")))
     command("set k --raw-file -")
@@ -121,6 +120,7 @@ def test_raw_files_round_trip(command, fake_client, tmp_path, monkeypatch):
         "set k --raw-file /does/not/exist",
         "set k v --if-version x",
         "get-many",
+        "delete a b --previous",
         "get k --raw-file --siblings",
     ],
 )
@@ -181,3 +181,40 @@ def test_the_session_file_is_saved_after_an_error_too(command, fake_client, tmp_
     fake_client.errors["set"] = ConnectionLost("gone")
     assert command(f"set k v --session {tmp_path}/token").code == 5
     assert (tmp_path / "token").read_text() == "1\n"
+
+
+def test_delete_says_which_keys_existed(command, fake_client):
+    fake_client.values |= dict.fromkeys([b"a", b"b", b"c", b"d", b"e"])
+    assert command("delete --key a") == Ran(0, "deleted\n", "")
+    assert command("delete a") == Ran(0, "", "key 'a' not found\n")
+    assert command("delete a b c b") == Ran(0, "deleted 2 of 3 keys\n", "key 'a' not found\n")
+    assert command("delete a d").record == {"key": "a", "applied": True, "deleted": ["d"], "missing": ["a"]}
+    assert command("delete e --previous") == Ran(0, "null\n", "")
+    assert not fake_client.values
+
+
+def test_a_delete_that_fails_midway_says_how_far_it_came(command, fake_client, monkeypatch):
+    def delete(_, key, level):
+        if key == "b":
+            raise ConnectionLost("gone")
+        return True
+
+    monkeypatch.setattr(FakeClient, "delete", delete)
+    assert command("delete a b c") == Ran(5, "deleted 1 of 3 keys\n", "dynacache: stopped at key 'b': gone\n")
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "hint"),
+    [
+        ("delete user:*", 0, "dynacache invalidate pattern"),
+        ("invalidate key user:*", 3, "dynacache invalidate pattern"),
+        ("get user:*", 3, "dynacache scan --pattern"),
+        ("invalidate tag user:*", 0, "only the tag"),
+        ("invalidate pattern user:", 0, "only one key"),
+        ("SCAN 0", 0, "no cursor"),
+    ],
+)
+def test_an_argument_that_was_probably_meant_otherwise_gets_a_hint(command, fake_client, line, code, hint):
+    ran = command(line)
+    assert ran.code == code
+    assert hint in ran.err
