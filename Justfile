@@ -39,7 +39,12 @@ types *arguments:
 smoke: (each "fmt-check lint")
     {{pytest}} -m smoke --quiet --numprocesses auto --maxprocesses 4 --dist loadfile -p no:hypothesispytest
     {{python}} -m dynacache demo --nodes 3 --seconds 9 --rate 300
-    {{python}} -m sim run --seeds 4 --nodes 3 --duration-s 10
+    {{python}} -m sim run --seeds 4 --nodes 3 --duration-s 10 --brief
+    @echo
+    @echo "All checks passed:"
+    @echo "  Formatting, lint and the fast tests of every package."
+    @echo "  Three real nodes served every request through a crash, and kept every acknowledged write."
+    @echo "  Four simulated clusters kept their guarantees under random faults."
 
 # Tests that open sockets or start processes. The gateway's come last, because their shared nodes run until the end.
 outside := "tests/bench tests/cli tests/harness tests/processes tests/server tests/soak tests/client/io tests/gateway"

@@ -104,6 +104,7 @@ def many(
     output: Output = "table",
     coverage: Annotated[bool, cyclopts.Parameter(help="Print how often each rare branch was reached.")] = False,
     require_coverage: Annotated[bool, cyclopts.Parameter(help="Fail if a rare branch was never reached.")] = False,
+    brief: Annotated[bool, cyclopts.Parameter(negative=(), help="Print only failures and the last line.")] = False,
     fixed: Fixed | None = None,
 ) -> int:
     """Run many seeds and print a summary.
@@ -138,6 +139,8 @@ def many(
     verdicts = tally.verdicts + (_run_directed(scenarios, tally) if checks_coverage and is_complete else Counter())
     if output == "json":
         _say(json.dumps(_tally_map(tally), sort_keys=True))
+    elif brief:
+        _say(tally.line)
     else:
         _print_counts(tally.coverage if coverage else used(tally.coverage))
         _print_shares(tally.coverage)

@@ -58,6 +58,12 @@ def test_many_end_with_one_summary_line(capsys: pytest.CaptureFixture[str]) -> N
     assert re.match(r"\d+% of \d+ sets were direct", text.splitlines()[-2])
 
 
+def test_a_brief_run_prints_no_tables(capsys: pytest.CaptureFixture[str]) -> None:
+    code, text = _run(capsys, "run", "--seeds", "1", "--jobs", "1", "--duration-s", "1", "--nodes", "3", "--brief")
+    assert code == 0
+    assert re.fullmatch(r"1 seeds: 1 held, .*\n", text)
+
+
 @pytest.mark.parametrize(("has_scenario", "expected"), [(False, 1), (True, 0)])
 def test_an_unreached_branch_fails_a_run_that_requires_coverage(capsys, monkeypatch, has_scenario, expected) -> None:
     branch = "fault standstill"
