@@ -69,6 +69,8 @@ class Caller:
                 client.set_of(key).add(call.value, ttl=lasting_s)
             case Kind.INVALIDATE_TAG:
                 client.invalidate_tag(key)
+            case Kind.TOUCH:
+                call.is_declined = not client.touch(key, ttl_s)
 
     def _next_value(self, call: Call) -> bytes:
         call.value = next(self._numbers[call.key])

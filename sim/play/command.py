@@ -89,6 +89,7 @@ def play(
     else:
         story = "" if timeline is None else f"\n{timeline_text(runs[own], timeline)}\n"
         sys.stdout.write(f"{report(columns, columns[own])}\n{story}")
+        sys.stdout.writelines(f"\nWARNING: {warning}\n" for warning in columns[own].warnings)
     if plot is not None:
         _save_plot(runs, plot)
     return 0 if has_passed else 1

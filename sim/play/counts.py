@@ -31,10 +31,12 @@ class Totals(NamedTuple):
     failed_adds: int = 0
     failed_member_additions: int = 0
     failed_invalidations: int = 0
+    failed_touches: int = 0
     stale_reads: int = 0
     deleted_reads: int = 0
     invalidated_reads: int = 0
     misses: int = 0
+    expired_after_renewal: int = 0
     lost_writes: int = 0
     lost_at_rest: int = 0
     lost_increments: int = 0
@@ -112,6 +114,7 @@ class Run:
             deleted_reads=len(self.reads.deleted),
             invalidated_reads=len(self.reads.invalidated),
             misses=len(self.reads.misses),
+            expired_after_renewal=len({call.key for call in self.reads.expired}),
             lost_writes=len(self.lost),
             lost_at_rest=sum(call.key in KEYS_AT_REST for call in self.lost),
             lost_increments=self.lost_increments.total(),

@@ -17,6 +17,7 @@ _NEEDS: Final = {kind.failures: (kind,) for kind in Kind} | {
     "deleted_reads": (Kind.GET, Kind.DELETE),
     "invalidated_reads": (Kind.GET, Kind.INVALIDATE_TAG),
     "misses": (Kind.GET,),
+    "expired_after_renewal": (Kind.TOUCH,),
     "lost_increments": (Kind.INCREMENT,),
     "lost_members": (Kind.ADD_MEMBER,),
     "adds_with_two_winners": (Kind.ADD,),
@@ -46,6 +47,14 @@ def counted_as(name: str, expected: Collection[str]) -> tuple[str, ...]:
 def measured(name: str, expected: Collection[str], totals: Totals, slowest_s: float) -> float:
     """Return the figure of a run that a bound applies to."""
     return slowest_s if name == SLOWEST else sum(getattr(totals, each) for each in counted_as(name, expected))
+
+
+def unbounded_losses(expected: Collection[str], totals: Totals) -> dict[str, int]:
+    """Return the counts of lost data that are above zero, and that no bound applies to."""
+    losses = {name: getattr(totals, name) for name in ("lost_writes", "lost_increments", "lost_members")}
+    if "lost_at_rest" in expected and totals.lost_at_rest == totals.lost_writes:
+        del losses["lost_writes"]
+    return {name: count for name, count in losses.items() if count and name not in expected}
 
 
 def _bound(value: object, name: str) -> Bound:

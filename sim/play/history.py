@@ -6,6 +6,7 @@ import attrs
 
 from ..recording.history import StoreEvent
 from .load import Call
+from .ring_changes import RingChange
 
 _PADDING = b"."
 
@@ -36,6 +37,9 @@ class History:
     """What the cluster still had to do when the wait for it ended."""
     had_hot_keys: bool = False
     trace: str = ""
+    ring_changes: Sequence[RingChange] = ()
+    warnings: Sequence[str] = ()
+    """About faults that probably do not test what the file means."""
 
 
 def encode_value(number: int, size: int) -> bytes:

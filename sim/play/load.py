@@ -24,11 +24,13 @@ class Kind(enum.StrEnum):
     ADD = "add"
     ADD_MEMBER = "add_member"
     INVALIDATE_TAG = "invalidate_tag"
+    TOUCH = "touch"
 
     @property
     def plural(self) -> str:
         """What a report calls several."""
-        return {Kind.ADD_MEMBER: "member additions", Kind.INVALIDATE_TAG: "invalidations"}.get(self, f"{self}s")
+        irregular = {Kind.ADD_MEMBER: "member additions", Kind.INVALIDATE_TAG: "invalidations", Kind.TOUCH: "touches"}
+        return irregular.get(self, f"{self}s")
 
     @property
     def failures(self) -> str:
@@ -38,7 +40,14 @@ class Kind(enum.StrEnum):
 
 REMOVALS: Final = (Kind.DELETE, Kind.INVALIDATE_TAG)
 _STORING: Final = frozenset({Kind.SET, Kind.ADD})
-_LETTERS: Final = {Kind.GET: "k", Kind.SET: "k", Kind.DELETE: "k", Kind.INCREMENT: "c", Kind.ADD_MEMBER: "s"}
+_LETTERS: Final = {
+    Kind.GET: "k",
+    Kind.SET: "k",
+    Kind.DELETE: "k",
+    Kind.TOUCH: "k",
+    Kind.INCREMENT: "c",
+    Kind.ADD_MEMBER: "s",
+}
 
 
 @attrs.define(eq=False)
@@ -58,7 +67,7 @@ class Call:
     is_refused: bool = False
     """Its error said that nothing was changed."""
     is_declined: bool = False
-    """It is an ``add`` that returned false."""
+    """It is an ``add`` or ``touch`` that returned false."""
 
     @property
     def is_write(self) -> bool:
@@ -100,7 +109,7 @@ class Load:
         return sum(share for kind, share in self.mix.items() if kind in _STORING)
 
     def keys_of(self, client: str) -> list[str]:
-        """Return the keys that a client gets, sets and deletes."""
+        """Return the keys that a client gets, sets, deletes and touches."""
         return [self._named(client, "k", number) for number in range(1, self.keys + 1)]
 
     def tag_of(self, key: str) -> str:

@@ -21,7 +21,7 @@ from .scenario import Event, Scenario
 
 _PERIODS_LIMIT: Final = 60
 _FAULT: Final = "#e0a84c"
-_COLORS: Final = ("#0072b2", "#56b4e9", "#777777", "#009e73", "#d55e00", "#cc79a7", "#332288")
+_COLORS: Final = ("#0072b2", "#56b4e9", "#777777", "#009e73", "#d55e00", "#cc79a7", "#332288", "#999933")
 _DASHES: Final = ("-", "--", ":", "-.")
 _ROWS: Final = ("Failed calls / s", "Wrong reads / s", "Slowest call", "Writes, cumulative")
 _ROW_INCHES: Final = 1.6

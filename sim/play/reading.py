@@ -127,9 +127,12 @@ def _cluster(given: Mapping[str, Any]) -> Options:
 
 def _load(given: Mapping[str, Any]) -> Load:
     value_size = values.parsed(parse_size, given["value_size"], "value_size")
+    mix = _mix(given)
+    if Kind.TOUCH in mix and given["ttl"] is None:
+        raise Mistake('touch has no TTL to renew, expected one under [load], such as ttl = "30s"', "mix.touch")
     return Load(
         rate=values.number(given["rate"], "rate", 1, 1_000),
-        mix=_mix(given),
+        mix=mix,
         keys=values.whole(given["keys"], "keys", 1, _KEYS_LIMIT),
         shared=values.parsed(parse_bool, given["shared"], "shared"),
         value_size=values.whole(value_size, "value_size", 8, _VALUE_LIMIT_BYTES),

@@ -6,7 +6,7 @@ A write is newer than another if it began after that one's call had ended.
 import math
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import accumulate
 
 import attrs
@@ -26,6 +26,8 @@ class Reads:
     """The same for an invalidation."""
     misses: set[Call] = attrs.field(factory=set)
     """They found nothing, and no delete, invalidation or TTL explains that."""
+    expired: set[Call] = attrs.field(factory=set)
+    """The gets and touches that found nothing after a TTL had ended, although a touch had renewed it."""
     excused: set[Call] = attrs.field(factory=set)
     """The stale reads and misses that a write with an unknown outcome explains, which may take effect at any time."""
 
@@ -47,27 +49,64 @@ class _Latest:
         return max((self._latest_s[name][count - 1] for name, count in counts.items() if count), default=-math.inf)
 
 
+class _Endings:
+    """Writes that each leave their keys without a value from some time on."""
+
+    def __init__(self, from_s: Mapping[Call, float]) -> None:
+        self._ends = _Latest((call.key, at_s, call.end_s) for call, at_s in from_s.items())
+        self._uncertain = _Latest((call.key, at_s, math.inf) for call, at_s in from_s.items() if call.is_uncertain)
+
+    def explain(self, miss: Call, tag: str, newest_s: float) -> bool:
+        """Return whether one of them is in effect, and is not older than a write that began at ``newest_s``."""
+        return self._ends.at(miss.end_s, miss.key, tag) >= newest_s
+
+    def may_explain(self, miss: Call, tag: str) -> bool:
+        """Return whether one of them with an unknown outcome may be in effect."""
+        return self._uncertain.at(miss.end_s, miss.key, tag) == math.inf
+
+
 def judged(calls: Sequence[Call], load: Load, clock_error_s: float = 0.0) -> Reads:
     """Return what was wrong with the gets among some calls. A value may expire ``clock_error_s`` early."""
-    writes = [call for call in calls if call.is_acknowledged or call.is_uncertain]
-    sets = {(call.key, call.value): call for call in calls if call.kind is Kind.SET}
-    written, deleted, invalidated = (_began(writes, kind) for kind in (Kind.SET, *REMOVALS))
-    emptying = [(call, call.begin_s) for call in writes if call.kind in REMOVALS]
-    if load.ttl_s is not None:
-        expiring = [call for call in writes if call.kind is Kind.SET and call.client]
-        emptying += [(call, call.begin_s + load.ttl_s - clock_error_s) for call in expiring]
-    emptied = _Latest((call.key, from_s, call.end_s) for call, from_s in emptying)
-    maybe_emptied = _Latest((call.key, from_s, math.inf) for call, from_s in emptying if call.is_uncertain)
     reads = Reads()
-    for get in (call for call in calls if call.kind is Kind.GET and not call.error):
+    _judge_misses(reads, calls, load, clock_error_s)
+    _judge_hits(reads, calls, load)
+    return reads
+
+
+def _judge_misses(reads: Reads, calls: Sequence[Call], load: Load, clock_error_s: float) -> None:
+    """A set undoes an earlier removal or TTL. A touch undoes only a TTL."""
+    writes = [call for call in calls if call.client and (call.is_acknowledged or call.is_uncertain)]
+    lasts_s = (load.ttl_s or math.inf) - clock_error_s
+    removals = _Endings({call: call.begin_s for call in writes if call.kind in REMOVALS})
+    expiries = _Endings({call: call.begin_s + lasts_s for call in writes if call.kind in (Kind.SET, Kind.TOUCH)})
+    written = _began(calls, Kind.SET)
+    touched = _began(calls, Kind.TOUCH)
+    for call in filter(_found_nothing, calls):
+        tag = load.tag_of(call.key)
+        written_s = written.at(call.begin_s, call.key)
+        renewed_s = max(written_s, touched.at(call.begin_s, call.key))
+        if removals.explain(call, tag, written_s) or expiries.explain(call, tag, renewed_s):
+            continue
+        if expiries.explain(call, tag, written_s):
+            reads.expired.add(call)
+        if call.kind is Kind.GET:
+            reads.misses.add(call)
+            if removals.may_explain(call, tag) or expiries.may_explain(call, tag):
+                reads.excused.add(call)
+
+
+def _found_nothing(call: Call) -> bool:
+    if call.kind is Kind.GET:
+        return call.value is None and not call.error
+    return call.kind is Kind.TOUCH and call.is_declined
+
+
+def _judge_hits(reads: Reads, calls: Sequence[Call], load: Load) -> None:
+    sets = {(call.key, call.value): call for call in calls if call.kind is Kind.SET}
+    written, deleted, invalidated = (_began(calls, kind) for kind in (Kind.SET, *REMOVALS))
+    for get in (call for call in calls if call.kind is Kind.GET and call.value is not None):
         tag = load.tag_of(get.key)
         newest_s = written.at(get.begin_s, get.key)
-        if get.value is None:
-            if emptied.at(get.end_s, get.key, tag) < newest_s:
-                reads.misses.add(get)
-                if maybe_emptied.at(get.end_s, get.key, tag) > newest_s:
-                    reads.excused.add(get)
-            continue
         source = sets[get.key, get.value]
         if source.end_s < deleted.at(get.begin_s, get.key):
             reads.deleted.add(get)
@@ -77,9 +116,8 @@ def judged(calls: Sequence[Call], load: Load, clock_error_s: float = 0.0) -> Rea
             reads.stale.add(get)
             if source.is_uncertain:
                 reads.excused.add(get)
-    return reads
 
 
-def _began(writes: Iterable[Call], kind: Kind) -> _Latest:
+def _began(calls: Iterable[Call], kind: Kind) -> _Latest:
     """Return when the acknowledged writes of a kind began, each known from its end."""
-    return _Latest((call.key, call.end_s, call.begin_s) for call in writes if call.kind is kind and not call.error)
+    return _Latest((call.key, call.end_s, call.begin_s) for call in calls if call.kind is kind and call.is_acknowledged)

@@ -11,6 +11,7 @@ from .expectations import SLOWEST, counted_as
 from .guarantees import Status
 from .load import KEYS_AT_REST, Kind
 from .results import Expectation, Result, Series
+from .ring_changes import RingChange
 from .scenario import Event, Scenario
 
 
@@ -27,6 +28,12 @@ _COUNTS: Final = (
     _Count("deleted_reads", "  of deleted values", "", Kind.DELETE),
     _Count("invalidated_reads", "  of invalidated values", "", Kind.INVALIDATE_TAG),
     _Count("misses", "Misses", "found nothing, although the key should have had a value"),
+    _Count(
+        "expired_after_renewal",
+        "Expired after a renewal",
+        "keys found expired although a touch was acknowledged",
+        Kind.TOUCH,
+    ),
     _Count("lost_writes", "Lost writes", "acknowledged, and then gone without being overwritten"),
     _Count("lost_at_rest", "  of keys at rest", f"of {len(KEYS_AT_REST)} keys that no client used during the run"),
     _Count("lost_increments", "Lost increments", "acknowledged, but not in the final sum", Kind.INCREMENT),
@@ -50,7 +57,7 @@ def report(columns: Sequence[Series], own: Series) -> str:
     else:
         tip = [f"To follow an affected key, add --timeline {first.notable_key}"] if first.notable_key else []
         parts = [_by_phase(first), _by_kind(own), _totals(own) + tip, _verdict(own)]
-    parts = [_setup(own), *parts, _expectations(own)]
+    parts = [_setup(own), *parts, _ring_changes(own), _expectations(own)]
     return "\n\n".join("\n".join(part) for part in parts if part)
 
 
@@ -194,6 +201,22 @@ def _reasons(columns: Sequence[Series]) -> list[str]:
 def _verdict(series: Series) -> list[str]:
     rows = [[each.guarantee.capitalize(), each.status, each.detail] for each in series.findings]
     return _table([["Guarantee", "Verdict", ""], *rows], "<<<")
+
+
+def _ring_changes(series: Series) -> list[str]:
+    by_change = zip(*(result.ring_changes for result in series.results), strict=True)
+    return [_ring_change(by_run, series.scenario.duration_s) for by_run in by_change]
+
+
+def _ring_change(by_run: Sequence[RingChange], duration_s: float) -> str:
+    kind, node, begin_s, _ = by_run[0]
+    subject = f"The {'removal' if kind == 'remove' else kind} of {node} at {seconds(begin_s)}"
+    ends_s = [change.finished_s for change in by_run if change.finished_s is not None]
+    if unfinished := len(by_run) - len(ends_s):
+        return f"{subject} DID NOT FINISH" + (f" in {unfinished} of {len(by_run)} runs" if len(by_run) > 1 else "")
+    worst = " (worst run)" if len(by_run) > 1 else ""
+    late = ", only after the load and all faults had ended" if max(ends_s) > duration_s else ""
+    return f"{subject} finished at {seconds(round(max(ends_s), 1))}{worst}{late}"
 
 
 def _expectations(series: Series) -> list[str]:

@@ -6,10 +6,12 @@ from typing import Any, NamedTuple
 
 import attrs
 
+from ..faults.wording import counted
 from .counts import Figures, Run, Totals
-from .expectations import measured
+from .expectations import measured, unbounded_losses
 from .guarantees import Finding, Status, findings
 from .load import Kind
+from .ring_changes import RingChange
 from .scenario import Phase, Scenario
 
 
@@ -43,13 +45,15 @@ class Result:
     findings: list[Finding]
     notable_key: str
     """The key with the most lost writes, or else with the most conflicts or stale reads. It may be empty."""
+    ring_changes: Sequence[RingChange]
+    warnings: Sequence[str]
 
     @classmethod
     def of(cls, run: Run) -> "Result":
         """Summarize a run."""
         phases = run.scenario.phases()
         seen = {client: run.over_time(client, [phase.begin_s for phase in phases]) for client in run.scenario.clients}
-        harmed = run.lost or run.lost_members or run.hidden or run.reads.stale or run.reads.misses
+        harmed = run.lost or run.lost_members or run.reads.expired or run.hidden or run.reads.stale or run.reads.misses
         notable = run.lost_increments or Counter(call.key for call in harmed)
         return cls(
             seed=run.seed,
@@ -62,6 +66,8 @@ class Result:
             agreed_after_s=run.agreed_after_s(),
             findings=findings(run),
             notable_key=max(sorted(notable), key=notable.__getitem__, default=""),
+            ring_changes=run.history.ring_changes,
+            warnings=run.history.warnings,
         )
 
     @property
@@ -82,6 +88,7 @@ class Result:
             **self.totals._asdict(),
             "errors": dict(self.errors),
             "agreed_after_s": self.agreed_after_s,
+            "ring_changes": [change._asdict() for change in self.ring_changes],
             "phases": rows,
             "kinds": {kind.value: figures._asdict() for kind, figures in self.kinds.items()},
         }
@@ -134,6 +141,18 @@ class Series:
         return max(result.slowest_s for result in self.results)
 
     @property
+    def warnings(self) -> list[str]:
+        """What the exit code does not show. A loss of data comes last."""
+        warnings = list(dict.fromkeys(warning for result in self.results for warning in result.warnings))
+        if losses := unbounded_losses(self.scenario.expected, self.totals):
+            lost = " and ".join(
+                counted(count, name.replace("_", " ").removesuffix("s")) for name, count in losses.items()
+            )
+            bounds = " and ".join(f"{name} = 0" for name in losses)
+            warnings.append(f"{lost}, for which the file has no bound. To fail on that, add {bounds} under [expect].")
+        return warnings
+
+    @property
     def has_passed(self) -> bool:
         """Whether each run tested something, violated no guarantee, and met every expectation."""
         is_violated = any(finding.status is Status.VIOLATED for finding in self.findings)
@@ -156,6 +175,7 @@ class Series:
             "guarantees": [finding._asdict() for finding in self.findings],
             "unmet_expectations": {each.name: list(each.unmet) for each in self.expectations if each.unmet},
             "seeds_without_success": self.seeds_without_success,
+            "warnings": self.warnings,
             "runs": [result.as_json() for result in self.results],
         }
 

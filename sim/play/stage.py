@@ -23,6 +23,7 @@ from ..world.world import World
 from .calling import Caller, read_remains
 from .history import History
 from .load import Call
+from .ring_changes import ring_changes
 from .scenario import Event, Scenario
 
 SETTLE_LIMIT_S: Final = 300.0
@@ -68,6 +69,8 @@ class _Stage:
         self._unanswered = 0
         self._start_s = 0.0
         self._had_hot_keys = False
+        self._empty_bytes = 0
+        """The memory that the largest store takes without any key."""
         self._counters: list[Counters] = []
         """Of every process, including those that have exited."""
         for machine in world.machines.values():
@@ -81,6 +84,8 @@ class _Stage:
         if not self._wait_until(lambda: not world.unfinished(trees=False)):
             raise UnavailableError(f"the simulated cluster did not form: {world.unfinished(trees=False)}")
         self.scheduler.sleep(_WARM_UP_S)
+        nodes = [machine.node for machine in world.machines.values() if machine.node is not None]
+        self._empty_bytes = max(node.engine.statistics().usage.total_bytes for node in nodes)
         with self._patient_client("(setup)") as setup:
             self._calls += self._caller.fill(setup, scenario.keys)
         for name, own in scenario.clients.items():
@@ -123,8 +128,26 @@ class _Stage:
         unfinished = world.unfinished()
         with self._patient_client("(audit)") as auditor:
             remains = read_remains(auditor, self._calls)
-        trace = world.recorder.digest()
-        return History(self._calls, changes, owners, remains, hints, unfinished, self._had_hot_keys, trace)
+        return History(
+            self._calls,
+            changes,
+            owners,
+            remains,
+            hints,
+            unfinished,
+            self._had_hot_keys,
+            trace=world.recorder.digest(),
+            ring_changes=ring_changes(self._scenario, world.recorder.notes, self._start_s),
+            warnings=self._warnings(),
+        )
+
+    def _warnings(self) -> list[str]:
+        return [
+            f"{event.place}: the limit is below the {self._empty_bytes:,} bytes of an empty store, so the node"
+            " has next to no room, and may refuse every set. To test eviction, raise the limit."
+            for event in self._scenario.events
+            if event.kind == "memory" and event.faults[0].arguments["limit_bytes"] <= self._empty_bytes
+        ]
 
     def _patient_client(self, name: str) -> HostedClient:
         return HostedClient(self._hosts.add(parse_settings(URL, 1, 1, lazy=True, timeout=60), name))

@@ -71,13 +71,15 @@ def _faults(run: Run) -> Iterator[Entry]:
 def _call_text(run: Run, call: Call) -> str:
     value = "a miss" if call.value is None else f"v{call.value}"
     action = f"{call.kind} {value}" if call.is_write and call.value is not None else call.kind
-    result = "exists" if call.is_declined else "ok"
+    why_declined = "a miss" if call.kind is Kind.TOUCH else "exists"
+    result = why_declined if call.is_declined else "ok"
     outcome = call.error or (value if call.kind is Kind.GET else result)
     marks = {
         "STALE": run.reads.stale,
         "deleted": run.reads.deleted,
         "invalidated": run.reads.invalidated,
         "MISSING": run.reads.misses,
+        "EXPIRED after a renewal": run.reads.expired,
         "LOST": run.lost_members if call.kind is Kind.ADD_MEMBER else run.lost,
         "SECOND WINNER": run.second_winners,
         "loses to a concurrent write": run.hidden,

@@ -72,6 +72,39 @@ def test_misses_are_stale_reads_only_for_a_file_that_does_not_bound_them(play, b
     assert result["unmet_expectations"] == {unmet: [1]}
 
 
+def test_the_last_line_names_a_loss_that_the_file_does_not_bound(play):
+    lost = "nodes = 1\nduration = 1\nload = { reads = 1, rate = 4 }\nfault = [{at = 0.5, duration = 0.1, kill = 'n1'}]"
+    code, text, _ = play(lost, "--timeline", "k1")
+    assert code == 0
+    assert re.fullmatch(r"WARNING: 220 lost writes, .* add lost_writes = 0 under \[expect\]\.", text.splitlines()[-1])
+    code, text, _ = play(f"{lost}\nexpect.lost_writes = 0")
+    assert (code, "WARNING" in text) == (1, False)
+
+
+def test_a_memory_limit_below_an_empty_store_gets_a_warning(play):
+    faults = (
+        f"[[fault]]\nat = {at}\nduration = 0.5\nmemory = 'n1'\nlimit = '{limit}'\n"
+        for at, limit in enumerate(("8MiB", "8KiB"))
+    )
+    warnings = json.loads(play(f"nodes = 1\n{CALM}{''.join(faults)}", "--output", "json")[1])["warnings"]
+    assert [each.partition(":")[0] for each in warnings if "empty store" in each] == ["my.toml, line 9"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("duration", "fault", "line"),
+    [
+        (2, "join = 'j1'", r"join of j1 at 1 s finished at [\d.]+ s, only after the load and all faults had ended"),
+        (30, "leave = 'n4'", r"leave of n4 at 1 s finished at [\d.]+ s"),
+        (50, "remove = 'n4'", r"removal of n4 at 1 s finished at [\d.]+ s"),
+        (2, "remove = 'n4'", "removal of n4 at 1 s DID NOT FINISH"),
+    ],
+)
+def test_the_report_says_whether_a_ring_change_finished(play, duration, fault, line):
+    _, text, _ = play(f"nodes = 4\njoiners = 1\nduration = {duration}\nload.rate = 1\n[[fault]]\nat = 1\n{fault}")
+    assert re.fullmatch(f"The {line}", text.splitlines()[-1])
+
+
 def test_the_report_has_each_kind_of_call_and_can_bound_the_slowest(play):
     code, text, _ = play(MIXED + "[expect]\nslowest_call = '1ms'\nfailed_adds = 0", "--timeline", "c1")
     assert re.search(r"^invalidate_tag +[1-9]\d* +0 ", text, re.MULTILINE)
@@ -143,5 +176,5 @@ def test_every_example_plays_from_an_installed_wheel(installed, tmp_path, name):
     ran = installed_wheel.ran_elsewhere(installed, tmp_path, "-m", "dynacache", "sim", "play", name, "--output", "json")
     assert ran.returncode == 0, ran.stdout + ran.stderr
     (run,) = json.loads(ran.stdout)["runs"]
-    assert [kind for kind in Kind if not run["kinds"][kind]["calls"]] == []
+    assert {kind for kind, seen in run["kinds"].items() if seen["calls"]} >= set(Kind) - {Kind.TOUCH}
     assert run["agreed_after_s"] is not None

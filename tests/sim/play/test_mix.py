@@ -13,7 +13,7 @@ from sim.play.counts import Run, Totals
 from sim.play.load import Kind
 from tests.sim.play.scenarios import MIX, MIXED, played, verdict
 
-LASTING = f"duration = 2\n[load]\nkeys = 1\n{MIX}\n"
+LASTING = f"duration = 2\n[load]\nkeys = 1\nttl = 600\n{MIX}\n"
 
 
 @pytest.fixture(scope="module")
@@ -76,3 +76,12 @@ def test_failed_calls_are_counted_by_kind_and_must_change_nothing(monkeypatch):
     for kind in Kind:
         assert getattr(run.totals(), kind.failures) == len(run.of_kind(kind)) > 0
     assert verdict(run, "refused") == "violated"
+
+
+def test_a_renewal_that_is_acknowledged_but_dropped_is_reported(monkeypatch):
+    sessions = "duration = 3\nload = { keys = 2, ttl = '400ms', mix = { get = 8, set = 1, touch = 8 } }"
+    assert played(sessions).totals() == Totals(calls=120)
+    monkeypatch.setattr(HostedClient, "touch", lambda client, key, _: client.exists(key))
+    run = played(sessions)
+    assert run.totals().expired_after_renewal == 2
+    assert verdict(run, "before any") == "violated"

@@ -106,6 +106,8 @@ def test_phases_follow_the_faults():
         (FAULT + "partition = ['n1', 'n2']", 3, "two or more sides"),
         (FAULT + "partition = [['a'], ['b']]", 3, "separates no node"),
         (FAULT + "delay = 'n1'", 1, "expected a value for extra"),
+        ("[load.mix]\nget = 1\ntouch = 1", 3, "no TTL to renew"),
+        ("[expect]\nexpired_after_renewal = 0", 2, "the load has no touch"),
         (FAULT + "disk_full = 'n1'", 3, "set fsync"),
     ],
 )

@@ -39,3 +39,24 @@ def test_what_is_wrong_with_a_read(second, value, expected):
     reads = judged([Call("a", "k1", Kind.SET, 0, 1, 1), second, Call("a", "k1", Kind.GET, 4, 5, value)], LOAD)
     names = ("stale", "deleted", "invalidated", "misses", "excused")
     assert [name for name in names if getattr(reads, name)] == expected.split()
+
+
+@pytest.mark.parametrize(
+    ("between", "at_s", "expected"),
+    [
+        pytest.param([write("touch", 5, 6)], 12, "misses expired", id="renewed"),
+        pytest.param([write("touch", 5, 6)], 8, "misses", id="gone before any TTL ended"),
+        pytest.param([write("touch", 5, 6)], 15, "", id="the renewal ended too"),
+        pytest.param([write("touch", 5, 6), write("touch", 9, 10)], 16, "misses expired", id="renewed twice"),
+        pytest.param([write("touch", 5, 6, is_declined=True)], 12, "", id="nothing to renew"),
+        pytest.param([write("touch", 5, 6, error="TimedOut")], 12, "", id="not acknowledged"),
+        pytest.param([write("touch", 5, 13)], 12, "", id="renewal under way"),
+        pytest.param([write("delete"), write("touch", 5, 6)], 12, "", id="renewal of a deleted value"),
+    ],
+)
+def test_whether_a_key_expired_despite_a_renewal(between, at_s, expected):
+    touch = write("touch", at_s, at_s, is_declined=True)
+    get = Call("a", "k1", Kind.GET, at_s, at_s)
+    reads = judged([Call("a", "k1", Kind.SET, 0, 1, 1), *between, get, touch], LOAD)
+    assert reads.misses == ({get} if "misses" in expected else set())
+    assert reads.expired == ({get, touch} if "expired" in expected else set())
