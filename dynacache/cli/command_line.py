@@ -24,8 +24,8 @@ def normalized(app: App, arguments: Sequence[str]) -> list[str]:
         command.append(name)
         app = app[name]
     rest = arguments[start + len(command) :]
-    if app.default_command is None:  # the next word is an unknown command, which the error must name
-        return [*command, *rest, *arguments[:start]]
+    if app.default_command is None:  # only help or an error can follow, and the options concern neither
+        return [*command, *rest] or list(arguments)
     return [*command, *arguments[:start], *rest]
 
 

@@ -42,3 +42,7 @@ def test_a_command_can_be_in_capitals_and_follow_its_connection_options(command,
 def test_so_can_a_subcommand(command, fake_client):
     assert command("-s a:1 CLUSTER STATUS").code == 0
     assert fake_client.calls == [("report", "status", "a:1")]
+
+
+def test_help_can_follow_connection_options(command):
+    assert command("-s a:1 invalidate --help") == command("invalidate --help")
