@@ -12,6 +12,7 @@ from dynacache.config import MembershipConfig
 from dynacache.errors import InvalidOption, UnavailableError
 from dynacache.node import Node
 from dynacache.runtime.counters import Counters
+from dynacache.storage.eviction.ghosts import GHOST_BYTES
 
 from ..faults.requests import inject
 from ..faults.values import Mistake
@@ -57,6 +58,12 @@ def _world_of(scenario: Scenario, seed: int) -> World:
     return world
 
 
+def _emptied_bytes(node: Node) -> int:
+    """An evicted key leaves a ghost, and keeps its place in the Merkle trees."""
+    held = node.engine.statistics()
+    return held.usage.total_bytes - held.usage.entries_bytes + GHOST_BYTES * held.entries
+
+
 class _Stage:
     def __init__(self, scenario: Scenario, world: World) -> None:
         self._scenario = scenario
@@ -70,7 +77,7 @@ class _Stage:
         self._start_s = 0.0
         self._had_hot_keys = False
         self._empty_bytes = 0
-        """The memory that the largest store takes without any key."""
+        """The memory that the largest store takes when all its keys are evicted."""
         self._counters: list[Counters] = []
         """Of every process, including those that have exited."""
         for machine in world.machines.values():
@@ -84,10 +91,9 @@ class _Stage:
         if not self._wait_until(lambda: not world.unfinished(trees=False)):
             raise UnavailableError(f"the simulated cluster did not form: {world.unfinished(trees=False)}")
         self.scheduler.sleep(_WARM_UP_S)
-        nodes = [machine.node for machine in world.machines.values() if machine.node is not None]
-        self._empty_bytes = max(node.engine.statistics().usage.total_bytes for node in nodes)
         with self._patient_client("(setup)") as setup:
             self._calls += self._caller.fill(setup, scenario.keys)
+        self._empty_bytes = max(_emptied_bytes(each.node) for each in world.machines.values() if each.node is not None)
         for name, own in scenario.clients.items():
             settings = parse_settings(
                 URL, 1, 1, lazy=True, timeout=scenario.timeout_s, **scenario.levels_of(name)._asdict()
