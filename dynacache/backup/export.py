@@ -30,13 +30,13 @@ from dynacache.errors import (
     UnavailableError,
     UncertainError,
 )
-from dynacache.namespaces.names import DEFAULT, qualify, split, without_factor
+from dynacache.namespaces.names import DEFAULT, is_misescaped, qualify, split, user_key, without_factor
 from dynacache.parsing import Address
 from dynacache.types import Level
 from dynacache.versioning.hybrid_clock import milliseconds, timestamp_at
 from dynacache.versioning.records import packed
 from dynacache.wire.cursors import pack_cursor, unpack_cursor
-from dynacache.wire.messages import FLAG_EXPORT, FLAG_METADATA, FLAG_RECORD, GET, RESULT, SCAN, VALUE
+from dynacache.wire.messages import FLAG_EXPORT, FLAG_METADATA, FLAG_NO_PAYLOAD, FLAG_RECORD, GET, RESULT, SCAN, VALUE
 from dynacache.wire.metadata import META_EXPIRE_MS
 from dynacache.wire.positions import (
     SCANNED_CURSOR_AT,
@@ -194,7 +194,7 @@ class Exporter:
         keys = list(first) if are_equal else sorted(set().union(*replicas))
         if last is not None:
             del keys[bisect_right(keys, last) :]
-        for key in keys:
+        for key in self._without_shadowed(keys):
             record = first.get(key, b"")
             if record is None or (not are_equal and any(records.get(key, b"") is None for records in replicas)):
                 large.append(key)
@@ -209,6 +209,15 @@ class Exporter:
                         raise ProtocolError("a node does not support backups; finish the upgrade first")
                     if reply[RESULT_AT] and (item := self._item(key, reply[RESULT_AT])):
                         yield item
+
+    def _without_shadowed(self, keys: list[bytes]) -> list[bytes]:
+        """Leave out each wrongly escaped key whose name belongs to another key, which a restore could overwrite."""
+        misescaped = {qualify(DEFAULT, user_key(key)): key for key in filter(is_misescaped, keys)}
+        if not misescaped:
+            return keys
+        replies = self._read(list(misescaped), FLAG_NO_PAYLOAD)
+        shadowed = {misescaped[proper] for proper, reply in replies if reply[0] == VALUE}
+        return [key for key in keys if key not in shadowed]
 
     def _read(self, keys: Sequence[bytes], flags: int) -> Iterator[tuple[bytes, Reply]]:
         def build(key: bytes) -> Call[Reply]:

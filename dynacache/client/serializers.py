@@ -23,6 +23,7 @@ from dynacache.client.encoding.values import (
     decode_value,
     encode_element,
     encode_value,
+    is_malformed,
 )
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.wire.messages import PAYLOAD_MSGPACK
@@ -57,6 +58,15 @@ class Codec:
         self.read_value = self.bind(results.read_value)
         self.read_fetched = self.bind(results.read_fetched)
         self.read_written = self.bind(results.read_written)
+
+    def decode_element(self, payload_flags: int, payload: bytes) -> Any:
+        """Decode a value in a collection. A malformed one is returned as bytes, so that the others can be read."""
+        try:
+            return self.decode(payload_flags, payload)
+        except ProtocolError as error:
+            if not is_malformed(error):
+                raise
+            return error.payload
 
     def bind(self, decoder: Callable[..., Any]) -> Callable[..., Any]:
         """Give this codec to a reply decoder that takes a ``decode`` argument."""

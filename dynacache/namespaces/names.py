@@ -4,9 +4,9 @@
 - Named namespace: ``00 len(name) name key``.
 - Between nodes, if it has a layout: ``00 len(name)+1 name layout key``.
 
-`qualify` is injective, and `split` rejects every key that it cannot produce. Escaping ``{`` puts keys with a
-leading hash tag among those that begin with byte 0, so placement need not search the others for a tag. Requests are
-not checked for an unescaped ``{``: it would only be a separate key that our clients cannot name.
+`qualify` is injective. Escaping ``{`` puts keys with a leading hash tag among those that begin with byte 0, so
+placement need not search the others for a tag. Requests are not checked for a missing or needless escape. Such a key
+is *misescaped*: `split` gives its name, but our clients reach a separate key by that name.
 
 The *layout* is one byte: the namespace's own replication factor, plus `COLOCATED` or `SLOTTED`. It is in the key so
 that a node can place the key before it knows the namespace's settings. The node that receives a request adds it
@@ -85,7 +85,7 @@ def prefix_of(qualified: bytes) -> bytes:
         is_sound = len(qualified) > 2 + size and 0 < len(name) <= NAME_LIMIT and name[0] in _FIRST
         is_sound = is_sound and _OTHERS.issuperset(name)
     else:
-        is_sound = qualified[2:3] in _ESCAPED
+        is_sound = len(qualified) > 2
     if not is_sound or qualified[0]:
         raise InvalidRequest(f"key: got {qualified!r:.80}, expected a namespace prefix and a key after the zero byte")
     return qualified[: 2 + size]
@@ -113,6 +113,13 @@ def is_in_named_namespace(qualified: bytes) -> bool:
     return len(qualified) > 1 and qualified[0] == 0 and qualified[1] != 0
 
 
+def is_misescaped(qualified: bytes) -> bool:
+    """Return whether a key of the default namespace lacks its escape, or has a needless one."""
+    if qualified[0]:
+        return qualified[:1] in _ESCAPED
+    return qualified[:2] == _ESCAPE and qualified[2:3] not in _ESCAPED
+
+
 def check_prefix(qualified: bytes) -> None:
     """Raise ``InvalidRequest`` unless these bytes are a client's key prefix within one namespace."""
     if qualified[:1] in _ESCAPED:
@@ -121,7 +128,7 @@ def check_prefix(qualified: bytes) -> None:
 
 def split(qualified: bytes) -> tuple[str, bytes]:
     """Return (namespace, the application's key). Raises ``InvalidRequest`` for a malformed key."""
-    if qualified[:1] not in _ESCAPED:
+    if not qualified or qualified[0]:
         return DEFAULT, qualified
     found = _clients(prefix_of(qualified))
     return found[2:].decode(), qualified[len(found) :]

@@ -154,6 +154,8 @@ class Shared:
     """The native cursors of recent scans that stopped within a partition, by namespace and Redis cursor."""
     scanned_partitions: dict[int, Sequence[int]] = attrs.field(factory=dict, init=False)
     """The partitions with which recent scans on the cluster port began, by the id in their cursors."""
+    misescaped: dict[bytes, bytes] = attrs.field(factory=dict, init=False)
+    """The wrongly escaped keys that were listed recently, by name (``redis.misescaped``)."""
     is_crowded: Callable[[], bool] = attrs.field(default=lambda: False, init=False)
     """Returns whether the requests of several connections wait for their turn."""
 

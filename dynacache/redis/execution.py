@@ -12,6 +12,7 @@ from dynacache.errors import CrossPartition, DynacacheError, TransactionTooLarge
 from dynacache.events import Message
 from dynacache.redis.blocking import behind_blocked
 from dynacache.redis.client import Client
+from dynacache.redis.misescaped import with_misescaped
 from dynacache.redis.plans import Ask, Plan, Script, Sleep, is_script, run
 from dynacache.redis.programs import COMMAND_WORK_LIMIT, LANGUAGE, WRITE_WORK
 from dynacache.redis.replies import CommandError, Encoded, translated
@@ -52,7 +53,9 @@ def plan_of(client: Client, command: Command, words: Sequence[bytes]) -> Plan:
         if len(words) > _MANY_WORDS and not client.is_executing:
             size_bytes = REQUESTED_KEY_BYTES * len(command.keys_in(words))
             if size_bytes > client.shared.host.workspace().small_bytes:
-                return with_memory(client, size_bytes, lambda: run(_choose_plan(client, command, words)))
+                return with_memory(client, size_bytes, lambda: run(_whole_plan(client, command, words)))
+        if client.shared.misescaped:
+            return _whole_plan(client, command, words)
         return _choose_plan(client, command, words)
     except CommandError as error:
         return error
@@ -62,7 +65,11 @@ def plan_of(client: Client, command: Command, words: Sequence[bytes]) -> Plan:
 
 def _after_blocked(client: Client, keys: list[bytes], command: Command, words: Sequence[bytes]) -> Script[Any]:
     yield from behind_blocked(client, keys)
-    return (yield from run(_choose_plan(client, command, words)))
+    return (yield from run(_whole_plan(client, command, words)))
+
+
+def _whole_plan(client: Client, command: Command, words: Sequence[bytes]) -> Plan:
+    return with_misescaped(client, command, words, _choose_plan(client, command, words))
 
 
 def _choose_plan(client: Client, command: Command, words: Sequence[bytes]) -> Plan:

@@ -58,7 +58,7 @@ def member_bytes(stored: bytes) -> bytes:
         return stored[1:]
     try:
         return _render(decode_member(stored))
-    except (ProtocolError, TypeError, ValueError):
+    except (TypeError, ValueError):
         return stored
 
 
@@ -70,7 +70,7 @@ def stored_element(value: bytes) -> bytes:
 
 def element_bytes(stored: bytes) -> bytes:
     """Return a stored list element as a Redis client sees it."""
-    if stored[:1] == _BIN_8:
+    if stored[:1] == _BIN_8 and len(stored) > 1 and stored[1] == len(stored) - 2:
         return stored[2:]
     return value_bytes(PAYLOAD_MSGPACK, stored)
 
@@ -109,8 +109,8 @@ def number_text(number: float) -> bytes:
 
 def _render(value: object) -> bytes:
     """Return a native client's value as bytes, text or JSON. Raises TypeError if JSON cannot express it."""
-    if type(value) is bytes:
-        return value
+    if isinstance(value, bytes):
+        return bytes(value)
     if type(value) is int or type(value) is float:
         return number_text(value)
     if isinstance(value, datetime.date | datetime.time | decimal.Decimal | UUID):

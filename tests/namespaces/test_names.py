@@ -11,6 +11,7 @@ from dynacache.namespaces.names import (
     bare,
     check_name,
     check_prefix,
+    is_misescaped,
     namespace_of,
     prefix,
     prefix_of,
@@ -41,14 +42,14 @@ def test_splitting_undoes_qualifying(name: str, key: bytes) -> None:
 
 
 @given(KEYS | st.builds(qualify, NAMES, KEYS))
-def test_what_can_be_split_is_what_qualifying_makes(qualified: bytes) -> None:
+def test_what_can_be_split_is_what_qualifying_makes_or_is_misescaped(qualified: bytes) -> None:
     try:
         name, key = split(qualified)
     except InvalidRequest:
-        assert qualified[0] in b"\x00{"
+        assert qualified[0] == 0
         return
     assert key
-    assert qualify(name, key) == qualified
+    assert (qualify(name, key) != qualified) == is_misescaped(qualified)
 
 
 @given(NAMES, NAMES, KEYS, KEYS)
@@ -72,15 +73,20 @@ def test_keys_that_may_have_a_hash_tag_are_escaped() -> None:
     assert qualify(DEFAULT, b"{user:7}:cart") == b"\x00\x00{user:7}:cart"
     assert qualify("web", b"{user:7}:cart") == b"\x00\x03web{user:7}:cart"
     for unescaped in (b"{user:7}:cart", b"{", b"{\x03webk"):
-        for clients_only in (split, check_prefix):
-            with pytest.raises(InvalidRequest, match="key: got"):
-                clients_only(unescaped)
+        with pytest.raises(InvalidRequest, match="key: got"):
+            check_prefix(unescaped)
+
+
+@pytest.mark.parametrize(("sent", "name"), [(b"{a}", b"{a}"), (b"\x00\x00k", b"k")])
+def test_a_misescaped_key_has_a_name(sent: bytes, name: bytes) -> None:
+    assert is_misescaped(sent)
+    assert split(sent) == (DEFAULT, name)
 
 
 @pytest.mark.parametrize(
     "malformed",
     [
-        *(b"\x00", b"\x00\x00", b"\x00\x00k", b"\x00\x03we", b"\x00\x03web", b"\x00\x03Webk", b"\x00\x02-ak"),
+        *(b"\x00", b"\x00\x00", b"\x00\x03we", b"\x00\x03web", b"\x00\x03Webk", b"\x00\x02-ak"),
         *(b"\x00\xffk", b"\x00\x41" + b"a" * 65 + b"k"),
     ],
 )

@@ -20,7 +20,7 @@ import struct
 from typing import Any, Final
 
 from dynacache.client.encoding.values import DEPTH_LIMIT, INTEGER_MAX, INTEGER_MIN
-from dynacache.errors import InvalidRequest, ProtocolError
+from dynacache.errors import InvalidRequest
 
 Member = str | bytes | int | float | tuple[Any, ...] | None
 """A member, field or item; tuples hold members."""
@@ -33,6 +33,12 @@ _DOUBLE = struct.Struct(">d")
 _END_OF_ELEMENT = re.compile(rb"\x00(?!\xff)")
 
 
+class ForeignMember(bytes):
+    """A member that another client has stored without a valid type. It is sent back as it is, so it can be removed."""
+
+    __slots__ = ()
+
+
 def encode_member(member: Any, depth: int = 0) -> bytes:
     """Return the bytes of a member. Raises InvalidRequest for an unsupported value."""
     if isinstance(member, str):
@@ -41,7 +47,7 @@ def encode_member(member: Any, depth: int = 0) -> bytes:
         except UnicodeEncodeError as error:
             raise InvalidRequest(f"a member must be valid Unicode, got {ascii(member)[:100]}") from error
     if isinstance(member, bytes):
-        return _BYTES + member
+        return bytes(member) if type(member) is ForeignMember and not depth else _BYTES + member
     if isinstance(member, int | float):
         return _NUMBER + _encode_number(member)
     if member is None:
@@ -56,22 +62,27 @@ def encode_member(member: Any, depth: int = 0) -> bytes:
 
 
 def decode_member(encoded: bytes) -> Any:
-    """Return the member. Raises ProtocolError for malformed bytes."""
+    """Return the member, or a `ForeignMember` for bytes that `encode_member` cannot have made."""
     try:
-        if encoded[:1] == _TEXT:
-            return encoded[1:].decode()
-        kind, rest = encoded[:1], encoded[1:]
-        if kind == _BYTES:
-            return rest
-        if kind == _NUMBER and len(rest) <= _NUMBER_BYTES:
-            return _decode_number(rest)
-        if kind == _TUPLE:
-            elements = _END_OF_ELEMENT.split(rest)[:-1]
-            return tuple([decode_member(element.replace(b"\0\xff", b"\0")) for element in elements])
-    except (UnicodeDecodeError, struct.error, RecursionError) as error:
-        raise ProtocolError(f"cannot decode the stored member: {encoded[:60]!r}") from error
+        return encoded[1:].decode() if encoded[:1] == _TEXT else _decode(encoded, 0)
+    except ValueError:
+        return ForeignMember(encoded)
+
+
+def _decode(encoded: bytes, depth: int) -> Any:
+    kind, rest = encoded[:1], encoded[1:]
+    if kind == _BYTES:
+        return rest
+    if kind == _NUMBER and len(rest) <= _NUMBER_BYTES:
+        return _decode_number(rest)
+    if kind == _TEXT:
+        return rest.decode()
+    if kind == _TUPLE and depth < DEPTH_LIMIT:
+        *elements, unfinished = _END_OF_ELEMENT.split(rest)
+        if not unfinished:
+            return tuple([_decode(element.replace(b"\0\xff", b"\0"), depth + 1) for element in elements])
     if encoded != _NONE:
-        raise ProtocolError(f"cannot decode the stored member: {encoded[:60]!r}")
+        raise ValueError("not a member")
     return None
 
 
@@ -95,5 +106,12 @@ def _decode_number(encoded: bytes) -> int | float:
     bits = bits ^ _SIGN if bits & _SIGN else bits ^ _ALL_BITS
     number: float = _DOUBLE.unpack(bits.to_bytes(8, "big"))[0]
     if number.is_integer() and INTEGER_MIN <= number <= INTEGER_MAX:
-        return int(number) + beyond
+        number = int(number) + beyond
+    may_be_foreign = beyond or not number or not encoded or not encoded[-1]
+    if number != number or (may_be_foreign and not _is_encoding_of(number, encoded)):
+        raise ValueError("not a number")
     return number
+
+
+def _is_encoding_of(number: int | float, encoded: bytes) -> bool:
+    return number <= INTEGER_MAX and _encode_number(number) == encoded

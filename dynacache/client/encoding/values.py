@@ -41,6 +41,9 @@ DEPTH_LIMIT: Final = 64
 INTEGER_MIN: Final = -(2**63)
 INTEGER_MAX: Final = 2**64 - 1
 _TOO_LARGE: Final = f"a value can be at most {VALUE_LIMIT_BYTES} bytes"
+_MALFORMED: Final = "cannot decode the stored value"
+_AS_DATETIME: Final = 3
+"""How msgpack decodes its standard timestamp, which clients in other languages write."""
 _ESCAPED: Final = frozenset(b"\0{")
 """A key that begins with one of these looks like a namespace prefix or may have a hash tag, and is escaped."""
 SET, FROZENSET = 7, 8
@@ -147,14 +150,19 @@ def decode_value(
         if payload_flags & PAYLOAD_RAW:
             return payload
         hook = _extension if serializer is None else functools.partial(_extension, serializer=serializer)
-        return msgpack.unpackb(payload, strict_map_key=False, ext_hook=hook, timestamp=2)
+        return msgpack.unpackb(payload, strict_map_key=False, ext_hook=hook, timestamp=_AS_DATETIME)
     except ProtocolError as error:
         error.payload = payload
         raise
     except (ValueError, TypeError, ArithmeticError, RecursionError, msgpack.UnpackException) as error:
-        failure = ProtocolError(f"cannot decode the stored value: {_shortened(error)}")
+        failure = ProtocolError(f"{_MALFORMED}: {_shortened(error)}")
         failure.payload = payload
         raise failure from error
+
+
+def is_malformed(error: ProtocolError) -> bool:
+    """Return whether `decode_value` raised this error for a payload that no serializer could have read either."""
+    return str(error).startswith(_MALFORMED)
 
 
 def pack_checked(value: object) -> bytes:
@@ -185,8 +193,8 @@ def _extension(code: int, data: bytes, depth: int = 0, serializer: Any = None) -
         raise ValueError("sets or tuples are nested too deeply")
     inner = functools.partial(_extension, depth=depth + 1)
     if code == TUPLE:
-        return tuple(msgpack.unpackb(data, strict_map_key=False, ext_hook=inner))
-    members = msgpack.unpackb(data, use_list=False, strict_map_key=False, ext_hook=inner)
+        return tuple(msgpack.unpackb(data, strict_map_key=False, ext_hook=inner, timestamp=_AS_DATETIME))
+    members = msgpack.unpackb(data, use_list=False, strict_map_key=False, ext_hook=inner, timestamp=_AS_DATETIME)
     return set(members) if code == SET else frozenset(members)
 
 

@@ -152,7 +152,7 @@ class Handle(Styled[ModeT]):
 
     def _decoding(self, convert: Callable[[Decode, Any, Any], Any]) -> Decoder:
         """Like `returned`, for a conversion that first takes the client's value decoder."""
-        return returned(functools.partial(convert, self._codec.decode))
+        return returned(functools.partial(convert, self._codec.decode_element))
 
     def _call(
         self,

@@ -8,7 +8,7 @@ from typing import Any, Unpack
 
 from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
-from dynacache.client.encoding.members import Member, decode_member, encode_member
+from dynacache.client.encoding.members import ForeignMember, Member, decode_member, encode_member
 from dynacache.client.encoding.values import listed
 from dynacache.client.handles.base import Handle, Reading, Writing, operation, returned
 from dynacache.client.results import Decode
@@ -29,8 +29,14 @@ def _found(decode: Decode, result: Any, fields: list[Member]) -> dict[Any, Any]:
 
 
 def _everything(decode: Decode, result: Any, _: Any) -> dict[Any, Any]:
-    values = map(decode, result[1::3], result[2::3])
-    return dict(zip(map(decode_member, result[::3]), values, strict=True))
+    fields = list(map(decode_member, result[::3]))
+    values = list(map(decode, result[1::3], result[2::3]))
+    entries = dict(zip(fields, values, strict=True))
+    if len(entries) < len(fields):  # A foreign field equals another. Keep the value that `get` returns.
+        entries |= {
+            field: value for field, value in zip(fields, values, strict=True) if type(field) is not ForeignMember
+        }
+    return entries
 
 
 _plain = returned()

@@ -39,7 +39,12 @@ def _only_value(row: list[Any]) -> bytes | None:
 def _entries(flat: list[Any]) -> dict[bytes, bytes]:
     """Decode ``[field, flags, payload, ...]``."""
     rows = zip(flat[::3], flat[1::3], flat[2::3], strict=True)
-    return {member_bytes(field): value_bytes(flags, payload) for field, flags, payload in rows}
+    entries = {member_bytes(field): value_bytes(flags, payload) for field, flags, payload in rows}
+    if 3 * len(entries) < len(flat):  # A native client's field looks like another. Show the one that HGET reads.
+        for field, flags, payload in zip(flat[::3], flat[1::3], flat[2::3], strict=True):
+            if field == stored_member(name := member_bytes(field)):
+                entries[name] = value_bytes(flags, payload)
+    return entries
 
 
 @command("HSET", -4, WRITE, name="hset")

@@ -19,13 +19,14 @@ from zlib import crc32
 import attrs
 
 from dynacache.cluster.placement.partitions import MAX_PARTITION_COUNT, SLOT_COUNT, slot_of
-from dynacache.namespaces.names import split
+from dynacache.namespaces.names import user_key
 from dynacache.redis import native
 from dynacache.redis.arguments import integer, named_values, syntax_error
 from dynacache.redis.client import Client
 from dynacache.redis.commands.bulk import LISTED_BYTES, make_room
 from dynacache.redis.commands.key_pages import KeyPages, Page, covered_partitions, partition_at
 from dynacache.redis.commands.keys import type_name
+from dynacache.redis.misescaped import listed_names
 from dynacache.redis.native import Entry
 from dynacache.redis.plans import Cost, Plan, Script, gather
 from dynacache.redis.replies import SLICE_COUNT, CommandError, Reply, in_rows, slices_of
@@ -120,11 +121,6 @@ def _matcher(pattern: bytes) -> Callable[[bytes], object]:
     return compile_pattern(pattern)
 
 
-def _unqualified(key: bytes) -> bytes:
-    _namespace, user_key = split(key)
-    return user_key
-
-
 def _read_pages(
     pages: KeyPages, cursor: bytes, *, count: int, stop_partition: int, may_split: bool = False
 ) -> Script[Page]:
@@ -187,7 +183,7 @@ def _scan(client: Client, cursor: bytes, *rest: bytes) -> Script[Reply]:
         _save_partitions(client, next_cursor, pages.partitions)
     if options.type_name is not None:
         keys = yield from keys_of_type(keys, options.type_name.lower())
-    return [b"%d" % next_cursor, list(map(_unqualified, keys))]
+    return [b"%d" % next_cursor, listed_names(client, keys)]
 
 
 def _save_cursor(client: Client, native_cursor: bytes, partition_index: int) -> int:
@@ -237,7 +233,7 @@ def _keys(client: Client, pattern: bytes) -> Script[list[bytes]]:
     pages = KeyPages(client, covered_partitions(client), pattern)
     stop_partition = client.shared.host.partitions(client.namespace).stop
     page = yield from _read_pages(pages, b"", count=PAGE_LIMIT_COUNT, stop_partition=stop_partition)
-    return list(map(_unqualified, page.keys))
+    return listed_names(client, page.keys)
 
 
 @command("DBSIZE", 1, READ, note=f"Counts by scanning, in O(n). {_OWN_SLOTS}")
@@ -265,7 +261,7 @@ def _randomkey(client: Client) -> Script[bytes | None]:
         keys = yield from _next_keys(pages, cursor=b"")
     if not keys:
         return None
-    return _unqualified(client.random.choice(keys))
+    return client.random.choice(listed_names(client, keys))
 
 
 def _next_keys(pages: KeyPages, cursor: bytes) -> Script[list[bytes]]:
@@ -312,4 +308,4 @@ def _pages_of_slot(client: Client, slot: int) -> KeyPages:
 
 def _in_slot(keys: list[bytes], slot: int) -> list[bytes]:
     """Return those of some qualified keys that are in a slot, unqualified."""
-    return [key for key in map(_unqualified, keys) if slot_of(key) == slot]
+    return [key for key in map(user_key, keys) if slot_of(key) == slot]

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from dynacache.client.encoding.members import decode_member, encode_member
 from dynacache.client.encoding.values import DEPTH_LIMIT
-from dynacache.errors import InvalidRequest, ProtocolError
+from dynacache.errors import InvalidRequest
 
 INTEGERS = st.integers(-(2**63), 2**64 - 1)
 NUMBERS = st.one_of(st.booleans(), st.integers(-3, 3), INTEGERS, st.floats(allow_nan=False), INTEGERS.map(float))
@@ -89,6 +89,10 @@ def test_the_depth_of_tuples_has_a_limit() -> None:
 
 
 @pytest.mark.parametrize("encoded", [b"", b"\x01x", b"\x06", b"\x03\xff", b"\x02" + b"1" * 20, b"\x05\x09\x00"])
-def test_bytes_of_nobody_are_a_protocol_error(encoded: bytes) -> None:
-    with pytest.raises(ProtocolError, match="cannot decode"):
-        decode_member(encoded)
+def test_a_member_without_a_valid_type_is_read_as_its_bytes(encoded: bytes) -> None:
+    assert decode_member(encoded) == encoded
+
+
+@given(st.sampled_from([b"", b"\2", b"\2\x7f" + b"\xff" * 7, b"\2\xc3\xef", b"\5", b"\5\2"]), st.binary(max_size=11))
+def test_any_stored_member_can_be_named_again(start: bytes, rest: bytes) -> None:
+    assert encode_member(decode_member(start + rest)) == start + rest

@@ -46,9 +46,7 @@ def test_order_does_not_matter(changes: list[tuple[str, int, int]], random: obje
     assert one.by_name == other.by_name
 
 
-@pytest.mark.parametrize(
-    "key", [b"\x00", b"\x00\x03web", b"\x00\x01-k", b"\x00\x00k", b"\x00\x00", b"\x00\x03web" + b"k" * 1025]
-)
+@pytest.mark.parametrize("key", [b"\x00", b"\x00\x03web", b"\x00\x01-k", b"\x00\x00", b"\x00\x03web" + b"k" * 1025])
 def test_malformed_keys_are_refused_each_time(key: bytes) -> None:
     namespaces = Namespaces(Catalogue())
     namespaces.of(qualify("web", b"k"))

@@ -255,7 +255,7 @@ def test_clients_learn_at_once_which_namespaces_compress() -> None:
     assert len([message for message in cluster.pushed if message[0] == TOPOLOGY]) == 3
 
 
-@pytest.mark.parametrize("key", [b"\x00", b"\x00\x03we", b"\x00\x03Webk", b"\x00\x00k", b"\x00\x03web" + b"k" * 1_025])
+@pytest.mark.parametrize("key", [b"\x00", b"\x00\x03we", b"\x00\x03Webk", b"\x00\x00", b"\x00\x03web" + b"k" * 1_025])
 def test_a_malformed_key_is_refused(key: bytes) -> None:
     cluster = cluster_of(1)
     for message in ([GET, key], [SET, key, RAW, b"value"], [INCREMENT, key, 1]):
