@@ -43,7 +43,7 @@ _CONSTRUCTED = {"Client", "NearCache", "PostgresStore", "RetryPolicy", "SQLiteSt
 _MAIN_SECTIONS = {"alerts", "cluster", "http", "observability", "persistence", "resp", "tls"}
 _MAIN_OPTIONS = {
     "network": "name host port advertise_host zone weight secret secret_file accepted_secrets tokens_file "
-    "idle_timeout_s client_limit stop_timeout_s",
+    "idle_timeout_s client_limit stop_timeout_s stop_wait_s",
     "coordination": "read_timeout_ms write_timeout_ms max_clock_skew_ms default_read_level default_write_level",
     "storage": "limit_bytes eviction",
     "memory": "limit_bytes strong_share value_share",
