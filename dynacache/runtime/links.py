@@ -14,11 +14,12 @@ from dynacache.events import ConnectionId
 from dynacache.runtime.distance import Distance, LoopLags
 from dynacache.runtime.peer_health import PeerHealth, PeerState
 from dynacache.types import MEMBER_ISOLATED, MEMBER_SLOW, NodeId
-from dynacache.wire.deadlines import SILENCE_S
 
 _LATENCY_WINDOW: Final = 64
 _NOTICEABLE_LATENCY_MS: Final = 10.0
 _OUTPACED_FACTOR: Final = 4
+LOST_AFTER_S: Final = 6.0
+"""The retries of clients outlast a shorter absence, so it must not make their calls fail at once."""
 _FIRST_CONNECT_S: Final = 5.0
 """How long a node that has begun to serve expects to reach its peers. Gossip finds them within about a second."""
 
@@ -37,7 +38,8 @@ class Link:
     down: bool = False
     """The membership protocol considers the peer dead or stopped."""
     connected_at_s: float = 0.0
-    closed_at_s: float = -math.inf
+    doubted_s: float = -math.inf
+    """When it was first late or disconnected after an answer."""
     incomplete_until_s: float = 0.0
     """Until then, reads prefer other peers, because this one has reported an incomplete replica."""
     latency_ms: float = 1.0
@@ -64,6 +66,11 @@ class Link:
     def last_reached_s(self) -> float:
         """When the peer last connected or answered a ping."""
         return max(self.connected_at_s, self.answered_s)
+
+    def doubt(self, now_s: float) -> None:
+        """Note a sign of absence. A busy link is seldom pinged, so `last_reached_s` may be long before it."""
+        if self.doubted_s <= self.last_reached_s:
+            self.doubted_s = now_s
 
     def is_read_last(self, now_s: float) -> bool:
         """Return whether reads should ask other replicas first."""
@@ -127,7 +134,7 @@ class Links:
             return None
         if link.connection == connection:
             link.connection = 0
-            link.closed_at_s = now_s
+            link.doubt(now_s)
             link.update_health()
         elif link.bulk_connection == connection:
             link.bulk_connection = 0
@@ -202,8 +209,7 @@ class Links:
         link = self.link(node_id)
         if link.usable() or not link.is_lost() or link.relay or self.is_awaited(node_id, now_s):
             return False
-        may_reconnect = link.health.answers and not link.down and now_s < link.closed_at_s + SILENCE_S
-        return not may_reconnect
+        return now_s >= max(link.last_reached_s, link.doubted_s) + LOST_AFTER_S
 
     def _changed(self) -> None:
         self.epoch += 1

@@ -32,7 +32,7 @@ class Split:
         """Return an unused key with this many owners on the small side."""
         return self._keys[owners].pop()
 
-    def begin(self, *also_near, settle_s=6):
+    def begin(self, *also_near, settle_s=8):
         self.cluster.partition([*SMALL, self.near, *also_near], [*LARGE, self.far])
         for _ in range(settle_s):
             for cache in (self.near, self.far):

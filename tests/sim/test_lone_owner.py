@@ -159,12 +159,12 @@ def test_a_client_connected_to_both_sides_finds_the_majority_of_the_owners():
         assert all(both.add(key, 1) for key in keys)
 
 
-def test_one_machine_alone_decides_nothing():
+def test_one_machine_alone_decides_nothing_at_quorum():
     with five_nodes() as split:
         near = split.near
         key = next(f"k{number}" for number in range(100) if "n1" in near.owners(f"k{number}")["owners"])
         split.cluster.partition(["n1", near], ["n2", *LARGE])
-        for _ in range(6):
+        for _ in range(9):
             near.get(key)
             split.cluster.advance(1)
         split.refusal(lambda: near.increment(key))
@@ -192,7 +192,7 @@ def test_soon_after_two_crashes_calls_work_or_are_refused_at_once():
             split.cluster.fault("crash", node=node)
         for pending in [split.far.begin.get(key) for key in (counted, added)]:
             pending.result()
-        split.cluster.advance(began_s + 2.5 - split.cluster.now_s)
+        split.cluster.advance(began_s + 7.5 - split.cluster.now_s)
         assert split.far.increment(counted) == 1
         split.refusal(lambda: split.far.add(added, 1))
 

@@ -177,6 +177,7 @@ class PeerWatch:
     def _suspect_unanswered(self, links: list[Link], pinged_s: float) -> None:
         for link in links:
             if link.answered_s < pinged_s:
+                link.doubt(pinged_s)
                 self.suspect(link)
 
     def _connected(self) -> list[Link]:
@@ -271,6 +272,7 @@ class PeerWatch:
         is_unanswered = link.connection in self._pinged
         suspect.lateness.append(is_unanswered and self._is_late(link))
         if is_unanswered:
+            link.doubt(self._pinged[link.connection])
             was_answering = health.answers
             health.missed_round()
             if was_answering and not health.answers:
