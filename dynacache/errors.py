@@ -180,7 +180,8 @@ class NotEnoughReplicas(UnavailableError):
     """Fewer replicas are reachable than the consistency level requires.
 
     ``are_owners_lost`` is True if most owners of the key are down or behind a network partition, so that retrying soon
-    will not help. ``works_at_one`` is True if a remaining owner would decide this ``quorum`` write at level ``one``.
+    will not help. ``works_at_one`` is True if a remaining owner would decide this ``quorum`` write at level ``one``,
+    and reaches a second machine.
     """
 
     code = 31

@@ -1,7 +1,8 @@
 """What the replicas have answered to one read, and whether that makes a quorum.
 
 A replica answers with a record, "absent", "evicted" or "unknown". All but "unknown" count toward the consistency level.
-A warming or stale replica answers "unknown", and may add its record.
+A warming or stale replica answers "unknown", and may add its record. An update counts warming owners all the same
+if nothing better can be had, because they stay warming for as long as another owner is dead.
 
 A replica that holds nothing abstains on a record below its watermark, because it may have evicted a newer version.
 """
@@ -43,6 +44,9 @@ class Answers:
     """The records of warming and stale replicas."""
     stale: dict[NodeId, StaleAnswer] = attrs.field(factory=dict)
     """The answers of stale replicas. They are merged last."""
+    unmerged: list[NodeId] = attrs.field(factory=list)
+    """The replicas whose records could not be merged with the others."""
+    counts_warming: bool = False
 
     def count(self) -> int:
         """Return how many answers count toward the consistency level."""
@@ -67,6 +71,21 @@ class Answers:
         """Return whether a majority of the owners has answered without abstaining on a record with this timestamp."""
         votes = sum(self.watermarks.get(node_id, 0) <= time for node_id in self._counted_owners())
         return votes >= required_answers(Level.QUORUM, len(self.owners))
+
+    def warming_owners(self) -> list[NodeId]:
+        """Return the owners that have answered with all that they hold, but may lack older writes."""
+        unusable = {*self.stale, *self.unmerged}
+        return [node_id for node_id in self.unknown if node_id in self.owners and node_id not in unusable]
+
+    def count_warming(self) -> None:
+        """Treat the answers of the `warming_owners` as those of complete replicas."""
+        self.counts_warming = True
+        for node_id in self.warming_owners():
+            self.unknown.remove(node_id)
+            if node_id in self.incomplete:
+                self.records[node_id] = self.incomplete.pop(node_id)
+            else:
+                self.absent.append(node_id)
 
     def newest_evicted(self) -> int:
         """Return the newest timestamp that a replica remembers evicting, or 0."""

@@ -54,6 +54,9 @@ FLAG_CREATE: Final = 4096
 FLAG_LATE_ANSWERS: Final = 16384
 """The answers that arrive after the timeout are still wanted (``ReadOperation.on_late_record``)."""
 
+FLAG_WARMING_COUNTS: Final = 32768
+"""The read is for an update below the strict levels, whose majority may include warming owners."""
+
 RESTARTS_LIMIT: Final = 3
 """How often a read restarts because its owners changed."""
 
@@ -308,6 +311,7 @@ class ReadOperation:
                 self.answers.records[node_id] = record
             else:
                 self.answers.unknown.append(node_id)
+                self.answers.unmerged.append(node_id)
         else:
             self.turn.counters.malformed_messages += 1
 
@@ -324,8 +328,8 @@ class ReadOperation:
         self._take_unknown(node_id)
         if is_stale:
             self.answers.stale[node_id] = StaleAnswer(record, cutoff=answer[1])
-        else:
-            self._merge(record)
+        elif not self._merge(record):
+            self.answers.unmerged.append(node_id)
 
     def _take_unknown(self, node_id: NodeId) -> None:
         self.answers.unknown.append(node_id)
@@ -419,6 +423,8 @@ class ReadOperation:
     def _conclude(self) -> None:
         """Finish with the answers so far. Fail at a strict level, or if another node is likely to do better."""
         answers = self.answers
+        if self.flags & FLAG_WARMING_COUNTS and self._needs_warming_owners():
+            answers.count_warming()
         if answers.count() >= answers.needed(self.level):
             self._evaluate()
             return
@@ -433,6 +439,20 @@ class ReadOperation:
             self._fail(NotEnoughReplicas("this node has just started and is still connecting to the other replicas"))
         else:
             self._finish(degraded=True)
+
+    def _needs_warming_owners(self) -> bool:
+        """Return whether only warming owners can complete a majority, because the rest have answered or are lost."""
+        answers = self.answers
+        has_only_delta = self.merged is not None and packed.is_partial(self.merged)
+        if has_only_delta or answers.count() >= answers.needed(self.level):
+            return False
+        heard = {*answers.counted_nodes(), *answers.warming_owners()}
+        unheard = [owner for owner in answers.owners if owner not in heard]
+        if not unheard:
+            return answers.count() > 0  # otherwise the data may be on its way from former owners
+        if self.cluster.node_id in unheard or 2 * len(unheard) >= len(answers.owners):
+            return False
+        return all(self.cluster.links.stays_lost(owner, self.turn.now_s) for owner in unheard)
 
     def _evaluate(self) -> None:
         """Decide the result from enough answers, and finish after any read repair that the level requires."""

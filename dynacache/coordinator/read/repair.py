@@ -141,13 +141,14 @@ class ReadRepair:
             return
         if own in self.answers.evicted or packed.same(self.answers.records.get(own), self.record):
             return
-        if not self.route.complete and self.local.store.absence.doubts(self.partition, self.key, self.record):
+        is_counted = self.route.complete or (self.answers.counts_warming and own not in self.answers.unknown)
+        if not is_counted and self.local.store.absence.doubts(self.partition, self.key, self.record):
             return
         try:
             self.local.merge(self.partition, self.key, self.record)
         except DynacacheError:
             return
-        if self.route.complete:
+        if is_counted:
             self.answers.records[own] = self.record
 
     def targets(self) -> tuple[list[Target], list[Target]]:

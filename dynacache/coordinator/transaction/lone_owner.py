@@ -4,8 +4,8 @@ An update that reads first normally needs a majority of the owners. Counters and
 owner is enough: whatever it does merges with the other side's updates when the network heals.
 
 1. A complete owner decides alone, on its replica and the hints that it reaches. At ``quorum`` it does so for
-   increments, collection operations and touches, and at ``one`` for every update. It needs a sloppy write quorum.
-   A transaction of such writes may read too, unless a script could act on what it has read.
+   increments, collection operations and touches, and at ``one`` for every update. Only at ``quorum`` does it need a
+   second machine. A transaction of such writes may read too, unless a script could act on what it has read.
 2. Any other update is refused at once (``wire.lost_owners``). An ``add`` at ``quorum``, for example, could replace a
    value that only the lost owners hold.
 3. A refusal also fails the increments, collection operations and touches that are pipelined behind it on the key
@@ -66,7 +66,7 @@ class LoneOwner:
             return False
         links = [self.cluster.links.link(target.node_id) for target in (*route.others, *route.fallbacks)]
         answering = sum(not link.is_lost() for link in links)
-        return 0 <= route.write_needed[Level.QUORUM] <= answering
+        return 0 <= route.write_needed[level] <= answering
 
     def refusal(self, key: bytes, request: Request | None, level: int, route: Route) -> NotEnoughReplicas:
         """Return the error for a single ``request``, or for a whole transaction (rule 2)."""
@@ -74,7 +74,8 @@ class LoneOwner:
         working_level = next((each for each in lower_levels if self._would_run(request, each, route)), 0)
         namespace = self.namespaces.of(key)
         is_strict = not STRICT_LEVELS.isdisjoint((level, namespace.write_level, namespace.read_level))
-        works_at_one = level == Level.QUORUM and not is_strict and self.decides(Level.ONE, route, merges=False)
+        # Django acts on this flag. A single machine must not set it, or one isolated node would grant locks twice.
+        works_at_one = level == Level.QUORUM and not is_strict and self.decides(Level.QUORUM, route, merges=True)
         consequence = f"this update cannot run at level {Level(level).name.lower()}"
         return lost_owners.refusal(consequence, working_level, works_at_one=works_at_one)
 

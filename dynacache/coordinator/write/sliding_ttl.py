@@ -18,7 +18,13 @@ import attrs
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.local.store import LocalStore
-from dynacache.coordinator.read.operation import FLAG_EXTEND, FLAG_IN_USE, ReadOperation, ReadResult
+from dynacache.coordinator.read.operation import (
+    FLAG_EXTEND,
+    FLAG_IN_USE,
+    FLAG_WARMING_COUNTS,
+    ReadOperation,
+    ReadResult,
+)
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.write.writer import Writer
 from dynacache.datatypes.reading import read
@@ -142,7 +148,7 @@ class SlidingTtls:
                 continue
             retry_at_s[key] = self.turn.now_s + RETRY_AFTER_S
             level = Level.STRICT_QUORUM
-            flags = FLAG_EXTEND | FLAG_IN_USE
+            flags = FLAG_EXTEND | FLAG_IN_USE | FLAG_WARMING_COUNTS
             try:
                 self.reader.start(NO_CLIENT, 0, key, partition, route, level, _TIMEOUT_MS, self._read_done, flags)
             except DynacacheError:
