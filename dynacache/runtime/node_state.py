@@ -33,6 +33,8 @@ class NodeState:
     is_starting: bool = attrs.field(default=False, on_setattr=_changed)
     """The node has not taken its keys back from its peers yet. Requests wait, or are forwarded."""
     knows_namespaces: bool = attrs.field(default=True, on_setattr=_changed)
+    why_behind: str | None = attrs.field(default=None, on_setattr=_changed)
+    """Set while the node cannot get those settings, because the cluster's hybrid time is ahead of its clock."""
     disk_failed: bool = False
     """The log cannot be written. The node serves, but its replica counts toward no write."""
     disk_is_slow: bool = False
@@ -59,6 +61,6 @@ class NodeState:
             (self.is_drained, "the node is drained"),
             (not self.clock_safe, "the node's clock is in doubt"),
             (self.is_starting, "the node is taking over its keys from its peers"),
-            (not self.knows_namespaces, "the node has not received the namespace settings yet"),
+            (not self.knows_namespaces, self.why_behind or "the node has not received the namespace settings yet"),
         )
         self.why_not_ready = next((reason for applies, reason in reasons if applies), None)

@@ -76,6 +76,7 @@ class Namespaces:
     """Whether some namespace is partitioned by hash slot."""
     is_known: bool = True
     """False while a restarted node may lack settings that decide where keys live. It then serves no named namespace."""
+    why_unknown: str = "this node has just started and has not received the namespace settings yet"
     any_layout: bool = False
     """Whether some namespace has, or had, a layout."""
     _by_prefix: dict[bytes, NamespaceSettings] = attrs.field(factory=dict)
@@ -107,7 +108,7 @@ class Namespaces:
     def require_known(self) -> None:
         """Raise ``NotReady`` unless ``is_known``."""
         if not self.is_known:
-            raise NotReady("this node has just started and has not received the namespace settings yet")
+            raise NotReady(self.why_unknown)
 
     def _placed(self, start: bytes) -> NamespaceSettings:
         """Return the settings for a key prefix, with the layout that such keys carry."""
