@@ -98,6 +98,9 @@ class NetworkConfig:
     stop_timeout_s: float = 10.0
     """Time that a stopping node has to finish its requests and hand off its hints."""
 
+    stop_wait_s: float = 25.0
+    """Before that, the longest time that it keeps serving while restarted nodes copy its data. 0 turns this off."""
+
     @property
     def has_secret(self) -> bool:
         """Whether clients and nodes must authenticate."""
@@ -113,6 +116,8 @@ class NetworkConfig:
             raise InvalidOption(f"network.weight: got {self.weight}, expected a number between 1 and 256")
         if not isinstance(self.secret, str | None):
             raise InvalidOption(f"network.secret: got {type(self.secret).__name__}, expected a string")
+        if not 0 <= self.stop_wait_s <= 86_400:
+            raise InvalidOption(f"network.stop_wait_s: got {self.stop_wait_s}, expected 0 to 86400 seconds")
         if self.handshake_limit < 1:
             raise InvalidOption(f"network.handshake_limit: got {self.handshake_limit}, expected at least 1")
         if not self.has_secret and (self.tokens_file or self.accepted_secrets):

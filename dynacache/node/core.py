@@ -366,6 +366,8 @@ class Node(NodeParts):
     def _tick(self, now: Instant) -> None:
         self.lag.check_silence()
         self.peer_watch.tick()
+        if self.stop_wait.needed_by:  # pings show whether they have finished, or have only stalled
+            self.links.suspect_named(self.stop_wait.needed_by)
         self.hidden_peers.refresh()
         self.operations.tick(now.monotonic_s)
         self.redating.tick()

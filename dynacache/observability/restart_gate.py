@@ -18,6 +18,8 @@ def why_incomplete(report: _Report, *, excuses_absent: bool = False) -> str | No
     """
     if not report.get("ready"):
         return report.get("reason") or "the node is stopping"
+    if report.get("stop_requested"):
+        return "the node is about to stop"
     if peers := report.get("unreached_majority"):
         return (
             f"the node reaches under half of the ring, with no answer from {_some_of(peers)}; if they run, check the"

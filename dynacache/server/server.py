@@ -4,9 +4,9 @@ The sockets are bound first, so that an address in use is reported early. After 
 loop and its open connections. All tasks share one nursery, so any failure stops the whole node. The work for
 a client never fails a task: a bug in it ends that request or connection.
 
-A stop first closes the Redis and HTTP connections, while the node still serves. The node then has `stop_timeout_s` to
-finish requests, hand over coordination and hints, and notify peers. A second signal exits at once. SIGHUP only
-reloads the credential files.
+A stop first waits for nodes that need this one's data (``node.health.stop_wait``). Next it closes the Redis and HTTP
+connections, while the node still serves. The node then has `stop_timeout_s` to finish requests, hand over coordination
+and hints, and notify peers. A second signal exits at once. SIGHUP only reloads the credential files.
 
 The process ends with code 0, or with a DynacacheError's code and message. A traceback means a bug.
 """
@@ -56,6 +56,7 @@ from dynacache.events import (
 from dynacache.extensions.loading import build_name
 from dynacache.node import Node
 from dynacache.node.environment import Environment
+from dynacache.node.health.stop_wait import POLL_S, StopWait
 from dynacache.parsing import parse_address
 from dynacache.server.access import Access
 from dynacache.server.bootstrap import NOT_JOINED, BootstrapCore, BootstrapDriver
@@ -469,6 +470,8 @@ class Server:
 
     async def _stop_when_asked(self) -> None:
         await self._stop.wait()
+        if self.node is not None:
+            await self._serve_while_needed(self.node.stop_wait)
         async with trio.open_nursery() as nursery:
             for service in self.services:
                 nursery.start_soon(service.drain)
@@ -483,6 +486,14 @@ class Server:
             if self.node.shutdown.has_answered_all:
                 self._dismiss_native_clients()
         self.loop.finish(monotonic_now() + FINISH_GRACE_S)
+
+    async def _serve_while_needed(self, wait: StopWait) -> None:
+        wait.begin(monotonic_now(), self.log.write)
+        try:
+            while not wait.is_over(monotonic_now()):  # noqa: ASYNC110 - it depends on the time too
+                await trio.sleep(POLL_S)
+        finally:
+            wait.end(monotonic_now(), self.log.write)
 
     def _dismiss_native_clients(self) -> None:
         """Close with ``NotReady``, which says that the requests still on their way have not run."""

@@ -2,7 +2,7 @@
 
 A node has started once it listens and has loaded its data directory. It need not be in a cluster yet, or the start of
 the first founder would wait for the others. Until then, each change of its state extends the start timeout, so systemd
-waits for a load of any length, but not for one that hangs.
+waits for a load of any length, but not for one that hangs. The wait before a stop extends the stop timeout likewise.
 
 A worker sends the same messages to its supervisor, which reports for all of them.
 """
@@ -17,7 +17,9 @@ from typing import Final, NamedTuple, Self
 import attrs
 import trio
 
+from dynacache.entropy import monotonic_now
 from dynacache.events import Note
+from dynacache.node.health.stop_wait import StopWait
 from dynacache.server.server import Server
 
 Send = Callable[[bytes], object]
@@ -35,6 +37,7 @@ class Phase(Enum):
 
     STARTING = "EXTEND_TIMEOUT_USEC=90000000"
     STARTED = "READY=1"
+    WAITING_TO_STOP = "STOPPING=1\nEXTEND_TIMEOUT_USEC=60000000"
     STOPPING = "STOPPING=1"
 
 
@@ -118,7 +121,7 @@ class Reporter:
 
 def _state_of(server: Server) -> State:
     if server.is_stopping:
-        return STOPPING
+        return STOPPING if server.node is None else _state_in_stop(server.node.stop_wait)
     if server.disk is not None and server.disk.is_loading:
         return State(Phase.STARTING, server.disk.progress)
     if server.node is None:
@@ -129,3 +132,11 @@ def _state_of(server: Server) -> State:
     if warming := report["warming_partitions"]:
         return State(Phase.STARTED, f"{SERVING}, partitions warming: {warming}")
     return State(Phase.STARTED, SERVING)
+
+
+def _state_in_stop(wait: StopWait) -> State:
+    """The text changes every second of a wait, so the timeout is extended again and again."""
+    if wait.asked_s is None or not wait.needed_by:
+        return STOPPING
+    waited_s = monotonic_now() - wait.asked_s
+    return State(Phase.WAITING_TO_STOP, f"stopping after the refill of {', '.join(wait.needed_by)} ({waited_s:.0f} s)")

@@ -70,9 +70,12 @@ class Trouble:
         self.has_ended = False
 
     def _lasting(self, duration_s: float, undo: _Undo) -> None:
-        self._number = number = self._number + 1
-        self._undo[number] = undo
-        self.heap.after(duration_s, self._finish, number)
+        self.heap.after(duration_s, self._finish, self._register(undo))
+
+    def _register(self, undo: _Undo) -> int:
+        self._number += 1
+        self._undo[self._number] = undo
+        return self._number
 
     def _finish(self, number: int) -> None:
         undo = self._undo.pop(number, None)
@@ -203,9 +206,9 @@ class Trouble:
 
     def _stop(self, node: str, within_s: float, down_s: float) -> None:
         machine = self.machines[node]
-        if machine.process is not None and not machine.process.stopping:
-            machine.stop(within_s)
-            self._lasting(within_s + down_s, lambda: self._start_again(machine))
+        if machine.process is not None and not machine.process.is_asked_to_stop:
+            number = self._register(lambda: self._start_again(machine))
+            machine.stop(within_s, lambda: self.heap.after(within_s + down_s, self._finish, number))
 
     def _drain(self, node: str, duration_s: float) -> None:
         machine = self.machines[node]
@@ -220,7 +223,7 @@ class Trouble:
 
     def _start_again(self, machine: Machine) -> None:
         """Restart once the process has exited, which takes longer if it is paused."""
-        if machine.process is not None and machine.process.stopping:
+        if machine.process is not None and machine.process.is_asked_to_stop:
             self.heap.after(0.5, self._start_again, machine)
         else:
             machine.start()

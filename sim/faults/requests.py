@@ -239,7 +239,7 @@ def _obstacle(trouble: Trouble, fault: Fault, node: str) -> str:
     obstacles = {
         "is not running": process is None and (needs_node or kind in KILLING or kind in _PAUSING),
         "is still starting": needs_node and machine.node is None,
-        "is stopping": process is not None and process.stopping and (kind in _COMMANDS or kind == "stop"),
+        "is stopping": process is not None and process.is_asked_to_stop and (kind in _COMMANDS or kind == "stop"),
         "is paused": machine.paused and (kind in _COMMANDS or kind in _PAUSING),
         "is leaving": kind == "leave" and node in trouble.gone,
         "is already running; the option joiners adds the new nodes j1, j2 and so on": (

@@ -31,6 +31,7 @@ from dynacache.events import (
     StopRequested,
 )
 from dynacache.node import Node
+from dynacache.node.health.stop_wait import POLL_S
 from dynacache.types import Instant
 
 from ..scenario.draws import Draws
@@ -181,11 +182,29 @@ class Machine:
             if other.open and other.other is not None:
                 self.network.send(other.other, None)
 
-    def stop(self, within_s: float) -> None:
-        """Ask the node to stop without leaving the ring."""
+    def stop(self, within_s: float, after_wait: Callable[[], None] = lambda: None) -> None:
+        """Ask the node to stop without leaving the ring. ``within_s`` begins after its wait for other owners."""
         process = self.process
-        if process is None or process.stopping:
+        if process is None or process.is_asked_to_stop:
             return
+        process.is_asked_to_stop = True
+        if process.node is not None:
+            process.node.stop_wait.begin(self.heap.now_s, partial(self.recorder.note, self.name))
+        self._stop_unless_needed(process, within_s, after_wait)
+
+    def _stop_unless_needed(self, process: Process, within_s: float, after_wait: Callable[[], None]) -> None:
+        if self.process is not process:
+            return
+        if process.node is not None:
+            wait = process.node.stop_wait
+            if not wait.is_over(self.heap.now_s):
+                self.heap.after(POLL_S, self._stop_unless_needed, process, within_s, after_wait)
+                return
+            wait.end(self.heap.now_s, partial(self.recorder.note, self.name))
+        self._stop_now(process, within_s)
+        after_wait()
+
+    def _stop_now(self, process: Process, within_s: float) -> None:
         process.stopping = True
         self.recorder.machine(self.name, "stopping", process.incarnation)
         if process.node is None:

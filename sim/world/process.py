@@ -89,7 +89,9 @@ class Process:
     due_s: float = 0.0
     """The core's deadline after its last turn or call."""
     bootstrap_wake_s: float = float("-inf")
+    is_asked_to_stop: bool = False
     stopping: bool = False
+    """The wait for other owners is over, and the process takes no more connections."""
     digest: int = 0
     redis: RedisListener | None = None
     admitting: Admitting | None = None

@@ -356,8 +356,9 @@ class World:
     # State
 
     def founders_serve(self) -> bool:
-        """Return whether every founder and joiner that has not left is serving."""
-        return all(machine.node is not None for machine in self.machines.values() if self.is_wanted(machine))
+        """Return whether every founder and joiner that has not left is serving, and is not about to stop."""
+        processes = [machine.process for machine in self.machines.values() if self.is_wanted(machine)]
+        return all(each is not None and each.node is not None and not each.is_asked_to_stop for each in processes)
 
     def is_wanted(self, machine: Machine) -> bool:
         """Return whether a machine should run: it is a founder or was started once, and was not asked to leave."""

@@ -9,6 +9,7 @@ import attrs
 from tests.soak.clients import REDIS_PORT
 from tests.soak.cluster import MACHINES, PATIENCE_S, SoakFailed
 from tests.soak.partial_faults import break_link, slow_down_disk
+from tests.soak.rolling_restart import restart_quickly
 from tests.soak.spike import spike
 from tests.soak.stalls import drain, slow_down, stall
 from tests.soak.surges import surge
@@ -103,6 +104,7 @@ class Kind:
 UPGRADE = Kind("upgrade", restart, ("one",), is_planned=True)
 """A machine always starts with the current code."""
 RESTART = Kind("restart", restart, ("one",), is_planned=True, is_graceful=True)
+QUICK_RESTARTS = Kind("quick restarts in turn", restart_quickly, ("one",), is_graceful=True)
 DRAIN = Kind("drain", drain, is_calm=True)
 KINDS = (
     RESTART,

@@ -17,6 +17,7 @@ from tests.soak.cluster import MACHINES, SoakFailed
 _KEYS_PER_MACHINE = 40
 _FILLER_KEYS_PER_CALL = 500
 _FILLER_CALLS = 10
+_UNSAVED_KEYS = 500
 
 
 def fill_ghost_tables(cluster):
@@ -104,3 +105,21 @@ class RollingRestart:
 def _client(cluster, machine):
     address = f"{cluster.lab.address(machine)}:{NATIVE_PORT}"
     return dynacache.Client(address, secret=cluster.endpoint.secret, timeout=60)
+
+
+def restart_quickly(cluster, machine, random):
+    """Stop each machine as soon as the one before it has been started, with keys that no disk stores."""
+    values = {f"key:{number}": number for number in range(_UNSAVED_KEYS)}
+    with _client(cluster, machine) as cache:
+        unsaved = cache.namespace("unsaved")
+        unsaved.configure({"persistent": False, "eviction": "noeviction", "memory_share": 0.05}, level="all")
+        unsaved.set_many(values, level="all")
+        for each in sorted(MACHINES, key=lambda each: each != machine):
+            cluster.stop(each, signal.SIGTERM)
+            cluster.start(each)
+        cluster.wait_until(cluster.is_whole, "the cluster recovers from the quick restarts")
+        found = unsaved.get_many(values, level="quorum")
+        unsaved.configure({"persistent": True}, level="all")
+    if found != values:
+        raise SoakFailed(f"the quick restarts have kept {len(found)} of {len(values)} keys")
+    return f"all {len(values)} keys without a copy on disk were kept"

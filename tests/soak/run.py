@@ -100,6 +100,7 @@ class Soak:
             self._start_cluster_load()
             if seconds >= _SECOND_ROLL_FROM_S:
                 self._roll(faults.RESTART)
+                self._inject(faults.QUICK_RESTARTS, self._random.choice(MACHINES))
             self._inject_faults(end)
             self.cluster.wait(end - self.history.now())
         finally:

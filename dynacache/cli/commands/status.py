@@ -172,6 +172,8 @@ def _status_notes(view: ClusterView, replies: Replies, diverged: bool) -> tuple[
         notes.append(f"down, and not in the ring; start or `dynacache cluster remove`: {' '.join(strays)}")
     if violations := view.report.get("zone_violations"):
         notes.append(f"{plural(violations, 'partition')} with too many replicas in one zone")
+    if warning := view.report.get("write_warning"):
+        notes.append(warning)
     if diverged:
         notes.append("the nodes do not agree on partition placement yet; requests between them are refused")
     return tuple(notes)

@@ -30,6 +30,7 @@ from dynacache.node.admin.tokens import TokenAdmin
 from dynacache.node.catalogue.invalidation_log import InvalidationLog
 from dynacache.node.health.quarantine import Quarantine
 from dynacache.node.health.shutdown import Shutdown
+from dynacache.node.health.stop_wait import StopWait
 from dynacache.node.peers.members import Members
 from dynacache.node.peers.requests import count_foreground
 from dynacache.node.services.sampling import Sampling
@@ -74,6 +75,7 @@ class Reports:
     transfer: Transfer
     ring: RingChange
     shutdown: Shutdown
+    stop_wait: StopWait
     quarantine: Quarantine
     sampling: Sampling
     namespaces: NamespaceAdmin
@@ -143,6 +145,7 @@ class Reports:
             "other_factors": [factor for factor, _ in self.members.table.factors],
             "zone_violation": self.members.placement.zone_violation,
             "zone_violations": self.members.placement.zone_violations,
+            "write_warning": self.members.write_warning,
             "members": members,
             **self.ready(),
         }
@@ -209,6 +212,7 @@ class Reports:
             if awaited:
                 report["awaited_members"] = awaited
         optional = {
+            "stop_requested": self.stop_wait.asked_s is not None,
             "joining": self.ring.is_joining,
             "top_up_partitions": len(self.transfer.top_up.todo),
             "unreached_majority": self.neighbors.unreached_majority(),

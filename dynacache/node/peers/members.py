@@ -29,10 +29,11 @@ from dynacache.cluster.swim.state import Liveness, Member
 from dynacache.errors import AddressInUse, DynacacheError
 from dynacache.events import Address, Connect, ConnectionId, Disconnect, Halt, Message, Note
 from dynacache.node.peers.cluster_version import PeerVersions
+from dynacache.node.peers.redundancy import write_warning
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.machines import Machines
 from dynacache.runtime.turn import NO_CLIENT, Turn
-from dynacache.types import MEMBER_STOPPING, Instant, NodeId
+from dynacache.types import MEMBER_STOPPING, Instant, Level, NodeId
 from dynacache.wire.messages import PROTOCOL_VERSION_MAX
 from dynacache.wire.peers import Birth, Membership, StaleTable, TableDigest, TablePush
 from dynacache.wire.replies import Topology
@@ -77,6 +78,8 @@ class Members:
     """The keys whose reads clients should spread over the replicas, by hash."""
     swim_due_s: float = float("-inf")
     """SWIM's next deadline, cached after each call."""
+    write_warning: str | None = None
+    """Set while the loss of one machine would stop the writes at the default level."""
     _compare_at_s: float = float("-inf")
     _compared_with: NodeId = ""
 
@@ -93,6 +96,7 @@ class Members:
         self.versions.announced(self.cluster.node_id, PROTOCOL_VERSION_MAX, self.bootstrap.cluster_version)
         self._follow_table()
         self._warn_of_zones()
+        self._warn_of_writes()
         self._compare_at_s = now.monotonic_s + _COMPARE_INTERVAL_S
         self._compared_with = self.cluster.node_id
         seeds = list(self._member_addresses().values())
@@ -314,6 +318,7 @@ class Members:
             cluster.routes.refresh()
             self.owners_changed(placement, self.placement)
             self._warn_of_zones()
+            self._warn_of_writes()
         if self._member_addresses() != self.peers:
             self._push_now()  # subscribers must poll every member
         else:
@@ -343,6 +348,12 @@ class Members:
         partitions = self.placement.zone_violations
         if partitions:
             self.turn.note("placement.zone_violation", "warning", partitions=partitions)
+
+    def _warn_of_writes(self) -> None:
+        warning = write_warning(self.placement, Level(self.cluster.links.settings.default_write_level))
+        if warning and not self.write_warning:
+            self.turn.note("cluster.no_spare_machine", "warning", text=warning)
+        self.write_warning = warning
 
     def _others(self) -> list[MemberEntry]:
         return [entry for entry in self.table.entries.values() if entry.node_id != self.cluster.node_id]

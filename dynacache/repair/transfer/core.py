@@ -46,8 +46,8 @@ from dynacache.wire.messages import PULL
 from dynacache.wire.peers import Pull, unnumbered
 from dynacache.wire.positions import CLOCK_AT
 
-_PROBE_S = 1.0
-"""The interval between state probes of a source that is awaited."""
+PROBE_S = 1.0
+"""The interval between state probes of a source that is still needed. They also put off its stop."""
 _TURN_S = 0.05
 """The polling interval while there is something to pull. It is shorter than the token bucket's burst."""
 _BUSY_S = 0.1
@@ -181,6 +181,11 @@ class Transfer:
     def is_complete(self, partition: int) -> bool:
         """Return whether a replica is neither warming nor stale."""
         return partition not in self.store.warming and partition not in self.store.stale
+
+    def is_refilling(self) -> bool:
+        """Return whether data is still to come from a reachable node. Waiting for a dead one is no refill."""
+        reachable = (source for source in self.sources.values() if source.is_up)
+        return any((self.store.warming & source.owned) - source.merged for source in reachable)
 
     def set_limit(self, bytes_per_s: int) -> None:
         """Set the rate limit for pulling and serving, until the process exits."""
@@ -338,8 +343,8 @@ class Transfer:
     def _is_probe_due(self, source: Source) -> bool:
         if not source.has_reported:
             return bool(source.owned & self.store.warming) or self.plan.waits_for_hints
-        awaited = bool(source.waited) or self.plan.waits_for_hints
-        return awaited and self.port.now_s >= source.heard_s + _PROBE_S
+        awaited = bool(source.todo or source.waited) or self.plan.waits_for_hints
+        return awaited and self.port.now_s >= source.heard_s + PROBE_S
 
     def _pull(self, source: Source, fields: dict[str, Any], limit_bytes: int, merge: _Merge) -> None:
         cost = source.cost_bytes(limit_bytes)
@@ -508,7 +513,7 @@ class Transfer:
     def _pause_s(self) -> float:
         """Return the time until the next tick. Even with a pull in flight, another source may become ready."""
         now_s = self.port.now_s
-        pause_s = _PROBE_S
+        pause_s = PROBE_S
         for source in self.sources.values():
             if source.todo and source.is_up:
                 later_s = max(source.not_before_s, self._not_before_s) - now_s

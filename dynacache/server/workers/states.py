@@ -5,7 +5,7 @@ from collections.abc import Iterable
 
 import trio
 
-from dynacache.server.systemd import MESSAGE_LIMIT_BYTES, SERVING, Phase, State
+from dynacache.server.systemd import MESSAGE_LIMIT_BYTES, SERVING, STOPPING, Phase, State
 
 
 class WorkerStates:
@@ -26,6 +26,11 @@ class WorkerStates:
             self._by_name[name] = State(Phase.STARTING, f"exited with code {exit_code}")
         else:
             del self._by_name[name]
+
+    def during_stop(self) -> State:
+        """The machine waits to stop while any of its workers does."""
+        waiting = (state for state in self._by_name.values() if state.phase is Phase.WAITING_TO_STOP)
+        return next(waiting, STOPPING)
 
     def combined(self) -> State:
         """The machine has started when all its workers have. The text names one that is furthest behind."""

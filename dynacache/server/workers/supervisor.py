@@ -19,7 +19,7 @@ from dynacache.events import Note
 from dynacache.server.logs import LogWriter
 from dynacache.server.memory import ResidentMemory
 from dynacache.server.server import SIGNALS
-from dynacache.server.systemd import STOPPING, Reporter, Send, State
+from dynacache.server.systemd import Reporter, Send, State
 from dynacache.server.workers.division import divide
 from dynacache.server.workers.lifeline import EXIT_RESTART, RELOAD
 from dynacache.server.workers.states import WorkerStates
@@ -70,7 +70,7 @@ class _Supervisor:
         return self._exit_code
 
     def _state(self) -> State:
-        return STOPPING if self._stop.is_set() else self._states.combined()
+        return self._states.during_stop() if self._stop.is_set() else self._states.combined()
 
     async def _report(self, reporter: Reporter) -> None:
         async with trio.open_nursery() as nursery:
@@ -190,4 +190,4 @@ class _Supervisor:
 def _stop_limit_s(config: Config) -> float:
     """Return how long a worker may take to stop."""
     storing_s = _STORING_GRACE_S if config.persistence.data_dir else 0.0
-    return config.network.stop_timeout_s + _KILL_GRACE_S + storing_s
+    return config.network.stop_wait_s + config.network.stop_timeout_s + _KILL_GRACE_S + storing_s
