@@ -1,7 +1,6 @@
 """The layouts of the protocol's messages, from their rows in ``dynacache.wire``."""
 
 import inspect
-import itertools
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -44,7 +43,11 @@ def wire_type(annotation: Any) -> str:
     origin = get_origin(annotation) or annotation
     if origin is UnionType:
         return " or ".join(map(wire_type, get_args(annotation)))
-    return _WIRE_TYPES.get(origin, origin.__name__)
+    name = _WIRE_TYPES.get(origin, origin.__name__)
+    elements = get_args(annotation)
+    if elements and all(each in (str, bytes, int) for each in elements):
+        return f"{name} of {' to '.join(map(wire_type, elements))}"
+    return name
 
 
 def notation(value: Any) -> str:
@@ -125,7 +128,11 @@ def request_table(*, basic: bool) -> Iterator[str]:
     rows = []
     for row in requests.REQUESTS.values():
         name = row.name.upper()
-        fields = ", ".join(itertools.starmap(with_default, row.fields.items()))
+        last_required = max((row.at[field] for field, default in row.fields.items() if default is ...), default=0)
+        fields = ", ".join(
+            with_default(field, default) if row.at[field] > last_required else field
+            for field, default in row.fields.items()
+        )
         if (name in _BASIC_REQUESTS) == basic:
             rows.append([f"`{name}`", f"`[{row.kind}, rid, {fields}]`", _REPEATS[row.retry], comments[name]])
     yield from table(["Name", "Message", "Repeatable", "Meaning"], rows)

@@ -124,7 +124,7 @@ def key_vectors() -> Iterator[str]:
 
 def member_vectors() -> Iterator[str]:
     """Yield encoded members."""
-    members = ["name", b"\xff\x00", 7, -1.5, 2**53 + 1, ("a", b"\0")]
+    members = ["name", b"\xff\x00", 0, 7, -1.5, 2**53 + 1, ("a", b"\0")]
     yield from table(
         ["Member", "Encoded"], [[f"`{notation(each)}`", f"`{encode_member(each).hex()}`"] for each in members]
     )
@@ -145,12 +145,12 @@ def extension_types() -> Iterator[str]:
         ({1, 2}, "A msgpack array."),
         (frozenset({1, 2}), "A msgpack array."),
     ]
-    rows = [["-1", "`datetime` in UTC", "msgpack's standard timestamp. Python reads it, but writes type 1.", ""]]
+    rows = [["-1", "`datetime` in UTC", "msgpack's standard timestamp. Python reads it from release 0.10.0.", ""]]
     for sample, form in samples:
         code, data = msgpack.unpackb(values.encode_item(sample, 0))
         rows.append([str(code), f"`{type(sample).__name__}`", form, f"`{notation(data)}`"])
     rows += [
-        [str(values.TUPLE), "`tuple`", "A msgpack array.", ""],
+        [str(values.TUPLE), "`tuple`", "A msgpack array. Only cached results have it: `set` stores a plain array.", ""],
         [str(extensions.JSON), "The JSON serializer's output", "JSON in UTF-8.", ""],
         [str(extensions.PICKLE), "The pickle serializer's output", "Opaque.", ""],
         [str(extensions.CUSTOM), "A custom serializer's output", "Opaque.", ""],

@@ -60,7 +60,7 @@ class Proof(NamedTuple):
 
 @CONTROL.row(kinds.STAMP)
 class Stamp(NamedTuple):
-    """Dates the requests that follow it."""
+    """Dates the requests that follow it in its frame."""
 
     rid: Rid
     sent_ms: int | None = None

@@ -105,7 +105,8 @@ class Error(NamedTuple):
     are_owners_lost: Annotated[bool, Since(9)] = False
     """Most owners of the key are down or cut off from this node. Try the other owners at once, and then give up."""
     works_at_one: Annotated[bool, Since(9)] = False
-    """A complete owner would decide the request at level ``one``. Never set at a strict level."""
+    """Only for a ``quorum`` write that needs the current value: a remaining owner has all its data, reaches a
+    second machine, and would decide it at level ``one``. False does not mean that level ``one`` would fail."""
 
 
 @REPLIES.row(kinds.REPORTED)
@@ -185,11 +186,11 @@ class Topology(NamedTuple):
     table: object
     """The member table."""
     states: Mapping[str, int]
-    """The state of each member."""
+    """The liveness of each member, by node id."""
     node_ms: int | None = None
-    """The node's monotonic clock."""
+    """The node's monotonic clock, in ms."""
     compressions: Mapping[str, Any] | None = None
-    """How clients compress large values, by namespace."""
+    """Maps a namespace to "zstandard" if its large values should be compressed. The default namespace is ""."""
     factors: Mapping[str, int] | None = None
     """The replication factors that differ from the cluster's, by namespace."""
     strong: Annotated[Sequence[str] | None, Since(2)] = None
@@ -210,4 +211,4 @@ class Time(NamedTuple):
 
     rid: Rid
     node_ms: int
-    """The node's monotonic clock."""
+    """The node's monotonic clock, in ms."""

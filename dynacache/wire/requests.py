@@ -154,8 +154,8 @@ _ROWS: Final = (
         dict(scope=..., namespace=b"", argument=b"", level=0, timeout_ms=0, strict=True),
         _WRITE, writes=True, metric="invalidate",
     ),
-    # Sets 1 to 256 keys, whose ``values`` are [payload_flags, payload, ...], or without values deletes them. It is not
-    # atomic. Answered by RESULT with [[position, error code, text], ...] of the keys that failed (version 3).
+    # Sets 1 to 256 keys, whose ``values`` are [payload_flags, payload, ...], or with nil values deletes them. It is
+    # not atomic. Answered by RESULT with [[position, error code, text], ...] of the keys that failed (version 3).
     RequestType(
         kinds.WRITE_MANY, "write_many",
         dict(keys=..., values=None, level=0, timeout_ms=0, ttl_ms=0, operation_id=..., tags=None),

@@ -170,6 +170,7 @@ export class Client {
     await this.#request([SET, this.#key(key), ...encodeValue(value), ...options], true);
   }
 
+  /** Returns whether the key existed. After a failover, false may also mean that the first attempt removed it. */
   delete(key) {
     return this.#result([DELETE, this.#key(key), DEFAULT_LEVEL, TIMEOUT_MS, ...unconditional()], true);
   }
