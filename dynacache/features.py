@@ -8,7 +8,10 @@ from typing import Final
 
 Feature = frozenset[int]
 
-NEWEST_VERSION: Final = 9
+_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0")
+"""The first release of each protocol version, from version 1."""
+
+NEWEST_VERSION: Final = len(_RELEASES)
 
 
 def _since(version: int) -> Feature:
@@ -16,8 +19,8 @@ def _since(version: int) -> Feature:
 
 
 def first_release(feature: Feature) -> str:
-    """Return the release that introduced a feature. Each release has added one protocol version."""
-    return f"0.{min(feature)}.0"
+    """Return the release that introduced a feature."""
+    return _RELEASES[min(feature) - 1]
 
 
 STRONG_NAMESPACES: Final = _since(2)
