@@ -17,13 +17,7 @@ from dynacache.coordinator.dispatch.dispatcher import Dispatcher
 from dynacache.coordinator.read.operation import FLAG_CREATE, FLAG_EXTEND, ReadOperation, ReadResult
 from dynacache.coordinator.request.key_order import Queued
 from dynacache.coordinator.request.parse import Request
-from dynacache.coordinator.transaction.read_policy import (
-    always_reads,
-    carries_ttl,
-    is_enough,
-    level_of_read,
-    replicas_can_check,
-)
+from dynacache.coordinator.transaction.read_policy import carries_ttl, level_of_read, read_need
 from dynacache.coordinator.transaction.transaction import Read
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId, Message
@@ -113,10 +107,7 @@ class ReadAhead:
     def _needs_read(self, request: Request, route: Route, held: bytes | None) -> bool:
         cluster = self.dispatcher.cluster
         may_empty_collection = request.operation == CALL and not request.only_adds
-        if may_empty_collection or not is_enough(request, route, held):
-            return True
-        is_checked_instead = carries_ttl(request) and replicas_can_check(request, route, cluster)
-        return not is_checked_instead and always_reads(request, route, cluster)
+        return may_empty_collection or read_need(request, route, cluster, held, may_check=carries_ttl(request)).reads
 
     def _send(self, connection: ConnectionId, early: EarlyRead) -> None:
         read = early.read

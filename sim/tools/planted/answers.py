@@ -10,7 +10,7 @@ import attrs
 
 from dynacache.coordinator.request.key_order import KeyOrder
 from dynacache.coordinator.request.parse import Request
-from dynacache.coordinator.transaction import transaction
+from dynacache.coordinator.transaction import read_policy
 from dynacache.errors import OutOfMemory
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.storage.memory.admission import RoomMaker
@@ -29,13 +29,13 @@ def _never_queued(original: Callable[..., bool]) -> Callable[..., bool]:
 
 
 def _reads_as_at_quorum(original: Callable[..., bool]) -> Callable[..., bool]:
-    def always_reads(request: Request, *given: Any) -> bool:
+    def must_read(request: Request, *given: Any) -> bool:
         return original(attrs.evolve(request, level=min(request.level, Level.QUORUM)), *given)
 
-    return always_reads
+    return must_read
 
 
-WITHOUT_READ = Patch(transaction, "always_reads", _reads_as_at_quorum)
+WITHOUT_READ = Patch(read_policy, "_must_read", _reads_as_at_quorum)
 """Also used by bugs in the write path that the read before a strict write would mask."""
 WITHOUT_LAG = Patch(ClusterView, "answers_alone", lambda original: lambda self, route: route.complete)
 """For bugs that lower the level of a read, which a lagging node would raise again."""

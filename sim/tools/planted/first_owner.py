@@ -9,7 +9,7 @@ from dynacache import features
 from dynacache.coordinator.dispatch import many
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.request.parse import Request
-from dynacache.coordinator.transaction import checked_writes, mutations, read_policy, transaction
+from dynacache.coordinator.transaction import checked_writes, mutations, read_policy
 from dynacache.coordinator.transaction.missed_writes import Fate
 from dynacache.coordinator.write import replica
 from dynacache.coordinator.write.group import WriteGroup
@@ -108,11 +108,11 @@ def _bulk_without_a_quorum() -> Scenario:
 
 
 def _touch_alone(original: Callable[..., bool]) -> Callable[..., bool]:
-    def always_reads(request: Request, route: Route, cluster: ClusterView) -> bool:
+    def must_read(request: Request, route: Route, cluster: ClusterView) -> bool:
         trusts_itself = request.operation == TOUCH and route.leads and not cluster.is_lagging
         return not trusts_itself and original(request, route, cluster)
 
-    return always_reads
+    return must_read
 
 
 def _touched_after_a_missed_set() -> Scenario:
@@ -179,7 +179,7 @@ BUGS = (
     Bug(
         "a first owner touches without a read", "I3",
         "a first owner changes the TTL of a version that a missed write has replaced",
-        (Patch(transaction, "always_reads", _touch_alone),), _touched_after_a_missed_set,
+        (Patch(read_policy, "_must_read", _touch_alone),), _touched_after_a_missed_set,
         lambda scenario: scenario.options.ttls_in_faults,
     ),
     Bug(
