@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import msgpack
 
-from dynacache import features
+from dynacache import fast_paths, features
 from dynacache.datatypes.emptiness import is_emptied
 from dynacache.datatypes.register import number_of
 from dynacache.datatypes.sums import bounded, bounded_total, check_increment
@@ -57,6 +57,7 @@ from dynacache.versioning.layout import (
     decode,
 )
 from dynacache.versioning.records.fast_merge import plain_counter, with_cell
+from dynacache.versioning.records.first_cell import first_cell
 from dynacache.versioning.records.packed import mint, split
 from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM, Number, total
 
@@ -102,8 +103,10 @@ def increment(
     Raises InvalidRequest for a bad ``delta`` or an overflow, and WrongType if the value is not a number.
     """
     check_increment(delta)
+    ttl = expire_ms if expire_ms or persist else None
+    if old is None and type(delta) is int and protocol in features.DATED_TTL_CHANGES and fast_paths.enabled:
+        return _create(issuer, delta, time, ttl, history_unknown, ttl_yields)
     if old is not None and old[LOCAL_AT] & OWN_BASE and type(delta) is int and protocol in features.SUBTOTALS:
-        ttl = expire_ms if expire_ms or persist else None
         counted = _count_on(old, issuer.writer, delta, time, ttl, now_ms, history_unknown, protocol)
         if counted is not None:
             return counted
@@ -117,8 +120,7 @@ def increment(
     if spared and any(actor == dot[0] for actor, _ in spared):  # an actor has one cell, and this one's may return
         dot = mint(None, state, None, issuer, time)
     parts = seen.parts
-    keeps_ttl = expire_ms == 0 and not persist
-    if keeps_ttl:
+    if ttl is None:
         expire_ms = _held_expiry(state, seen)
     if protocol not in features.SHORTER_COUNTER_TTLS:
         parts = tuple(part for part in parts if part == seen.base or part[0] != dot[0])
@@ -139,10 +141,21 @@ def increment(
         state = expiry.expire(state, now_ms)
     if protocol in features.DATED_TTL_CHANGES:
         flags |= STAMPED
-    state, ttl_time = _with_ttl(state, parts, expire_ms, time, keeps_ttl or ttl_yields, protocol)
+    state, ttl_time = _with_ttl(state, parts, expire_ms, time, ttl is None or ttl_yields, protocol)
     cell = Version(COUNTER, flags, time, expire_ms, began_ms, tags + pack(cell_sum), ttl_time)
     is_in_place = protocol in features.SUBTOTALS and own is not None and time > own.time
     return *split(_with_cell(state, dot, own_dot if own_dot and is_in_place else dot, cell, spared)), value
+
+
+def _create(
+    issuer: ActorIssuer, delta: int, time: int, expire_ms: int | None, history_unknown: bool, ttl_yields: bool
+) -> tuple[bytes, bytes, int]:
+    """The fast path of ``increment`` for a key without a record. ``expire_ms`` is None if no TTL is named."""
+    actor = issuer.new_actor(issuer.writer, time, {})
+    flags = STAMPED | MAY_BE_OUTLIVED if expire_ms and history_unknown else STAMPED
+    ttl_time = 0 if expire_ms is None or ttl_yields else time
+    sent = first_cell(actor, flags, time, expire_ms or 0, time >> COUNTER_BITS, delta, ttl_time)
+    return _OWN + sent[1:], sent, delta
 
 
 def _flags_of_cell(state: State, expire_ms: int, tags: bytes, history_unknown: bool) -> int:

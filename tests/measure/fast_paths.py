@@ -3,6 +3,7 @@
 The gain is the CPU time of all nodes without the path over their time with it: the median of alternating rounds.
 """
 
+import itertools
 import socket
 import statistics
 import time
@@ -18,6 +19,7 @@ from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.dispatch.fast_path import FastPath
 from dynacache.coordinator.read.local import LocalReader
 from dynacache.coordinator.transaction.coalescing import Coalescer
+from dynacache.coordinator.write import replica
 from dynacache.gateway.http.shortcuts import Shortcuts
 from dynacache.node.services.direct_reads import DirectReads
 from dynacache.redis.inline import InlineCommands
@@ -79,6 +81,8 @@ def cases(cluster, cache, http, redis):
     http_get = partial(exchange, cluster, http, request("GET /api/v1/cache/text"), b"HTTP/1.1 200", 1)
     set_many = partial(cache.set_many, dict.fromkeys(KEYS, VALUE))
     no_direct = [(DirectReads, "read", lambda *_: None), (LocalReader, "get", lambda *_: None)]
+    new_keys = map(str, itertools.count())
+    no_first_cell = [(fast_paths, "enabled", False), (replica, "is_first_cell", lambda _: False)]
 
     def through_two_nodes():
         cache.delete_many(SHARED_KEYS)
@@ -100,6 +104,7 @@ def cases(cluster, cache, http, redis):
         "overwrites": (set_many, [(server.node.engine, "overwrites", NoOverwrites()) for server in cluster.servers]),
         "dominance": (through_two_nodes, [(packed, "dominating", lambda *_: None)]),
         "successors": (partial(cache.increment, "count"), [(engine, "successor", lambda *_: None)]),
+        "first cell": (lambda: cache.increment(next(new_keys), ttl=60), no_first_cell),
         "shared routes": (redis_increments, [(Coalescer, "_follow_route", lambda *_: False)]),
         "inside functions": (partial(cache.hash("hash").set, "field", VALUE), [(fast_paths, "enabled", False)]),
         "inline Redis commands": (redis_sets, [(InlineCommands, "start", lambda *_: 0)]),
