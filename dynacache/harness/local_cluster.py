@@ -12,11 +12,13 @@ from dynacache.errors import DynacacheError
 from dynacache.harness.processes import Child, ProcessGroup, StartFailed, dynacache_command, free_ports, wait_until
 from dynacache.parsing import format_address
 
+NO_STOP_WAIT = ("--set", "network.stop_wait_s=0")
+"""For nodes whose data ends with the run. Beside one that is down or refills, they would put off their stop."""
 _HOST = "127.0.0.1"
 _START_TIMEOUT_S = 120.0
 """A process needs about two CPU seconds to import its modules, and all nodes share the cores with other programs."""
 _AGREEMENT_TIMEOUT_S = 30.0
-_STOP_TIMEOUT_S = 30.0
+_STOP_TIMEOUT_S = 60.0
 _REPORT_TIMEOUT_S = 1.0
 
 
@@ -74,7 +76,7 @@ class LocalCluster:
     def _start(self, position: int, options: Sequence[str], seeds: Sequence[str]) -> Child:
         port = str(self.ports[position])
         command = dynacache_command("serve", "--host", _HOST, "--port", port)
-        command += [*options, "--memory", self.memory]
+        command += [*options, "--memory", self.memory, *NO_STOP_WAIT]
         command += ["--http-port", str(self.http_port)] if self.http and position == 0 else []
         command += ["--resp-port", str(self.resp_ports[position])] if self.resp else []
         command += [word for setting in self.settings for word in ("--set", setting.replace("{port}", port))]

@@ -16,6 +16,7 @@ from dynacache.storage.eviction.ghosts import GHOST_BYTES
 
 from ..faults.requests import inject
 from ..faults.values import Mistake
+from ..faults.wording import seconds
 from ..hosting.client import HostedClient
 from ..hosting.settings import arrange
 from ..hosting.threads import Scheduler
@@ -144,10 +145,18 @@ class _Stage:
             self._had_hot_keys,
             trace=world.recorder.digest(),
             ring_changes=ring_changes(self._scenario, world.recorder.notes, self._start_s),
-            warnings=self._warnings(),
+            warnings=[*self._low_limits(), *self._delayed_stops()],
         )
 
-    def _warnings(self) -> list[str]:
+    def _delayed_stops(self) -> list[str]:
+        return [
+            f"{node} put off its stop at {seconds(round(at_s - self._start_s, 3))} to keep its data available for"
+            f" {', '.join(fields['needed_by'])}, so that fault began and ended later than shown."
+            for at_s, node, event, fields in self._world.recorder.notes
+            if event == "node.stop_delayed"
+        ]
+
+    def _low_limits(self) -> list[str]:
         return [
             f"{event.place}: the limit is below the {self._empty_bytes:,} bytes of an empty store, so the node"
             " has next to no room, and may refuse every set. To test eviction, raise the limit."

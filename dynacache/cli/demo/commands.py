@@ -93,7 +93,10 @@ def kill(*nodes: _Name) -> None:
 
 @_command
 def stop(*nodes: _Name) -> None:
-    """Shut nodes down with SIGTERM, as for a planned restart, and wait until they have exited."""
+    """Shut nodes down with SIGTERM, as for a planned restart, and wait until they have exited.
+
+    A node first keeps serving while another one refills from it, for up to 25 s, or for 5 s if another one is down.
+    """
     with _running(nodes) as chosen:
         end_nodes(chosen, signal.SIGTERM)
     print(f"stopped {names_of(chosen)}")

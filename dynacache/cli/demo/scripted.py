@@ -12,7 +12,7 @@ import attrs
 from dynacache.cli.demo.cluster import DemoCluster, free_first_port, remove_cluster
 from dynacache.cli.demo.options import DemoOptions
 from dynacache.cli.demo.state import locked, state_folder
-from dynacache.harness.local_cluster import LocalCluster
+from dynacache.harness.local_cluster import NO_STOP_WAIT, LocalCluster
 from dynacache.harness.processes import Child, ProcessGroup
 
 
@@ -21,6 +21,7 @@ class ScriptedCluster(LocalCluster):
     """A local cluster with the names, ports and files of `demo`."""
 
     demo: DemoCluster = attrs.field(kw_only=True)
+    is_kept: bool = attrs.field(kw_only=True)
 
     def __attrs_post_init__(self) -> None:
         self.http_port = self.demo.node(0).http_port
@@ -36,6 +37,8 @@ class ScriptedCluster(LocalCluster):
     def _start(self, position: int, options: Sequence[str], seeds: Sequence[str]) -> Child:
         node = self.demo.node(position)
         command = node.command(["--memory", self.memory, *options, *(f"--seed={seed}" for seed in seeds)])
+        if not self.is_kept:
+            command += NO_STOP_WAIT
         return self.group.adopt(Child(node.name, node.spawn(command), node.log))
 
 
@@ -49,8 +52,9 @@ def scripted_cluster(options: DemoOptions) -> Iterator[ScriptedCluster]:
         first_port = free_first_port(options.nodes + 1)  # --scale and `demo add` start one more
         demo = DemoCluster(folder, first_port, options.nodes, options.memory)
         demo.claim_folder()
+        cluster = ScriptedCluster(group, demo.count, demo.memory, demo=demo, is_kept=options.keep)
         try:
-            with contextlib.closing(ScriptedCluster(group, demo.count, demo.memory, demo=demo)) as cluster:
+            with contextlib.closing(cluster):
                 yield cluster
         except BaseException:
             remove_cluster(folder)

@@ -81,6 +81,13 @@ def test_the_last_line_names_a_loss_that_the_file_does_not_bound(play):
     assert (code, "WARNING" in text) == (1, False)
 
 
+def test_a_stop_that_waits_for_another_owner_gets_a_warning(play):
+    faults = "fault = [{at = 0.5, duration = 1, crash = 'n1'}, {at = 1, duration = 1, stop = 'n2'}]"
+    code, text, _ = play(CALM + faults)
+    assert code == 0
+    assert text.splitlines()[-1].startswith("WARNING: n2 put off its stop at 1 s to keep its data available for n1,")
+
+
 def test_a_memory_limit_below_an_empty_store_gets_a_warning(play):
     faults = (
         f"[[fault]]\nat = {at}\nduration = 0.5\nmemory = 'n1'\nlimit = '{limit}'\n"
