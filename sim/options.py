@@ -168,6 +168,8 @@ class Options:
     """Whether every kind of write meets a pause, and its key is then overwritten (``late_writes``)."""
     long_partition: bool = attrs.field(default=False, kw_only=True)
     """Whether the cluster splits for 33 s, while both sides make every kind of update (``long_partitions``)."""
+    renewed_sessions: bool = attrs.field(default=False, kw_only=True)
+    """Whether one side of a long partition renews keys that expire on the other (``renewed_sessions``)."""
     first_version: int = 0
     """The protocol version that founders announce until they are upgraded (``releases``), or 0 for the newest."""
     renewed_ttls: bool = False

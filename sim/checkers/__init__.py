@@ -48,6 +48,7 @@ from . import (
     i36_tokens,
     i37_partitions,
     i38_oldest_ghosts,
+    i39_renewals,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -93,6 +94,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I36": i36_tokens.check,
     "I37": i37_partitions.check,
     "I38": i38_oldest_ghosts.check,
+    "I39": i39_renewals.check,
 }
 """Invariant to its checker."""
 

@@ -15,7 +15,7 @@ from typing import Any
 from dynacache import features
 from dynacache.versioning.attachments import sliding_ms_of
 from dynacache.versioning.hybrid_clock import milliseconds
-from dynacache.versioning.kernel import REGISTER, SLIDING
+from dynacache.versioning.kernel import COLLECTION, REGISTER, SLIDING
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, StoreCause, StoreEvent
@@ -25,7 +25,7 @@ from .case import SETTERS, Case
 from .exemptions import Exemption, exempt
 from .held_settings import Span, held_between, settings_of
 from .invalidations import namespace_of
-from .ordering import may_be_late, named
+from .ordering import is_earlier, may_be_late, named
 from .ttl_changes import TtlChanges, last_under_one_fault
 from .type_models import shown
 
@@ -61,11 +61,23 @@ def _outlived(case: Case) -> Iterator[Violation]:
         touch = _last_of_a_value(case, read) or last_under_one_fault(case, read.key)
         if touch is None or not touch.arguments.get("ttl_s") or may_be_late(touch):
             continue
-        end_s = (touch.return_s or 0.0) + touch.arguments["ttl_s"] + conditions.skew_s
+        touched_until_s = (touch.return_s or 0.0) + touch.arguments["ttl_s"]
+        end_s = _slid_until_s(case, touch, touched_until_s) + conditions.skew_s
         if end_s < read.call_s and not conditions.lacks(min(features.DATED_TTL_CHANGES), touch.call_s):
             text = f"{named(read)} found a value after the TTL that {named(touch)} had set"
             if not exempt("I3", _why_outlived(case, touch) or case.forgotten(touch, read)):
                 yield Violation("I3", read.key, text, (touch.call_sequence, read.call_sequence))
+
+
+def _slid_until_s(case: Case, touch: OperationRecord, end_s: float) -> float:
+    """Return until when reads may have renewed a sliding collection, which a touch has set to expire at ``end_s``."""
+    versions = (case.ledger.mints[touch.key, dot].version for dot in case.ledger.dots(touch.key))
+    ttls_ms = [sliding_ms_of(each.flags, each.payload) for each in versions if each.kind == COLLECTION]
+    sliding_s = max(ttls_ms, default=0) / 1000
+    for read in case.operations[touch.key] if sliding_s else ():
+        if not read.writes and not is_earlier(read, touch) and read.call_s < end_s + case.conditions.skew_s:
+            end_s = max(end_s, (read.return_s or case.evidence.end_s) + sliding_s)
+    return end_s
 
 
 def _last_of_a_value(case: Case, read: OperationRecord) -> OperationRecord | None:

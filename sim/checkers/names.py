@@ -41,6 +41,7 @@ NAMES: Final = {
     "I36": "a token is deleted exactly once",
     "I37": "updates survive a partition",
     "I38": "the oldest ghosts are forgotten",
+    "I39": "the later TTL survives healing",
     "P10": "no node raises an exception",
 }
 

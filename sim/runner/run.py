@@ -43,6 +43,7 @@ from ..workload import (
     planned_restarts,
     production,
     redis,
+    renewed_sessions,
     renewed_ttls,
     scripts,
     single_faults,
@@ -145,6 +146,7 @@ def scenario_of(options: Options) -> Scenario:
         full_restarts.draw,
         late_writes.draw,
         long_partitions.draw,
+        renewed_sessions.draw,
     )
     operations = [each for part in parts for each in part(options, draws)]
     schedules = (

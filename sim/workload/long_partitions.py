@@ -73,6 +73,7 @@ def drawn_options(draws: Draws) -> dict[str, Any]:
     nodes, workers = stream.weighted([((5, 1), 4), ((6, 1), 1), ((7, 1), 1), ((8, 2), 1)])
     return {
         "long_partition": True,
+        "renewed_sessions": True,
         "nodes": nodes,
         "workers": workers,
         "read_level": stream.choice([Level.ONE, Level.QUORUM]).value,
