@@ -81,6 +81,7 @@ STORIES: Final[Mapping[bytes, Story]] = {
     b"recreated": Story((*_EARLIER_SESSION, *_LOGIN, *_WRITE_AFTER_RENEWAL)),
     b"default": Story((_CREATE, *_WRITE_AFTER_RENEWAL), _DEFAULTED),
     b"sliding": Story((_CREATE, _minority(_add(_EARLIER_S)), *_VISITS), SLIDING),
+    b"read": Story((_CREATE, *map(_minority, _VISITS)), SLIDING),
     b"touched": Story((*_LOGIN, *_VISITS), SLIDING),
     b"missed": Story((*_LOGIN, _minority(_touch(_EARLIER_S)), _read(_EXPIRED_S), _read(END_S + 0.5))),
     b"counted": Story((*_RENEWED_COUNTER, _minority(_count(_EARLIER_S, 1)), _count(_EXPIRED_S, 2))),

@@ -2,7 +2,7 @@
 
 Reads leave sliding records in ``Turn.sliding``. Once an eighth of the TTL has passed, the node reads a strict
 quorum and extends the expiry of the version it finds. So a key costs at most eight renewals per TTL, however often
-it is read.
+it is read. While most owners are lost, one owner renews a collection alone, but no plain value.
 
 A renewal creates no version, never shortens a TTL, respects the namespace's maximum, and cannot resurrect an
 overwritten value. Of concurrent values only the winner is renewed. A read never waits for a renewal or fails with
@@ -30,12 +30,14 @@ from dynacache.coordinator.write.writer import Writer
 from dynacache.datatypes.reading import read
 from dynacache.errors import DynacacheError
 from dynacache.runtime.cluster_view import ClusterView
+from dynacache.runtime.routes import Route
 from dynacache.runtime.turn import NO_CLIENT, Turn
 from dynacache.types import Level
 from dynacache.versioning.attachments import SLIDING_BYTES, sliding_ms_of
 from dynacache.versioning.kernel import COLLECTION
 from dynacache.versioning.layout import ENTRY_BYTES, HEADER_BYTES, KIND_AT, decode
 from dynacache.versioning.records import packed
+from dynacache.versioning.records.ttl_extension import lacks_mark
 from dynacache.versioning.ttl_changes import ttl_source
 from dynacache.wire.messages import DONE
 
@@ -99,13 +101,20 @@ class SlidingTtls:
         self._renew(records.items())
 
     def _read_done(self, operation: ReadOperation, outcome: ReadResult) -> None:
-        """Raise the expiry of the version that a strict quorum shows, unless this node has seen it superseded since."""
-        key = operation.key
-        record = outcome.record
         has_quorum = outcome.error is None and not outcome.unrepaired and not outcome.degraded
-        if record is None or not has_quorum:
+        if outcome.record is not None and has_quorum:
+            self._extend(operation.partition, operation.key, outcome.record)
+
+    def _extend_alone(self, route: Route, partition: int, key: bytes) -> None:
+        """Renew a collection whose other owners are lost. It needs no read, because it was marked from the start."""
+        record = self.local.load(route, partition, key)
+        if record is None or not packed.is_collected(record):
             return
-        partition = operation.partition
+        if not (packed.is_partial(record) or lacks_mark(record)):
+            self._extend(partition, key, record)
+
+    def _extend(self, partition: int, key: bytes, record: bytes) -> None:
+        """Raise the expiry of a record's version, unless this node has seen it superseded since."""
         route = self.cluster.routes.route(partition)
         expire_ms = self._renewed_expiry_ms(key, record)
         if not expire_ms or not route.is_owner:
@@ -147,6 +156,9 @@ class SlidingTtls:
             if not route.is_owner:
                 continue
             retry_at_s[key] = self.turn.now_s + RETRY_AFTER_S
+            if route.complete and self.cluster.has_lost_most(route, self.turn.now_s):
+                self._extend_alone(route, partition, key)
+                continue
             level = Level.STRICT_QUORUM
             flags = FLAG_EXTEND | FLAG_IN_USE | FLAG_WARMING_COUNTS
             try:

@@ -7,6 +7,7 @@ import attrs
 
 from dynacache.coordinator.read import operation
 from dynacache.coordinator.transaction import mutations
+from dynacache.coordinator.write.sliding_ttl import SlidingTtls
 from dynacache.versioning import ttl_changes
 from dynacache.versioning.kernel import Version
 
@@ -66,6 +67,10 @@ BUGS = (
     _bug(
         "a write undoes sliding renewals", "an addition on one side puts back the expiry that reads have moved",
         Patch(ttl_changes, "renews", _never), b"sliding",
+    ),
+    _bug(
+        "one owner renews no collection", "a sliding session ends although it is read",
+        Patch(SlidingTtls, "_extend_alone", _never), b"read",
     ),
     _bug(
         "a touch ends sliding", "reads no longer renew a collection",
