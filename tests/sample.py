@@ -24,6 +24,8 @@ BEFORE_A_RELEASE = (
     "tests/sim/tools/studies/",
     "tests/test_changed.py",
     "tests/test_extensions.py",
+    # More of what the sample has.
+    "tests/sim/healing/test_matrix.py::test_more_",
     # Programs that take long to build or start.
     "tests/acceptance/test_cluster_clients.py",
     "tests/acceptance/test_script_libraries.py",
@@ -42,6 +44,7 @@ BEFORE_A_RELEASE = (
     "tests/processes/test_deployment.py",
     "tests/processes/test_network_namespaces.py",
     "tests/processes/test_refused_memory.py",
+    "tests/processes/test_renewed_sessions.py",
     "tests/processes/test_runbook.py",
     "tests/processes/test_trials.py",
 )

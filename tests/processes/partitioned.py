@@ -51,6 +51,9 @@ class Cluster:
     lab: Lab
     folder: Path
     children: "list[subprocess.Popen[bytes]]" = attrs.field(factory=list)
+    nodes: tuple[str, ...] = attrs.field(default=NODES, kw_only=True)
+    releases: dict[str, Path] = attrs.field(factory=dict, kw_only=True)
+    """The folder of an earlier release, for the machines that run one."""
 
     @property
     def secret_file(self) -> Path:
@@ -60,25 +63,35 @@ class Cluster:
     @property
     def addresses(self) -> list[str]:
         """host:port of every node."""
-        return [f"{self.lab.address(node)}:{PORT}" for node in NODES]
+        return [f"{self.lab.address(node)}:{PORT}" for node in self.nodes]
 
     def spawn(self, machine: str, module: str, *arguments: str) -> "subprocess.Popen[bytes]":
         """Run a module on a machine."""
         command = self.lab.inside(machine, [sys.executable, "-m", module, *arguments])
+        source = self.releases.get(machine, ROOT)
         with (self.folder / f"{machine}-{len(self.children)}.log").open("wb") as log:
-            child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, cwd=ROOT)
+            child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, cwd=source)
         self.children.append(child)
         return child
 
-    def start(self) -> None:
+    def start(self, *more: str) -> None:
         """Start the founders, and wait until they listen. What follows is then timed without Python's start-up."""
         self.secret_file.write_text(SECRET)
-        for node, own in zip(NODES, self.addresses, strict=True):
+        for node, own in zip(self.nodes, self.addresses, strict=True):
             seeds = [word for other in self.addresses if other != own for word in ("--seed", other)]
             options = ["--host", self.lab.address(node), "--port", str(PORT), "--secret-file", str(self.secret_file)]
-            self.spawn(node, "dynacache", "serve", "--founders", "5", *options, *seeds)
+            self.spawn(node, "dynacache", "serve", "--founders", str(len(self.nodes)), *options, *seeds, *more)
         logs = list(self.folder.glob("*.log"))
-        until(lambda: all(b"node.listening" in log.read_bytes() for log in logs), START_LIMIT_S, "five nodes listen")
+        until(lambda: all(b"node.listening" in log.read_bytes() for log in logs), START_LIMIT_S, "all nodes listen")
+
+    def close(self) -> None:
+        """Kill every process."""
+        for child in self.children:
+            child.kill()
+        for child in self.children:
+            child.wait(10)
+            if child.stdin is not None:
+                child.stdin.close()
 
     def report(self, node: str, topic: str, *arguments: bytes) -> dict[str, Any]:
         """One report, asked for on the node's own machine."""
@@ -92,7 +105,7 @@ class Cluster:
             report = self.report(node, "status")
         except (OSError, EOFError, AssertionError):
             return {}
-        names = {self.lab.address(each): each for each in NODES}
+        names = {self.lab.address(each): each for each in self.nodes}
         return {
             names[member["address"].rpartition(":")[0]]: member["state"] if member["linked"] else "unlinked"
             for member in report["members"]
@@ -100,7 +113,7 @@ class Cluster:
 
     def agree(self) -> bool:
         """Whether every node sees every node alive and linked."""
-        return all(self.seen(node) == dict.fromkeys(NODES, "alive") for node in NODES)
+        return all(self.seen(node) == dict.fromkeys(self.nodes, "alive") for node in self.nodes)
 
     def load(self, machine: str, output: Path, first_writer: int, rate: float = RATE) -> "subprocess.Popen[bytes]":
         """Use the cluster from one machine, until `finish`."""
@@ -109,8 +122,8 @@ class Cluster:
 
     def versions(self, key: bytes) -> set[str]:
         """What the owners of a key hold of it, each different copy once."""
-        report = self.report(NODES[0], "owners", key)
-        names = {f"{self.lab.address(node)}:{PORT}": node for node in NODES}
+        report = self.report(self.nodes[0], "owners", key)
+        names = {f"{self.lab.address(node)}:{PORT}": node for node in self.nodes}
         held = set()
         for owner in report["owners"]:
             copy = self.report(names[owner], "explain", key)["copy"]
@@ -124,9 +137,9 @@ class Cluster:
 
     def hints(self) -> int:
         """Hints that wait anywhere."""
-        return sum(sum(self.report(node, "statistics")["hints"].values()) for node in NODES)
+        return sum(sum(self.report(node, "statistics")["hints"].values()) for node in self.nodes)
 
     def figures(self, *names: str) -> dict[str, int]:
         """Counters of all nodes together."""
-        reports = [self.report(node, "statistics") for node in NODES]
+        reports = [self.report(node, "statistics") for node in self.nodes]
         return {name: sum(report[name] for report in reports) for name in names}

@@ -10,6 +10,7 @@ import pickle
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -42,16 +43,8 @@ FIGURES = (
 @pytest.fixture
 def cluster(lab: Lab, tmp_path: Path) -> Iterator[Cluster]:
     """A cluster to be started; nothing of it outlives the test."""
-    made = Cluster(lab, tmp_path)
-    try:
+    with closing(Cluster(lab, tmp_path)) as made:
         yield made
-    finally:
-        for child in made.children:
-            child.kill()
-        for child in made.children:
-            child.wait(10)
-            if child.stdin is not None:
-                child.stdin.close()
 
 
 def finish(child: "subprocess.Popen[bytes]", output: Path, said: bytes = b"") -> Any:

@@ -1,0 +1,94 @@
+"""The later TTL change wins against an expiry. Times are in seconds."""
+
+import attrs
+import pytest
+
+from dynacache.datatypes.counter import increment
+from dynacache.versioning.actors import ActorIssuer
+from dynacache.versioning.attachments import attach_sliding_ttl
+from dynacache.versioning.collections.merge import without_hidden
+from dynacache.versioning.collections.record import Collection, decode_collection, encode_collection
+from dynacache.versioning.collections.write import Edit, Shape, write
+from dynacache.versioning.expiry import remains
+from dynacache.versioning.hybrid_clock import timestamp_at
+from dynacache.versioning.kernel import BLIND, EMPTY, LEGACY, SLIDING
+from dynacache.versioning.layout import expiry_of
+from dynacache.versioning.records import packed
+from dynacache.versioning.records.fast_merge import successor
+from dynacache.versioning.records.ttl_extension import confirmed
+
+
+def ms(seconds):
+    return 1_000_000 + 1_000 * seconds
+
+
+def added(record, member, at, *, until=30, changed=0, flags=0):
+    """Return the record and the delta of a write by a new coordinator. Its TTL was set at `changed`."""
+    flags, payload = attach_sliding_ttl(flags, b"\x01", 30_000) if flags & SLIDING else (flags, b"\x01")
+    shape = Shape(flags, ms(until), ms(0), payload, ttl_time=timestamp_at(ms(changed)))
+    before = Collection(EMPTY) if record is None else decode_collection(record)
+    stored, sent = write(
+        before, False, ActorIssuer(at + 1), timestamp_at(ms(at)), ms(at), shape, [Edit(member, b"", ())]
+    )
+    return packed.wire(stored), sent
+
+
+def merged(first, second):
+    """Return the visible members and the expiry of a merge, which must not depend on order or repetition."""
+    record = packed.merge(first, second)
+    assert packed.is_well_formed(packed.wire(record))
+    for again in (packed.merge(second, first), packed.merge(record, first), packed.merge(second, record)):
+        assert packed.same(again, record)
+    return set(dict(without_hidden(decode_collection(record)).pages.items())), expiry_of(record)
+
+
+def expired(record):
+    return packed.clean(record, ms(40))
+
+
+def expired_on_an_older_release(record):
+    state = decode_collection(record).state
+    tombstones = {dot: remains(version) for dot, version in state.dots.items()}
+    dots = {dot: attrs.evolve(each, flags=each.flags & ~BLIND | LEGACY) for dot, each in tombstones.items()}
+    return encode_collection(Collection(attrs.evolve(state, dots=dots)), 0)
+
+
+@pytest.mark.parametrize("writes_later", [False, True])
+@pytest.mark.parametrize(("flags", "expire"), [(0, expired), (LEGACY, expired), (LEGACY, expired_on_an_older_release)])
+def test_an_extension_wins_against_an_expiry(flags, expire, writes_later):
+    first, _ = added(None, b"user", 0, flags=flags)
+    extended, _ = added(first, b"page", 1, until=90, changed=1)
+    isolated = added(first, b"late", 2, flags=flags)[0] if writes_later else first
+    assert merged(extended, expire(isolated)) == ({b"user", b"page"}, ms(90))
+
+
+def test_a_later_shorter_ttl_ends_the_members_that_its_writer_has_not_seen():
+    first, _ = added(None, b"user", 0, until=90)
+    isolated, _ = added(None, b"late", 2, until=10, changed=2)
+    members, _ = merged(first, expired(isolated))
+    assert not members
+
+
+def test_a_write_keeps_the_renewal_that_it_has_missed():
+    first, _ = added(None, b"user", 0, flags=SLIDING)
+    renewed = packed.touch(first, ms(50))
+    isolated, delta = added(first, b"late", 2, flags=SLIDING)
+    assert merged(renewed, isolated) == merged(renewed, delta) == ({b"user", b"late"}, ms(50))
+    assert merged(renewed, expired(isolated)) == ({b"user"}, ms(50))
+    assert successor(renewed, delta) is None
+
+
+def test_a_renewal_loses_to_a_later_change():
+    first, _ = added(None, b"user", 0, flags=SLIDING)
+    renewed = packed.touch(first, ms(50))
+    shortened, _ = added(first, b"late", 2, until=10, changed=2, flags=SLIDING)
+    assert merged(renewed, shortened) == ({b"user", b"late"}, ms(10))
+    assert merged(renewed, expired(shortened)) == (set(), 0)
+
+
+def test_nothing_is_confirmed_beside_a_live_counter_cell():
+    _, ended, _ = increment(None, ActorIssuer(1), 1, timestamp_at(ms(0)), ms(30), ms(0), True)
+    _, live, _ = increment(None, ActorIssuer(2), 2, timestamp_at(ms(35)), ms(90), ms(35), True)
+    assert confirmed(expired(ended), ms(40)) != expired(ended)
+    both = packed.merge(expired(ended), live)
+    assert confirmed(both, ms(40)) is both
