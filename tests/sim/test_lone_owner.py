@@ -61,7 +61,7 @@ def test_ttls_and_tags_are_kept():
         keys = (first, renewed, created, window, expired)
         assert [far.get(key, **ALL) for key in keys] == [101, 101, 2, 101, 111]
         assert [far.ttl(key, **ALL) > 300 for key in keys] == [False, True, True, False, True]
-        assert far.set_of(brief).members(**ALL) == {"far"}
+        assert far.set_of(brief).members(**ALL) == set(), "the later TTL applies to all members"
         far.invalidate_tag("t")
         assert far.set_of(tagged).members(**ALL) == set()
 

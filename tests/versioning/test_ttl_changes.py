@@ -3,6 +3,7 @@
 import attrs
 import pytest
 
+from dynacache.backup.core.records import entry_of, record_of
 from dynacache.datatypes.counter import increment
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.attachments import attach_sliding_ttl
@@ -12,10 +13,10 @@ from dynacache.versioning.collections.write import Edit, Shape, write
 from dynacache.versioning.expiry import remains
 from dynacache.versioning.hybrid_clock import timestamp_at
 from dynacache.versioning.kernel import BLIND, EMPTY, LEGACY, SLIDING
-from dynacache.versioning.layout import expiry_of
+from dynacache.versioning.layout import decode, expiry_of
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.fast_merge import successor
-from dynacache.versioning.records.ttl_extension import confirmed
+from dynacache.versioning.records.ttl_extension import confirmed, lacks_mark
 
 
 def ms(seconds):
@@ -92,3 +93,11 @@ def test_nothing_is_confirmed_beside_a_live_counter_cell():
     assert confirmed(expired(ended), ms(40)) != expired(ended)
     both = packed.merge(expired(ended), live)
     assert confirmed(both, ms(40)) is both
+
+
+def test_a_restored_collection_has_a_dated_ttl():
+    entry = entry_of(added(None, b"\x01user", 0)[0], ms(1))
+    time = timestamp_at(ms(2))
+    restored = record_of(entry, None, ActorIssuer(9), time, time, 0, dates_ttl=True)
+    assert [version.ttl_time for version in decode(restored).dots.values()] == [time]
+    assert not lacks_mark(restored)

@@ -4,6 +4,8 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, Final
 
+import attrs
+
 from dynacache.backup.core.entries import PLAIN, VALUES_LIMIT, Entry, Member, Value
 from dynacache.datatypes import bitmaps, hashes, hyperloglog_registers, sorted_sets
 from dynacache.datatypes.collections import inspect
@@ -30,7 +32,19 @@ from dynacache.versioning.collections.record import Collection, encode_collectio
 from dynacache.versioning.collections.write import initial_tags
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.hybrid_clock import milliseconds
-from dynacache.versioning.kernel import COLLECTION, COMPRESSED, RAW, REGISTER, SLIDING, TAGGED, UNEVEN, State, Version
+from dynacache.versioning.kernel import (
+    COLLECTION,
+    COMPRESSED,
+    MAY_BE_OUTLIVED,
+    RAW,
+    REGISTER,
+    SLIDING,
+    STAMPED,
+    TAGGED,
+    UNEVEN,
+    State,
+    Version,
+)
 from dynacache.versioning.layout import ENTRY_BYTES, HEADER, HEADER_BYTES, VALUE, closed, decode
 
 _POSITIONS_AT_ONCE: Final = 128
@@ -134,10 +148,13 @@ _RESOLVERS: Final[dict[int, Callable[[Members, bytes, Cells, Call], bytes]]] = {
 """What a member's cells amount to. In a set or a list, the newest cell wins."""
 
 
-def record_of(entry: Entry, old: bytes | None, issuer: ActorIssuer, now: int, time: int, flags: int) -> bytes:
+def record_of(
+    entry: Entry, old: bytes | None, issuer: ActorIssuer, now: int, time: int, flags: int, *, dates_ttl: bool = False
+) -> bytes:
     """Return a record that holds an entry and supersedes all of ``old``. Its versions get ``time`` and ``flags``.
 
-    It is written by new actors, born at the hybrid time ``now``, which never write again.
+    It is written by new actors, born at the hybrid time ``now``, which never write again. With ``dates_ttl``, a
+    collection's TTL is dated and marked like that of any other write, so that a later extension wins against it.
     """
     context = {} if old is None else dict(closed(decode(old)).context)
 
@@ -153,7 +170,10 @@ def record_of(entry: Entry, old: bytes | None, issuer: ActorIssuer, now: int, ti
             dots[new_actor(issuer.writer, 1), 1] = _version(REGISTER, value, flags, time)
     else:
         pages = _pages(entry, new_actor(issuer.member_writer, len(entry.members)), time)
-        dots[new_actor(issuer.writer, 1), 1] = _version(COLLECTION, _head(entry), flags, time)
+        version = _version(COLLECTION, _head(entry), flags, time)
+        if dates_ttl and version.expire_ms:
+            version = attrs.evolve(version, flags=version.flags | MAY_BE_OUTLIVED | STAMPED, ttl_time=time)
+        dots[new_actor(issuer.writer, 1), 1] = version
     return encode_collection(Collection(State(context, frozenset(), dots), pages), 0)
 
 
