@@ -1,4 +1,4 @@
-"""An isolated node's operations on a collection do not remove what the other replicas hold."""
+"""An isolated node's operations on a collection remove what the other replicas hold only by a delete or a TTL."""
 
 from collections.abc import Sequence
 
@@ -31,6 +31,7 @@ class Story:
         self.kept: set[bytes] = set()
         self.gone: set[bytes] = set()
         self.written = 0
+        self.has_short_ttl = False
         self.step("others add")
 
     def call(self, node: str, name: str, *given: object, level: int = Level.ONE, ttl_ms: int = 0) -> object:
@@ -41,6 +42,9 @@ class Story:
         """Carry one out, and take note of what follows from it."""
         self.written += 1
         member = b"%d" % self.written
+        self.has_short_ttl = step == "add for a moment" or (self.has_short_ttl and step not in ("wait", "delete"))
+        if self.has_short_ttl and step != "others add":  # the TTL applies to all older members, known or not
+            self.kept = set()
         match step:
             case "add" | "add for a moment":
                 ttl_ms = 0 if step == "add" else SHORT_MS
@@ -75,14 +79,21 @@ class Story:
 @pytest.mark.parametrize("place", [0, 3], ids=["owner", "fallback"])
 @settings(max_examples=8)
 @given(steps=st.lists(st.sampled_from(STEPS), min_size=2, max_size=6))
-@example(steps=["add", "add for a moment"])
-@example(steps=["add", "empty", "add for a moment"])
-@example(steps=["add", "add for a moment", "wait", "add for a moment"])
-@example(steps=["delete", "others add", "add for a moment"])
+@example(steps=["add", "empty", "add"])
+@example(steps=["add for a moment", "wait", "others add", "add"])
+@example(steps=["delete", "others add", "add"])
 def test_members_on_other_replicas_survive_local_operations(place: int, steps: Sequence[str]) -> None:
     story = Story(place)
     for step in steps:
         story.step(step)
+    story.end()
+
+
+@pytest.mark.slow
+def test_a_later_shorter_ttl_applies_to_the_members_on_other_replicas() -> None:
+    story = Story(0)
+    story.gone |= story.kept
+    story.step("add for a moment")
     story.end()
 
 

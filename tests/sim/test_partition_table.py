@@ -67,7 +67,7 @@ CALLS = {
         (nothing, lambda cache, key, **level: cache.set_of(key).add("c", **level), has("c")),
         (members, lambda cache, key, **level: cache.set_of(key).add("c", **level), has("a", "b", "c")),
     ],
-    "Pops, removals, `touch` of a counter or collection": [
+    "Pops, removals, `touch` of a collection": [
         (queue, lambda cache, key, **level: cache.list(key).pop_left(**level), lambda c, k: not c.exists(k, **ALL)),
         (members, lambda cache, key, **level: cache.set_of(key).remove("a", **level), has("b")),
         (members, lambda cache, key, **level: cache.touch(key, 600, **level), expires_within(600)),
@@ -79,7 +79,7 @@ CALLS = {
         (value, lambda cache, key, **level: cache.append(key, "er", **level), holds("older")),
         (value, compare_and_set, holds("new")),
     ],
-    "`touch` of a value that has a TTL": [
+    "`touch` of a value or counter with its first TTL": [
         (value, lambda cache, key, **level: cache.touch(key, 600, **level), expires_within(600)),
     ],
     "Invalidation of a tag or pattern, `flush`": [
