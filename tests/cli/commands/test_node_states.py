@@ -27,6 +27,7 @@ STATES = [  # an input and its value, why health checks fail, and the error that
     ("disk_is_slow", True, None, None),
     ("is_starting", True, "the node is taking over its keys from its peers", None),
     ("knows_namespaces", False, "the node has not received the namespace settings yet", NotReady),
+    ("why_behind", "shown only while the settings are missing", None, None),
     ("clock_safe", False, "the node's clock is in doubt", ClockUnsafe),
     ("is_drained", True, "the node is drained", NotReady),
     ("why_replaced", "restart it", "restart it", NotReady),
