@@ -91,7 +91,7 @@ CALLS = {
             lambda cache, key: cache.namespace(key).get("k", **ALL) is None,
         ),
     ],
-    "Any call at `strict_quorum`, sessions": [
+    "Any call at `strict_quorum`, `cache.session()`": [
         (value, lambda cache, key, **_: cache.get(key, level="strict_quorum"), holds("old")),
         (value, lambda cache, key, **_: cache.set(key, "new", level="strict_quorum"), holds("new")),
         (counter, lambda cache, key, **_: cache.increment(key, level="strict_quorum"), holds(6)),
