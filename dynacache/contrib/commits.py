@@ -56,6 +56,10 @@ class DriverTransaction(Transaction):
         """The driver's connection, or None if there is none. This never connects."""
         raise NotImplementedError
 
+    def in_transaction(self) -> bool:
+        """Stand for the driver's connection, if one of its statements could not be tracked."""
+        return not self.has_ended
+
     def note_driver_statement(self, statement: Statement) -> None:
         """Note a statement that may have bypassed the library."""
         self.note_statement(statement)

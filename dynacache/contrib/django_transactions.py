@@ -17,6 +17,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
 
 from dynacache.client.io.memory.clock import real_s
+from dynacache.client.patterns.transactions.failures import FAILURES
 from dynacache.client.patterns.transactions.statements import WRITE, Control, Statement
 from dynacache.client.patterns.transactions.tracking import ADOPTERS, INTEGRATIONS, Transaction
 from dynacache.contrib import driver_statements
@@ -153,10 +154,14 @@ class _Tracker:
     def _is_connected(self) -> bool:
         return self._connection.connection is not None and not self._connection.closed_in_transaction
 
+    def in_transaction(self) -> bool:
+        """Return whether Django or the driver says that a transaction is open."""
+        return self._is_connected and bool(not self._connection.autocommit or can_commit(self._connection.connection))
+
     def begin(self) -> _Transaction:
         """Return the transaction, which may be a new one."""
         if self._transaction is None:
-            self._transaction = _Transaction(real_s, connection=weakref.ref(self._connection))
+            self._transaction = _Transaction(clock=real_s, connection=weakref.ref(self._connection))
             self._transaction.enter()
         driver_statements.follow(self._transaction)
         return self._transaction
@@ -164,7 +169,7 @@ class _Tracker:
     @guarded
     def begin_if_due(self) -> None:
         """Without autocommit, or after ``COMMIT AND CHAIN``, one transaction follows another at once."""
-        if self._is_connected and (not self._connection.autocommit or can_commit(self._connection.connection)):
+        if self.in_transaction():
             self.begin()
 
     def _ending(self, original: Callable[[], Any], *, commits: bool) -> Any:
@@ -208,6 +213,7 @@ class _Tracker:
 
     @guarded
     def _end(self, *, may_have_committed: bool, is_committed: bool = False) -> None:
+        FAILURES.note_end(self)
         transaction = self._transaction
         self._transaction = None
         if transaction is not None:

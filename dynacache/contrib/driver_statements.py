@@ -57,9 +57,14 @@ def _on_copy(original: Callable[..., Any], driver: Any, /, *args: Any, **kwargs:
     return original(driver, *args, **kwargs)
 
 
-@guarded
 def _note(driver: Any, query: object) -> None:
     """The library may have reported the same statement already, which does no harm."""
     transaction = _by_driver.get(id(driver))
-    if transaction is not None and not transaction.has_ended and (statement := statement_of(query, driver)).locks:
+    if transaction is not None and transaction.in_transaction():
+        _note_in(transaction, driver, query)
+
+
+@guarded
+def _note_in(transaction: DriverTransaction, driver: Any, query: object) -> None:
+    if (statement := statement_of(query, driver)).locks:
         transaction.note_driver_statement(statement)

@@ -3,24 +3,30 @@
 import logging
 from collections.abc import Callable
 from functools import wraps
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Concatenate, Final, ParamSpec, TypeVar
 
 from dynacache.client.patterns.loading.lifecycle import is_cancellation
+from dynacache.client.patterns.transactions.failures import FAILURES, Resource
 
 P = ParamSpec("P")
+R = TypeVar("R", bound=Resource)
 T = TypeVar("T")
 
 _LOG: Final = logging.getLogger("dynacache")
 
 
-def guarded(hook: Callable[P, T]) -> Callable[P, T | None]:
-    """Log the errors of a hook instead of raising them. A database library expects none, and may not recover."""
+def guarded(hook: Callable[Concatenate[R, P], T]) -> Callable[Concatenate[R, P], T | None]:
+    """Log the errors of a hook instead of raising them. A database library expects none, and may not recover.
+
+    The hook's first argument is the resource whose transaction then counts as untracked.
+    """
 
     @wraps(hook)
-    def run(*args: P.args, **kwargs: P.kwargs) -> T | None:
+    def run(resource: R, /, *args: P.args, **kwargs: P.kwargs) -> T | None:
         try:
-            return hook(*args, **kwargs)
+            return hook(resource, *args, **kwargs)
         except Exception as error:
+            FAILURES.note(resource)
             if is_cancellation(error):
                 raise
             _LOG.exception("the cache could not follow a database transaction")

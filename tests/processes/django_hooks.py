@@ -227,6 +227,19 @@ def test_an_error_of_ours_does_not_reach_django(server, monkeypatch, caplog):
     caplog.clear()
 
 
+@pytest.mark.parametrize("name", ["__init__", "enter", "note_statement"])
+def test_nothing_is_stored_from_a_transaction_whose_tracking_has_failed(monkeypatch, caplog, name):
+    monkeypatch.setattr(f"dynacache.contrib.django_transactions._Transaction.{name}", lambda *_, **__: 1 / 0)
+    with rolled_back():
+        execute()
+        monkeypatch.undo()
+        assert cache.get_or_set("undone", lambda: "row") == "row"
+    with transaction.atomic():
+        cache.get_or_set("next", lambda: "row")
+    assert stored("undone", "next") == {"next": "row"}
+    caplog.clear()
+
+
 @pytest.mark.parametrize("step", ["commit", "rollback", "close", "statement", "savepoint"])
 def test_each_hook_with_the_database_down(server, step):
     fails = pytest.raises(db.Error) if step not in ("rollback", "close") else contextlib.nullcontext()

@@ -16,6 +16,7 @@ from dynacache.client.io.memory.clock import real_s
 from dynacache.client.io.patterns.callers import current_task
 from dynacache.client.io.savepoints.for_sqlalchemy import is_autocommit
 from dynacache.client.patterns.transactions.changes import tick
+from dynacache.client.patterns.transactions.failures import FAILURES
 from dynacache.client.patterns.transactions.held import Reason
 from dynacache.client.patterns.transactions.statements import READ, Control, Statement, classify
 from dynacache.contrib import driver_statements
@@ -43,7 +44,7 @@ def _on_session_begin(session: Session, begun: SessionTransaction) -> None:
         OF_SESSIONS[session].nested[begun] = tick()
     if begun.parent is not None:
         return
-    transaction = OfSession(real_s, session=weakref.ref(session))
+    transaction = OfSession(clock=real_s, session=weakref.ref(session))
     earlier = OF_SESSIONS.get(session)
     if earlier is not None and earlier.affects_loads:
         transaction.began_s = real_s() - _UNKNOWN_AGE_S if earlier.has_pending_changes else earlier.began_s
@@ -89,6 +90,8 @@ def _after_session_commit(session: Session) -> None:
 
 @guarded
 def _on_session_end(session: Session, ended: SessionTransaction) -> None:
+    if ended.parent is None:
+        FAILURES.note_end(session)
     if (transaction := OF_SESSIONS.get(session)) is None:
         return
     if ended.parent is None:
@@ -112,7 +115,7 @@ class _OfConnection(OfConnection):
 
 
 def _begin(connection: Connection) -> OfConnection:
-    transaction = _OfConnection(real_s, connection=weakref.ref(connection), is_async=connection.dialect.is_async)
+    transaction = _OfConnection(clock=real_s, connection=weakref.ref(connection), is_async=connection.dialect.is_async)
     OF_CONNECTIONS[connection] = transaction
     transaction.enter()
     if (user := user_of(connection)) is not None:
@@ -123,6 +126,7 @@ def _begin(connection: Connection) -> OfConnection:
 
 @guarded
 def _end(connection: Connection, *_: object, has_commit_returned: bool = False) -> None:
+    FAILURES.note_end(connection)
     transaction = OF_CONNECTIONS.pop(connection, None)
     if transaction is None:
         return
@@ -192,13 +196,17 @@ def _after_statement(connection: Connection, cursor: object, text: str, *_: obje
         _begin(connection).note_statement(READ)
 
 
-@guarded
 def _on_error(context: ExceptionContext) -> None:
-    connection = context.connection
-    if connection is None or (transaction := OF_CONNECTIONS.get(connection)) is None:
+    if context.connection is not None:
+        _note_error(context.connection, context.statement)
+
+
+@guarded
+def _note_error(connection: Connection, text: str | None) -> None:
+    if (transaction := OF_CONNECTIONS.get(connection)) is None:
         return
     transaction.note_failure()
-    is_commit = classify(context.statement).control is Control.COMMIT
+    is_commit = classify(text).control is Control.COMMIT
     transaction.is_committing |= is_commit
     has_failed_to_begin = not connection.in_transaction()
     if is_commit or has_failed_to_begin:

@@ -10,6 +10,7 @@ from dynacache.client.patterns.loading.invocations import objects_of
 from dynacache.client.patterns.loading.statistics import LoadStatistics
 from dynacache.client.patterns.results.codec import Encoded
 from dynacache.client.patterns.transactions.changes import Provisional, tick
+from dynacache.client.patterns.transactions.failures import FAILURES
 from dynacache.client.patterns.transactions.held import HeldResult, Reason, Tally
 from dynacache.client.patterns.transactions.tracking import (
     ENTERED,
@@ -55,16 +56,21 @@ class Enclosing:
     """Those of the call's arguments."""
     _used: "weakref.WeakSet[Transaction] | None" = None
     _called_at: int = attrs.field(factory=tick)
+    _is_untracked: bool = False
+    """Tracking has failed, so there may be other transactions, and they may have written."""
 
     def observe(self, now_s: Callable[[], float]) -> None:
         """Look for transactions. One that the loader has ended still counts, because the loader may have read in it."""
-        if not (self._uses_database and (FINDERS or ENTERED.get())):
+        if not (self._uses_database and (FINDERS or ENTERED.get() or FAILURES.last_at)):
             return
+        if FAILURES.last_at:
+            self._is_untracked |= FAILURES.affect_call(self._called_at)
         objects = objects_of(self._loaders)
         self._given = [each for find in FINDERS for each in find(objects)]
         found = [*self._transactions, *current(), *in_effect([*self._given, *(self._used or ())])]
         self._transactions = found = list(dict.fromkeys(found))
         self.has_written = any(each.has_uncommitted_writes or each.has_pending_changes for each in found)
+        self.has_written |= self._is_untracked
         self.has_locked = self.has_written or any(each.has_locked and each.is_open for each in found)
         observed_s = now_s()
         ages_s = [each.clock() - each.began_s for each in found if each.began_s is not None]
@@ -95,6 +101,8 @@ class Enclosing:
 
     def obstacle(self) -> Reason | None:
         """Return why the loader's result may differ from what the transactions will commit, if it may."""
+        if self._is_untracked:
+            return Reason.UNTRACKED
         for each in self._transactions:
             if each.disturbed_at > self._called_at or (each.has_ended and each.has_uncommitted_writes):
                 return Reason.UNDONE

@@ -32,6 +32,7 @@ class Reason(enum.Enum):
     CHANGED = "its key or a tag was invalidated or set after the transaction's first statement"
     FULL = f"a transaction holds at most {LIMIT_RESULTS} results and {LIMIT_BYTES >> 20} MiB"
     EXPIRED = "its TTL ended before the commit"
+    UNTRACKED = "transaction tracking has failed; the dynacache logger has the error"
     UNAVAILABLE = "the cache failed a request after the commit"
 
 

@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from dynacache.client.patterns.transactions.changes import Changes, Undone, tick
+from dynacache.client.patterns.transactions.failures import FAILURES
 from dynacache.client.patterns.transactions.held import HeldResult, HeldResults, Reason
 from dynacache.client.patterns.transactions.statements import Control, Statement
 
@@ -176,6 +177,8 @@ class Transaction:
         """End the transaction. If its outcome is unknown, the cache gets what is safe in either case."""
         self.has_ended = True
         UNSETTLED.discard(weakref.ref(self))
+        if FAILURES.last_at > self.created_at:  # a write or a rollback may have been missed
+            self.held.drop_all(Reason.UNTRACKED)
         changes = self.changes
         self.changes = Changes()
         held = [each for each in self.held.take_all() if self.created_at in each.awaited]

@@ -1,6 +1,7 @@
 """The rules for loads inside transactions, with SQLAlchemy on SQLite. `tests/processes` races them on PostgreSQL."""
 
 import asyncio
+import contextlib
 import contextvars
 import gc
 import sqlite3
@@ -12,6 +13,7 @@ from sqlalchemy.orm import Session
 import dynacache
 from dynacache import testing
 from dynacache.client.patterns.transactions import tracking
+from dynacache.contrib.sqlalchemy_transactions.registry import OfConnection, OfSession
 from tests.client.patterns.loading.outage import LOADS, WAITS, Outage, advance
 from tests.client.patterns.transactions.application import (
     OPTIONS,
@@ -277,6 +279,49 @@ def test_an_error_of_ours_does_not_reach_sqlalchemy(engine, read, monkeypatch, c
             db.commit()
     assert "could not follow" in caplog.text
     caplog.clear()
+    assert read() == "guest"
+
+
+@contextlib.contextmanager
+def failing(name, caplog):
+    with pytest.MonkeyPatch.context() as patch:
+        for kind in (OfConnection, OfSession):
+            patch.setattr(kind, name, lambda *_, **__: 1 / 0)
+        yield
+    assert "could not follow" in caplog.text
+    caplog.clear()
+
+
+@pytest.mark.parametrize("name", ["__init__", "enter", "note_statement"])
+@pytest.mark.parametrize("connect", [Session, lambda engine: engine.connect()], ids=["session", "connection"])
+def test_nothing_is_stored_from_a_transaction_whose_tracking_has_failed(engine, cache, role, caplog, name, connect):
+    with connect(engine) as db:
+        with failing(name, caplog):
+            demote(db)
+        assert role(1, db) == elsewhere(role, 1, db) == "guest"
+        assert role.many([1], lambda _, db: {1: load_role(1, db)}, db=db) == {1: "guest"}
+        db.rollback()
+        assert role(1, db) == "admin"
+        assert cache.exists(role.key(1))
+
+
+def test_tracking_can_fail_in_a_transaction_that_a_loader_begins_and_ends(engine, cache, caplog):
+    def loader():
+        with failing("__init__", caplog), Session(engine) as db:
+            demote(db)
+            return load_role(1, db)
+
+    assert cache.get_or_load("key", loader, **OPTIONS) == "guest"
+    assert not cache.exists("key")
+
+
+def test_a_held_result_is_dropped_if_a_later_write_could_not_be_tracked(engine, role, read, caplog):
+    with engine.begin() as db:
+        touch(db)
+        assert role(1, db) == "admin"
+        with failing("note_statement", caplog):
+            demote(db)
+        assert role(1, db) == "guest"
     assert read() == "guest"
 
 
