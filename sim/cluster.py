@@ -41,25 +41,34 @@ _ADVANCE_LIMIT_S = 365 * 86_400
 _STEP_S = 0.05
 
 
-@attrs.define(eq=False, repr=False)
 class SimulatedCluster:
     """A cluster in virtual time. ``seed`` determines every random choice."""
 
-    settings: FixtureSettings
-    world: World
-    story: deque[str] = attrs.field(factory=lambda: deque(maxlen=STORY_LIMIT))
-    """A log of the test's calls and their results, with virtual timestamps."""
-    clients: dict[str, SimulatedClient] = attrs.field(factory=dict, init=False)
-    """Those of the setting ``clients``, by name."""
-    _clients: list[HostedClient] = attrs.field(factory=list)
-    _healed: int = 0
-    _scheduler: Scheduler = attrs.field(init=False)
-    _hosts: Hosts = attrs.field(init=False)
-    _told: int = attrs.field(default=0, init=False)
-    _kept: dict[int, str] = attrs.field(factory=dict, init=False)
-    """The story's lines about faults, by their position in it."""
-
-    def __attrs_post_init__(self) -> None:
+    def __init__(
+        self,
+        settings: FixtureSettings | Options | None = None,
+        world: World | None = None,
+        story: deque[str] | None = None,
+        clients: list[HostedClient] | None = None,
+        healed: int = 0,
+        *,
+        options: Options | None = None,
+    ) -> None:
+        """Use `start` instead of calling this. ``options`` means ``settings``."""
+        given = settings or options
+        if given is None or world is None or (settings and options):
+            raise TypeError("SimulatedCluster takes either settings or options, and a world")
+        self.settings = FixtureSettings.around(given) if isinstance(given, Options) else given
+        self.world = world
+        self.story = deque(maxlen=STORY_LIMIT) if story is None else story
+        """A log of the test's calls and their results, with virtual timestamps."""
+        self.clients: dict[str, SimulatedClient] = {}
+        """Those of the setting ``clients``, by name."""
+        self._clients = clients or []
+        self._healed = healed
+        self._told = 0
+        self._kept: dict[int, str] = {}
+        """The story's lines about faults, by their position in it."""
         self._scheduler = Scheduler(self.world.heap, self._run)
         self._hosts = Hosts(self.world, self._scheduler)
 

@@ -3,9 +3,10 @@
     PYTHONPATH=. python CHECKOUT/tests/public_names/listing.py VERSION
 
 A line that is not indented names modules or classes. The lines below it are members that all of them have.
-A parameter that ends with ``=`` is optional.
+A parameter that ends with ``=`` is optional. Most constructors are listed only from 0.6.0 on.
 """
 
+import enum
 import importlib
 import importlib.util
 import inspect
@@ -26,8 +27,6 @@ SIMULATED_CLUSTER = [
 ]
 SIMULATED_OPTIONS = ["nodes", "zones", "replication_factor", "joiners", "victims", "storage_limit_bytes", "loss_rate"]
 FAULTS = "dynacache.simulator.faults.schedule:FAULT_KINDS"
-CONSTRUCTED = {"Client", "NearCache", "RetryPolicy", "WriteBehind", *CONTRIB.values()}
-"""The other classes are built by the package, or by the names of their fields."""
 INTERNAL = {
     *("blocking", "execute", "execute_load", "execute_steps", "executor", "pool", "router", "timeout_s"),
     *("carrier", "carry", "carry_load", "carry_steps"),
@@ -56,9 +55,16 @@ def members_of(owner):
     return {name for name in names if not name.startswith("_")}
 
 
+def has_constructor(member):
+    """Return whether something is a class whose arguments this package declares."""
+    if not inspect.isclass(member) or issubclass(member, enum.Enum) or typing.Protocol in member.__bases__:
+        return False
+    return inspect.isfunction(member.__init__) or inspect.isfunction(member.__new__)
+
+
 def described(owner, name):
     member = getattr(owner, name, None)
-    if not (inspect.isfunction(member) or inspect.ismethod(member) or name in CONSTRUCTED):
+    if not (inspect.isfunction(member) or inspect.ismethod(member) or has_constructor(member)):
         return name
     bare = [
         each.replace(annotation=each.empty, default=each.empty if each.default is each.empty else ...)
@@ -93,6 +99,7 @@ def public_in_simulator():
         for member in members:
             if member not in INTERNAL:
                 yield f"{simulated.__name__}:{name}", described(getattr(simulated, name), member)
+    yield simulated.__name__, described(simulated, "SimulatedCluster")
     yield "dynacache.simulator.fixture", "simulated_cluster"
     for kind, arguments in importlib.import_module(FAULTS.partition(":")[0]).FAULT_KINDS.items():
         yield FAULTS, f"{kind}({', '.join(arguments)})"

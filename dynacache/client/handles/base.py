@@ -38,6 +38,7 @@ from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.wire.messages import CALL, RESULT
 from dynacache.wire.requests import RESULT_AT, TIMEOUT_AT
 
+_OMITTED: Final[Any] = ...
 _BY_NAME: Final = {operation.name: operation for operation in OPERATIONS.values()}
 _TIMEOUT_POSITION: Final = TIMEOUT_AT[CALL]
 
@@ -128,9 +129,11 @@ class Handle(Styled[ModeT]):
     type_name: ClassVar[str]
     """The prefix of its operations' names in `dynacache.datatypes.operations`."""
 
-    def __init__(self, executor: Executor, key: Key) -> None:
-        """Use a client's methods, such as ``hash``, instead of calling this."""
-        self._executor = executor
+    def __init__(self, executor: Executor = _OMITTED, key: Key = _OMITTED, *, carrier: Executor = _OMITTED) -> None:
+        """Use a client's methods, such as ``hash``, instead of calling this. ``carrier`` means ``executor``."""
+        if key is _OMITTED or (executor is _OMITTED) is (carrier is _OMITTED):
+            raise TypeError(f"{type(self).__name__} takes one client and a key")
+        self._executor = executor if carrier is _OMITTED else carrier
         self.key = key
 
     def __repr__(self) -> str:
