@@ -18,6 +18,8 @@ from dynacache.client.io.patterns.callers import in_event_loop
 from dynacache.client.io.patterns.runtime import LOG
 from dynacache.client.patterns.annotations import is_async
 from dynacache.client.patterns.decorator import Caching, Driver
+from dynacache.client.patterns.keys.call_keys import Naming
+from dynacache.client.patterns.loading.lookups import MISSING
 from dynacache.client.patterns.results.codec import name_of
 from dynacache.contrib.django_keys import scoped
 from dynacache.contrib.django_tenancy import InEventLoop, LoopReport
@@ -98,7 +100,7 @@ class _AliasScope:
 class _Uncached(Caching):
     """A function's operations under a backend of another kind."""
 
-    def key_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+    def key_of(self, args: tuple[Any, ...], kwargs: dict[str, Any], scoped: Naming | None = None) -> None:
         return None
 
     def refresh(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
@@ -112,37 +114,48 @@ class _Uncached(Caching):
 class _OfAlias(Caching):
     """Passes each operation to a variant for the alias's backend. All variants share keys, statistics and warnings."""
 
-    _variants: dict[tuple[type[Caching], Client | None, bool], Caching] = attrs.field(init=False, factory=dict)
+    is_async: bool = attrs.field(init=False)
+    scope: _AliasScope = attrs.field(init=False)
+    _variant: Callable[[type[Caching], Client | None, bool], Caching] = attrs.field(init=False)
 
-    @functools.cached_property
-    def is_async(self) -> bool:
-        return is_async(self.function)
+    def __attrs_post_init__(self) -> None:
+        super().__attrs_post_init__()
+        assert isinstance(self.keys.scope, _AliasScope)
+        self.is_async = is_async(self.function)
+        self.scope = self.keys.scope
+        self._variant = functools.cache(self._new_variant)
 
     def _current(self) -> Caching:
-        scope = self.keys.scope
-        assert isinstance(scope, _AliasScope)
-        backend = scope.backend()
-        if not isinstance(backend, Backend):
-            return self._variant(_Uncached, None, has_tenants=False)
-        is_untrusted = backend._has_tenants and (self.is_async or in_event_loop())  # its loop may not have begun yet
-        return self._variant(InEventLoop if is_untrusted else Caching, backend.client, has_tenants=backend._has_tenants)
+        return self._variant_for(self.scope.backend())
 
-    def _variant(self, kind: type[Caching], client: Client | None, *, has_tenants: bool) -> Caching:
-        variant = self._variants.get((kind, client, has_tenants))
-        if variant is None:
-            driver = self.driver if client is None else blocking.driver_for(client, self.function)
-            policy = copy.copy(self.policy)
-            policy.background &= not has_tenants  # another thread would have no tenant
-            variant = kind(self.function, self.keys, driver, policy, self.expectation, self.warned_of)
-            self._variants[kind, client, has_tenants] = variant
-        return variant
+    def _variant_for(self, backend: BaseCache) -> Caching:
+        if not isinstance(backend, Backend):
+            return self._variant(_Uncached, None, False)
+        is_untrusted = backend._has_tenants and (self.is_async or in_event_loop())  # its loop may not have begun yet
+        return self._variant(InEventLoop if is_untrusted else Caching, backend.client, backend._has_tenants)
+
+    def _new_variant(self, kind: type[Caching], client: Client | None, has_tenants: bool) -> Caching:
+        driver = self.driver if client is None else blocking.driver_for(client, self.function)
+        policy = copy.copy(self.policy)
+        policy.background &= not has_tenants  # another thread would have no tenant
+        return kind(self.function, self.keys, driver, policy, self.expectation, self.warned_of)
 
     def wrapper(self) -> Any:
+        """Django's lookup of an alias is slow, so a call takes its variant and its key from the same one."""
+
         async def of_async(*args: Any, **kwargs: Any) -> Any:
-            return await self._current().call(*args, **kwargs)
+            backend = self.scope.backend()
+            variant = self._variant_for(backend)
+            key = variant.key_of(args, kwargs, functools.partial(scoped, backend.make_key))
+            value = variant.peek(key)
+            return await variant.load(key, args, kwargs) if value is MISSING else value
 
         def of_plain(*args: Any, **kwargs: Any) -> Any:
-            return self._current().call(*args, **kwargs)
+            backend = self.scope.backend()
+            variant = self._variant_for(backend)
+            key = variant.key_of(args, kwargs, functools.partial(scoped, backend.make_key))
+            value = variant.peek(key)
+            return variant.load(key, args, kwargs) if value is MISSING else value
 
         return of_async if self.is_async else of_plain
 

@@ -22,9 +22,12 @@ def fitted(key: str) -> bytes:
 
 def scoped(make_key: Callable[[str], str], name: object) -> Key:
     """Return a key or tag as a backend's ``make_key`` names it. Raises InvalidRequest."""
-    if not isinstance(name, str | bytes) or not name:
+    if not isinstance(name, (str, bytes)) or not name:
         raise InvalidRequest(f"got {name!r:.80} as a key or tag, expected str or bytes that is not empty")
-    key = fitted(make_key(name.decode(errors="surrogateescape") if isinstance(name, bytes) else name))
+    text = make_key(name.decode(errors="surrogateescape") if isinstance(name, bytes) else name)
+    if type(text) is str and text.isascii() and len(text) < USER_KEY_LIMIT_BYTES:
+        return text
+    key = fitted(text)
     try:
         return key.decode()
     except UnicodeDecodeError:

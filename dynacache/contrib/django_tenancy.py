@@ -7,6 +7,7 @@ import attrs
 from dynacache.client.io.patterns.callers import in_event_loop
 from dynacache.client.io.patterns.runtime import LOG
 from dynacache.client.patterns.decorator import Caching
+from dynacache.client.patterns.keys.call_keys import Naming
 from dynacache.client.steps import Invoke, Steps
 
 _ADVICE: Final = (
@@ -32,7 +33,7 @@ class LoopReport:
 class InEventLoop(Caching):
     """A function's operations in an event loop. Calls run uncached, and invalidations are sent as they are."""
 
-    def key_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+    def key_of(self, args: tuple[Any, ...], kwargs: dict[str, Any], scoped: Naming | None = None) -> None:
         """Give no call a key."""
         self.warn_once("is not cached", _ADVICE)
 

@@ -11,7 +11,7 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.encoding.values import Key
 from dynacache.client.patterns.batch_arguments import ItemArguments
-from dynacache.client.patterns.keys.call_keys import KeyMaker, KeySpec, Scope, TagsSpec
+from dynacache.client.patterns.keys.call_keys import KeyMaker, KeySpec, Naming, Scope, TagsSpec
 from dynacache.client.patterns.keys.name_collisions import capture_warnings
 from dynacache.client.patterns.loading.batch_loads import BatchLoad, checked_items
 from dynacache.client.patterns.loading.invocations import Invocation
@@ -21,6 +21,7 @@ from dynacache.client.patterns.loading.near_hits import peek
 from dynacache.client.patterns.loading.policy import LoadOptions, Policy
 from dynacache.client.patterns.loading.statistics import LoadStatistics
 from dynacache.client.patterns.methods import as_method
+from dynacache.client.patterns.operations import Operations, awaited
 from dynacache.client.patterns.results.annotation_checks import Expectation
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Runtime, Steps
@@ -193,8 +194,10 @@ def decorated(
     caching = (driver.caching or Caching)(function, keys, driver, policy, Expectation(function))
     if problems := keys.foreseen_problems():
         caching.warn_once(_NOT_CACHED, problems)
-    wrapper = caching.equip(functools.update_wrapper(caching.wrapper(), function))
-    return as_method(wrapper, caching.equip, keys) if keys.is_method or keys.owner else wrapper
+    wrapper = functools.update_wrapper(caching.wrapper(), function)
+    operations = caching.operations()
+    operations.add_to(wrapper)
+    return as_method(wrapper, operations, keys) if keys.is_method or keys.owner else wrapper
 
 
 @attrs.define(eq=False)
@@ -218,34 +221,38 @@ class Caching:
         self.requests = self.policy.applied_to(self.driver.requests)
         self._any_call = self._invocation("", (), {})
         self._read_first = self.driver.first_reader(self.requests, self.policy, self._any_call)
-        self.call = self.driver.wrap(self.key_of, None if self.requests.near is None else self._peek, self._load)
+        self.call = self.driver.wrap(self.key_of, None if self.requests.near is None else self.peek, self.load)
 
     def wrapper(self) -> Any:
         """Return the function that takes the place of the decorated one."""
         return self.call
 
-    def equip(self, target: Any, *instance: object) -> Any:
-        """Add the methods of `CachedFunction` to a wrapper, which may be bound to an instance."""
-        target.key = functools.partial(self.keys.key_of_some, instance)
-        target.invalidate = functools.partial(self.invalidate, instance)
-        target.refresh = functools.partial(self.refresh, instance)
-        target.many = functools.partial(self.many, instance)
-        target.invalidate_all = self.invalidate_all
-        target.statistics = self.policy.statistics
-        return target
+    def operations(self) -> Operations:
+        """Return the methods of `CachedFunction`."""
+        like_call = awaited if inspect.iscoroutinefunction(self.call) else lambda operation: operation
+        return Operations(
+            key=self.keys.key_of_some,
+            invalidate=like_call(self.invalidate),
+            refresh=like_call(self.refresh),
+            many=like_call(self.many),
+            invalidate_all=like_call(self.invalidate_all),
+            statistics=self.policy.statistics,
+        )
 
-    def key_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Key | None:
+    def key_of(self, args: tuple[Any, ...], kwargs: dict[str, Any], scoped: Naming | None = None) -> Key | None:
         """Return the key of a call, if it has one."""
         try:
-            return self.keys.key(args, kwargs)
+            return self.keys.key(args, kwargs, scoped)
         except Exception as error:  # a template or a key function can raise anything
             self._report_uncached(error)
             return None
 
-    def _peek(self, key: Key | None) -> Any:
+    def peek(self, key: Key | None) -> Any:
+        """Return a fresh result from the near cache, or `MISSING`."""
         return MISSING if key is None else peek(self.requests, key, self.policy, self._any_call)
 
-    def _load(self, key: Key | None, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+    def load(self, key: Key | None, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        """Return a result from the cluster, or call the function."""
         if key is None:
             self.policy.counters.uncacheable += 1
             self.policy.counters.misses += 1

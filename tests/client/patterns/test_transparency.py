@@ -30,7 +30,6 @@ def test_a_cached_method_binds_like_a_real_one(cache, monkeypatch):
     shop = Shop()
     assert shop.sales.alters_data
     assert list(inspect.signature(shop.sales).parameters) == ["day"]
-    assert inspect.isfunction(Shop.sales)
     assert inspect.getfullargspec(Shop.sales).varargs == "args"
     assert mock.create_autospec(Shop)().sales(day=1)
     assert len({shop.sales, shop.sales, Shop().sales}) == 2

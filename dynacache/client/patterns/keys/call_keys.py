@@ -35,6 +35,8 @@ KeySpec = str | Callable[..., Key] | None
 """A template such as ``"user:{user_id}"``, or a function of the same arguments that returns the key."""
 TagsSpec = Iterable[str] | Callable[..., Iterable[Key]]
 """Templates, or a function of the same arguments that returns the tags."""
+Naming = Callable[[Key], Key]
+"""Returns a key as the caller's own."""
 _Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 
 _READABLE_LIMIT: Final = 200
@@ -69,6 +71,7 @@ class KeyMaker:
         scope: Scope | None = None,
     ) -> None:
         self.scope = scope
+        self._scoped = None if scope is None else scope.name
         self._function = function
         self.signature = signature_of(function)
         parameters = self.signature.parameters
@@ -122,20 +125,24 @@ class KeyMaker:
                     refused.append(f"{name!r}, a {kind.__qualname__}")
         return f"cannot make a key from {', or '.join(refused)}; {ADVICE}" if refused else ""
 
-    def key(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Key:
-        """Return the key of a call. Raises InvalidRequest, or what a template or a key function raises."""
+    def key(self, args: tuple[Any, ...], kwargs: Mapping[str, Any], scoped: Naming | None = None) -> Key:
+        """Return the key of a call. Raises InvalidRequest, or what a template or a key function raises.
+
+        ``scoped`` replaces `Scope.name`, for a caller that has already looked up what the scope depends on.
+        """
+        scoped = scoped or self._scoped
         if self._is_simple and len(args) == self._count and not kwargs and PLAIN.issuperset(map(type, args)):
-            return self._default_key(",".join(map(ascii, args)))
+            return self._default_key(",".join(map(ascii, args)), scoped)
         if self._shift is not None:
             self._shift.check(args, kwargs)
         if self._key is not None:
-            return self._chosen_key(self._key, args, kwargs)
+            return self._chosen_key(self._key, args, kwargs, scoped)
         arguments = self._bind(args, kwargs)
         subclass = self._subclass(arguments)
         values = list(map(arguments.__getitem__, self.keyed))
         if subclass is None and PLAIN.issuperset(map(type, values)):
-            return self._default_key(",".join(map(ascii, values)))
-        key = self._default_key(self._described(arguments), subclass)
+            return self._default_key(",".join(map(ascii, values)), scoped)
+        key = self._default_key(self._described(arguments), scoped, subclass)
         self.classes.check([subclass, *values])
         return key
 
@@ -240,13 +247,13 @@ class KeyMaker:
     def _keys_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> list[Key]:
         """Return a call's key and, if ``self`` is ignored, the keys of that call for the method's other classes."""
         if self._key is not None:
-            return [self._chosen_key(self._key, args, kwargs)]
+            return [self._chosen_key(self._key, args, kwargs, self._scoped)]
         arguments = self._bind(args, kwargs)
         text = self._described(arguments)
         subclasses = [self._subclass(arguments), None]
         if self._ignores_self and self._owner_class is not None:
             subclasses += with_subclasses(self._owner_class)[1:]
-        return list(dict.fromkeys(self._default_key(text, each) for each in subclasses))
+        return list(dict.fromkeys(self._default_key(text, self._scoped, each) for each in subclasses))
 
     def find_owner(self, kind: type | None) -> type | None:
         """Return and remember the class that defines the method, if it is this class or one of its bases."""
@@ -266,15 +273,21 @@ class KeyMaker:
     def _described(self, arguments: Mapping[str, Any]) -> str:
         return ",".join([describe_argument(name, arguments[name]) for name in self.keyed])
 
-    def _default_key(self, text: str, subclass: type | None = None) -> Key:
+    def _default_key(self, text: str, scoped: Naming | None, subclass: type | None = None) -> Key:
         if len(text) > _READABLE_LIMIT:
             text = "#" + hashlib.sha256(text.encode()).hexdigest()
         key = f"{self.prefix}{text})" if subclass is None else f"{self.prefix}{text})@{name_of(subclass)}"
-        return key if self.scope is None else self.scope.name(key)
+        return key if scoped is None else scoped(key)
 
-    def _chosen_key(self, rule: Template | Callable[..., Key], args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Key:
+    def _chosen_key(
+        self,
+        rule: Template | Callable[..., Key],
+        args: tuple[Any, ...],
+        kwargs: Mapping[str, Any],
+        scoped: Naming | None,
+    ) -> Key:
         key = rule.render(self._bind(args, kwargs)) if isinstance(rule, Template) else rule(*args, **kwargs)
-        key = shortened(key, USER_KEY_LIMIT_BYTES) if self.scope is None else self.scope.name(key)
+        key = shortened(key, USER_KEY_LIMIT_BYTES) if scoped is None else scoped(key)
         encode_key(key)  # refuses an empty key, for example
         return key
 
