@@ -10,7 +10,7 @@ from packaging.version import Version
 
 TOOL_EXTRAS = {"bench", "dev", "docs", "fuzz", "sim", "smoke", "test"}
 """No application runs with these."""
-FOLLOWERS = {"flask-sqlalchemy", "opentelemetry-sdk"}
+FOLLOWERS = {"fastapi", "flask-sqlalchemy", "opentelemetry-sdk"}
 """The tests need these, and their pinned versions refuse the lowest of another package."""
 
 
