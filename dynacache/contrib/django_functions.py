@@ -116,7 +116,7 @@ class _OfAlias(Caching):
 
     is_async: bool = attrs.field(init=False)
     scope: _AliasScope = attrs.field(init=False)
-    _variant: Callable[[type[Caching], Client | None, bool], Caching] = attrs.field(init=False)
+    _variant: Callable[..., Caching] = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
