@@ -21,7 +21,7 @@ from dynacache.client.patterns.loading.near_hits import peek
 from dynacache.client.patterns.loading.policy import LoadOptions, Policy
 from dynacache.client.patterns.loading.statistics import LoadStatistics
 from dynacache.client.patterns.methods import as_method
-from dynacache.client.patterns.operations import Operations, awaited
+from dynacache.client.patterns.operations import Operations
 from dynacache.client.patterns.results.annotation_checks import Expectation
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Runtime, Steps
@@ -165,6 +165,8 @@ class Driver:
     warn: Callable[[str], None] = lambda text: None
     wrap: Callable[..., Any] = _wrap
     first_reader: Callable[[Requests, Policy, Invocation], ReadFirst | None] = lambda requests, policy, loader: None
+    mark: Callable[[Callable[..., Any]], Callable[..., Any]] = lambda operation: operation
+    """Makes an operation show whether it must be awaited."""
     scope: Scope | None = None
     caching: "type[Caching] | None" = None
     """A subclass to use instead of `Caching`."""
@@ -229,13 +231,13 @@ class Caching:
 
     def operations(self) -> Operations:
         """Return the methods of `CachedFunction`."""
-        like_call = awaited if inspect.iscoroutinefunction(self.call) else lambda operation: operation
+        mark = self.driver.mark
         return Operations(
             key=self.keys.key_of_some,
-            invalidate=like_call(self.invalidate),
-            refresh=like_call(self.refresh),
-            many=like_call(self.many),
-            invalidate_all=like_call(self.invalidate_all),
+            invalidate=mark(self.invalidate),
+            refresh=mark(self.refresh),
+            many=mark(self.many),
+            invalidate_all=mark(self.invalidate_all),
             statistics=self.policy.statistics,
         )
 

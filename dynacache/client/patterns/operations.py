@@ -3,9 +3,6 @@
 Each is a real function or method, because ``mock.create_autospec`` drops a function's other attributes.
 """
 
-import functools
-import inspect
-import sys
 from collections.abc import Callable
 from types import MethodType
 from typing import Any
@@ -32,22 +29,3 @@ class Operations:
         target.many = MethodType(self.many, instance)
         target.invalidate_all = self.invalidate_all
         target.statistics = self.statistics
-
-
-def awaited(operation: Callable[..., Any]) -> Callable[..., Any]:
-    """Mark an operation that returns a coroutine, so that mocks and frameworks know to await it.
-
-    An ``async def`` would read its arguments only when it is awaited, and they may have changed by then.
-    """
-
-    @functools.wraps(operation)
-    def marked(*args: Any, **kwargs: Any) -> Any:
-        return operation(*args, **kwargs)
-
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(marked)
-    else:
-        from asyncio import coroutines  # only a program with async functions pays for it
-
-        vars(marked)["_is_coroutine"] = vars(coroutines)["_is_coroutine"]
-    return marked

@@ -6,9 +6,11 @@ directly, which costs a third as much as an event.
 
 import asyncio
 import contextlib
+import inspect
 import socket
+import sys
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol
 
 import anyio
 import attrs
@@ -95,3 +97,20 @@ async def whenever_readable(sock: socket.socket, callback: Callable[[], None]) -
     while True:
         await anyio.wait_readable(sock)
         callback()
+
+
+def marked_async(operation: Callable[..., Any]) -> Callable[..., Any]:
+    """Mark an operation that returns a coroutine, so that mocks and frameworks know to await it.
+
+    An ``async def`` would read its arguments only when it is awaited, and they may have changed by then.
+    """
+
+    def marked(*args: Any, **kwargs: Any) -> Any:
+        return operation(*args, **kwargs)
+
+    marked.__name__ = operation.__name__  # with ``__wrapped__``, a mock would look past the mark
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(marked)
+    else:
+        vars(marked)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    return marked

@@ -19,6 +19,7 @@ from dynacache.client.encoding.values import Key
 from dynacache.client.io.asynchronous.cancellation import uninterrupted
 from dynacache.client.io.asynchronous.driver import Run, awaited, drive, perform_in_task, take_step
 from dynacache.client.io.asynchronous.session import AsyncSession
+from dynacache.client.io.asynchronous.waiting import marked_async
 from dynacache.client.io.blocking.driver import perform_here
 from dynacache.client.io.patterns.backed import BaseBackedCache
 from dynacache.client.io.patterns.blocking import execute_load
@@ -233,7 +234,7 @@ def driver_for(self: _Cache, function: Any) -> Driver:
             await self.execute(call)
 
     if is_async(function) or is_async(inspect.unwrap(function)):
-        return Driver(self.requests, partial(_load, self), remove, LOG.warning, wrap_async)
+        return Driver(self.requests, partial(_load, self), remove, LOG.warning, wrap_async, mark=marked_async)
     if self.requests.is_of_session:
         raise InvalidRequest("cached: a session of the asynchronous client decorates only async functions")
     session = self.executor

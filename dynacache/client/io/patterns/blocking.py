@@ -79,7 +79,9 @@ def driver_for(self: _Cache, function: object) -> Driver:
         driver = attrs.evolve(cache_aside.driver_for(self, function), warn=LOG.warning)
         client = self._plain_client()
         return driver if client is None else attrs.evolve(driver, first_reader=partial(first_reader, client))
-    from dynacache.client.io.patterns import tasks  # only a program with async functions pays for Trio and AnyIO
+    # Only a program with async functions pays for Trio and AnyIO.
+    from dynacache.client.io.asynchronous.waiting import marked_async
+    from dynacache.client.io.patterns import tasks
 
     async def load(start: Start) -> Any:
         runtime = tasks.LoopRuntime.of(self.executor)
@@ -89,7 +91,7 @@ def driver_for(self: _Cache, function: object) -> Driver:
         for call in calls:
             await tasks.LoopRuntime.of(self.executor).perform(self.run, _removal(call))
 
-    return Driver(self.requests, load, remove, LOG.warning, tasks.wrap_async)
+    return Driver(self.requests, load, remove, LOG.warning, tasks.wrap_async, mark=marked_async)
 
 
 def _removal(call: Call[Any]) -> Steps[None]:
