@@ -119,3 +119,8 @@ def test_an_entry_is_built_from_a_store_listing() -> None:
     assert entry.ghost == (11, 22, 5_000 << 16, 9, True)
     assert entry.is_held
     assert Entry.of((3, 11, 22, GHOST, 5_000, 0, None)).ghost == (11, 22, 5_000 << 16, 0, False)
+
+
+def test_an_expiry_beyond_32_bits_of_seconds_fits_in_an_entry():
+    entry = Entry.of((0, 1, 2, RESIDENT, 3, 1000 * 2**33, b"key"))
+    assert unpack_entries(pack_entries([entry])) == [Entry(1, 2, 3, 2**32 - 1, RESIDENT)]
