@@ -70,7 +70,7 @@ class StopWait:
         return not self.needed_by or now_s >= self.asked_s + self.limit_s
 
     def end(self, now_s: float, log: Callable[[Note], None]) -> None:
-        """Log an error if the wait has ended during a refill."""
+        """Log an error if the wait has ended during a refill, and a warning if an owner has not returned."""
         refilling = [peer for peer in self.needed_by if self._is_pulling(peer, now_s)]
         self.needed_by = []
         if refilling:
@@ -79,13 +79,22 @@ class StopWait:
                 " wait for `dynacache ready --complete` after each restart, or raise network.stop_wait_s"
             )
             log(Note("node.stopped_early", {"needed_by": refilling, "text": text}, "error"))
+        down = [peer for peer in sorted(self._down) if self.cluster.links.link(peer).is_lost()]
+        if down and self.limit_s and not self._keeps_data():
+            text = (
+                "the node is stopping while these owners are down, and keys are lost when all their owners are;"
+                " in a rolling restart, wait for `dynacache ready --complete` after each node"
+            )
+            log(Note("node.owners_down", {"down": down, "text": text}, "warning"))
+
+    def _keeps_data(self) -> bool:
+        return self.is_all_persistent and not self.cluster.state.disk_failed
 
     def _co_owners(self) -> list[NodeId]:
         return sorted(peer for peer, source in self.transfer.sources.items() if source.owned)
 
     def _is_pulling(self, peer: NodeId, now_s: float) -> bool:
-        keeps_data = self.is_all_persistent and not self.cluster.state.disk_failed
-        if keeps_data or not self.handover.is_followed_by(peer):
+        if self._keeps_data() or not self.handover.is_followed_by(peer):
             return False
         pulled_s = self.transfer.server.pulled_s.get(peer, -math.inf)
         return now_s < max(pulled_s, self._late_s.get(peer, -math.inf)) + _QUIET_S

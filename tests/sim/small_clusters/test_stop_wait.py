@@ -79,6 +79,7 @@ def test_all_nodes_stop_quickly_together_even_during_a_refill(start):
 def test_a_node_that_stays_down_is_awaited_only_briefly(start):
     cluster = start()
     assert sum(stop(cluster, name) for name in cluster.nodes) < 14
+    assert [note["down"] for note in logged(cluster, "node.owners_down")] == [["n1"], ["n1", "n2"]]
     assert not logged(cluster, "node.stopped_early")
 
 
