@@ -162,7 +162,7 @@ class _Player:
         nodes = [self.cluster.world.machines[owner].node for owner in owners]
         records = [node.engine.peek(partition, stored) for node in nodes]
         is_live = any(record and read(record, nodes[0].turn.now_ms).found for record in records)
-        return not is_live or all(packed.same(record, records[0]) for record in records)
+        return not is_live or len({record and packed.version_prefix(record) for record in records}) == 1
 
 
 def _run(client, calls):
