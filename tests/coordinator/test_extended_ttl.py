@@ -91,10 +91,10 @@ def test_changes_of_members_survive_an_extension_that_their_side_of_a_partition_
     owners = cluster.owners(KEY)
     fallback = next(iter(cluster.nodes.keys() - set(owners)))
     writing = owners[:2] if writing_owners == 2 else [owners[0], fallback]
-    cluster.ask(owners[0], [CALL, KEY, ADD, [[b"\x01kept", b"\x01removed"]], Level.ALL, 0, 10_000])
+    cluster.ask(owners[0], [CALL, KEY, ADD, [[b"\x01kept", b"\x01removed"]], Level.ALL, 0, 14_000])
     for name, other in product(writing, cluster.nodes.keys() - set(writing)):
         cluster.cut_link(name, other)
-    cluster.run(4.0)
+    cluster.run(8.0)
     assert cluster.ask(owners[0], [CALL, KEY, ADD, [[b"\x01added"]], Level.QUORUM]).result == 1
     assert cluster.ask(owners[0], [CALL, KEY, NUMBERS["set.remove"], [[b"\x01removed"]], Level.QUORUM]).result == 1
     if is_created_again:
