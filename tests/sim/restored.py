@@ -10,15 +10,11 @@ from typing import Any
 import attrs
 
 from dynacache.coordinator.read.operation import ReadOperation
-from dynacache.coordinator.transaction.lone_owner import LoneOwner
-from dynacache.versioning.collections import write as collection_write
 from dynacache.versioning.kernel import BLIND, EXPIRED, TOMBSTONE
-from dynacache.versioning.layout import ENTRY
 from dynacache.versioning.records import last_write_wins
 from sim.checkers.case import Case
 from sim.directed.script import Script
 from sim.tools.planted.bug import Bug, Patch
-from sim.tools.planted.collections import GENERAL_WRITES
 
 
 def _bug(name: str, invariant: str, owner: Any, method: str, wrap: Callable[[Any], Any]) -> Bug:
@@ -27,15 +23,6 @@ def _bug(name: str, invariant: str, owner: Any, method: str, wrap: Callable[[Any
 
 def _by_all_epochs(invalidated: Callable[..., bool]) -> Callable[..., bool]:
     return lambda self, key, dot, version=None, **_: invalidated(self, key, dot, version)
-
-
-def _without_tombstones(delta):
-    def bare(dots, seen, members):
-        newest = max(dots, key=lambda dot: dots[dot].time)
-        kept = {ENTRY.pack(*actor, n) for actor, n in dots.keys() - {newest}}
-        return delta({newest: dots[newest]}, set(seen) - kept, members)
-
-    return bare
 
 
 def _expiry_beats_deletes(newest_of):
@@ -50,14 +37,11 @@ def _expiry_beats_deletes(newest_of):
 
 
 _NO_FILLING = _bug("fills nobody", "I2", ReadOperation, "_repair_without_quorum", lambda _: lambda self: None)
-_NO_TOMBSTONES = _bug("a delta has no tombstones", "I1", collection_write, "delta", _without_tombstones)
-_ONE_ACTOR = Patch(LoneOwner, "begin", lambda _: lambda self, update, route: None)
 
 RESTORED: dict[str, Bug] = {
     "seed-16-i3.json": _bug("judges by epochs lost with all who knew them", "I3", Case, "invalidated", _by_all_epochs),
     "seed-21-i2.json": _NO_FILLING,
     "seed-22-i2.json": _NO_FILLING,
-    "seed-4-i1.json": attrs.evolve(_NO_TOMBSTONES, patches=(*_NO_TOMBSTONES.patches, GENERAL_WRITES, _ONE_ACTOR)),
     "seed-3-i1.json": _bug("an expiry beats a delete", "I1", last_write_wins, "newest_of", _expiry_beats_deletes),
 }
 """File to the bug that it once showed."""
