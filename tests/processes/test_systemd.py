@@ -112,6 +112,26 @@ def test_a_load_extends_the_timeout_and_ends_before_the_start_does(nodes, manage
     assert second.exit_code() == 0
 
 
+@pytest.mark.parametrize("workers", [(), ("--workers", "1", "--name", "m")], ids=["node", "supervisor"])
+def test_a_stop_during_a_refill_waits_and_extends_the_timeout(nodes, manager, monkeypatch, workers):
+    ports = free_ports(2)
+    first = nodes.start(ports[0], *founding(ports, ports[0]), *workers, "--set=network.stop_wait_s=100")
+    monkeypatch.delenv("NOTIFY_SOCKET")
+    second = nodes.start(ports[1], *founding(ports, ports[1]))
+    nodes.agree([first, second])
+    with dynacache.Client(f"{HOST}:{ports[0]}", timeout=30) as cache:
+        cache.set("key", "kept")
+    second.kill()
+    pages = first.report("statistics")["transfer_pages_out"]
+    second = nodes.start(ports[1], *founding(ports, ports[1]))
+    until(lambda: first.report("statistics")["transfer_pages_out"] > pages, 60, "the refill begins")
+    first.terminate()
+    manager.wait_for(STOPPING="1", EXTEND_TIMEOUT_USEC="", STATUS="stopping after the refill")
+    assert first.exit_code() == 0
+    with dynacache.Client(f"{HOST}:{ports[1]}", timeout=30) as cache:
+        assert cache.get("key") == "kept"
+
+
 def test_a_start_that_fails_is_never_ready(nodes, manager):
     ports = consecutive_ports(2)
     with socket.create_server((HOST, ports[1])):
