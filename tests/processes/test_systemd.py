@@ -13,6 +13,7 @@ import time
 
 import pytest
 
+import dynacache
 from dynacache import Client
 from dynacache.bench.redis_servers import ask
 from dynacache.harness.processes import dynacache_command

@@ -83,6 +83,8 @@ def fault(kind, seconds, application, **arguments):
 def restart(application, node):
     """Return once the old process has exited, as `docker restart` does."""
     cluster = application.cluster
+    while node not in cluster.running:
+        application.run(STEP_S)
     cluster.fault("stop", node=node)
     while node in cluster.running:
         application.run(STEP_S)
