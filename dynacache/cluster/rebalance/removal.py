@@ -224,9 +224,14 @@ class Removals:
         return self.port.now_s - since_s >= _TAKE_OVER_S and self.port.node_id in self.ring.table.voters
 
     def _condemn_overdue(self, table: MemberTable) -> None:
-        """Requires a live majority of the voters, so that a minority never removes the rest."""
+        """Requires a reachable majority of the voters, so that a minority never removes the rest.
+
+        An isolated node declares its peers dead one by one, so those that it only suspects must not count.
+        """
         voting = table.voters
-        if not has_majority([node_id for node_id in voting if node_id not in self._down_since_s], voting):
+        live = [node_id for node_id in voting if node_id not in self._down_since_s]
+        reached = [node_id for node_id in live if node_id == self.port.node_id or self.port.is_up(node_id)]
+        if not has_majority(reached, voting):
             return
         for node_id, since_s in sorted(self._down_since_s.items()):
             entry = table.entries[node_id]

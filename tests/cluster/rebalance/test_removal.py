@@ -156,9 +156,10 @@ def test_a_pause_of_this_node_does_not_count_as_downtime() -> None:
     assert under_test.fake.table.entries["node-3"].removal == 1, "what was seen before counts"
 
 
-def test_automatic_removal_needs_a_live_majority() -> None:
+@pytest.mark.parametrize("liveness", ["dead", "suspect"])
+def test_automatic_removal_needs_a_reachable_majority(liveness) -> None:
     under_test = with_dead(settings=ClusterConfig(auto_remove_after_s=60.0))
-    under_test.fake.down["node-2"] = "dead"
+    under_test.fake.down["node-2"] = liveness
     under_test.live(100.0)
     under_test.live(100.0)
     assert all(each.removal == 0 for each in under_test.fake.table.entries.values())
