@@ -292,6 +292,8 @@ class StateLoader:
                 if hints.stored(partition, key) is None:
                     continue
                 record = b""
+            else:  # the log has a small collection unpacked, and the hints may have had room only for its packed form
+                record = min(record, packed.held(record), key=len)
             self.left_out += namespace_of(key) in unsaved or not hints.add(
                 target.decode(),
                 partition,

@@ -87,7 +87,7 @@ def test_hints_survive_a_restart():
     cluster.advance(3)
     cluster.fault("stop", node="n1", within_s=2.0, down_s=1.0)
     cluster.fault("crash", node="n2", down_s=3.0)
-    cluster.advance(8)
+    cluster.advance(13)  # the stop first waits for n3
     assert sum(node(cluster, name).hints.counts().get("n3", 0) for name in ("n1", "n2")) == 10
 
 
@@ -102,6 +102,21 @@ def test_an_owners_hints_hold_only_keys_after_a_restart_too():
     cluster.fault("crash", node=name, down_s=1.0)
     cluster.advance(8)
     assert node(cluster, name).hints.total_bytes == size_bytes
+
+
+def test_the_hint_of_a_small_collection_does_not_grow_in_a_restart():
+    cluster = start("always")
+    cache = cluster.client()
+    cache.set_of("k").add(*range(20), level="all")
+    partition = cache.owners("k")["partition"]
+    cluster.fault("crash", node="n3")
+    first = node(cluster, "n1")
+    assert first.hints.add("n3", partition, b"k", first.engine.peek(partition, b"k"), first.turn.now_ms, counted=True)
+    size_bytes = first.hints.total_bytes
+    cluster.advance(3)
+    cluster.fault("crash", node="n1", down_s=1.0)
+    cluster.advance(8)
+    assert node(cluster, "n1").hints.total_bytes == size_bytes
 
 
 def test_a_hint_without_a_copy_gets_none_when_its_key_has_become_a_collection():
