@@ -152,8 +152,8 @@ def test_abandoned_writes_have_an_unknown_outcome_including_this_turns() -> None
 @pytest.mark.slow
 @pytest.mark.parametrize("tags", [[], [b"tag"]], ids=["plain", "tagged"])
 @pytest.mark.parametrize("place", [0, 3], ids=["owner", "fallback"])
-def test_a_blind_addition_expires_on_its_own(place: int, tags: list[bytes]) -> None:
-    """A collection survives the expiry of one that an isolated node created with a short TTL."""
+def test_the_later_ttl_of_a_blind_addition_applies_to_all(place: int, tags: list[bytes]) -> None:
+    """An isolated node's short TTL ends the whole collection, as it would on a healthy cluster."""
     numbers = {operation.name: number for number, operation in OPERATIONS.items()}
     cluster = FakeCluster(5)
     owners = cluster.owners(b"key")
@@ -170,4 +170,4 @@ def test_a_blind_addition_expires_on_its_own(place: int, tags: list[bytes]) -> N
     cluster.heal()
     cluster.run(40.0)
     for name in cluster.nodes:
-        assert cluster.ask(name, [CALL, b"key", numbers["set.members"], [], Level.QUORUM])[2] == [b"old"]
+        assert cluster.ask(name, [CALL, b"key", numbers["set.members"], [], Level.QUORUM])[2] == []
