@@ -305,6 +305,9 @@ class Server:
         await self._start_node(await self._driver.run(), nursery)
         if self.node is None:
             return
+        if self.owns_process:  # unlike the elapsed time, this leaves out a wait for the other founders
+            environment = self.node.environment
+            self.node.stop_wait.own_start_s = environment.cpu_s() + environment.cpu_wait_s()
         nursery.start_soon(self._housekeeping)
         if self.config.observability.metrics:
             nursery.start_soon(self.monitor.run)

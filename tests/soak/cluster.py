@@ -86,7 +86,7 @@ class Cluster:
         self._balancer = self._group.start("haproxy", self.lab.inside("balancer", ["haproxy", "-db", "-f", str(path)]))
 
     def start(self, name, source=ROOT):
-        """Start a machine from the package in `source`, always with the same command line."""
+        """Start a machine from the package in `source`."""
         options = {
             "name": name,
             "host": self.lab.address(name),
@@ -109,6 +109,8 @@ class Cluster:
             *dynacache_command("serve", *(f"--{option}={value}" for option, value in options.items())),
             f"--set=storage.ghost_share={GHOST_SHARE}",
         ]
+        if source == ROOT:  # six busy workers share the cores, so a start and a refill outlast the default
+            command.append("--set=network.stop_wait_s=60")
         self._starts += 1
         child = self._group.start(f"{name}-{self._starts:02}", self.lab.inside(name, command))
         self.machines[name] = Processes(child, is_current=source == ROOT)

@@ -26,6 +26,8 @@ from dynacache.types import NodeId
 POLL_S: Final = 0.1
 """How often `StopWait.is_over` is to be called."""
 _RETURN_S: Final = 5.0
+_RETURN_STARTS: Final = 3
+"""A peer that is down gets this many times as long as this node's own start took, and at least `_RETURN_S`."""
 _QUIET_S: Final = 3 * PROBE_S
 """A node that has asked for nothing for this long has all that it wanted."""
 
@@ -40,6 +42,8 @@ class StopWait:
     limit_s: float
     is_all_persistent: bool = False
     """A data directory stores every namespace."""
+    own_start_s: float = 0.0
+    """How long this process took to start and to load its data. Its peers probably need about as long."""
     asked_s: float | None = attrs.field(init=False, default=None)
     """When the stop was requested."""
     needed_by: list[NodeId] = attrs.field(init=False, factory=list)
@@ -107,4 +111,4 @@ class StopWait:
         link = self.cluster.links.link(peer)
         if link.connected_at_s > self.asked_s:
             return now_s < link.connected_at_s + _QUIET_S
-        return now_s < self.asked_s + _RETURN_S
+        return now_s < self.asked_s + max(_RETURN_S, _RETURN_STARTS * self.own_start_s)

@@ -89,3 +89,12 @@ def test_a_pause_of_the_refilling_node_does_not_end_the_wait(start):
     cluster.fault("pause", node="n1", after_s=5, duration_s=6)
     stop(cluster, "n2")
     assert not node_of(cluster, "n1").engine.warming
+
+
+def test_a_node_that_started_slowly_gives_its_peers_longer(start):
+    cluster = start()
+    node_of(cluster, "n2").stop_wait.own_start_s = 4
+    stop(cluster, "n1")
+    cluster.world.heap.after(10, cluster.world.machines["n1"].start)
+    stop(cluster, "n2")
+    assert not node_of(cluster, "n1").engine.warming
