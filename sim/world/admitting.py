@@ -125,7 +125,8 @@ class Admitting:
 
     def awaits_replies(self, number: ConnectionId) -> bool:
         """Return whether a connection's replies need a turn, because they may let other requests start."""
-        return number in self._admission.flows or number in self._admission.pacing.unanswered
+        pacing = self._admission.pacing
+        return number in self._admission.flows or (number in pacing.unanswered and bool(pacing.waiting))
 
     def admit(self, received: list[Received], perform: Callable[[Effects], None]) -> list[Received]:
         """Return what the node gets in this turn, and send the refusals."""

@@ -44,7 +44,7 @@ from .heap import Heap
 from .loop_call import NoDirectWrites
 from .network import UNACKNOWLEDGED_LIMIT_S, Address, End, Network
 from .observer import Observer
-from .paths import count_sets
+from .paths import count_writes
 from .peering import Peering
 from .persistence import Logged, report_restored
 from .ports import CLUSTER_PORT, HTTP_PORT, REDIS_PORT, Port
@@ -399,7 +399,7 @@ class Machine:
             self._turn_before_bootstrap(process, received)
             return
         for _, messages in received:
-            count_sets(self.recorder.coverage, messages)
+            count_writes(self.recorder.coverage, messages)
         if self._datagrams:
             inputs += self._datagrams
             self._datagrams = []

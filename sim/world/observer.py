@@ -26,7 +26,7 @@ from ..recording.history import StoreCause, StoreEvent
 from ..recording.memory import Declined, DroppedGhost, Forgetting
 from ..recording.states import decode
 from .counts import Counts
-from .paths import DIRECT_SETS
+from .paths import DIRECT_ADDITIONS, DIRECT_SETS
 from .recorder import Recorder
 
 
@@ -54,12 +54,16 @@ class Observer:
     _away: frozenset[str] | None = None
     _turned_s: float = 0.0
     _direct_sets: int = 0
+    _direct_additions: int = 0
 
     def turned(self, now_s: float) -> None:
-        """Record the node's direct sets, whether it lags and which peers it avoids, after a turn or a call."""
+        """Record the node's direct writes, whether it lags and which peers it avoids, after a turn or a call."""
         if new_sets := self.node.counters.direct_sets - self._direct_sets:
             self._direct_sets += new_sets
             self.recorder.coverage[DIRECT_SETS] += new_sets
+        if new_additions := self.node.counters.direct_additions - self._direct_additions:
+            self._direct_additions += new_additions
+            self.recorder.coverage[DIRECT_ADDITIONS] += new_additions
         self.note_watermarks()
         self._note_stale(now_s)
         cluster = self.node.cluster

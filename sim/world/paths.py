@@ -1,18 +1,22 @@
-"""Counts which paths sets and gets take, and what promotes flights and relayed gets."""
+"""Counts which paths writes and gets take, and what promotes flights and relayed gets."""
 
 from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
 from dynacache.coordinator.request.relayed import Relayed
+from dynacache.datatypes.additions import PUTS
 from dynacache.events import Message
 from dynacache.runtime.in_flight import Pending, Promotion
-from dynacache.wire.messages import SET, WRITE_MANY
+from dynacache.wire.messages import CALL, INCREMENT, SET, WRITE_MANY
 from dynacache.wire.requests import KEY_AT, field_of
 
 SETS: Final = "a set"
 """Each attempt that reaches a node from a client, with any level, condition or receipt."""
 DIRECT_SETS: Final = "a direct set"
+ADDITIONS: Final = "an addition"
+"""The same for increments, and for the collection writes that a flight can carry."""
+DIRECT_ADDITIONS: Final = "a direct addition"
 RELAYED_GETS: Final = "a relayed get"
 
 
@@ -31,17 +35,25 @@ def count_promotion(coverage: Counter[str], request: Pending, cause: Promotion) 
     coverage[get_promoted(cause) if isinstance(request, Relayed) else flight_promoted(cause)] += 1
 
 
-def count_sets(coverage: Counter[str], messages: list[Message]) -> None:
-    """Count the sets of a batch. Those that a peer has forwarded were counted there."""
+def count_writes(coverage: Counter[str], messages: list[Message]) -> None:
+    """Count the sets and additions of a batch. Those that a peer has forwarded were counted there."""
     for message in messages:
         if message[0] == SET:
             coverage[SETS] += 1
         elif message[0] == WRITE_MANY and field_of(message, "values") is not None:
             coverage[SETS] += len(message[KEY_AT])
+        elif message[0] == INCREMENT or (message[0] == CALL and field_of(message, "call") in PUTS):
+            coverage[ADDITIONS] += 1
 
 
 def summary(coverage: Mapping[str, int]) -> str:
-    """Return one line with the share of the sets that were direct."""
-    sets = coverage.get(SETS, 0)
-    share = coverage.get(DIRECT_SETS, 0) / max(sets, 1)
-    return f"{share:.0%} of {sets} sets were direct, and {coverage.get(RELAYED_GETS, 0)} gets were relayed"
+    """Return one line with the shares of the sets and additions that were direct."""
+
+    def share(direct: str, total: str) -> str:
+        count = coverage.get(total, 0)
+        return f"{coverage.get(direct, 0) / max(count, 1):.0%} of {count}"
+
+    return (
+        f"{share(DIRECT_SETS, SETS)} sets were direct, as were {share(DIRECT_ADDITIONS, ADDITIONS)} additions,"
+        f" and {coverage.get(RELAYED_GETS, 0)} gets were relayed"
+    )

@@ -10,7 +10,7 @@ from dynacache.cluster.placement.partitions import key_hash
 from dynacache.security.grants import Grant, TokenRole
 from dynacache.server.access import Access
 from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import DELETE, DONE, SET
+from dynacache.wire.messages import DELETE, DONE, INCREMENT, SET
 from sim.world.loop_call import NoDirectWrites
 from tests.compiled import callers
 from tests.compiled.rig import Rig
@@ -126,3 +126,37 @@ def test_a_token_writes_only_what_it_may(writer, role, key):
     writer.caller.connection.grant = Grant("app", TokenRole[role], bytes(32), prefixes=(b"k",))
     with patch.object(Access, "is_valid", lambda *_: True):
         assert writer.is_direct(writer.set(key)) == ((role, key) == ("WRITE", b"k"))
+
+
+def counter_of(writer, prefix=b"k"):
+    """Return an increment of a counter whose first owner is the writer's node, and the reply to it."""
+    view = writer.loop.core.cluster
+    keys = (b"%b counter %d" % (prefix, number) for number in range(99))
+    key = next(key for key in keys if view.routes.route(key_hash(key) >> view.partition_shift).leads)
+    if writer.caller.is_redis:
+        request = encode_command(b"INCRBY", key, b"0")
+    else:
+        request = frame_of_messages([[INCREMENT, 2, key, 0]])
+    return request, writer.caller.ask(request)
+
+
+def test_a_lone_addition_is_answered_without_a_turn(writer):
+    request, answer = counter_of(writer)
+    events = writer.caller.poll(request)
+    assert bool(events) == writer.caller.is_redis  # Python parses that command
+    writer.loop.turn(events)
+    writer.let_peers_answer()
+    assert writer.caller.poll() == []
+    assert writer.caller.stream.recv(100) == answer
+    assert not writer.loop.admission.pacing.unanswered
+
+
+@pytest.mark.parametrize(("role", "prefix"), [("WRITE", b"k"), ("WRITE", b"other"), ("READ", b"k")])
+def test_a_token_adds_only_where_it_may(writer, role, prefix):
+    request, _ = counter_of(writer, prefix)
+    counters = writer.loop.core.counters
+    before = counters.direct_additions
+    writer.caller.connection.grant = Grant("app", TokenRole[role], bytes(32), prefixes=(b"k",))
+    with patch.object(Access, "is_valid", lambda *_: True):
+        writer.is_direct(request)
+    assert counters.direct_additions - before == ((role, prefix) == ("WRITE", b"k"))

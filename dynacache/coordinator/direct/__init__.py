@@ -1,4 +1,4 @@
-"""The coordinator's half of the direct write: plain sets that are stored and replicated between two turns."""
+"""The coordinator's half of the direct write: plain sets, deletes and additions, which travel in flights."""
 
 from dynacache.extensions.loading import binary_folders
 

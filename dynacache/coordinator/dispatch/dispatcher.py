@@ -1,7 +1,8 @@
 """The entry point of every client request, whether it comes from a client or is forwarded by a peer.
 
 A request first waits for earlier ones on its key (``request.key_order``). A plain get or set then takes the
-`FastPath`. Any other is checked, parsed, routed and run: see `Dispatcher._serve_general`.
+`FastPath`, and most updates take ``direct.updates``. Any other request is checked, parsed, routed and run: see
+`Dispatcher._serve_general`.
 
 Every message gets exactly one reply. A malformed one gets an error, or closes the connection if it has no request
 id. An exception that is a bug is logged, and answered as an unknown outcome.
@@ -101,6 +102,10 @@ class Dispatcher:
     strong: StrongHandler
     is_from_listener: Callable[[Message], bool]
     """Recognizes the requests of subscribers that are served even while other requests are refused."""
+    serve_update: Callable[[ConnectionId, Message, int], bool] = attrs.field(init=False)
+    """Offers an increment or a call to ``direct.updates``, and returns whether it was served."""
+    send_additions: Callable[[], None] = attrs.field(init=False)
+    """Sends the additions that this has stored, before the state under which they were taken can change."""
     batcher: Batcher = attrs.field(init=False)
     coalescer: Coalescer = attrs.field(init=False)
     fast_path: FastPath = attrs.field(init=False)
@@ -177,6 +182,8 @@ class Dispatcher:
                         for run_origin, run in self.lateness.refuse_late(connection, origin, messages[at + 1 :]):
                             self.serve_from(run_origin, connection, run, hops)
                         break
+                    continue
+                elif kind in ACCUMULATING and has_fast_path and self.serve_update(connection, message, hops):
                     continue
                 else:
                     may_wait = connection in lanes or (gathered and kind in ACCUMULATING)
@@ -320,6 +327,7 @@ class Dispatcher:
 
     def _serve_unkeyed(self, connection: ConnectionId, message: Message, hops: int, follows: bool) -> None:
         """Serve a request that names no key, or several."""
+        self.send_additions()
         kind, rid, *fields = message
         if kind == PING:
             self.turn.effects.send(connection, (PONG, rid))

@@ -133,7 +133,7 @@ class FastPath:
             namespace = self.namespaces.default or DEFAULTS
             partition = key_hash(key) >> cluster.partition_shift
         else:
-            head, namespace, partition, key = self._locate(key, hops)
+            head, namespace, partition, key = self.locate(key, hops)
         options = (head, *message[3:])
         try:
             plan = self._gets.get(options)
@@ -185,7 +185,7 @@ class FastPath:
             namespace = self.namespaces.default or DEFAULTS
             partition = key_hash(key) >> cluster.partition_shift
         else:
-            head, namespace, partition, key = self._locate(key, hops)
+            head, namespace, partition, key = self.locate(key, hops)
             if namespace.colocated and self.router.forwards_colocated_write(partition, hops):
                 return False
         options = (head, flags, its_level, its_ms, request_flags, condition, context)
@@ -233,14 +233,14 @@ class FastPath:
         head = b""
         namespace = self.namespaces.default or DEFAULTS
         if not key[0]:
-            head, namespace, _, key = self._locate(key, 0)
+            head, namespace, _, key = self.locate(key, 0)
         options = (head, flags, level, timeout_ms, request_flags, condition, context)
         plan = self._sets.get(options)
         if plan is None or plan.namespace is not namespace:
             plan = self._plan(options, message, namespace, 0)
         return plan, key
 
-    def _locate(self, key: bytes, hops: int) -> tuple[bytes, NamespaceSettings, int, bytes]:
+    def locate(self, key: bytes, hops: int) -> tuple[bytes, NamespaceSettings, int, bytes]:
         """Return a qualified key's namespace prefix, settings and partition, and the key with its layout."""
         namespace = self.namespaces.of(key)
         head = key[: NAME_AT + key[NAME_LENGTH_AT]]

@@ -6,8 +6,7 @@ that would have to wait for it makes it run at once. Consecutive operations that
 (``combined_writes``).
 
 Each write still gets its own reply or error. If the combined change cannot be stored, the writes run
-one by one. Of a turn's similar writes, a node parses and routes only the first of each key, or of each set of
-owners if they are in the default namespace.
+one by one.
 """
 
 from collections.abc import Callable
@@ -16,7 +15,6 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.cluster.placement.partitions import key_hash
 from dynacache.coordinator.request.forward import Forwarded, Forwarder
 from dynacache.coordinator.request.key_order import FORWARDED, WRITING
 from dynacache.coordinator.request.namespaces import RequestParser
@@ -31,11 +29,9 @@ from dynacache.datatypes.members import NotYet
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId, Message
-from dynacache.runtime.routes import Route
 from dynacache.types import Level
 from dynacache.wire.messages import (
     CALL,
-    COMMAND,
     DONE,
     ERROR,
     INCREMENT,
@@ -44,9 +40,8 @@ from dynacache.wire.messages import (
     RESULT,
     STAMP,
     TOUCH,
-    USER_KEY_LIMIT_BYTES,
 )
-from dynacache.wire.requests import ACCUMULATING, KEY_AT, RID_AT, field_of, keys_of, only_reads
+from dynacache.wire.requests import ACCUMULATING, KEY_AT, RID_AT, keys_of, only_reads
 
 _LIMIT_COUNT: Final = 1_024
 """Writes of one transaction."""
@@ -108,8 +103,6 @@ class Coalescer:
     parser: RequestParser
     gathered: dict[bytes, _KeyWrites | Forwarded] = attrs.field(factory=dict)
     """By the key as it was sent. For a key with another coordinator, the first write that was forwarded."""
-    _routed: dict[Route, _KeyWrites | Forwarded] = attrs.field(factory=dict, init=False)
-    """This turn's latest write of each route that would have been gathered, or forwarded, whatever its key."""
 
     def start(self, connection: ConnectionId, message: Message, request: Request, partition: int) -> None:
         """Run or gather a write. It runs at once if others queue behind it, or if it is the turn's last message."""
@@ -133,27 +126,12 @@ class Coalescer:
             return
         context.turn.at_end(self.flush)
         run = _Run.of(connection, message, request)
-        writes = self.gathered[key] = _KeyWrites(partition, [run], {connection: request.rid}, order.origin, deadline_s)
-        route = context.cluster.routes.route(partition)
-        if key[0] and route.first == context.cluster.node_id:
-            self._routed[route] = writes
+        self.gathered[key] = _KeyWrites(partition, [run], {connection: request.rid}, order.origin, deadline_s)
 
     def note_forward(self, key: bytes, forwarded: Forwarded) -> None:
-        """Let this turn's similar writes follow a forwarded one without being checked and routed here."""
+        """Let this turn's similar writes to a key follow a forwarded one without being checked and routed here."""
         self.updater.context.turn.at_end(self.flush)
         self.gathered.setdefault(key, forwarded)
-        message = forwarded.message
-        has_plain_key = key[0] and key == message[KEY_AT]
-        if not has_plain_key or forwarded.hops or forwarded.is_read:
-            return
-        parser = self.parser
-        default_level = parser.namespaces.of(key).write_level or parser.settings.default_write_level
-        if (field_of(message, "level") or default_level) == Level.ONE:  # any owner takes such an addition
-            return
-        route = parser.cluster.routes.route(key_hash(key) >> parser.cluster.partition_shift)
-        first_owner = parser.cluster.links.by_node.get(route.first)
-        if first_owner and first_owner.connection == forwarded.connection:  # the next owner depends on the partition
-            self._routed[route] = forwarded
 
     def offer(self, connection: ConnectionId, message: Message, hops: int) -> bool:
         """Let an unchecked request join, or else run the writes that it must follow. Return whether it has joined.
@@ -165,9 +143,9 @@ class Coalescer:
         if kind in ACCUMULATING and type(key) is bytes:
             writes = self.gathered.get(key)
             if writes is None:
-                return self._follow_route(connection, message, key, hops)
+                return False
             if isinstance(writes, Forwarded):
-                return self._follow(writes, writes.message[KEY_AT], connection, message, hops)
+                return self._follow(writes, connection, message, hops)
             if self._join(writes, connection, message, hops):
                 return True
         elif kind == TOUCH and type(key) is bytes:
@@ -180,8 +158,6 @@ class Coalescer:
                 return True
         elif kind in (STAMP, PING):
             return False
-        elif kind == COMMAND:  # it may change the settings with which they were parsed
-            self._routed.clear()
         for key in keys_of(message) or list(self.gathered):
             writes = self.gathered.get(key)
             if isinstance(writes, _KeyWrites) and connection in writes.lane_rids:
@@ -193,42 +169,12 @@ class Coalescer:
         """Run all gathered writes."""
         gathered = list(self.gathered.values())
         self.gathered.clear()
-        self._routed.clear()
         for writes in gathered:
             if isinstance(writes, _KeyWrites):
                 self.updater.context.turn.attempt(self._run, writes)
 
-    def _follow_route(self, connection: ConnectionId, message: Message, key: bytes, hops: int) -> bool:
-        """Gather or forward a write like a similar one on another key with the same owners. Return whether it was."""
-        context = self.updater.context
-        order = context.key_order
-        if not key or not key[0] or order.key_locks.is_active:
-            return False
-        cluster = context.cluster
-        partition = key_hash(key) >> cluster.partition_shift
-        first = self._routed.get(cluster.routes.route(partition))
-        if not isinstance(first, _KeyWrites):
-            return first is not None and self._follow(first, key, connection, message, hops)
-        lanes = order.lanes.get(connection)
-        if lanes is None or key in lanes or len(key) > USER_KEY_LIMIT_BYTES or cluster.state.is_stopping:
-            return False
-        similar = first.runs[0]
-        if not can_combine(message, similar.message):
-            return False
-        rid = message[RID_AT]
-        operand = operand_of(message)
-        run = _Run(message, with_operand(similar.request, rid, key, operand), [(connection, rid)], [operand])
-        context.turn.counters.writes += 1
-        order.begin(connection, rid, (key,), WRITING)
-        deadline_s = first.deadline_s if order.origin is first.origin else self.forwarder.lateness.deadline_s(message)
-        self.gathered[key] = _KeyWrites(partition, [run], {connection: rid}, order.origin, deadline_s)
-        return True
-
-    def _follow(self, first: Forwarded, full_key: bytes, connection: ConnectionId, message: Message, hops: int) -> bool:
-        """Forward a write along with an earlier one of this turn, if they are similar. Return whether they were.
-
-        ``full_key`` is its key with the namespace's layout.
-        """
+    def _follow(self, first: Forwarded, connection: ConnectionId, message: Message, hops: int) -> bool:
+        """Forward a request along with an earlier one of this turn, if they are similar. Return whether they were."""
         order = self.updater.context.key_order
         rid = message[RID_AT]
         key = message[KEY_AT]
@@ -243,8 +189,9 @@ class Coalescer:
         fields = list(message)
         if not can_combine(fields, first.message):
             return False
-        fields[KEY_AT] = full_key
-        self.forwarder.follow(first, connection, fields)
+        fields[KEY_AT] = first.message[KEY_AT]  # with the namespace's layout
+        forwarded = self.forwarder.send_to(first.connection, connection, fields, first.timeout_ms, hops)
+        forwarded.is_read = first.is_read
         order.begin(connection, rid, (key,), FORWARDED, first.is_read)
         return True
 

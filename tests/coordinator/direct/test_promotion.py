@@ -14,8 +14,9 @@ from dynacache.events import LoopLag
 from dynacache.namespaces.names import qualify
 from dynacache.runtime.in_flight import Pending, Promotion
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import COMMAND, DELETE, GET, SET, WRITE_MANY
+from dynacache.wire.messages import CALL, COMMAND, DELETE, GET, INCREMENT, SET, WRITE_MANY
 from tests.coordinator.direct.rig import DirectCluster
+from tests.coordinator.ttl_requests import NUMBERS
 
 SEEDS = range(18)
 FORWARDED_SEEDS = [*SEEDS[6:9], *SEEDS[12:15]]
@@ -23,6 +24,12 @@ ADMITTED_LATE_SEEDS = SEEDS[9:]
 PROTOCOLS_BY_SEED = {15: "redis", 16: "http", 17: "redis cluster"}
 STEPS_S = (0.0, 0.0015, 0.0025)
 """When a fault comes: while the writes travel, while the acknowledgements do, and after those."""
+
+
+def addition(key, timeout_ms, ttl_ms):
+    if key[-1] % 2:
+        return [INCREMENT, key, 1, 0, timeout_ms, ttl_ms]
+    return [CALL, key, NUMBERS["hash.set"], [[b"\1field", 1, b"%d" % timeout_ms]], 0, timeout_ms, ttl_ms]
 
 
 @attrs.define
@@ -37,11 +44,14 @@ class Scene:
     is_many: bool
     step_s: float
     deletes: bool
+    adds: bool
 
     def send(self, timeout_ms=2_000):
         random = self.random
         ttl_ms, tags = random.choice([0, 60_000]), random.choice([None, [b"tag"]])
-        if self.deletes and self.is_many:
+        if self.adds:
+            requests = [addition(key, timeout_ms, ttl_ms) for key in self.keys]
+        elif self.deletes and self.is_many:
             requests = [[WRITE_MANY, self.keys, None, 0, timeout_ms, 0, random.randbytes(8), None]]
         elif self.deletes:
             requests = [[DELETE, key, 0, timeout_ms, 0, 0, None, random.randbytes(8)] for key in self.keys]
@@ -150,7 +160,7 @@ PROMOTIONS = {
 }
 
 
-def history(fault, seed, *, is_direct, deletes=False):
+def history(fault, seed, *, is_direct, deletes=False, adds=False):
     """Yield what clients and stores show at several times after a fault."""
     random = Random(seed)
     cluster = DirectCluster(3 if seed < 3 else 5, repair=False, is_direct=is_direct)
@@ -159,11 +169,12 @@ def history(fault, seed, *, is_direct, deletes=False):
     is_forwarded = seed in FORWARDED_SEEDS
     protocol = PROTOCOLS_BY_SEED.get(seed, "native")
     cluster.connect("n1", protocol)
-    namespace = random.choice(["", "app"])
-    is_many = seed % 2 == 0 and protocol == "native" and not is_forwarded
+    namespace = "" if adds else random.choice(["", "app"])
+    is_many = seed % 2 == 0 and protocol == "native" and not (is_forwarded or adds)
     cluster.ask("n1", [COMMAND, "namespace_set", {"name": "app", "options": {"default_ttl_ms": 90_000}}], 1.0003)
     owners = {key: cluster.owners(key) for key in (qualify(namespace, b"k%d" % number) for number in range(30))}
-    own_keys = [key for key in owners if "n1" in owners[key][: 1 if is_many or is_forwarded or deletes else 3]]
+    places = 1 if is_many or is_forwarded or deletes or adds else 3
+    own_keys = [key for key in owners if "n1" in owners[key][:places]]
     entry = min(set(cluster.nodes) - set(owners[own_keys[0]])) if is_forwarded else "n1"
     own_keys = [key for key in own_keys if not is_forwarded or entry not in owners[key]]
     keys = random.choices(own_keys, k=random.choice([1, 4]))
@@ -172,8 +183,13 @@ def history(fault, seed, *, is_direct, deletes=False):
         keys = list(dict.fromkeys(keys))
         cluster.ask_many("n1", [[SET, key, 1, b"old"] for key in keys])
         node.counters.direct_sets = 0
+    if adds:
+        keys = list(dict.fromkeys(keys))
+        for _ in range(2):  # the first extension of a TTL reads a quorum
+            cluster.ask_many("n1", [addition(key, 0, 60_000) for key in keys])
+        node.counters.direct_additions = 0
     cluster.replies.clear()
-    fault(Scene(cluster, entry, random, keys, peers, is_many, STEPS_S[seed % 3], deletes))
+    fault(Scene(cluster, entry, random, keys, peers, is_many, STEPS_S[seed % 3], deletes, adds))
     for seconds in (0.03, 0.3, 0.3, 1.8):
         cluster.run(seconds)
         standby = {name: set(each.cluster.routes.standby) for name, each in cluster.nodes.items()}
@@ -183,7 +199,8 @@ def history(fault, seed, *, is_direct, deletes=False):
         yield replies, cluster.versions(keys), standby
     flights = node.direct_writes.flights
     if not (is_forwarded and fault is ring_change):  # those are sent again, when their owners may be changing
-        assert node.counters.direct_sets + node.counters.direct_deletes == is_direct * len(keys)
+        counters = node.counters
+        assert counters.direct_sets + counters.direct_deletes + counters.direct_additions == is_direct * len(keys)
     assert (flights.by_id, flights.unanswered_cost, node.key_order.sets) == ({}, 0, {})
     assert len(cluster.replies) > (1 if is_many else len(keys))
 
@@ -209,6 +226,14 @@ def test_a_flight_ends_as_the_writes_of_a_turn_do(fault):
 def test_a_flight_of_deletes_ends_as_those_of_a_turn_do(fault):
     for seed in (0, 1, 4, 5, 6, 10, 14, 15):
         direct, turns = (list(history(fault, seed, is_direct=each, deletes=True)) for each in (True, False))
+        assert direct == turns, seed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", [no_fault, *PROMOTIONS])
+def test_a_flight_of_additions_ends_as_their_transactions_do(fault):
+    for seed in (0, 1, 4, 5, 6, 10, 14, 15):
+        direct, turns = (list(history(fault, seed, is_direct=each, adds=True)) for each in (True, False))
         assert direct == turns, seed
 
 

@@ -5,7 +5,7 @@ import pytest
 from sim.directed.promotions import steady
 from sim.runner.run import draw_scenario, run_scenario
 from sim.tools.planted.pure import call_in_pure_build
-from sim.world.paths import DIRECT_SETS, RELAYED_GETS, SETS, summary
+from sim.world.paths import ADDITIONS, DIRECT_ADDITIONS, DIRECT_SETS, RELAYED_GETS, SETS, summary
 
 
 @pytest.mark.parametrize(("direct_writes", "compiled_loop"), [(True, True), (True, False), (False, True)])
@@ -24,8 +24,9 @@ def test_the_options_choose_the_paths(direct_writes, compiled_loop):
     assert ("a call of the loop took a further arrival" in coverage) == compiled_loop
 
 
-def test_the_summary_gives_the_share_of_direct_sets():
-    assert summary({SETS: 8, DIRECT_SETS: 6, RELAYED_GETS: 3}) == "75% of 8 sets were direct, and 3 gets were relayed"
+def test_the_summary_gives_the_shares_of_direct_writes():
+    line = summary({SETS: 8, DIRECT_SETS: 6, ADDITIONS: 4, DIRECT_ADDITIONS: 2, RELAYED_GETS: 3})
+    assert line == "75% of 8 sets were direct, as were 50% of 4 additions, and 3 gets were relayed"
     assert summary({}).startswith("0% of 0 sets")
 
 
