@@ -1,9 +1,11 @@
 """A workload like that of production: no receipts, and short faults on an otherwise healthy cluster.
 
-Each fault begins in the middle of a burst of sets and gets, so that flights and relayed gets are under way.
+Each fault begins in the middle of a burst of sets, additions and gets, so flights and relayed gets are under way.
 """
 
 from collections.abc import Iterator
+from functools import partial
+from itertools import cycle, islice
 from typing import Any, Final
 
 import attrs
@@ -26,6 +28,8 @@ _BURST_CALLS: Final = 24
 _BURST_DELAYS: Final = 8
 """A burst lasts for this many mean delays, and its fault begins after three quarters of it."""
 _READ_SHARE: Final = 0.4
+_FIRST_ADDITION_NUMBER: Final = 55_000
+_NEIGHBOR_TRIES: Final = 200
 
 
 @attrs.frozen
@@ -44,13 +48,35 @@ def _bursts(options: Options) -> Iterator[_Burst]:
 
 def draw(options: Options, draws: Draws) -> list[Operation]:
     """Return the calls of the bursts."""
-    return [_call(options, draws, burst, step) for burst in _bursts(options) for step in range(_BURST_CALLS)]
+    calls = [_call(options, draws, burst, step) for burst in _bursts(options) for step in range(_BURST_CALLS)]
+    return calls + [each for burst in _bursts(options) for each in _additions(options, draws, burst)]
+
+
+def _time_s(options: Options, burst: _Burst, step: int) -> float:
+    return burst.fault_s + (step / _BURST_CALLS - 0.75) * _BURST_DELAYS * options.delay_mean_s
+
+
+def _additions(options: Options, draws: Draws, burst: _Burst) -> Iterator[Operation]:
+    """Yield writes to a counter and a set that have the burst's owners. The first two create them, a second earlier."""
+    owners_for = partial(owners_of, options, node_names(options))
+    keys = (b"%b:%d" % (burst.key, number) for number in range(_NEIGHBOR_TRIES))
+    neighbors = list(islice((key for key in keys if set(owners_for(key)) == set(owners_for(burst.key))), 2))
+    for step, key in zip(range(_BURST_CALLS), cycle(neighbors), strict=False):
+        number = _FIRST_ADDITION_NUMBER + burst.index * _BURST_CALLS + step
+        client = draws.stream("burst call", number).integer(0, options.clients - 1)
+        at_s = burst.fault_s - 1.0 if step < len(neighbors) else _time_s(options, burst, step)
+        if key == neighbors[0]:
+            arguments: dict[str, Any] = {"level": options.write_level, "delta": 1}
+            yield Operation(number, at_s, client, OperationKind.INCREMENT, key, arguments)
+        else:
+            arguments = {"level": options.write_level, "call": "set.add", "given": [[b"%d" % step]]}
+            yield Operation(number, at_s, client, OperationKind.CALL, key, arguments)
 
 
 def _call(options: Options, draws: Draws, burst: _Burst, step: int) -> Operation:
     number = _FIRST_NUMBER + burst.index * _BURST_CALLS + step
     stream = draws.stream("burst call", number)
-    at_s = burst.fault_s + (step / _BURST_CALLS - 0.75) * _BURST_DELAYS * options.delay_mean_s
+    at_s = _time_s(options, burst, step)
     client = stream.integer(0, options.clients - 1)
     if stream.chance(_READ_SHARE):
         return Operation(number, at_s, client, OperationKind.GET, burst.key, {"level": options.read_level})

@@ -18,7 +18,6 @@ from dynacache.bench.load.resp import encode_command
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.dispatch.fast_path import FastPath
 from dynacache.coordinator.read.local import LocalReader
-from dynacache.coordinator.transaction.coalescing import Coalescer
 from dynacache.coordinator.write import replica
 from dynacache.gateway.http.shortcuts import Shortcuts
 from dynacache.node.services.direct_reads import DirectReads
@@ -83,6 +82,7 @@ def cases(cluster, cache, http, redis):
     no_direct = [(DirectReads, "read", lambda *_: None), (LocalReader, "get", lambda *_: None)]
     new_keys = map(str, itertools.count())
     no_first_cell = [(fast_paths, "enabled", False), (replica, "is_first_cell", lambda _: False)]
+    no_updates = [(server.node.dispatcher, "serve_update", lambda *_: False) for server in cluster.servers]
 
     def through_two_nodes():
         cache.delete_many(SHARED_KEYS)
@@ -105,7 +105,7 @@ def cases(cluster, cache, http, redis):
         "dominance": (through_two_nodes, [(packed, "dominating", lambda *_: None)]),
         "successors": (partial(cache.increment, "count"), [(engine, "successor", lambda *_: None)]),
         "first cell": (lambda: cache.increment(next(new_keys), ttl=60), no_first_cell),
-        "shared routes": (redis_increments, [(Coalescer, "_follow_route", lambda *_: False)]),
+        "direct updates": (redis_increments, no_updates),
         "inside functions": (partial(cache.hash("hash").set, "field", VALUE), [(fast_paths, "enabled", False)]),
         "inline Redis commands": (redis_sets, [(InlineCommands, "start", lambda *_: 0)]),
         "HTTP shortcuts": (http_get, [(Shortcuts, "start", lambda *_: None)]),

@@ -7,7 +7,7 @@ import pytest
 from dynacache.runtime.in_flight import Promotion
 from sim.runner.run import run
 from sim.scenario.drawn_options import draw
-from sim.world.paths import DIRECT_SETS, RELAYED_GETS, SETS, flight_promoted
+from sim.world.paths import ADDITIONS, DIRECT_ADDITIONS, DIRECT_SETS, RELAYED_GETS, SETS, flight_promoted
 
 
 def test_a_fifth_of_the_seeds_look_like_production_and_a_quarter_lack_the_direct_write():
@@ -24,5 +24,6 @@ def test_most_sets_are_direct_and_faults_meet_flights():
         assert (result.verdict, result.violations) == ("held", ())
         coverage.update(result.coverage)
     assert coverage[DIRECT_SETS] > coverage[SETS] / 2
+    assert coverage[DIRECT_ADDITIONS] > coverage[ADDITIONS] / 3
     assert coverage[RELAYED_GETS]
     assert coverage[flight_promoted(Promotion.LOST_LINK)] + coverage[flight_promoted(Promotion.SLOW_PEER)]
