@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from dynacache.coordinator.direct.additions import Additions
 from dynacache.coordinator.direct.promotion import PendingFlight
 from dynacache.coordinator.direct.runs import Rule, Runs
 from dynacache.coordinator.request.relayed import Relayed
@@ -18,6 +19,7 @@ from dynacache.wire.peers import Write
 from ...directed.promotions import FLIGHTS, GETS, steady
 from ...recording.history import OperationKind
 from ...runner.run import Scenario
+from ...workload import carried_ttls
 from .bug import Bug, Patch
 
 _SEED = 1
@@ -73,6 +75,18 @@ def _stalled_disks() -> Scenario:
     return script.scenario(9.0)
 
 
+def _incremented_after_a_missed_delete() -> Scenario:
+    """The first owner has not yet noticed that its link to the second is broken."""
+    script = steady(_SEED, carried_ttls=True, replica_timeout_ms=50)
+    owners = script.owners()
+    (key,) = script.keys_of(owners, 1, carried_ttls.KEY_PREFIX)
+    script.at(2.5, OperationKind.INCREMENT, key, delta=1)
+    script.between(3.0, 6.0, [owners[0]], [owners[1]])
+    script.at(3.01, OperationKind.DELETE, key, owner=1)
+    script.at(3.1, OperationKind.INCREMENT, key, delta=2)
+    return script.scenario(8.0)
+
+
 def _forgets_peers(broken: Promotion, original: Callable[..., Any]) -> Callable[..., Any]:
     def as_group(self: PendingFlight, cause: Promotion) -> Any:
         if cause is broken:
@@ -116,6 +130,12 @@ BUGS = (
         "a flight does not wait for the first owner", "I24",
         "any quorum answers a direct set",
         (Patch(Rule, "is_met", _any_quorum),), _through_the_second, _writes_directly,
+    ),
+    Bug(
+        "a direct addition is not corrected", "I1",
+        "a promoted flight has no transaction for its increment, so a replica's report of a missed delete is ignored",
+        (Patch(Additions, "_transaction_of", lambda _: lambda *_: None),),
+        _incremented_after_a_missed_delete, _writes_directly,
     ),
     Bug(
         "a direct set loses its tags", "I3",

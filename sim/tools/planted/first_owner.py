@@ -6,7 +6,6 @@ from typing import Any
 import attrs
 
 from dynacache import features
-from dynacache.coordinator.direct.additions import Additions
 from dynacache.coordinator.dispatch import many
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.request.parse import Request
@@ -163,12 +162,6 @@ BUGS = (
         "a replica acknowledges a plain increment that a delete, which its coordinator missed, has superseded",
         (Patch(replica, "find_missed_overwrite", lambda original: lambda *_: None),), _incremented_after_a_missed_set,
         lambda scenario: scenario.options.carried_ttls,
-    ),
-    Bug(
-        "a direct addition is not corrected", "I1",
-        "a promoted flight has no transaction for its increment, so a replica's report of a missed delete is ignored",
-        (Patch(Additions, "_transaction_of", lambda original: lambda *_: None),), _incremented_after_a_missed_set,
-        lambda scenario: scenario.options.carried_ttls and scenario.options.direct_writes,
     ),
     Bug(
         "a lost increment is not applied again", "I1",
