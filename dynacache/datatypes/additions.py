@@ -5,34 +5,51 @@ None, and changes nothing, if the record is unusual or that transaction would re
 keeps the key's expiry, and 0 removes it.
 """
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
-from dynacache import features
-from dynacache.datatypes.counter import _count_on
-from dynacache.datatypes.members import Call
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.datatypes.sums import check_increment
-from dynacache.datatypes.visible_members import visible_members
+from dynacache.datatypes.operations import LIST, OPERATIONS
+from dynacache.datatypes.positions import pushed
 from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.collections.settled import settled
-from dynacache.versioning.layout import LOCAL_AT, OWN_BASE
-from dynacache.versioning.records.ttl_extension import extends, lacks_mark
+from dynacache.versioning.collections.settled import fits_page, open_settled
+from dynacache.versioning.records.counters import count_on
+from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM
 
-_NAMES: Final = ("hash.set", "set.add", "list.push_left", "list.push_right")
-PUTS: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _NAMES)
-"""The operations whose new members follow from their arguments alone."""
-_UNUSED: Any = None
+
+def _fields(entries: list[Any], time: int, incarnation: int) -> dict[bytes, bytes]:
+    payloads = {}
+    for at in range(0, len(entries), 3):
+        field, flags, payload = entries[at : at + 3]
+        payloads[field] = flags.to_bytes() + payload
+    return payloads
+
+
+def _members(members: list[Any], time: int, incarnation: int) -> dict[bytes, bytes]:
+    return dict.fromkeys(members, b"")
+
+
+def _elements(left: bool, values: list[Any], time: int, incarnation: int) -> dict[bytes, bytes]:
+    return dict(zip(pushed(time, incarnation, len(values), left), values[::-1] if left else values, strict=True))
+
+
+_BY_NAME: Final[dict[str, Callable[[list[Any], int, int], dict[bytes, bytes]]]] = {
+    "hash.set": _fields,
+    "set.add": _members,
+    "list.push_left": partial(_elements, True),
+    "list.push_right": partial(_elements, False),
+}
+PUTS: Final = {number: _BY_NAME[each.name] for number, each in OPERATIONS.items() if each.name in _BY_NAME}
+"""The operations whose members follow from their arguments alone, and the functions that give their payloads."""
 
 
 def count(
     held: bytes, issuer: ActorIssuer, delta: int, time: int, expire_ms: int | None, now_ms: int
 ) -> tuple[bytes, bytes, int] | None:
-    """Increment a counter. Raises InvalidRequest."""
-    check_increment(delta)
-    if type(delta) is not int or not held[LOCAL_AT] & OWN_BASE:
+    """Increment a counter."""
+    if type(delta) is not int or not INTEGER_MINIMUM <= delta <= INTEGER_MAXIMUM:
         return None
-    counted = _count_on(held, issuer.writer, delta, time, expire_ms, now_ms, False, features.NEWEST_VERSION)
-    return None if counted is None or (extends(held, counted[0], now_ms) and lacks_mark(held)) else counted
+    return count_on(held, issuer.writer, delta, time, expire_ms, now_ms, True)
 
 
 def put(
@@ -40,13 +57,15 @@ def put(
 ) -> tuple[bytes, bytes, int] | None:
     """Apply one of ``PUTS`` with unchecked arguments to a small collection. Raises InvalidRequest."""
     row = OPERATIONS[operation]
-    live = settled(held) if type(held) is bytes and type(arguments) in (list, tuple) else None
+    live = open_settled(held) if type(held) is bytes and type(arguments) in (list, tuple) else None
     if live is None or live.type_code != row.type_code or 0 < live.expire_ms <= now_ms:
         return None
-    own_dots = live.own_dots(issuer)
-    if own_dots is None:
+    (items,) = row.check(arguments)
+    payloads = PUTS[operation](items, time, issuer.incarnation)
+    written = live.put(payloads, issuer, time, now_ms, expire_ms) if fits_page(payloads) else None
+    if written is None:
         return None
-    members = visible_members(b"", row.type_code, live.pages(), _UNUSED)
-    outcome = row.operate(members, row.check(arguments), Call(time, now_ms, issuer.incarnation, None, _UNUSED))
-    records = live.edit(outcome.changes, own_dots, time, now_ms, expire_ms) if outcome.changes else None
-    return None if records is None or type(records[0]) is not bytes else (*records, outcome.result)
+    stored, delta, size = written
+    if type(stored) is not bytes:  # it now has several pages
+        return None
+    return stored, delta, size if row.type_code == LIST else size - live.count

@@ -6,13 +6,13 @@ are the sides of a network partition, and the numbers are seconds.
 
 1. The later change wins, and at equal dates the longer TTL (``ttl_rank``). A sets an hour at 1, and B a minute at 2:
    the key gets the minute. ``kernel.merge`` applies this, and so do the fast paths ``packed._by_stamps`` and
-   ``fast_merge._has_later_ttl``. ``addition_checks`` and ``checked_writes`` ask ``has_change_after``.
+   ``counters._has_later_ttl``. ``addition_checks`` and ``checked_writes`` ask ``has_change_after``.
 2. A new change is dated after those that it has seen (``next_ttl_time``). A node whose clock shows 4 replaces a change
    from 5: it dates its own just after 5. ``datatypes.counter`` and ``datatypes.collections`` call this, and the fast
-   paths ``counter._count_on`` and ``Settled._next_version`` repeat it.
+   paths ``counters.count_on`` and ``Settled._written`` repeat it.
 3. A value's write counts as a change, and a collection's default TTL as the oldest one (``date_of_ttl``,
    ``DEFAULT_TTL_TIME``). A touches a hash at 1, and B creates it at 2 with its namespace's default: A's TTL holds.
-   Increments and appends pass that date on (``inherited_ttl_time``, and the fast path ``counter._count_on``).
+   Increments and appends pass that date on (``inherited_ttl_time``, and the fast path ``counters.count_on``).
 4. A TTL merges apart from the content, unless it was over before that was written (``with_later_ttl``). A touches a
    counter at 1, and B increments it at 2: the sum has A's TTL. The cells of a counter share one TTL, and so do the
    versions of a collection (``ttl_source``). ``kernel`` and ``expiry`` apply this.

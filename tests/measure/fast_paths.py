@@ -22,7 +22,7 @@ from dynacache.coordinator.write import replica
 from dynacache.gateway.http.shortcuts import Shortcuts
 from dynacache.node.services.direct_reads import DirectReads
 from dynacache.redis.inline import InlineCommands
-from dynacache.storage import engine, markers
+from dynacache.storage import markers, overwrites
 from dynacache.versioning.hybrid_clock import timestamp_at
 from dynacache.versioning.records import packed
 from dynacache.wire.marker_names import FLUSH
@@ -81,7 +81,8 @@ def cases(cluster, cache, http, redis):
     set_many = partial(cache.set_many, dict.fromkeys(KEYS, VALUE))
     no_direct = [(DirectReads, "read", lambda *_: None), (LocalReader, "get", lambda *_: None)]
     new_keys = map(str, itertools.count())
-    no_first_cell = [(fast_paths, "enabled", False), (replica, "is_first_cell", lambda _: False)]
+    no_first_cell = [(fast_paths, "enabled", False)]
+    no_first_cell += [(each, "is_first_write", lambda _: False) for each in (replica, overwrites)]
     no_updates = [(server.node.dispatcher, "serve_update", lambda *_: False) for server in cluster.servers]
 
     def through_two_nodes():
@@ -103,7 +104,7 @@ def cases(cluster, cache, http, redis):
         "plain set": (partial(set_many, level="one"), [(FastPath, "set", lambda *_: False)]),
         "overwrites": (set_many, [(server.node.engine, "overwrites", NoOverwrites()) for server in cluster.servers]),
         "dominance": (through_two_nodes, [(packed, "dominating", lambda *_: None)]),
-        "successors": (partial(cache.increment, "count"), [(engine, "successor", lambda *_: None)]),
+        "successors": (partial(cache.increment, "count"), [(overwrites, "successor", lambda *_: None)]),
         "first cell": (lambda: cache.increment(next(new_keys), ttl=60), no_first_cell),
         "direct updates": (redis_increments, no_updates),
         "inside functions": (partial(cache.hash("hash").set, "field", VALUE), [(fast_paths, "enabled", False)]),

@@ -87,6 +87,10 @@ def deliveries(random, write):
                 yield held, sent, times
 
 
+def takes(engine, record, now_ms):
+    return not list(engine.overwrites.merge([KEY, record], 32, lambda _: 0, now_ms))
+
+
 def raise_some(random, times, *all_markers):
     margin = random.choice([0, 20 << 16])
     for kind, argument in random.sample(SCOPES, random.choice([1, 2])):
@@ -129,7 +133,7 @@ def test_a_successor_is_stored_as_the_general_merge_would_before_and_after_the_s
                 if sweeps:
                     engine.invalidation.sweep(now_ms, 1_000)
                     assert engine.invalidation.is_swept
-            was_taken = fast.merge_successor(0, KEY, sent, now_ms)
+            was_taken = takes(fast, sent, now_ms)
             if was_taken:
                 with patch.object(fast_paths, "enabled", False):
                     general.merge(0, KEY, sent, now_ms)
@@ -150,7 +154,7 @@ def test_a_late_successor_with_an_invalidated_member_is_left_to_the_general_merg
     engine.invalidation.sweep(START_MS, 1_000)
     assert engine.invalidation.is_swept
     assert successor(engine.peek(0, KEY), sent) is not None
-    assert not engine.merge_successor(0, KEY, sent, START_MS)
+    assert not takes(engine, sent, START_MS)
 
 
 def test_an_increment_does_not_bring_in_a_subtotal_that_began_before_a_marker():

@@ -31,6 +31,7 @@ from dynacache.versioning.attachments import (
     union_tags,
     value_start,
 )
+from dynacache.versioning.encoding import read_stamp_time
 from dynacache.versioning.kernel import TAGGED
 
 _HEAD: Final = struct.Struct(">QIIQ")
@@ -51,9 +52,6 @@ _SINCE_MARK: Final = 0x20
 LEAST_MARK: Final = _SINCE_MARK
 """The smallest value of that byte with any flag set."""
 _TIME: Final = struct.Struct(">Q")
-
-read_marked_time = struct.Struct(">16xQ").unpack_from
-"""Returns a tuple that holds the hybrid time of a cell, with its origin flags."""
 
 Cells = bytes | list[bytes]
 """A member's cells: one, or several sorted by dot. In a delta, an empty list removes the member."""
@@ -114,7 +112,7 @@ def cell_head(cell: bytes) -> tuple[int, Dot]:
 
 def cell_time(cell: bytes) -> int:
     """Return the hybrid time of a cell."""
-    time: int = read_marked_time(cell)[0]
+    time: int = read_stamp_time(cell)[0]
     return time % TIME_LIMIT
 
 
@@ -125,7 +123,7 @@ def cell_payload(cell: bytes) -> bytes:
 
 def cell_origin(cell: bytes) -> tuple[int, bytes]:
     """Return the time of a cell's oldest content, and its packed tags."""
-    time: int = read_marked_time(cell)[0]
+    time: int = read_stamp_time(cell)[0]
     if time < TIME_LIMIT:
         return time, b""
     start = CELL_BYTES
@@ -199,7 +197,7 @@ def change_members(
         else:
             contents[member] = after
             difference ^= cells_digest(member, after)
-            if (time := _oldest(after)) < oldest:
+            if (time := oldest_cell_time(after)) < oldest:
                 oldest = time
     return difference, oldest
 
@@ -217,14 +215,15 @@ def oldest_of(members: dict[bytes, Cells]) -> int:
     oldest = NEVER_OLD
     for cells in members.values():
         if cells:
-            oldest = min(oldest, _oldest(cells))
+            oldest = min(oldest, oldest_cell_time(cells))
     return oldest
 
 
-def _oldest(cells: Cells) -> int:
+def oldest_cell_time(cells: Cells) -> int:
+    """Return the time of the oldest content of one member."""
     if type(cells) is not bytes:
         return min([cell_origin(cell)[0] for cell in listed(cells)], default=NEVER_OLD)
-    time: int = read_marked_time(cells)[0]
+    time: int = read_stamp_time(cells)[0]
     return time if time < TIME_LIMIT else cell_origin(cells)[0]
 
 

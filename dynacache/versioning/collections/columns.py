@@ -1,12 +1,12 @@
-# cython: annotation_typing=False, binding=False, auto_pickle=False, overflowcheck=True
 """Columns: immutable sequences of byte strings, stored compactly.
 
 Dots, timestamps, ids and list positions have equal lengths and differ in a few bytes. ``Rows`` stores only those bytes.
 Any other column is a plain list. The loops over bytes are meant to be compiled, with bounds checks.
 """
 
-from itertools import compress
 from typing import Any, Final
+
+from dynacache.versioning.encoding import filled, picked, with_part
 
 WIDTH_LIMIT: Final = 48
 """Longer items stay in a list, which bounds how much a column can grow when it is unpacked."""
@@ -34,13 +34,11 @@ class Rows:
     def __getitem__(self, index: int) -> bytes:
         if not 0 <= index < self.count:
             raise IndexError(index)
-        return self._joined(index, index + 1)
+        return self._row(index)
 
     def between(self, start: int, stop: int) -> list[bytes]:
         """Return a range of rows, which must exist."""
-        width = len(self.template)
-        joined = self._joined(start, stop)
-        return [joined[width * index : width * index + width] for index in range(stop - start)]
+        return [self._row(index) for index in range(start, stop)]
 
     def find(self, row: bytes) -> int:
         """Return the first index of a row, or -1."""
@@ -63,35 +61,18 @@ class Rows:
                 return rows_of(items)
             parts += part
         size = len(self.offsets)
-        data = self.data[: size * start] + parts + self.data[size * stop :]
+        data = with_part(self.data, size * start, size * stop, parts)
         return Rows(self.count + len(rows) - (stop - start), self.template, self.offsets, data)
 
     def _part(self, row: bytes) -> bytes | None:
         """Return a row's bytes at the offsets, or None if it differs from the template elsewhere."""
         if len(row) != len(self.template):
             return None
-        part = bytearray(len(self.offsets))
-        at = 0
-        for offset in range(len(row)):
-            if at < len(self.offsets) and self.offsets[at] == offset:
-                byte = row[offset]
-                part[at] = byte
-                at += 1
-            elif row[offset] != self.template[offset]:
-                return None
-        return bytes(part)
+        part = picked(row, self.offsets)
+        return part if filled(self.template, self.offsets, part, 0) == row else None
 
-    def _joined(self, start: int, stop: int) -> bytes:
-        """Return a range of rows as one byte string."""
-        width = len(self.template)
-        size = len(self.offsets)
-        rows = bytearray(self.template * (stop - start))
-        for at in range(size):
-            offset = self.offsets[at]
-            for index in range(stop - start):
-                byte = self.data[size * (start + index) + at]
-                rows[width * index + offset] = byte
-        return bytes(rows)
+    def _row(self, index: int) -> bytes:
+        return filled(self.template, self.offsets, self.data, len(self.offsets) * index)
 
 
 Column = Rows | list[bytes]
@@ -108,20 +89,17 @@ def rows_of(items: list[bytes]) -> Column:
     width = len(template)
     if width > WIDTH_LIMIT:
         return items
-    differs = bytearray(width)
     for item in items:
         if len(item) != width:
             return items
-        for offset in range(width):
+    differing = []
+    for offset in range(width):
+        for item in items:
             if item[offset] != template[offset]:
-                differs[offset] = 1
-    offsets = bytes(compress(range(width), differs))
-    data = bytearray()
-    for item in items:
-        for offset in offsets:
-            byte = item[offset]
-            data.append(byte)
-    return Rows(len(items), template, offsets, bytes(data))
+                differing.append(offset)
+                break
+    offsets = bytes(differing) if differing else b""
+    return Rows(len(items), template, offsets, b"".join([picked(item, offsets) for item in items]))
 
 
 def between(column: Column, start: int, stop: int) -> list[bytes]:
@@ -143,21 +121,26 @@ def index_of(column: Column, item: bytes) -> int:
     """Return the first index of an item, or -1."""
     if isinstance(column, list):
         return column.index(item) if item in column else -1
-    return column.find(item)
+    rows = column
+    return rows.find(item)
 
 
 def spliced(column: Column, start: int, stop: int, items: list[bytes]) -> Column:
     """Return a column with ``items`` in place of a range."""
     if not isinstance(column, list):
-        return column.spliced(start, stop, items)
-    changed = column.copy()
+        rows = column
+        return rows.spliced(start, stop, items)
+    changed = list(column)
     changed[start:stop] = items
     return rows_of(changed) if len(changed) > len(column) and not len(changed) % _LEAST_ROWS else changed
 
 
 def to_fields(column: Column) -> list[Any]:
     """Return a column that is not empty as a list for msgpack."""
-    return column if isinstance(column, list) else [column.count, column.template, column.offsets, column.data]
+    if isinstance(column, list):
+        return column
+    rows = column
+    return [rows.count, rows.template, rows.offsets, rows.data]
 
 
 def from_fields(fields: list[Any]) -> Column:

@@ -1,18 +1,25 @@
-"""Joins the deltas of consecutive writes to a collection, in time linear in their size."""
+"""Encodes the delta of a write to a collection (``record``), and joins consecutive ones in linear time."""
 
 from collections.abc import Sequence
 
 import msgpack
 
-from dynacache.versioning.collections.cells import Cells, listed
+from dynacache.versioning.collections.cells import Cells, digest_of, listed, oldest_of
 from dynacache.versioning.collections.packed_pages import members_at
-from dynacache.versioning.collections.pages import unpack_page
-from dynacache.versioning.collections.record import pack_delta
-from dynacache.versioning.encoding import pack
-from dynacache.versioning.layout import COLLECTED_HEAD, ENTRY_BYTES, HEADER, HEADER_BYTES
+from dynacache.versioning.collections.pages import DIGEST_BYTES, unpack_page
+from dynacache.versioning.encoding import pack, pack_counts, pack_header
+from dynacache.versioning.layout import COLLECTED_HEAD, ENTRY_BYTES, HEADER, HEADER_BYTES, MANY
 
 _VERSIONS_AT = HEADER_BYTES + COLLECTED_HEAD.size
 """The delta of a write has no clock."""
+
+
+def pack_delta(flags: int, newest: int, expire_ms: int, versions: bytes, members: dict[bytes, Cells]) -> bytes:
+    """Encode a delta whose cloud and versions are packed already."""
+    digest = digest_of(members).to_bytes(DIGEST_BYTES)
+    header = pack_header(0, MANY, flags, 0, 0, newest, expire_ms, oldest_of(members))
+    counts = pack_counts(0, len(members), len(versions))
+    return header + counts + digest + versions + pack([[b""], digest + pack(members)])
 
 
 def joined(deltas: Sequence[bytes]) -> bytes:

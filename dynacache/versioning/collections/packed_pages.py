@@ -1,4 +1,3 @@
-# cython: annotation_typing=False, binding=False, auto_pickle=False
 """The packed form of a small set, hash, sorted set or list. It exists only inside a process.
 
 In a record it takes the place of the pages, behind an unchanged head::
@@ -11,11 +10,9 @@ those of pages.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from operator import add
 from typing import Final
-
-import msgpack
 
 from dynacache.versioning.collections import pages as paging
 from dynacache.versioning.collections.cells import (
@@ -24,8 +21,10 @@ from dynacache.versioning.collections.cells import (
     MARKS_AT,
     Cells,
     Change,
+    cells_digest,
     change_members,
     listed,
+    oldest_cell_time,
 )
 from dynacache.versioning.collections.columns import (
     Column,
@@ -39,13 +38,12 @@ from dynacache.versioning.collections.columns import (
     spliced,
     to_fields,
 )
-from dynacache.versioning.collections.pages import DIGEST_BYTES, IN_ORDER, NO_PAGES, PAGE_BYTES, Pages, pages_of
-from dynacache.versioning.encoding import pack
+from dynacache.versioning.collections.pages import DIGEST_BYTES, IN_ORDER, PAGE_BYTES, Pages, pages_of
+from dynacache.versioning.encoding import pack, pack_raw, part, read_counts, read_header, unpack_raw
 from dynacache.versioning.layout import (
     COLLECTED,
     COLLECTED_HEAD,
     ENTRY_BYTES,
-    ENTRY_COUNT_AT,
     HEADER_BYTES,
     KIND_AT,
     MANY,
@@ -61,36 +59,155 @@ UNPACKED_LIMIT_BYTES: Final = 3 * PAGE_BYTES
 _PAGES_BY_TYPE: Final = {b"\x01": 2, b"\x02": 2, b"\x03": 1, IN_ORDER: 2}
 """How many pages' worth of members a set, hash, sorted set and list may have. A larger sorted set has a cached view."""
 
-_Columns = tuple[bytes, Column, Column, Column]
-"""The type code, the names, the stamps and the tails."""
-
 _Span = tuple[int, int, Cells | None]
 """The first row of a member, the row after its last, and its cells."""
 
 _COUNTS_BYTES: Final = COLLECTED_HEAD.size
-_read_counts = COLLECTED_HEAD.unpack_from
-_unpack = msgpack.unpackb
-_Packer = msgpack.Packer
+
+
+class MemberTable:
+    """Members in columns. The totals and the methods that it shares with ``Pages`` mean the same."""
+
+    body: bytes
+    """The encoding of the type code and the columns."""
+    code: bytes
+    names: Column
+    stamps: Column
+    tails: Column
+    count: int
+    digest: int
+    oldest: int
+
+    def members(self, prefix: bytes) -> dict[bytes, Cells]:
+        """Return a new dictionary of all members, with ``prefix`` in place of the type code."""
+        rows = len(self.names)
+        names = between(prefixed(self.names, prefix), 0, rows)
+        cells = map(add, between(self.stamps, 0, rows), between(self.tails, 0, rows))
+        if rows == self.count:
+            return dict(zip(names, cells, strict=True))
+        members: dict[bytes, Cells] = {}
+        for name, cell in zip(names, cells, strict=True):
+            members[name] = [*listed(members[name]), cell] if name in members else cell
+        return members
+
+    def are_many(self, count: int) -> bool:
+        """Return whether unpacking all members costs less than visiting this many singly."""
+        return count > 4 + self.count // 6
+
+    def without(self, members: Iterable[bytes]) -> "tuple[MemberTable | Pages, list[bytes]]":
+        """Return what is left without some members, and the removed cells."""
+        taken: dict[bytes, Cells | None] = {}
+        left = self.changed(dict.fromkeys(members), taken.__setitem__)
+        return left, [cell for cells in taken.values() for cell in listed(cells)]
+
+    def changed(self, members: Collection[bytes], change: Change) -> "MemberTable | Pages":
+        """Return the members after a change, in pages if they no longer fit. That may repeat calls of ``change``."""
+        if not self.are_many(len(members)):
+            table = _table(self.code, self.names, self.stamps, self.tails, self.count, self.digest, self.oldest)
+            for member in members:
+                if not table._change(member, change):
+                    break
+            else:
+                if table.digest == self.digest:
+                    return self
+                if table._encode():
+                    return table
+        contents = self.members(self.code)
+        difference, oldest = change_members(contents, members, change, self.oldest)
+        if not difference:
+            return self
+        packed = pack_members(contents, self.digest ^ difference, oldest) if contents else None
+        return pages_of(contents) if packed is None else packed
+
+    def _change(self, member: bytes, change: Change) -> bool:
+        """Change one member of a table that has no body yet. Return False if the result has no packed form."""
+        start, stop, before = self.span(member)
+        after = change(member, before)
+        if after == before:
+            return True
+        stamps = []
+        tails = []
+        for cell in listed(after):
+            if len(cell) > PAGE_BYTES:
+                return False
+            stamps.append(part(cell, 0, CELL_BYTES))
+            tails.append(part(cell, CELL_BYTES, PAGE_BYTES))
+        if before is not None:
+            self.count -= 1
+            self.digest ^= cells_digest(member, before)
+        if after is not None:
+            if not stamps or not member.startswith(self.code):
+                return False
+            self.count += 1
+            self.digest ^= cells_digest(member, after)
+            self.oldest = min(self.oldest, oldest_cell_time(after))
+        if len(stamps) != stop - start:
+            self.names = spliced(self.names, start, stop, [part(member, 1, len(member))] * len(stamps))
+        self.stamps = spliced(self.stamps, start, stop, stamps)
+        self.tails = spliced(self.tails, start, stop, tails)
+        return self.count > 0
+
+    def span(self, member: bytes) -> _Span:
+        """Find a member. A missing one has an empty range where it belongs."""
+        names = self.names
+        rows = len(names)
+        name = part(member, 1, len(member))
+        start = index_of(names, name) if member.startswith(self.code) else -1
+        if start < 0:
+            if self.code != IN_ORDER or name > names[rows - 1]:
+                return rows, rows, None
+            start = 0 if name < names[0] else bisect_left(names, name)
+            return start, start, None
+        stop = start + 1
+        cells: Cells = self.stamps[start] + self.tails[start]
+        while rows > self.count and stop < rows and names[stop] == name:
+            cells = [*listed(cells), self.stamps[stop] + self.tails[stop]]
+            stop += 1
+        return start, stop, cells
+
+    def _encode(self) -> bool:
+        """Set the body, and return whether the members fit the packed form."""
+        fields = [self.code, to_fields(self.names), to_fields(self.stamps), to_fields(self.tails)]
+        self.body = PACKED_MARK + pack_raw(fields)
+        return len(self.body) <= PAGE_BYTES and self.count <= packed_limit(self.code)
+
+
+def _table(
+    code: bytes, names: Column, stamps: Column, tails: Column, count: int, digest: int, oldest: int
+) -> MemberTable:
+    """Return a table without a body. Compiled, this costs far less than a constructor."""
+    table = MemberTable.__new__(MemberTable)
+    table.code = code
+    table.names = names
+    table.stamps = stamps
+    table.tails = tails
+    table.count = count
+    table.digest = digest
+    table.oldest = oldest
+    return table
 
 
 class PackedPages(Pages):
-    """Members in columns. Code that asks for their pages gets a single one, which is built on demand."""
+    """A table as ``Pages``. Code that asks for its pages gets a single one, which is built on demand."""
 
-    __slots__ = ("_members", "_page", "_spans", "body", "code", "names", "stamps", "tails")
+    __slots__ = ("_lookups", "_members", "_page", "_table", "body", "code", "names", "stamps", "tails")
 
     starts = (b"",)
     is_pinned = False
 
-    def __init__(self, body: bytes, columns: _Columns, count: int, digest: int, oldest: int) -> None:
-        """``body`` is the encoding of the type code and the columns."""
-        self.body = body
-        self.code, self.names, self.stamps, self.tails = columns
-        self.count = count
-        self.digest = digest
-        self.oldest = oldest
+    def __init__(self, table: MemberTable) -> None:
+        self.body = table.body
+        self.code = table.code
+        self.names = table.names
+        self.stamps = table.stamps
+        self.tails = table.tails
+        self.count = table.count
+        self.digest = table.digest
+        self.oldest = table.oldest
+        self._table = table
         self._page = b""
         self._members: dict[bytes, Cells] | None = None
-        self._spans: dict[bytes, _Span] = {}
+        self._lookups = 0
 
     @property
     def pages(self) -> tuple[bytes, ...]:  # type: ignore[override]
@@ -114,21 +231,14 @@ class PackedPages(Pages):
         return iter(self._all().items())
 
     def find(self, member: bytes) -> Cells | None:
-        if self._members is not None or self._are_many(len(self._spans)):
+        self._lookups += 1
+        if self._members is not None or self._table.are_many(self._lookups):
             return self._all().get(member)
-        return self._span(member)[2]
+        return self._table.span(member)[2]
 
     def members(self, prefix: bytes) -> dict[bytes, Cells]:
-        """Return a new dictionary of all members, with ``prefix`` in place of the type code."""
-        rows = len(self.names)
-        names = between(prefixed(self.names, prefix), 0, rows)
-        cells = map(add, between(self.stamps, 0, rows), between(self.tails, 0, rows))
-        if rows == self.count:
-            return dict(zip(names, cells, strict=True))
-        members: dict[bytes, Cells] = {}
-        for name, cell in zip(names, cells, strict=True):
-            members[name] = [*listed(members[name]), cell] if name in members else cell
-        return members
+        """See ``MemberTable.members``."""
+        return self._table.members(prefix)
 
     def is_plain(self) -> bool:
         """Return whether each member is known to have one row, whose tail is its payload."""
@@ -137,85 +247,19 @@ class PackedPages(Pages):
         return stamps.count == self.count and stamps.template[MARKS_AT] < LEAST_MARK and MARKS_AT not in stamps.offsets
 
     def with_oldest(self, oldest: int) -> Pages:
-        return open_packed(self.body, self.count, self.digest, oldest)
+        return PackedPages(open_table(self.body, self.count, self.digest, oldest))
 
     def without(self, members: Iterable[bytes]) -> tuple[Pages, list[bytes]]:
-        taken: list[bytes] = []
-        return self.changed(members, lambda _, cells: taken.extend(listed(cells))), taken
+        left, taken = self._table.without(members)
+        return self._as_pages(left), taken
 
     def changed(self, members: Iterable[bytes], change: Change) -> Pages:
-        names = list(members)
-        if self._are_many(len(names)):
-            contents = self._all().copy()
-            difference, oldest = change_members(contents, names, change, self.oldest)
-            return _stored(contents, self.digest ^ difference, oldest) if difference else self
-        spans: list[tuple[int, int, int, bytes]] = []
-        contents = {}
-        for name in sorted(names) if self.code == IN_ORDER else names:
-            start, stop, cells = self._span(name)
-            if cells is not None:
-                contents[name] = cells
-            spans.append((start, stop, len(spans), name))
-        untouched = self.count - len(contents)
-        difference, oldest = change_members(contents, names, change, self.oldest)
-        if not difference:
+        return self._as_pages(self._table.changed(list(members), change))
+
+    def _as_pages(self, members: MemberTable | Pages) -> Pages:
+        if members is self._table:
             return self
-        count = untouched + len(contents)
-        if not count:
-            return NO_PAGES
-        columns = self._spliced(spans, contents) if count <= packed_limit(self.code) else None
-        packed = None if columns is None else _of_columns(columns, count, self.digest ^ difference, oldest)
-        if packed is not None:
-            return packed
-        return pages_of({name: cells for name, cells in self.items() if name not in names} | contents)
-
-    def _spliced(self, spans: list[tuple[int, int, int, bytes]], contents: dict[bytes, Cells]) -> _Columns | None:
-        """Give each (start, stop, order, name) its cells in ``contents``. Returns None if one cannot be packed."""
-        names = self.names
-        stamps = self.stamps
-        tails = self.tails
-        spans.sort(reverse=True)  # so that a splice does not shift the remaining ones
-        for start, stop, _, name in spans:
-            new_stamps = []
-            new_tails = []
-            for cell in listed(contents.get(name)):
-                if len(cell) > PAGE_BYTES or name[:1] != self.code:
-                    return None
-                new_stamps.append(cell[:CELL_BYTES])
-                new_tails.append(cell[CELL_BYTES:])
-            if not new_stamps and name in contents:
-                return None
-            if len(new_stamps) != stop - start:
-                names = spliced(names, start, stop, [name[1:]] * len(new_stamps))
-            stamps = spliced(stamps, start, stop, new_stamps)
-            tails = spliced(tails, start, stop, new_tails)
-        return self.code, names, stamps, tails
-
-    def _span(self, member: bytes) -> _Span:
-        """Find a member. A missing one has an empty range where it belongs."""
-        span = self._spans.get(member)
-        if span is not None:
-            return span
-        names = self.names
-        rows = len(names)
-        name = member[1:]
-        start = index_of(names, name) if member[:1] == self.code else -1
-        if start < 0:
-            if self.code != IN_ORDER or name > names[rows - 1]:
-                return rows, rows, None
-            start = 0 if name < names[0] else bisect_left(names, name)
-            return start, start, None
-        stop = start + 1
-        cells: Cells = self.stamps[start] + self.tails[start]
-        while rows > self.count and stop < rows and names[stop] == name:
-            cells = [*listed(cells), self.stamps[stop] + self.tails[stop]]
-            stop += 1
-        self._spans[member] = start, stop, cells
-        return start, stop, cells
-
-    def _are_many(self, count: int) -> bool:
-        """Return whether unpacking all members costs less than visiting this many singly."""
-        return count > 4 + self.count // 6
+        return PackedPages(members) if isinstance(members, MemberTable) else members
 
     def _all(self) -> dict[bytes, Cells]:
         if self._members is None:
@@ -225,8 +269,9 @@ class PackedPages(Pages):
 
 def members_at(record: bytes) -> int:
     """Return the length of a collection record's head."""
-    clock_end = HEADER_BYTES + ENTRY_BYTES * record[ENTRY_COUNT_AT]
-    length: int = _read_counts(record, clock_end)[2]
+    _, _, _, actor_count, _, _, _, _ = read_header(record)
+    clock_end = HEADER_BYTES + ENTRY_BYTES * actor_count
+    _, _, length = read_counts(record, clock_end)
     return clock_end + _COUNTS_BYTES + length
 
 
@@ -244,13 +289,15 @@ def packed_limit(code: bytes) -> int:
     return _PAGES_BY_TYPE.get(code, 0) * paging.PAGE_MEMBERS
 
 
-def open_packed(body: bytes, count: int, digest: int, oldest: int) -> PackedPages:
+def open_table(body: bytes, count: int, digest: int, oldest: int) -> MemberTable:
     """Decode the members of a packed record."""
-    code, names, stamps, tails = _unpack(body[1:], raw=True)
-    return PackedPages(body, (code, from_fields(names), Rows(*stamps), from_fields(tails)), count, digest, oldest)
+    code, names, stamps, tails = unpack_raw(body, 1, len(body))
+    table = _table(code, from_fields(names), from_fields(stamps), from_fields(tails), count, digest, oldest)
+    table.body = body
+    return table
 
 
-def pack_members(members: dict[bytes, Cells], digest: int, oldest: int) -> PackedPages | None:
+def pack_members(members: dict[bytes, Cells], digest: int, oldest: int) -> MemberTable | None:
     """Pack at least one member. Returns None if they are too many, too large or of several types."""
     code = min(members)[:1]
     if len(members) > packed_limit(code) or max(members)[:1] != code or not all(members.values()):
@@ -269,17 +316,5 @@ def pack_members(members: dict[bytes, Cells], digest: int, oldest: int) -> Packe
         return None
     stamps = rows_of([cell[:CELL_BYTES] for cell in cells])
     tails = column_of([cell[CELL_BYTES:] for cell in cells])
-    return _of_columns((code, column_of(names), stamps, tails), len(members), digest, oldest)
-
-
-def _stored(members: dict[bytes, Cells], digest: int, oldest: int) -> Pages:
-    """Return members in the packed form if they fit it, or else in pages."""
-    packed = pack_members(members, digest, oldest) if members else None
-    return pages_of(members) if packed is None else packed
-
-
-def _of_columns(columns: _Columns, count: int, digest: int, oldest: int) -> PackedPages | None:
-    code, names, stamps, tails = columns
-    packer = _Packer(buf_size=2048, use_bin_type=False)  # a short raw string has a header of one byte
-    body = PACKED_MARK + packer.pack([code, to_fields(names), to_fields(stamps), to_fields(tails)])
-    return PackedPages(body, columns, count, digest, oldest) if len(body) <= PAGE_BYTES else None
+    table = _table(code, column_of(names), stamps, tails, len(members), digest, oldest)
+    return table if table._encode() else None

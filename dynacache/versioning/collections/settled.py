@@ -1,40 +1,55 @@
-# cython: annotation_typing=False, binding=False, auto_pickle=False
 """The fast path of collections: edits and merges that leave the clock and the dots packed.
 
 A collection is *settled* if it has members, one live version, no dot cloud and no pruned clock. A recreated key also
 has the tombstones of a delete or an expiry, which must be older than every member. Nearly all collections are settled.
 
-``Settled.edit`` returns the same as ``write.write``, and ``Settled.merge`` the same as ``merge.merge``, or else None. A
-delta is untrusted: it is rebuilt from the fields that were read, and compared with what has arrived.
+``first_record``, ``Settled.edit`` and ``Settled.put`` return the same as ``write.write``, and ``Settled.merge`` the
+same as ``merge.merge``, or else None. A peer's record is untrusted: it is rebuilt from the fields that were read, and
+compared with what has arrived.
 """
 
-import struct
 from collections.abc import Sequence
 from functools import lru_cache, partial
 from typing import Any, Final
 
-import msgpack
-
 from dynacache.versioning.actors import ACTIVE_ACTORS, Actor, ActorIssuer, Dot
-from dynacache.versioning.collections.cells import Cells, continued_cell, is_cell, listed
+from dynacache.versioning.collections import pages as paging
+from dynacache.versioning.collections.cells import (
+    CELL_BYTES,
+    TIME_LIMIT,
+    Cells,
+    continued_cell,
+    digest_of,
+    is_cell,
+    listed,
+)
+from dynacache.versioning.collections.deltas import pack_delta
 from dynacache.versioning.collections.merge import later
-from dynacache.versioning.collections.pages import DIGEST_BYTES, PAGE_BYTES, Pages, unpack_page
-from dynacache.versioning.collections.record import PARTIAL, pack_delta, pages_in, with_pages
+from dynacache.versioning.collections.packed_pages import PACKED_MARK, MemberTable, PackedPages, open_table
+from dynacache.versioning.collections.pages import DIGEST_BYTES, PAGE_BYTES, Pages
+from dynacache.versioning.collections.record import PARTIAL, pages_in, with_pages
 from dynacache.versioning.collections.write import HIDES_FOR_MS
-from dynacache.versioning.encoding import pack
+from dynacache.versioning.encoding import (
+    pack,
+    pack_counts,
+    pack_dot,
+    pack_header,
+    pack_stamp,
+    part,
+    read_counts,
+    read_dot,
+    read_header,
+    unpack,
+    with_part,
+)
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.versioning.kernel import BLIND, COLLECTION, EXPIRED, LEGACY, MAY_BE_OUTLIVED, SLIDING, STAMPED, TOMBSTONE
 from dynacache.versioning.layout import (
     COLLECTED,
     COLLECTED_HEAD,
-    ENTRY,
     ENTRY_BYTES,
-    ENTRY_COUNT_AT,
-    FLOOR_MARK,
-    HEADER,
     HEADER_BYTES,
     KIND_AT,
-    LOCAL_AT,
     MANY,
     N_LIMIT,
     OWN_BASE,
@@ -44,22 +59,17 @@ from dynacache.versioning.layout import (
 TTL_FLAGS: Final = MAY_BE_OUTLIVED | LEGACY | STAMPED
 """The flags of a version without tags or a sliding TTL. Any write may change them."""
 
-_KIND, _FLAGS, _TIME, _EXPIRE_MS, _CREATED_MS, _PAYLOAD, _TTL_TIME = range(3, 10)
-"""The fields of a listed version, after its dot."""
+_BIRTH, _WRITER, _N, _KIND, _FLAGS, _TIME, _EXPIRE_MS, _CREATED_MS, _PAYLOAD, _TTL_TIME = range(10)
+"""The fields of a listed version."""
 
-_NO_CLOUD: Final = b"\x92\xc4\x00"
-_ACTOR_BYTES = 12
+_KEPT_FLAGS: Final = ~TTL_FLAGS
 _COUNTS_BYTES: Final = COLLECTED_HEAD.size
-_ZERO: Final = bytes(4)
 
 _MemberChange = tuple[bytes, bytes | None, tuple[Dot, ...] | None, bool, bool, bool]
 """A ``datatypes.members.MemberChange``."""
 _Written = tuple[Dot, bytes, list[bytes], bool]
 """A new cell's dot and payload, the packed dots that it replaces, and whether it builds on those cells."""
 
-_unpack = msgpack.unpackb
-_pack_dot = ENTRY.pack
-_pack_stamp = struct.Struct(">QIIQ").pack
 _from_bytes = int.from_bytes
 
 
@@ -67,19 +77,24 @@ def settled(record: bytes) -> "Settled | None":
     """Open a well-formed record if it is a settled collection, expired or not."""
     if record[KIND_AT] != MANY or record[RECORD_FLAGS_AT] & (COLLECTED | PARTIAL) != COLLECTED:
         return None
-    return _open_recent(record) if type(record) is bytes and len(record) < PAGE_BYTES else _open(record)
+    return _open_recent(record) if type(record) is bytes and len(record) < PAGE_BYTES else open_settled(record)
 
 
-def _open(record: bytes) -> "Settled | None":
-    _, _, _, actor_count, _, _, _, oldest = HEADER.unpack_from(record)
+def open_settled(record: bytes) -> "Settled | None":
+    """As ``settled``, for a caller that looks at the record only once."""
+    local, kind, flags, actor_count, _, _, _, oldest = read_header(record)
+    if kind != MANY or flags & (COLLECTED | PARTIAL) != COLLECTED:
+        return None
     clock_end = HEADER_BYTES + ENTRY_BYTES * actor_count
-    own_members, count, length, _ = COLLECTED_HEAD.unpack_from(record, clock_end)
+    own_members, count, length = read_counts(record, clock_end)
     versions_at = clock_end + _COUNTS_BYTES
-    if not count or not record.startswith(_NO_CLOUD, versions_at) or record.startswith(FLOOR_MARK, HEADER_BYTES):
+    is_pruned = not read_dot(record, HEADER_BYTES)[0]
+    cloud, versions = unpack(record, versions_at, versions_at + length)
+    if not count or cloud or is_pruned:
         return None
     live = None
     tombstones = []
-    for version in _unpack(record[versions_at : versions_at + length])[1]:
+    for version in versions:
         if version[_KIND] == COLLECTION and live is None:
             live = version
         elif version[_KIND] == TOMBSTONE and version[_FLAGS] & (BLIND | LEGACY) == BLIND:
@@ -88,79 +103,115 @@ def _open(record: bytes) -> "Settled | None":
             return None
     if live is None:
         return None
-    for tombstone in tombstones:
-        if tombstone[_TIME] >= oldest or tombstone[_TIME] >= live[_TIME]:
+    for version in tombstones:
+        if version[_TIME] >= oldest or version[_TIME] >= live[_TIME]:
             return None
-    return Settled(record, record[HEADER_BYTES:clock_end], own_members, live, tombstones)
+    opened = Settled.__new__(Settled)
+    opened.flags = live[_FLAGS]
+    opened.expire_ms = live[_EXPIRE_MS]
+    opened.created_ms = live[_CREATED_MS]
+    opened.type_code = live[_PAYLOAD][-1]
+    opened.count = count
+    opened._record = record
+    opened._local = local
+    opened._record_flags = flags
+    opened._oldest = oldest
+    opened._clock = part(record, HEADER_BYTES, clock_end)
+    opened._own_members = own_members
+    opened._live = live
+    opened._tombstones = tombstones
+    opened._members_at = versions_at + length
+    opened._content = opened._pages = None
+    return opened
 
 
-_open_recent = lru_cache(4)(_open)
+_open_recent = lru_cache(4)(open_settled)
 """One request looks at its record several times."""
 
 
 class Settled:
-    """A settled collection. The public fields are those of its live version."""
+    """A settled collection, with the fields of its live version and the number of its members."""
 
-    __slots__ = (
-        "_clock",
-        "_live",
-        "_own_members",
-        "_pages",
-        "_record",
-        "_tombstones",
-        "created_ms",
-        "expire_ms",
-        "flags",
-        "type_code",
-    )
-
-    def __init__(self, record: bytes, clock: bytes, own_members: int, live: list[Any], tombstones: list[Any]) -> None:
-        self.flags: int = live[_FLAGS]
-        self.expire_ms: int = live[_EXPIRE_MS]
-        self.created_ms: int = live[_CREATED_MS]
-        self.type_code: int = live[_PAYLOAD][-1]
-        self._record = record
-        self._clock = clock
-        self._own_members = own_members
-        self._live = live
-        self._tombstones = tombstones
-        self._pages: Pages | None = None
+    flags: int
+    expire_ms: int
+    created_ms: int
+    type_code: int
+    count: int
+    _record: bytes
+    _local: int
+    _record_flags: int
+    _oldest: int
+    _clock: bytes
+    _own_members: int
+    _live: list[Any]
+    _tombstones: list[list[Any]]
+    _members_at: int
+    _content: MemberTable | Pages | None
+    _pages: Pages | None
 
     def pages(self) -> Pages:
         """Return the members, all of which are visible."""
         if self._pages is None:
-            self._pages = pages_in(self._record)
+            members = self._members()
+            self._pages = PackedPages(members) if isinstance(members, MemberTable) else members
         return self._pages
 
-    # At the coordinator
+    def _members(self) -> MemberTable | Pages:
+        if self._content is not None:
+            return self._content
+        record = self._record
+        if part(record, self._members_at, self._members_at + 1) == PACKED_MARK:
+            digest_end = HEADER_BYTES + len(self._clock) + _COUNTS_BYTES
+            digest = _from_bytes(part(record, digest_end - DIGEST_BYTES, digest_end))
+            self._content = open_table(part(record, self._members_at, len(record)), self.count, digest, self._oldest)
+        else:
+            self._content = pages_in(record)
+        return self._content
 
-    def own_dots(self, issuer: ActorIssuer) -> tuple[Dot, Dot] | None:
-        """Return the last dots of this process's actors for versions and for members, if ``edit`` can continue them."""
-        is_own = self._record[LOCAL_AT] & OWN_BASE and self._own_members
-        if not is_own or self.flags & ~TTL_FLAGS or len(self._clock) > ENTRY_BYTES * ACTIVE_ACTORS:
+    # At the coordinator, by the rules of protocol 4. An ``expire_ms`` of None keeps the expiry.
+
+    def member_actor(self, issuer: ActorIssuer) -> Actor | None:
+        """Return this process's actor for members, if ``edit`` can continue it."""
+        at = self._own_entry(issuer.member_writer)
+        if at < 0:
             return None
-        version_dot = member_dot = None
-        for birth, writer, n in ENTRY.iter_unpack(self._clock):  # the youngest come last
-            if n >= N_LIMIT // 2:
-                return None
-            if writer == issuer.writer:
-                version_dot = (birth, writer), n
-            elif writer == issuer.member_writer:
-                member_dot = (birth, writer), n
-        return None if version_dot is None or member_dot is None else (version_dot, member_dot)
+        birth, writer, _ = read_dot(self._clock, at)
+        return birth, writer
+
+    def _own_entry(self, writer: int) -> int:
+        """Return where the clock has the youngest actor of one of this process's writers, or -1 if it cannot go on."""
+        at = len(self._clock) - ENTRY_BYTES
+        if not (self._local & OWN_BASE and self._own_members):
+            return -1
+        if self.flags & _KEPT_FLAGS or at >= ENTRY_BYTES * ACTIVE_ACTORS:
+            return -1
+        while at >= 0:
+            _, its_writer, n = read_dot(self._clock, at)
+            if its_writer == writer:
+                return at if n < N_LIMIT // 2 else -1
+            at -= ENTRY_BYTES
+        return -1
+
+    def put(
+        self, payloads: dict[bytes, bytes], issuer: ActorIssuer, time: int, now_ms: int, expire_ms: int | None
+    ) -> tuple[bytes, bytes, int] | None:
+        """Add or overwrite members. Return (record, delta, number of members)."""
+        member_at = self._own_entry(issuer.member_writer)
+        if member_at < 0:
+            return None
+        birth, writer, last_n = read_dot(self._clock, member_at)
+        listing = _new_cells(self._live[_PAYLOAD], payloads, birth, writer, last_n, time)
+        seen = self._version_dots()
+        members = self._members().changed(listing, partial(_overwrite_member, listing, seen))
+        last_dot = pack_dot(birth, writer, last_n + len(listing))
+        return self._written(issuer, member_at, last_dot, members, listing, seen, time, now_ms, expire_ms)
 
     def edit(
-        self,
-        changes: Sequence[_MemberChange],
-        own_dots: tuple[Dot, Dot],
-        time: int,
-        now_ms: int,
-        expire_ms: int | None,
-    ) -> tuple[bytes, bytes] | None:
-        """Apply changes by the rules of protocol 4, and an expiry unless it is None. Return (record, delta)."""
-        if self._tombstones and not self._keeps_tombstones(time, now_ms):
-            return None
-        (version_actor, version_n), (member_actor, last_n) = own_dots
+        self, changes: Sequence[_MemberChange], issuer: ActorIssuer, time: int, now_ms: int, expire_ms: int | None
+    ) -> tuple[bytes, bytes, int] | None:
+        """As ``put``, for the changes of any operation. There must be a ``member_actor``."""
+        member_at = self._own_entry(issuer.member_writer)
+        birth, writer, last_n = read_dot(self._clock, member_at)
         code = self._live[_PAYLOAD]
         listing: dict[bytes, Cells] = {}
         written: dict[bytes, _Written] = {}
@@ -172,33 +223,56 @@ class Settled:
                 continue
             if payload is None or name in written:
                 return None
-            replaced = [_pack_dot(birth, writer, n) for (birth, writer), n in replaces]
+            replaced = [pack_dot(actor[_BIRTH], actor[_WRITER], n) for actor, n in replaces]
             if is_subtotal and replaces:
                 dot = replaces[0]
             else:
                 last_n += 1
-                dot = member_actor, last_n
-                seen.add(_pack_dot(member_actor[0], member_actor[1], last_n))
-            seen.update(replaced)
+                dot = (birth, writer), last_n
+                seen.append(pack_dot(birth, writer, last_n))
+            seen += replaced
             written[name] = dot, payload, replaced, is_cumulative
-        pages = self.pages()
+        members = self._members()
         if listing:
-            pages, taken = pages.without(listing)
-            seen.update([cell[:ENTRY_BYTES] for cell in taken])
+            members, taken = members.without(listing)
+            seen += [cell[:ENTRY_BYTES] for cell in taken]
         if written:
-            pages = pages.changed(written, partial(_write_member, written, listing, time))
-        if not pages.count:
+            members = members.changed(written, partial(_write_member, written, listing, time))
+        last_dot = pack_dot(birth, writer, last_n)
+        return self._written(issuer, member_at, last_dot, members, listing, seen, time, now_ms, expire_ms)
+
+    def _written(
+        self,
+        issuer: ActorIssuer,
+        member_at: int,
+        last_dot: bytes,
+        members: MemberTable | Pages,
+        listing: dict[bytes, Cells],
+        seen: list[bytes],
+        time: int,
+        now_ms: int,
+        expire_ms: int | None,
+    ) -> tuple[bytes, bytes, int] | None:
+        """Give changed members a new version. ``last_dot`` replaces the clock's entry at ``member_at``."""
+        version_at = self._own_entry(issuer.writer)
+        if version_at < 0 or not members.count or (self._tombstones and not self._keeps_tombstones(time, now_ms)):
             return None
-        version_dot = _pack_dot(version_actor[0], version_actor[1], version_n + 1)
-        seen.add(version_dot)
-        latest = _by_actor(self._clock)
-        for each in (version_dot, _pack_dot(member_actor[0], member_actor[1], last_n)):
-            latest[each[:_ACTOR_BYTES]] = each
-        version = self._next_version(version_actor, version_n + 1, time, now_ms, expire_ms)
-        versions = sorted([version, *self._tombstones])
-        sent = pack([b"".join(sorted(seen)), versions])
-        delta = pack_delta(COLLECTED | PARTIAL, time, version[_EXPIRE_MS], sent, listing)
-        return self._encode(OWN_BASE, latest, version, versions, pages), delta
+        live = self._live
+        ttl_time = live[_TTL_TIME] if len(live) > _TTL_TIME else 0
+        if expire_ms is None:
+            expire_ms = self.expire_ms
+        else:
+            ttl_time = max(time, ttl_time + 1)
+        birth, writer, n = read_dot(self._clock, version_at)
+        version = _version(birth, writer, n + 1, time, expire_ms, self.created_ms or now_ms, live[_PAYLOAD], ttl_time)
+        dot = pack_dot(birth, writer, n + 1)
+        seen.append(dot)
+        clock = with_part(self._clock, version_at, version_at + ENTRY_BYTES, dot)
+        clock = with_part(clock, member_at, member_at + ENTRY_BYTES, last_dot)
+        versions = self._versions_with(version)
+        cloud = b"".join(sorted(set(seen)))
+        delta = pack_delta(COLLECTED | PARTIAL, time, expire_ms, pack([cloud, versions]), listing)
+        return self._encode(OWN_BASE, clock, version, versions, members), delta, members.count
 
     def _keeps_tombstones(self, time: int, now_ms: int) -> bool:
         """Return whether a write repeats them all: it keeps one recent delete and one recent expiry."""
@@ -208,108 +282,187 @@ class Settled:
                 kinds.add(tombstone[_FLAGS] & EXPIRED)
         return len(kinds) == len(self._tombstones)
 
-    def _next_version(self, actor: Actor, n: int, time: int, now_ms: int, expire_ms: int | None) -> list[Any]:
-        live = self._live
-        ttl_time = live[_TTL_TIME] if len(live) > _TTL_TIME else 0
-        if expire_ms is None:
-            expire_ms = self.expire_ms
-        else:
-            ttl_time = max(time, ttl_time + 1)
-        flags = MAY_BE_OUTLIVED if expire_ms else 0
-        version = [actor[0], actor[1], n, COLLECTION, flags, time, expire_ms, self.created_ms or now_ms, live[_PAYLOAD]]
-        if ttl_time:
-            version[_FLAGS] |= STAMPED
-            version.append(ttl_time)
-        return version
-
     # At a replica
 
     def merge(self, delta: bytes) -> bytes | None:
         """Apply the delta of the next writes. Input of another shape may raise (see ``fast_merge.successor``)."""
-        flags = self._record[RECORD_FLAGS_AT] | PARTIAL
-        if delta[RECORD_FLAGS_AT] != flags or delta[ENTRY_COUNT_AT]:
+        _, _, flags, actor_count, _, _, _, _ = read_header(delta)
+        if flags != self._record_flags | PARTIAL or actor_count:
             return None
         versions_at = HEADER_BYTES + _COUNTS_BYTES
-        members_at = versions_at + COLLECTED_HEAD.unpack_from(delta, HEADER_BYTES)[2]
-        cloud, arrived = _unpack(delta[versions_at:members_at])
+        _, _, length = read_counts(delta, HEADER_BYTES)
+        cloud, arrived = unpack(delta, versions_at, versions_at + length)
         (version,) = [each for each in arrived if each[_KIND] == COLLECTION]
         if type(cloud) is not bytes or not self._is_later_version(version):
             return None
-        listing = unpack_page(_unpack(delta[members_at:])[1])
+        page = unpack(delta, versions_at + length, len(delta))[1]
+        listing = unpack(page, DIGEST_BYTES, len(page))
         for name, cells in listing.items():
             if type(name) is not bytes or not (is_cell(cells) or cells == []):
                 return None
-        versions = sorted([version, *self._tombstones])
+        versions = self._versions_with(version)
         if pack_delta(flags, version[_TIME], version[_EXPIRE_MS], pack([cloud, versions]), listing) != delta:
             return None
-        latest = _by_actor(self._clock)
-        is_new = _advance(latest, cloud)
-        if not is_new[_pack_dot(version[0], version[1], version[2])]:
+        is_new: dict[bytes, bool] = {}
+        clock = _advanced(self._clock, cloud, is_new)
+        if not is_new[_dot_of(version)]:
             return None
         for dot in self._version_dots():
             if is_new[dot]:
                 return None
-        pages = self.pages()
+        members = self._members()
         if listing:
-            pages = pages.changed(listing, partial(_join_member, listing, is_new))
-        return self._encode(self._record[LOCAL_AT], latest, version, versions, pages)
+            members = members.changed(listing, partial(_join_member, listing, is_new))
+        return self._encode(self._local, clock, version, versions, members)
 
-    def _is_later_version(self, version: Any) -> bool:
+    def _is_later_version(self, version: list[Any]) -> bool:
         """Return whether untrusted fields are a newer version with the same type, tags and sliding TTL."""
-        dated = version[_TTL_TIME:]
-        if type(version) is not list or len(dated) > 1 or 0 in dated:
+        if not _has_numbers(version) or (version[_FLAGS] ^ self.flags) & _KEPT_FLAGS:
             return False
-        numbers = version[:_PAYLOAD] + dated
-        if set(map(type, numbers)) != {int} or min(numbers) < 0:
-            return False
-        if (version[_FLAGS] ^ self.flags) & ~TTL_FLAGS:
-            return False
-        if version[_EXPIRE_MS] < self.expire_ms and self.flags & SLIDING:  # its writer may have missed a renewal
+        if self.flags & SLIDING and version[_EXPIRE_MS] < self.expire_ms:  # its writer may have missed a renewal
             return False
         return bool(version[_PAYLOAD] == self._live[_PAYLOAD] and version[_TIME] >= self._live[_TIME])
 
     # At both
 
-    def _version_dots(self) -> set[bytes]:
-        return {_pack_dot(each[0], each[1], each[2]) for each in (self._live, *self._tombstones)}
+    def _versions_with(self, version: list[Any]) -> list[list[Any]]:
+        return sorted([version, *self._tombstones]) if self._tombstones else [version]
+
+    def _version_dots(self) -> list[bytes]:
+        return [_dot_of(each) for each in self._versions_with(self._live)]
 
     def _encode(
-        self, local: int, latest: dict[bytes, bytes], live: list[Any], versions: list[Any], pages: Pages
+        self, local: int, clock: bytes, live: list[Any], versions: list[Any], members: MemberTable | Pages
     ) -> bytes:
         listed_versions = pack([b"", versions])
-        header = HEADER.pack(
-            local, MANY, self._record[RECORD_FLAGS_AT], len(latest), 0, live[_TIME], live[_EXPIRE_MS], pages.oldest
+        actor_count = len(clock) // ENTRY_BYTES
+        header = pack_header(
+            local, MANY, self._record_flags, actor_count, 0, live[_TIME], live[_EXPIRE_MS], members.oldest
         )
-        digest = pages.digest.to_bytes(DIGEST_BYTES)
-        counts = COLLECTED_HEAD.pack(self._own_members, pages.count, len(listed_versions), digest)
-        return with_pages(b"".join((header, *latest.values(), counts, listed_versions)), pages)
+        counts = pack_counts(self._own_members, members.count, len(listed_versions))
+        head = header + clock + counts + members.digest.to_bytes(DIGEST_BYTES) + listed_versions
+        return head + members.body if isinstance(members, MemberTable) else with_pages(head, members)
 
 
-def _by_actor(clock: bytes) -> dict[bytes, bytes]:
-    """Return the entries of a packed clock, by their packed actors."""
-    return {clock[at : at + _ACTOR_BYTES]: clock[at : at + ENTRY_BYTES] for at in range(0, len(clock), ENTRY_BYTES)}
+def first_record(
+    actors: tuple[Actor, Actor],
+    code: bytes,
+    payloads: dict[bytes, bytes],
+    time: int,
+    expire_ms: int,
+    created_ms: int,
+    ttl_time: int,
+) -> tuple[bytes, bytes]:
+    """Return (record to store, record to send) of a new collection that ``fits_page``.
 
-
-def _advance(latest: dict[bytes, bytes], cloud: bytes) -> dict[bytes, bool]:
-    """Add a cloud to a clock's entries, and return whether each of its dots was new.
-
-    Raises KeyError for a new actor, and ValueError for a gap or disorder.
+    ``actors`` are those of the members and of the version, and are born in that order.
     """
-    is_new = {}
-    previous = b""
-    for at in range(0, len(cloud), ENTRY_BYTES):
-        dot = cloud[at : at + ENTRY_BYTES]
-        if dot <= previous or len(dot) < ENTRY_BYTES or dot.endswith(_ZERO):
-            raise ValueError("the cloud is not a sorted set of dots")
-        actor = dot[:_ACTOR_BYTES]
-        last = latest[actor]
-        is_new[dot] = dot > last
-        if dot > last:
-            if _from_bytes(dot) - _from_bytes(last) > 1:
-                raise ValueError("the cloud does not continue the clock")
-            latest[actor] = dot
-        previous = dot
-    return is_new
+    (member_birth, member_writer), (birth, writer) = actors
+    listing = _new_cells(code, payloads, member_birth, member_writer, 0, time)
+    clock = pack_dot(member_birth, member_writer, len(listing)) + pack_dot(birth, writer, 1)
+    versions = pack([b"", [_version(birth, writer, 1, time, expire_ms, created_ms, code, ttl_time)]])
+    digest = digest_of(listing).to_bytes(DIGEST_BYTES)
+    rest = digest + versions + pack([[b""], digest + pack(listing)])
+    stored = pack_header(OWN_BASE, MANY, COLLECTED, 2, 0, time, expire_ms, time) + clock
+    sent = with_part(stored, 0, 1, b"\0")
+    return (
+        stored + pack_counts(1, len(listing), len(versions)) + rest,
+        sent + pack_counts(0, len(listing), len(versions)) + rest,
+    )
+
+
+def fits_page(payloads: dict[bytes, bytes]) -> bool:
+    """Return whether there are members, and one page certainly has room for them."""
+    size = 0
+    for member, payload in payloads.items():
+        size += len(member) + len(payload) + 3 * CELL_BYTES  # more than its stamp and all headers
+    return 0 < size <= PAGE_BYTES and len(payloads) <= paging.PAGE_MEMBERS
+
+
+def is_first_record(record: bytes) -> bool:
+    """Return whether untrusted bytes were sent by ``first_record``. Input of another shape may raise."""
+    _, _, flags, actor_count, _, time, expire_ms, oldest = read_header(record)
+    if flags != COLLECTED or actor_count != 2 or oldest != time or time >= TIME_LIMIT or len(record) > PAGE_BYTES:
+        return False
+    member_birth, member_writer, _ = read_dot(record, HEADER_BYTES)
+    clock_end = HEADER_BYTES + 2 * ENTRY_BYTES
+    _, _, length = read_counts(record, clock_end)
+    versions_at = clock_end + _COUNTS_BYTES
+    (version,) = unpack(record, versions_at, versions_at + length)[1]
+    page = unpack(record, versions_at + length, len(record))[1]
+    payloads = {name[1:]: cell[CELL_BYTES:] for name, cell in unpack(page, DIGEST_BYTES, len(page)).items()}
+    code = version[_PAYLOAD]
+    if not (_has_numbers(version) and 0 < member_birth < version[_BIRTH] and len(code) == 1 and fits_page(payloads)):
+        return False
+    actors = (member_birth, member_writer), (version[_BIRTH], version[_WRITER])
+    ttl_time = version[_TTL_TIME] if len(version) > _TTL_TIME else 0
+    return first_record(actors, code, payloads, time, expire_ms, version[_CREATED_MS], ttl_time)[1] == record
+
+
+def _version(
+    birth: int, writer: int, n: int, time: int, expire_ms: int, created_ms: int, code: bytes, ttl_time: int
+) -> list[Any]:
+    flags = MAY_BE_OUTLIVED if expire_ms else 0
+    if ttl_time:
+        return [birth, writer, n, COLLECTION, flags | STAMPED, time, expire_ms, created_ms, code, ttl_time]
+    return [birth, writer, n, COLLECTION, flags, time, expire_ms, created_ms, code]
+
+
+def _dot_of(version: list[Any]) -> bytes:
+    return pack_dot(version[_BIRTH], version[_WRITER], version[_N])
+
+
+def _has_numbers(version: list[Any]) -> bool:
+    """Return whether an untrusted version has the right length, and unsigned integers besides its payload."""
+    if type(version) is not list:
+        return False
+    for at, field in enumerate(version):
+        if (type(field) is not int or field < 0) and at != _PAYLOAD:
+            return False
+    return len(version) == _TTL_TIME or (len(version) == _TTL_TIME + 1 and version[_TTL_TIME] > 0)
+
+
+def _advanced(clock: bytes, cloud: bytes, is_new: dict[bytes, bool]) -> bytes:
+    """Add a cloud to a clock, and note in ``is_new`` whether each of its dots was new.
+
+    Raises ``struct.error`` for a new actor, and ValueError for a gap or disorder.
+    """
+    entry_at = at = previous_n = 0
+    held_birth, held_writer, last_n = read_dot(clock, 0)
+    while at < len(cloud):
+        birth, writer, n = read_dot(cloud, at)
+        while birth != held_birth or writer != held_writer:  # both are sorted
+            entry_at += ENTRY_BYTES
+            held_birth, held_writer, last_n = read_dot(clock, entry_at)
+            previous_n = 0
+        if not previous_n < n <= last_n + 1:
+            raise ValueError("the cloud is not a sorted set of dots that continues the clock")
+        dot = pack_dot(birth, writer, n)
+        is_new[dot] = n > last_n
+        if n > last_n:
+            clock = with_part(clock, entry_at, entry_at + ENTRY_BYTES, dot)
+            last_n = n
+        previous_n = n
+        at += ENTRY_BYTES
+    return clock
+
+
+def _new_cells(
+    code: bytes, payloads: dict[bytes, bytes], birth: int, writer: int, n: int, time: int
+) -> dict[bytes, Cells]:
+    """Return a cell for each member, under the dots that follow an actor's ``n``."""
+    listing: dict[bytes, Cells] = {}
+    for member, payload in payloads.items():
+        n += 1
+        listing[code + member] = pack_stamp(birth, writer, n, time) + payload
+    return listing
+
+
+def _overwrite_member(listing: dict[bytes, Any], seen: list[bytes], member: bytes, held: Cells | None) -> Cells:
+    """Return a member's new cell, and add its dot and those that it replaces to ``seen``."""
+    cell: bytes = listing[member]
+    seen.extend([part(each, 0, ENTRY_BYTES) for each in [cell, *listed(held)]])
+    return cell
 
 
 def _write_member(
@@ -328,7 +481,7 @@ def _write_member(
         cell = continued_cell(dot, time, payload, b"", previous)
     else:
         (birth, writer), n = dot
-        cell = _pack_stamp(birth, writer, n, time) + payload
+        cell = pack_stamp(birth, writer, n, time) + payload
     listing[member] = cell
     return sorted([*kept, cell]) if kept else cell
 
@@ -341,9 +494,9 @@ def _join_member(
     Raises KeyError if the cloud lacks the dot of that cell.
     """
     cell: bytes = listing[member]
-    dot = cell[:ENTRY_BYTES]
+    dot = part(cell, 0, ENTRY_BYTES) if cell else b""
     survives = cell and is_new[dot]
-    if survives and (held is None or (type(held) is bytes and held[:ENTRY_BYTES] in is_new)):
+    if survives and (held is None or (type(held) is bytes and part(held, 0, ENTRY_BYTES) in is_new)):
         return cell
     kept = []
     for each in listed(held):

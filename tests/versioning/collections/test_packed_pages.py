@@ -12,12 +12,9 @@ from unittest.mock import patch
 import pytest
 
 from dynacache import fast_paths
-from dynacache.datatypes import reading
-from dynacache.datatypes.collections import Terms, inspect, perform
-from dynacache.datatypes.members import Call
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.datatypes.sorted_views import SortedViews
-from dynacache.errors import DynacacheError, OutOfMemory
+from dynacache.datatypes import additions, reading
+from dynacache.datatypes.collections import Terms
+from dynacache.errors import OutOfMemory
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.collections import columns
 from dynacache.versioning.collections import record as collection_record
@@ -28,12 +25,13 @@ from dynacache.versioning.collections.record import decode_collection, flat, hel
 from dynacache.versioning.collections.settled import settled
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.fast_merge import successor
+from dynacache.versioning.records.horizons import with_horizon
 from tests.architecture_rules import ROOT
 from tests.builds import compiled
 from tests.storage.builders import engine_of
+from tests.versioning.collections.calls import BY_NAME, run
 from tests.versioning.records.mutations import mutated
 
-BY_NAME = {each.name: each for each in OPERATIONS.values()}
 TYPES = ["set", "hash", "sorted_set", "list"]
 NOW_MS = 1_700_000_000_000
 SEEDS = range(int(os.environ.get("DYNACACHE_TEST_PACKED_SEEDS", "24")))
@@ -42,22 +40,6 @@ SEEDS = range(int(os.environ.get("DYNACACHE_TEST_PACKED_SEEDS", "24")))
 @pytest.fixture(autouse=True)
 def _packing(monkeypatch):
     monkeypatch.setattr(collection_record, "packs", True)
-
-
-def run(record, name, arguments, issuer, time, terms=None, unasked=False):
-    """Return (result, record to store, record to send)."""
-    operation, views = BY_NAME[name], SortedViews.standalone()
-    given = record, b"k", operation.type_code, operation.operate, operation.check(arguments)
-    try:
-        if not operation.writes:
-            return inspect(*given, Call(time, time >> 16, 1, None, Random(time)), views), None, None
-        done = perform(
-            *given, issuer=issuer, time=time, now_ms=time >> 16, terms=terms or Terms(), random=Random(time),
-            sorted_views=views, unasked=unasked,
-        )  # fmt: skip
-    except DynacacheError as error:
-        return type(error), None, None
-    return done.result, done.local, done.replica
 
 
 def content(record):
@@ -140,7 +122,8 @@ class History:
         random, now_ms = self.random, self.time >> 16
         record, issuer = self.copies[self.writer], self.issuers[self.writer]
         if random.random() < 0.03:
-            self.copies[self.writer], sent = packed.delete(record, issuer, self.time, now_ms, None, True)
+            context = None if record else with_horizon(None, now_ms - 5_000 << 16)
+            self.copies[self.writer], sent = packed.delete(record, issuer, self.time, now_ms, context, True)
             return sent
         kind = self.kind if random.random() < 0.97 else random.choice(TYPES)
         call = draw_call(random, kind, self.is_uniform, random.choice([1, 1, 1, 1, 2, 2, 3, 9, 60]))
@@ -151,6 +134,10 @@ class History:
             paged = flat(record) if record and is_packed(record) else record
             expected, *records = run(paged, *call, copy.copy(issuer), *options)
             view = paged and reading.read(paged, now_ms)
+        direct = self.put(record, *call, terms)
+        if direct is not None:
+            self.counts["put"] += 1
+            assert [*map(content, direct[:2]), direct[2]] == [*map(content, records), expected]
         result, local, sent = run(record, *call, issuer, *options)
         assert view == (record and reading.read(record, now_ms))
         assert [result, content(local), content(sent)] == [expected, *map(content, records)]
@@ -158,6 +145,12 @@ class History:
         if local is not None:
             self.store(self.writer, local)
         return sent
+
+    def put(self, record, name, arguments, terms):
+        number, issuer = BY_NAME[name].number, self.issuers[self.writer]
+        if record is None or number not in additions.PUTS or terms.tags or terms.sliding_ms:
+            return None
+        return additions.put(record, issuer, number, arguments, self.time, terms.expire_ms, self.time >> 16)
 
     def deliver(self, at, sent):
         assert packed.is_well_formed(sent)
@@ -201,7 +194,8 @@ def digest_of_histories():
         for _ in range(50):
             history.step()
             digest.update(b"".join(filter(None, history.copies)))
-    assert len(counts) == 6
+    digest.update(repr(counts).encode())
+    assert len(counts) == 7
     assert min(counts.values()) > 20, counts
     return digest.hexdigest()
 
@@ -288,7 +282,7 @@ def test_a_replica_that_receives_a_delete_and_a_new_collection_together_is_settl
     _, record, first = run(None, "set.add", [[b"old"]], issuer, time)
     record, _ = packed.delete(record, issuer, time + 1, NOW_MS, None, True)
     _, record, second = run(record, "set.add", [[b"new"]], issuer, time + 2)
-    assert settled(record).own_dots(issuer)
+    assert settled(record).member_actor(issuer)
     _, _, delta = run(record, "set.add", [[b"next"]], issuer, time + 3)
     assert successor(packed.merge(held(first), second), delta)
 
