@@ -13,7 +13,7 @@ import msgpack
 
 from dynacache.coordinator.read.collection_calls import CollectionReader
 from dynacache.coordinator.write import replica
-from dynacache.datatypes import collections
+from dynacache.datatypes import additions, collections
 from dynacache.repair.hints import store as hints
 from dynacache.types import Level
 from dynacache.versioning import ttl_changes
@@ -243,7 +243,11 @@ def _at_one(original: Callable[..., None]) -> Callable[..., None]:
     return read
 
 
-GENERAL_WRITES: Final = Patch(collections, "_settled", lambda original: lambda *_: None)
+GENERAL_WRITES: Final = (
+    Patch(collections, "_create", lambda original: lambda *_: None),
+    Patch(collections, "_settled", lambda original: lambda *_: None),
+    Patch(additions, "open_settled", lambda original: lambda *_: None),
+)
 """Sends every write through the code that has the bug."""
 
 BUGS = (
@@ -281,18 +285,18 @@ BUGS = (
     Bug(
         "members are numbered anew", "I5",
         "each call numbers what it writes from 1 on, under the actor of the call before",
-        (Patch(collection_write, "_mint", _count_anew), GENERAL_WRITES),
+        (Patch(collection_write, "_mint", _count_anew), *GENERAL_WRITES),
         lambda: apart([("set.add", [b"a"]), ("set.add", [b"b"])], [], []),
     ),
     Bug(
         "an add of what is there writes nothing", "I5",
         "a member that is there already is not written, so that a removal elsewhere takes it",
-        (Patch(collections, "write", _only_what_is_new), GENERAL_WRITES), _readded,
+        (Patch(collections, "write", _only_what_is_new), *GENERAL_WRITES), _readded,
     ),
     Bug(
         "a change claims all that its node had seen", "I5",
         "the delta for one member has the clock of the whole collection",
-        (Patch(collections, "write", _whole_clock), GENERAL_WRITES),
+        (Patch(collections, "write", _whole_clock), *GENERAL_WRITES),
         lambda: _missed([("set.add", [b"a"])], [("set.add", [b"b"])], [("set.add", [b"c"])]),
     ),
     Bug(

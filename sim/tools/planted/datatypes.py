@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.datatypes import bitmaps, collections, hashes, hyperloglogs, lists
+from dynacache.datatypes import additions, bitmaps, collections, hashes, hyperloglogs, lists
 from dynacache.versioning.hybrid_clock import timestamp_at
 
 from .bug import Bug, Patch
@@ -58,7 +58,7 @@ BUGS = (
     Bug(
         "pushes of one second tie", "I5",
         "an element's position in a list is the second of its push, whoever pushed",
-        (Patch(lists, "pushed", _in_the_same_second),),
+        (Patch(lists, "pushed", _in_the_same_second), Patch(additions, "pushed", _in_the_same_second)),
         lambda: apart([("list.push_right", [b"a"]), ("list.push_right", [b"b"])], [], []),
     ),
     Bug(
