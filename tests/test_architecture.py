@@ -74,9 +74,10 @@ def test_simulator(rule: Rule, simulator: list[Module]) -> None:
     assert breaches(rule, simulator) == {}
 
 
-@pytest.mark.parametrize("rule", TEST_RULES, ids=lambda rule: rule.__name__)
-def test_tests(rule: Rule) -> None:
-    assert breaches(rule, project_modules("tests")) == {}
+def test_tests() -> None:
+    modules = project_modules("tests")
+    for rule in TEST_RULES:
+        assert breaches(rule, modules) == {}, rule.__name__
 
 
 def test_the_product_has_no_import_cycles(product: list[Module]) -> None:

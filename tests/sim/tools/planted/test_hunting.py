@@ -109,10 +109,15 @@ def test_a_seed_that_lacks_what_a_bug_needs_is_counted_and_not_run(monkeypatch: 
     assert search(OTHER, 1, 3).broken == 3
 
 
+@pytest.fixture(scope="module")
+def drawn() -> list[Scenario]:
+    return [draw_scenario(seed) for seed in range(1, 100)]
+
+
 @pytest.mark.parametrize("name", [name for name, bug in BUGS.items() if bug.needs is not None])
-def test_what_a_bug_needs_is_in_its_own_scenario_and_in_some_seeds_alone(name: str) -> None:
+def test_what_a_bug_needs_is_in_its_own_scenario_and_in_some_seeds_alone(name: str, drawn: list[Scenario]) -> None:
     needs = BUGS[name].needs
     assert needs is not None
     assert needs(BUGS[name].scenario())
-    assert any(needs(draw_scenario(seed)) for seed in range(1, 100))
-    assert not all(needs(draw_scenario(seed)) for seed in range(1, 100))
+    assert any(map(needs, drawn))
+    assert not all(map(needs, drawn))
