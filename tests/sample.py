@@ -25,7 +25,12 @@ BEFORE_A_RELEASE = (
     "tests/test_changed.py",
     "tests/test_extensions.py",
     # More of what the sample has.
+    "tests/acceptance/test_http_compatibility.py",
+    "tests/acceptance/test_slots.py::test_it_serves_released_",
     "tests/sim/healing/test_matrix.py::test_more_",
+    "tests/sim/play/test_command.py::test_every_example_",
+    "tests/sim/play/test_command.py::test_the_plot_",
+    "tests/test_packaging.py::test_many_seeds_",
     # Programs that take long to build or start.
     "tests/acceptance/test_cluster_clients.py",
     "tests/acceptance/test_script_libraries.py",
@@ -40,7 +45,9 @@ BEFORE_A_RELEASE = (
     "tests/acceptance/test_upgrade.py::test_released_compiled_",
     "tests/acceptance/test_web_servers.py",
     "tests/gateway/resp/test_large_transactions.py",
+    "tests/processes/security/test_cluster.py::test_a_running_cluster_moves_to_tls_",
     "tests/processes/test_demo.py",
+    "tests/processes/test_demo_cluster.py",
     "tests/processes/test_deployment.py",
     "tests/processes/test_network_namespaces.py",
     "tests/processes/test_refused_memory.py",
@@ -58,6 +65,9 @@ EVERY_CASE = (
 )
 """The sample has all of these, even inside a folder above."""
 
+ROLLING_UPGRADE = "tests/acceptance/test_upgrade.py::test_released_nodes_"
+"""It takes a minute for each release, so the sample has only the previous one."""
+
 
 def sample_of(cases):
     """Return the cases of one slow test that belong to the sample. They are the same in every run."""
@@ -67,7 +77,8 @@ def sample_of(cases):
     if name.startswith(BEFORE_A_RELEASE):
         return []
     if _parameter(cases[0], "released"):
-        return [case for case in cases if _parameter(case, "released") in (OLDEST, PREVIOUS)] or cases
+        releases = [PREVIOUS] if name.startswith(ROLLING_UPGRADE) else [OLDEST, PREVIOUS]
+        return [case for case in cases if _parameter(case, "released") in releases] or cases
     if hasattr(_parameter(cases[0], "bug"), "invariant"):
         return list({_parameter(case, "bug").invariant: case for case in cases}.values())
     # Every fourth case would always have the same value of a parameter that has two.

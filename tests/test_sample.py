@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.acceptance.releases import OLDEST, PREVIOUS, RELEASES, ROOT
-from tests.sample import BEFORE_A_RELEASE, EVERY_CASE, sample_of
+from tests.sample import BEFORE_A_RELEASE, EVERY_CASE, ROLLING_UPGRADE, sample_of
 
 
 def sampled(path, name, values):
@@ -33,13 +33,17 @@ def test_the_oldest_and_the_previous_release_run_unless_a_test_needs_another():
     assert sampled("tests/test_any.py", "released", ["0.2.0"]) == ["0.2.0"]
 
 
+def test_the_rolling_upgrade_starts_from_the_previous_release():
+    assert sampled(ROLLING_UPGRADE, "released", RELEASES) == [PREVIOUS]
+
+
 def test_one_planted_bug_of_each_invariant_runs():
     bugs = [SimpleNamespace(invariant=name) for name in ("I1", "I2", "I1")]
     assert [bug.invariant for bug in sampled("tests/test_any.py", "bug", bugs)] == ["I1", "I2"]
 
 
 def test_the_listed_tests_exist():
-    for prefix in (*BEFORE_A_RELEASE, *EVERY_CASE):
+    for prefix in (*BEFORE_A_RELEASE, *EVERY_CASE, ROLLING_UPGRADE):
         path, _, name = prefix.partition("::")
         assert (ROOT / path).exists()
         assert not name or f"def {name}" in (ROOT / path).read_text()
