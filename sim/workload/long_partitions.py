@@ -45,7 +45,7 @@ END_S: Final = 36.0
 _OLD_TTL_S: Final = 28.0
 _NEW_TTL_S: Final = 11.0
 """The replacing value outlasts the old one, and both expire in the partition."""
-_CLIENTS: Final = (2, 3)
+CLIENTS: Final = (2, 3)
 """The clients before these imitate older releases, and keep testing nodes that they cannot reach."""
 _KEYS_PER_CASE: Final = 2
 _ROUNDS: Final = 4
@@ -106,7 +106,7 @@ def sides_of(options: Options) -> tuple[Side, Side]:
     machines = sorted({machine_of(options, node) for node in nodes})
     chosen = Draws(options.seed).stream("long partition").sample(machines, len(machines) // 2)
     smaller = frozenset(node for node in nodes if machine_of(options, node) in chosen)
-    return Side(smaller, client=_CLIENTS[0]), Side(frozenset(nodes) - smaller, client=_CLIENTS[1])
+    return Side(smaller, client=CLIENTS[0]), Side(frozenset(nodes) - smaller, client=CLIENTS[1])
 
 
 def faults(options: Options, draws: Draws) -> list[Fault]:
@@ -152,9 +152,9 @@ def _moment(stream: Stream) -> float:
 
 
 def _reads_that_notice(options: Options) -> Iterator[_Step]:
-    """Simulated clients send no background pings, so they learn from their calls which nodes they reach."""
+    """A client pings a node only once a call has waited, so it needs calls to learn which nodes it reaches."""
     for number in range(10 * options.nodes):
-        for client in _CLIENTS:
+        for client in CLIENTS:
             key = qualify(NAMESPACE, b"absent:%d" % (number % (3 * options.nodes)))
             yield BEGIN_S + 0.5 + number / options.nodes, client, OperationKind.GET, key, {"level": Level.ONE.value}
 

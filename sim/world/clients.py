@@ -96,7 +96,7 @@ class SimClient:
     def __attrs_post_init__(self) -> None:
         """Prepare the core."""
         self.router = Router.from_seeds(self.seeds)
-        self.router.on_suspect = self._ping
+        self.router.on_suspect = self._suspect
         identity = self.draws.stream("client id", self.name).bits().to_bytes(8, "big")
         options = ClientOptions(timeout_s=self.timeout_s)
         self.requests = Requests(options, identity, compressions=self.router.compressions, strong=self.router.strong)
@@ -337,12 +337,16 @@ class SimClient:
         link.end, end.state = end, link
         self._flush(link)
 
-    def _ping(self, endpoint: Endpoint, now_s: float) -> None:
+    def _suspect(self, endpoint: Endpoint, now_s: float) -> None:
         """Test the connection to a node that is reported dead."""
         link = self._links.get(endpoint)
-        if endpoint.is_untested and link is not None and not link.is_pinged:
+        if endpoint.is_untested and link is not None:
+            self._ping(link)
+
+    def _ping(self, link: Link) -> None:
+        if not link.is_pinged:
             link.is_pinged = True
-            link.protocol.submit(build(PING), 0, now_s, math.inf, link, True)
+            link.protocol.submit(build(PING), 0, self.heap.now_s, math.inf, link, True)
             self._flush(link)
 
     def _check_open(self, link: Link) -> None:

@@ -29,6 +29,7 @@ from ..recording.transactions import ScriptCall
 from ..scenario.draws import Draws
 from ..scenario.machines import location_of, workers_beside
 from ..scenario.node_config import config, prepare
+from ..workload import long_partitions
 from ..workload import redis as redis_workload
 from ..workload.loads import loader_names
 from ..workload.operations import Operation
@@ -44,6 +45,7 @@ from .loaders import SimLoader
 from .machine import Machine
 from .near_reader import SimNearReader
 from .network import Network
+from .pinging_clients import PingingClient
 from .process import Settings
 from .races import RaceClient, RunningRace
 from .recorder import Recorder
@@ -169,9 +171,7 @@ class World:
         names = client_names(options)
         sessions = SimSessions(self.recorder)
         for index, name in enumerate(names):
-            self.clients.append(
-                self._client(HttpClient if index < options.http_clients else SimClient, name, index, secret)
-            )
+            self.clients.append(self._client(self._client_kind(index), name, index, secret))
             self.clients[-1].sessions = sessions
             if options.transactions_per_s or options.redis_per_s or options.scripts:
                 self.transactions.level = options.write_level
@@ -552,6 +552,11 @@ class World:
         stream = self.draws.stream("clock", name)
         offset = stream.uniform(-1, 1) * options.clock_offset_ms
         return WallClock(offset, stream.uniform(-1, 1) * options.clock_drift_ppm)
+
+    def _client_kind(self, index: int) -> type[SimClient]:
+        if index < self.options.http_clients:
+            return HttpClient
+        return PingingClient if self.options.long_partition and index in long_partitions.CLIENTS else SimClient
 
     def _client(self, kind: type[_ClientT], name: str, index: int, secret: str | None) -> _ClientT:
         seeds = [(node, PORT) for node in node_names(self.options)]

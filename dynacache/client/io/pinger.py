@@ -134,7 +134,7 @@ class Suspects:
                 self._add_witnesses(endpoint, now_s)
             if endpoint.quiet_s >= self.router.silence_s:
                 endpoint.fell_silent(now_s)
-                if endpoint.alive and endpoint in self.router.nodes:
+                if not endpoint.is_dead and endpoint in self.router.nodes:
                     suspect.suspected_s = now_s
 
     def _add_witnesses(self, endpoint: Endpoint, now_s: float) -> None:

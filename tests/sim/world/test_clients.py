@@ -14,7 +14,8 @@ from sim.world.world import World
 class Session:
     """One client of a fresh cluster, one operation at a time."""
 
-    def __init__(self, **options: Any) -> None:
+    def __init__(self, client: int = 0, **options: Any) -> None:
+        self.client = client
         self.world = World(Options(**{"seed": 6, "nodes": 3, "clients": 1, "client_timeout_s": 3.0, **options}))
         self.world.begin()
         assert self.world.advance_until(self.world.founders_serve, 20.0)
@@ -24,7 +25,7 @@ class Session:
     def start(self, kind: OperationKind, key: bytes = b"k", **arguments: Any) -> int:
         self.number += 1
         arguments.setdefault("level", 2)
-        self.world.clients[0].start(Operation(self.number, 0.0, 0, kind, key, arguments))
+        self.world.clients[self.client].start(Operation(self.number, 0.0, self.client, kind, key, arguments))
         return self.number
 
     def ask(self, kind: OperationKind, key: bytes = b"k", **arguments: Any) -> OperationRecord:
