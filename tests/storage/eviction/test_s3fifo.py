@@ -13,6 +13,8 @@ from dynacache.storage.primitives import key_hash
 from tests.storage.builders import key_of
 from tests.storage.eviction.stores import Store
 
+LIMIT_BYTES = 1 << 16
+
 
 class Naive:
     """A reference implementation of S3-FIFO, with exact use counts."""
@@ -46,11 +48,12 @@ class Naive:
         if self.period_bytes > sum(self.sizes.values()) * 0.05:
             self.period += 1
             self.period_bytes = 0.0
-        if returned or (held > self.wanted() and not self.pressed):
+        room = self.wanted() if self.pressed else max(self.wanted(), LIMIT_BYTES * 0.01)
+        if returned or (held > room and not self.pressed):
             self.main.append(key)
             return
         self.small.append(key)
-        if held + size > self.wanted() * 1.25 + 2 * size:
+        if held + size > room * 1.25 + 2 * size:
             self.main.append(self.small.popleft())
 
     def read(self, key: bytes) -> None:
@@ -99,7 +102,7 @@ KEYS = distinct_slots(41)
 @pytest.mark.parametrize("name", ["s3fifo", "lfu"])
 @given(steps=STEPS)
 def test_victims_are_those_of_a_naive_s3_fifo(name: str, steps: list[tuple[str, int]]) -> None:
-    naive, store = Naive(S3FIFO if name == "s3fifo" else LFU), Store(name)
+    naive, store = Naive(S3FIFO if name == "s3fifo" else LFU), Store(name, limit_bytes=LIMIT_BYTES)
     for step, number in steps:
         key = KEYS[number]
         if step == "insert" and not store.has(key):
@@ -114,7 +117,7 @@ def test_victims_are_those_of_a_naive_s3_fifo(name: str, steps: list[tuple[str, 
 
 def test_new_entries_stay_within_their_share_of_the_bytes() -> None:
     for name, share in (("s3fifo", 0.1), ("lfu", 0.01)):
-        store = Store(name, 16)
+        store = Store(name, 16, limit_bytes=250_000)
         policy = store.policy
         assert isinstance(policy, S3Fifo)
         for number in range(6_000):
@@ -150,7 +153,7 @@ def test_finding_a_victim_takes_bounded_work_when_all_entries_were_used() -> Non
 
 
 def test_a_ghost_hit_enters_the_main_queue() -> None:
-    store = Store("s3fifo")
+    store = Store("s3fifo", limit_bytes=12_500)
     for number in range(100):
         store.insert(key_of(number))
     for key, returned in ((b"new", False), (b"back", True)):
@@ -178,7 +181,7 @@ def test_keys_in_use_survive_the_keys_that_share_their_cells(name):
 
 
 def test_a_read_that_is_reported_before_the_write_arrives_still_counts():
-    store = Store("s3fifo")
+    store = Store("s3fifo", limit_bytes=12_500)
     for number in range(200):
         store.request(key_of(number), 100)
     store.read(b"hot")
@@ -197,8 +200,24 @@ def test_a_new_key_outlasts_unused_ones_behind_a_long_run_of_used_ones():
     assert store.evict() in keys[500:]
 
 
+@pytest.mark.parametrize("name", ["s3fifo", "lfu"])
+@pytest.mark.parametrize("uses", [0, 3])
+@pytest.mark.parametrize("is_written_first", [False, True])
+def test_a_few_new_keys_outlast_the_restored_ones(name, uses, is_written_first):
+    store = Store(name, limit_bytes=4 << 20)
+    new = [b"new:%d" % number for number in range(100)]
+    old = list(map(key_of, range(2_000)))
+    for keys in (new, old) if is_written_first else (old, new):
+        store.policy.is_restoring = keys is old
+        for key in keys:
+            store.insert(key, 2_000 if keys is old else 10)
+    store.policy.touch(map(key_hash, old * uses))
+    assert {store.evict() for _ in range(5)} <= set(old)
+
+
 def test_a_key_in_constant_use_is_reported_in_every_period():
-    store = Store("s3fifo")
+    store = Store("s3fifo", limit_bytes=125_000)
+    store.insert(b"hot", returned=True)
     policy = store.policy
     reports = 0
     for number in range(2_000):
