@@ -8,12 +8,12 @@ from typing import Final
 
 import attrs
 
-from dynacache.client.io.link import STALL_S
 from dynacache.client.routing.health.endpoints import Endpoint
 
 from .clients import Link, SimClient
 from .running import Running
 
+_STALL_S: Final = 0.2
 _POLL_S: Final = 0.1
 
 
@@ -24,7 +24,7 @@ class PingingClient(SimClient):
     _suspects: set[Endpoint] = attrs.field(init=False, factory=set)
 
     def _submit(self, running: Running, endpoint: Endpoint, *, is_held: bool = False) -> None:
-        self.heap.after(STALL_S, self._report_stalled, running, endpoint)
+        self.heap.after(_STALL_S, self._report_stalled, running, endpoint)
         super()._submit(running, endpoint, is_held=is_held)
 
     def _report_stalled(self, running: Running, endpoint: Endpoint) -> None:

@@ -98,3 +98,17 @@ def test_broken_connections_are_made_again() -> None:
     session.world.advance(0.1)
     assert session.ask(OperationKind.GET).result == b"1:"
     assert session.world.clients[0].accept(None) is False  # type: ignore[arg-type]
+
+
+def test_the_checked_client_of_a_long_partition_waits_once():
+    session = Session(client=3, clients=4, long_partition=True)
+    world = session.world
+    session.ask(OperationKind.SET, value=b"1:")
+    world.network.cut(world.evidence().owners[b"k"][0], "client3")
+    waited = []
+    for gap_s in (1, 1, 3, 6, 0):
+        read = session.ask(OperationKind.GET)
+        assert read.result == b"1:"
+        waited.append(read.return_s - read.call_s > 0.5)
+        world.advance(gap_s)
+    assert waited == [True, False, False, False, False]

@@ -1,10 +1,8 @@
-"""Only the first call waits for a silent node that the cluster calls alive, with the real client and with its model."""
+"""The real client does what `PingingClient` assumes: only its first call waits for a silent node."""
 
 from contextlib import closing
 
 from sim.cluster import SimulatedCluster
-from sim.recording.history import OperationKind
-from tests.sim.world.test_clients import Session
 
 GAPS_S = (1, 1, 3, 6, 0)
 
@@ -22,20 +20,6 @@ def test_the_real_client_waits_once():
             waited.append(cluster.now_s - began_s > 0.5)
             cluster.advance(gap_s)
         assert waited == [True, False, False, False, False]
-
-
-def test_the_checked_client_of_a_long_partition_waits_once():
-    session = Session(client=3, clients=4, long_partition=True)
-    world = session.world
-    session.ask(OperationKind.SET, value=b"1:")
-    world.network.cut(world.evidence().owners[b"k"][0], "client3")
-    waited = []
-    for gap_s in GAPS_S:
-        read = session.ask(OperationKind.GET)
-        assert read.result == b"1:"
-        waited.append(read.return_s - read.call_s > 0.5)
-        world.advance(gap_s)
-    assert waited == [True, False, False, False, False]
 
 
 def test_the_real_client_keeps_pinging_a_silent_node_while_it_is_suspected():
