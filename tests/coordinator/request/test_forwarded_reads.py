@@ -44,8 +44,11 @@ def draw_request(random, requests):
 
 
 def state_without_order(node):
-    """The dispatcher queues a second read of a collection, so other reads are sampled for eviction in its place."""
-    return state_of(node) | {"eviction": None}
+    """The dispatcher queues a second read of a collection, so other reads are sampled for eviction in its place.
+
+    An addition that is queued behind such a read takes a transaction.
+    """
+    return state_of(node) | {"eviction": None, "direct_additions": None}
 
 
 def history(seed):
