@@ -89,6 +89,11 @@ def _with_rounds(table: str, options: BenchOptions) -> str:
     return f"{table}\n\nMedians of {plural(options.rounds_wanted, 'round')} of {options.seconds_wanted:g} s."
 
 
+def _with_release(text: str) -> str:
+    """The tables behind the README are measured for each release, and the others less often."""
+    return f"{text} Measured with dynacache {RELEASE} ({build_name()} build)."
+
+
 def machine(_: Run) -> _Tables:
     """The hardware and the versions."""
     models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
@@ -110,7 +115,7 @@ def application(run: Run) -> _Tables:
     options = run.options(rounds=15, seconds=0.3)
     found, _ = run_calls(options, with_near_cache=True)
     singles = {call: sides for call, sides in found.items() if call not in _BATCHES}
-    yield "application", _call_rates(singles, options)
+    yield "application", _with_release(_call_rates(singles, options))
 
 
 def batches(run: Run) -> _Tables:
@@ -118,7 +123,7 @@ def batches(run: Run) -> _Tables:
     options = run.options(rounds=15, seconds=0.3)
     with plain_servers(options) as systems:
         found = run_rows(options, systems, _BATCHES)
-    yield "batches", f"{_call_rates(found, options)} Measured with dynacache {RELEASE} ({build_name()} build)."
+    yield "batches", _with_release(_call_rates(found, options))
 
 
 def _call_rates(found: dict[str, dict[str, list[Calls]]], options: BenchOptions) -> str:
@@ -162,13 +167,13 @@ def latency(run: Run) -> _Tables:
         for case, sides in found.items()
         for name in ("p50", "p99")
     }
-    yield "latency", _with_rounds(compared("Milliseconds", latencies), options)
+    yield "latency", _with_release(_with_rounds(compared("Milliseconds", latencies), options))
 
 
 def resp(run: Run) -> _Tables:
     """The Redis protocol."""
     options = run.options(rounds=5, seconds=1)
-    yield "resp", _with_rounds(compared("Requests per second", measure_commands(options)), options)
+    yield "resp", _with_release(_with_rounds(compared("Requests per second", measure_commands(options)), options))
 
 
 def builds(run: Run) -> _Tables:
@@ -279,7 +284,7 @@ def failover(run: Run) -> _Tables:
         rows += result.record["failover"]
     table = markdown(["Fault", "System", *FIGURES.values()], summarise_runs(rows))
     method = "Results of one run." if runs == 1 else f"Medians of {runs} runs, with their range."
-    yield "failover", f"{table}\n\n{method}"
+    yield "failover", _with_release(f"{table}\n\n{method}")
 
 
 def overload(run: Run) -> _Tables:

@@ -62,7 +62,7 @@ def test_no_node_takes_the_general_path():
                 else:
                     replies = run(cluster, connection, name, step)
                     assert CREATE not in step or replies.count(b":2\r\n") == KEY_COUNT
-            assert general_write.called
+            assert general_write.called == (name != "new")  # a key without a record is created on a fast path too
             general_write.reset_mock()
             general_merge.reset_mock()
             run(cluster, connection, name, "HSET {0} a 3")
