@@ -73,7 +73,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: dynacache}
       containers:
         - name: dynacache
-          image: dynacache:0.10.0
+          image: dynacache:0.11.0
           args:
             - serve
             - --founders=3

@@ -15,6 +15,7 @@ RELEASES = {
     "0.7.0": "25aef1d0",
     "0.8.0": "9c3f9e19",
     "0.9.0": "1c4be1d5",
+    "0.10.0": "c3bce766",
 }
 OLDEST, *_, PREVIOUS = RELEASES
 
