@@ -53,6 +53,9 @@ _FAILED_RETRY_S = 2.0
 _MORE_S = 0.1
 _URGENT_SHARE = 0.2
 
+DROPS_PER_TICK = 64
+"""The most partitions that one tick drops. The store frees their memory afterwards, in its own slices."""
+
 
 @attrs.define(eq=False)
 class AntiEntropy:
@@ -79,6 +82,7 @@ class AntiEntropy:
     patrol: Patrol = attrs.field(init=False)
     _handed_over: dict[int, list[NodeId]] = attrs.field(init=False, factory=dict)
     """For each departing partition, the current owners that have received it."""
+    _has_more_to_drop: bool = attrs.field(init=False, default=False)
 
     _seen_ms: int = attrs.field(init=False, default=0)
     _requests: int = attrs.field(init=False, default=0)
@@ -127,6 +131,7 @@ class AntiEntropy:
         self.answers.tick()
         if self.port.now_s >= self._strays_due_s:
             self._find_strays()
+        self._has_more_to_drop = False
         if self.context.departing:
             self._hand_over()
         if self.runner.has_room:
@@ -139,6 +144,8 @@ class AntiEntropy:
             view.compared_ms = {partition: min(at_ms, now_ms) for partition, at_ms in view.compared_ms.items()}
 
     def next_due_s(self) -> float:
+        if self._has_more_to_drop:
+            return self.port.now_s
         due_s = min(self.runner.next_due_s(), self.answers.next_due_s(), self.patrol.next_due_s())
         if self.runner.has_room:
             due_s = min(due_s, *(view.due_s for view in self._idle_peers()), float("inf"))
@@ -398,28 +405,33 @@ class AntiEntropy:
         port = self.port
         placement = port.placement
         missing: dict[NodeId, list[int]] = {}
+        received = []
         for partition in context.departing:
             owners = placement.new(partition)
             done = self._handed_over.setdefault(partition, [])
             # Enough new owners to overlap every past write quorum.
             needed = witnesses(placement.factor_of(partition), len(owners))
             if not owners or len([node_id for node_id in owners if node_id in done]) >= needed:
-                if self.engine.purges.running:  # one at a time, so that a turn stays short
-                    continue
-                self.engine.replica.clear(partition)
-                self.engine.stale.discard(partition)
-                context.sync.last_syncs_ms.pop(partition, None)
-                context.departing.discard(partition)
-                del self._handed_over[partition]
+                received.append(partition)
                 continue
             for node_id in owners:
                 if node_id not in done and node_id != port.node_id:
                     missing.setdefault(node_id, []).append(partition)
+        for partition in received[:DROPS_PER_TICK]:
+            self._drop(partition)
+        self._has_more_to_drop = len(received) > DROPS_PER_TICK
         for node_id in sorted(missing):
             if not self.runner.has_room:
                 return
             if port.is_up(node_id) and not self.runner.is_running(node_id) and self.engine.cleanup.sweep(port.now_ms):
                 self._push(node_id, BitMap(missing[node_id]))
+
+    def _drop(self, partition: int) -> None:
+        self.engine.replica.clear(partition)
+        self.engine.stale.discard(partition)
+        self.context.sync.last_syncs_ms.pop(partition, None)
+        self.context.departing.discard(partition)
+        del self._handed_over[partition]
 
     def _push(self, node_id: NodeId, partitions: BitMap) -> None:
         context = self.context

@@ -8,6 +8,7 @@ from pyroaring import BitMap
 from dynacache.cluster.placement.table import MemberState
 from dynacache.config.repair import RepairConfig
 from dynacache.config.storage import StorageSettings
+from dynacache.repair.anti_entropy import core
 from dynacache.repair.anti_entropy.core import REFUSAL_DOUBLINGS, STALE_REFUSAL_DOUBLINGS, AntiEntropy
 from dynacache.repair.anti_entropy.session import Session
 from dynacache.wire.messages import COMPARE, DIFFERENCES, ENTRIES, RECORDS
@@ -279,6 +280,20 @@ def test_a_lost_partition_is_handed_over_and_cleared() -> None:
     world.run(60)
     assert all(world.owners[name].held(late) for name in "abc")
     assert world.owners["d"].anti_entropy.statistics()["pushed_partitions"]
+
+
+def test_partitions_are_dropped_without_waiting_for_their_memory(monkeypatch) -> None:
+    monkeypatch.setattr(core, "DROPS_PER_TICK", 2)
+    world = World(("a", "b"), storage=ROOMY)
+    for index in range(4_000):
+        world.write(b"key%d" % index, b"value", "a")
+    world.run(3)
+    leaver = world.owners["b"]
+    world.set_table(table_of({"a": MemberState.NORMAL, "b": MemberState.LEFT}))
+    world.run(2)
+    assert not leaver.anti_entropy.departing
+    assert not any(leaver.held(b"key%d" % index) for index in range(4_000))
+    assert leaver.anti_entropy.next_due_s() > world.now_s
 
 
 def test_the_last_owner_drops_a_value_whose_delete_the_leaver_has_forgotten() -> None:
