@@ -55,7 +55,7 @@ class Hint:
     queued: bool
     """It waits to be offered to all owners."""
     by_key: bool
-    """It has no copy: ``record`` is the store's, or empty if the store has none."""
+    """The hint refers to the store's record instead of copying it. ``record`` is empty if the store has none."""
     checked: int
     """The number of the last ``HintStore.distrust`` that it has passed, or that came before it."""
     record: bytes = b""
