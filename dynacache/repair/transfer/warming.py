@@ -101,6 +101,16 @@ def owner_sets(placement: Placement, partition: int, node_id: NodeId) -> OwnerSe
 
 def decide(node_id: NodeId, partition: int, sets: OwnerSets, view: View) -> Decision:
     """Decide the next step for a partition that is warming on ``node_id``."""
+    return _by_complete(node_id, partition, sets, view) or _by_everyone(sets.others(node_id), view)
+
+
+def has_too_few_complete(node_id: NodeId, partition: int, sets: OwnerSets, view: View) -> bool:
+    """Return whether only the ``EVERYONE`` ending is open to a partition now."""
+    return _by_complete(node_id, partition, sets, view) is None
+
+
+def _by_complete(node_id: NodeId, partition: int, sets: OwnerSets, view: View) -> Decision | None:
+    """Decide by the ``DISPLACED`` and ``QUORUM`` rules. Returns None if neither can be met."""
     displaced = sets.displaced
     if displaced is not None:
         if view.merged_complete(displaced):
@@ -120,7 +130,7 @@ def decide(node_id: NodeId, partition: int, sets: OwnerSets, view: View) -> Deci
         return best
     if displaced is not None and view.replica_state(displaced) in (ReplicaState.COMPLETE, ReplicaState.UNHEARD):
         return Decision(wait=(displaced,))
-    return _by_everyone(sets.others(node_id), view)
+    return None
 
 
 def _by_quorum(partition: int, others: list[NodeId], needed: int, view: View) -> Decision | None:

@@ -8,6 +8,8 @@ An ``EVERYONE`` ending waits until no node has hints for this one, or for ``hint
 did not all fit, the partition ends as stale. Otherwise that source would discard the only replicas when it catches up
 from this one.
 
+The first such ending logs ``memory.lost`` for all partitions that are heading for one, so a failure is logged once.
+
 A partition that waits very long is merged again from its complete owners, before they forget deletes that it missed. If
 that is impossible, it becomes stale.
 """
@@ -23,7 +25,15 @@ from dynacache.config.transfer import TransferConfig
 from dynacache.repair.ports import RepairPort
 from dynacache.repair.transfer.callbacks import Ended
 from dynacache.repair.transfer.source import PartialTransfer, Source
-from dynacache.repair.transfer.warming import Decision, Ending, OwnerSets, View, decide, owner_sets
+from dynacache.repair.transfer.warming import (
+    Decision,
+    Ending,
+    OwnerSets,
+    View,
+    decide,
+    has_too_few_complete,
+    owner_sets,
+)
 from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 
@@ -32,6 +42,8 @@ _SLICE_COUNT = 100
 _SHOWN_COUNT = 10
 """The number of partitions named in a log event."""
 _REMOVED = frozenset({MemberState.REMOVING, MemberState.REMOVED})
+_LOST_WITH_DISK = "the last writes before the crash, which had not reached a disk"
+_LOST_WITHOUT_DISK = "acknowledged writes that only the failed owners held"
 
 
 @attrs.define(eq=False)
@@ -70,7 +82,10 @@ class WarmingPlan:
     _since_ms: dict[int, int] = attrs.field(factory=dict)
     _ready_s: dict[int, float] = attrs.field(factory=dict)
     """Since when each partition has been waiting only for hints."""
-    _unlogged: list[int] = attrs.field(factory=list)
+    _at_risk: BitMap = attrs.field(factory=BitMap)
+    """The warming partitions that had too few complete owners at their last decision."""
+    _logged: BitMap = attrs.field(factory=BitMap)
+    """The warming partitions that a ``memory.lost`` event has counted, unless an owner may have failed since."""
     _progress_s: float = 0.0
     _stalled: bool = False
 
@@ -101,6 +116,7 @@ class WarmingPlan:
         for source in self.sources.values():
             source.forget(partition)
         self._lacking.discard(partition)
+        self._logged.discard(partition)
         self._since_ms.pop(partition, None)
         self._ready_s.pop(partition, None)
         self._undecided.add(partition)
@@ -129,6 +145,7 @@ class WarmingPlan:
         """Record that a source became usable or unusable. Its return counts as progress, because it may complete."""
         concerned = source.owned & self.store.warming
         self._undecided |= concerned
+        self._logged -= concerned
         if concerned and source.is_usable:
             self._made_progress()
 
@@ -160,10 +177,6 @@ class WarmingPlan:
         for sets, group in self._groups():
             self._undecided -= group
             self._decide(sets, group)
-        if self._unlogged:
-            lost = self._unlogged
-            self._unlogged = []
-            self.port.note("memory.lost", "error", partitions=len(lost), among_them=lost[:_SHOWN_COUNT])
 
     @property
     def is_behind(self) -> bool:
@@ -222,6 +235,10 @@ class WarmingPlan:
         )
         decision = decide(self.port.node_id, first, sets, view)
         self._assign(group, sets.others(self.port.node_id), decision)
+        if has_too_few_complete(self.port.node_id, first, sets, view):
+            self._at_risk |= group
+        else:
+            self._at_risk -= group
         for partition in group:
             if decision.ending is not Ending.EVERYONE:
                 self._ready_s.pop(partition, None)
@@ -256,19 +273,32 @@ class WarmingPlan:
         since_ms = self._since_ms.get(partition, self.port.now_ms)
         if ending is Ending.EVERYONE and partition in self._lacking:
             self.store.stale.add(partition)
+        if ending is Ending.EVERYONE and partition not in self._logged:
+            self._log_loss(partition)
         self._close(partition)
         self.endings[ending] += 1
         self.done += 1
         if ending is Ending.EVERYONE:
             self.lost += 1
-            self._unlogged.append(partition)
         self.ended(partition, since_ms)
+
+    def _log_loss(self, partition: int) -> None:
+        partitions = self._at_risk - self._logged
+        partitions.add(partition)
+        self._logged |= partitions
+        self.port.note(
+            "memory.lost",
+            "error",
+            partitions=len(partitions),
+            among_them=list(partitions[:_SHOWN_COUNT]),
+            may_be_lost=_LOST_WITH_DISK if partitions.issubset(self.recent) else _LOST_WITHOUT_DISK,
+        )
 
     def _close(self, partition: int) -> None:
         """Remove all state of a partition that is no longer warming."""
         self.forget(partition)
         self._undecided.discard(partition)
-        for each in (self._lost_quorum, self.loaded, self.recent):
+        for each in (self._lost_quorum, self._at_risk, self.loaded, self.recent):
             each.discard(partition)
         self._removed_owners.pop(partition, None)
         self.synced_ms.pop(partition, None)

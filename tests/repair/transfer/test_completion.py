@@ -1,6 +1,7 @@
 """Each way in which a warming partition becomes complete, and what must not complete it."""
 
 import pytest
+from pyroaring import BitMap
 
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberState
@@ -339,3 +340,20 @@ def test_begin_refetches_a_complete_partition() -> None:
     world.run_until_complete("c", 2.0)
     assert_holds_its_share(world, "c", keys)
     assert c.noted("memory.warming") == [{"partitions": 64, "reason": "its clock ran ahead"}]
+
+
+@pytest.mark.parametrize(("has_disk", "what"), [(True, "had not reached a disk"), (False, "only the failed owners")])
+def test_a_failure_of_all_nodes_is_logged_once(has_disk, what):
+    world = World(table_of(THREE), settings=TransferConfig(bytes_per_s=500_000))
+    for name in "abc":
+        member = world.restart(name)
+        for number in range(1_000):
+            member.store.put(b"%b %d" % (name.encode(), number), record_of())
+        member.core.plan.recent |= member.store.warming if has_disk else BitMap()
+    world.run(30.0)
+    assert any(member.noted("memory.lost") for member in world.members.values())
+    for member in world.members.values():
+        assert not member.store.warming
+        lines = member.noted("memory.lost")
+        assert len(lines) == bool(member.core.statistics()["memory_lost"])
+        assert all(line["partitions"] == 64 and what in line["may_be_lost"] for line in lines)

@@ -179,7 +179,8 @@ def test_hints_are_awaited_before_a_loss_is_reported() -> None:
     assert ended == [(3, 50)]
     assert plan.endings[Ending.EVERYONE] == 1
     assert not plan.waits_for_hints
-    assert port.notes == [("memory.lost", "error", {"partitions": 1, "among_them": [3]})]
+    lost = "acknowledged writes that only the failed owners held"
+    assert port.notes == [("memory.lost", "error", {"partitions": 1, "among_them": [3], "may_be_lost": lost})]
 
 
 @pytest.mark.parametrize("away", [False, True])
