@@ -31,7 +31,6 @@ PAGES = [
     *(_DOCS / "reference" / name for name in ("api.md", "configuration.md", "tuning.md", "protocol.md")),
     _DOCS / "reference" / "scenarios.md",
     _DOCS / "internals" / "architecture.md",
-    _DOCS / "internals" / "messages.md",
 ]
 _BLOCK = re.compile(r"(<!-- generated: (.*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 _INTERNAL = {

@@ -136,9 +136,9 @@ def test_every_log_event_is_listed() -> None:
     assert set(column("reference/log-events.md", "Log events")) == logged
 
 
-def test_every_checker_has_an_invariant() -> None:
-    checked = {f"I{int(path.name[1:3])}" for path in (ROOT / "sim/checkers").glob("i[0-9][0-9]_*.py")}
-    assert {row[0] for row in table("internals/simulator.md", "Invariants")} == checked
+@pytest.mark.parametrize("checker", sorted(ROOT.glob("sim/checkers/i[0-9][0-9]_*.py")), ids=lambda path: path.stem)
+def test_every_checker_states_its_invariant(checker: Path) -> None:
+    assert re.match(rf'"""I{int(checker.name[1:3])}\b.+\.', read(checker))
 
 
 def test_every_collection_method_is_listed() -> None:

@@ -9,8 +9,8 @@ from types import NoneType, UnionType
 from typing import Any, get_args, get_origin
 
 from docs.generators.text import field_docs, markdown, table
-from dynacache.wire import control, metadata, peers, replies, requests
-from dynacache.wire.messages import DENIED, HELLO, PROOF, STAMP, WELCOME
+from dynacache.wire import control, metadata, replies, requests
+from dynacache.wire.messages import HELLO, PROOF, STAMP, WELCOME
 from dynacache.wire.requests import Retry
 from dynacache.wire.rows import ABSENT, Row, Table
 from tests.architecture_rules import KIND_NAMES
@@ -27,15 +27,6 @@ _WIRE_TYPES = {
     object: "any",
     Any: "any",
 }
-COMMON_FIELDS = {
-    "rid": "Rid",
-    "metadata": "Metadata",
-    "request_id": "RequestId",
-    "clock": "Timestamp",
-    "digest": "Digest",
-    "state": "ReplicaState",
-}
-"""The fields that are described once, each by the docstring of its type."""
 
 
 def wire_type(annotation: Any) -> str:
@@ -73,22 +64,6 @@ def layout(row: Row) -> str:
     return f"`[{row.kind}, {fields}]`"
 
 
-def message_sections(rows_by_kind: Table) -> Iterator[str]:
-    """Yield a section for each kind of message. Its table leaves out the common fields, which have no docstring."""
-    for kind, rows in rows_by_kind.items():
-        yield f"### {KIND_NAMES[kind]}"
-        for row in rows:
-            yield layout(row) + (f", from version {row.since}" if row.since > 1 else "")
-            yield from markdown(row.declaration.__doc__)
-            docs = field_docs(row.declaration)
-            cells = [
-                [f"`{name}`", wire_type(field.type), str(field.since), docs[name]]
-                for name, field in row.fields.items()
-                if docs[name]
-            ]
-            yield from table(["Field", "Type", "Version", "Meaning"], cells)
-
-
 def message_table(rows_by_kind: Table, kinds: Sequence[int] = ()) -> Iterator[str]:
     """Yield a table of some kinds of message, or of all."""
     cells = []
@@ -104,21 +79,6 @@ def message_table(rows_by_kind: Table, kinds: Sequence[int] = ()) -> Iterator[st
                     lines.append(f"`{name}` ({wire_type(field.type)}{since}): {text}")
             cells.append([f"`{KIND_NAMES[kind]}`", layout(row), "<br>".join(lines)])
     yield from table(["Name", "Message", "Meaning"], cells)
-
-
-def common_fields() -> Iterator[str]:
-    """Yield the fields that many messages between nodes share."""
-    docs = field_docs(peers)
-    rows = [[f"`{name}`", docs[alias]] for name, alias in COMMON_FIELDS.items() if alias in docs]
-    yield from table(["Field", "Meaning"], rows)
-    yield from markdown(peers.__doc__)[1:]
-
-
-def reserved_values() -> Iterator[str]:
-    """Yield the values that have a special meaning in a message between nodes."""
-    documented = {name: text for name, text in field_docs(peers).items() if name.isupper() and text}
-    rows = [[f"`{name}`", f"`{getattr(peers, name)!r}`", text] for name, text in documented.items()]
-    yield from table(["Name", "Value", "Meaning"], rows)
 
 
 def request_table(*, basic: bool) -> Iterator[str]:
@@ -148,12 +108,8 @@ def metadata_table() -> Iterator[str]:
 LISTS = {
     "handshake": partial(message_table, control.CONTROL, [HELLO, WELCOME, PROOF]),
     "stamp": partial(message_table, control.CONTROL, [STAMP]),
-    "denied": partial(message_table, control.CONTROL, [DENIED]),
     "basic_requests": partial(request_table, basic=True),
     "other_requests": partial(request_table, basic=False),
     "replies": partial(message_table, replies.REPLIES),
     "metadata": metadata_table,
-    "common_fields": common_fields,
-    "peers": partial(message_sections, peers.PEERS),
-    "reserved_values": reserved_values,
 }

@@ -2,7 +2,6 @@
 
 import pytest
 
-from docs.generators.messages import COMMON_FIELDS
 from docs.generators.text import field_docs
 from dynacache.features import NEWEST_VERSION
 from dynacache.wire import positions
@@ -31,6 +30,8 @@ from dynacache.wire.requests import REQUESTS, RESULT_AT
 from dynacache.wire.rows import build, position, unpack, with_field
 from tests.architecture_rules import KIND_NAMES
 
+COMMON_FIELDS = {"rid", "metadata", "request_id", "clock", "digest", "state"}
+"""The fields that are described once, each by the docstring of its type."""
 ROWS = [row for table in (PEERS, REPLIES, CONTROL) for rows in table.values() for row in rows]
 
 
@@ -41,7 +42,7 @@ def test_every_kind_is_in_one_table():
 def test_every_field_is_described():
     for row in ROWS:
         assert not row.declaration.__doc__.startswith(f"{row.declaration.__name__}(")
-        assert {name for name, text in field_docs(row.declaration).items() if not text} <= COMMON_FIELDS.keys()
+        assert {name for name, text in field_docs(row.declaration).items() if not text} <= COMMON_FIELDS
 
 
 def test_later_fields_are_appended_and_optional():

@@ -1,17 +1,18 @@
-"""Every exemption has a row in the simulator's manual, which quotes the sentence that allows it."""
+"""Every exemption quotes the sentence of the manual that allows it, and says what evidence it needs."""
 
-import re
-from pathlib import Path
-
+from docs.generators.text import field_docs
 from sim.checkers.exemptions import Exemption
-
-PAGE = Path(__file__).parents[3] / "docs/internals/simulator.md"
-ROWS = re.findall(r"^\| ([a-z ]+) \| .+ \| \[(.+)\]\((.+)\) \|$", PAGE.read_text(), re.MULTILINE)
+from tests.pages import ROOT, read
 
 
-def test_the_table_lists_every_exemption():
-    assert [name for name, _, _ in ROWS] == list(Exemption)
+def is_quoted(exemption):
+    return bool(exemption.sentence) and exemption.sentence in read(ROOT / "docs" / f"{exemption.page}.md")
 
 
 def test_each_quoted_sentence_is_on_its_page():
-    assert [name for name, sentence, page in ROWS if sentence not in (PAGE.parent / page).read_text()] == []
+    assert [(each.page, each.sentence) for each in Exemption if not is_quoted(each)] == []
+
+
+def test_every_exemption_names_its_evidence():
+    evidence = field_docs(Exemption)
+    assert [each for each in Exemption if not evidence[each.name]] == []
