@@ -145,7 +145,8 @@ def extension_types() -> Iterator[str]:
         ({1, 2}, "A msgpack array."),
         (frozenset({1, 2}), "A msgpack array."),
     ]
-    rows = [["-1", "`datetime` in UTC", "msgpack's standard timestamp. Python reads it from release 0.10.0.", ""]]
+    standard = "msgpack's standard timestamp. Python reads it from release 0.10.0, but writes type 1, also for UTC."
+    rows = [["-1", "`datetime` in UTC", standard, ""]]
     for sample, form in samples:
         code, data = msgpack.unpackb(values.encode_item(sample, 0))
         rows.append([str(code), f"`{type(sample).__name__}`", form, f"`{notation(data)}`"])

@@ -1,5 +1,18 @@
 """Three machines with two workers each, under mixed load and one fault at a time. See docs/contributing.md.
 
+The full machines are upgraded from the previous release, and then get Redis Cluster clients too. A run of five minutes
+or more restarts them in turn again, also without the complete check. New counters and queues in the evicting namespace
+must survive each round. A broken link, a slow disk and a spike of writes at five times the capacity follow, and then
+other faults until the duration is over. All kinds fit into about eleven minutes. The report names those left out.
+
+The run fails on a crash, an exceeded memory limit, an unexplained error, a failed call in a planned restart, or a
+value, count or job that the guarantees rule out. It also fails if service does not return after the spike, or if a
+write that was refused as busy was applied. At the end, no write may stay in doubt, and only the patrol may run. Near a
+fault or slow call, reads below ``strict_quorum`` may lag by 5 s, and degraded ones by any time, so a busy machine
+relaxes some checks. For a violation it prints the key's history and keeps the logs.
+
+Few sets take the direct write, because every key lacks an owner while one of the three machines is away.
+
 Exits with 0 if everything held, 1 if not, and 2 if this machine cannot run it.
 """
 
