@@ -9,7 +9,6 @@ Only the text between ``<!-- generated: NAMES -->`` and ``<!-- end -->`` is repl
 
 import enum
 import inspect
-import itertools
 import pkgutil
 import re
 from collections.abc import Callable, Iterator
@@ -24,13 +23,11 @@ from docs.generators import messages, numbers, vectors
 from docs.generators.text import field_docs, markdown, table
 from dynacache.config import Config
 from sim.faults.kinds import KINDS, short_name
-from tests.architecture_rules import FOLDERS, RANKS
 
 _DOCS = Path(__file__).parent
 PAGES = [
     *(_DOCS / "reference" / name for name in ("api.md", "configuration.md", "tuning.md", "protocol.md")),
     _DOCS / "reference" / "scenarios.md",
-    _DOCS / "internals" / "architecture.md",
 ]
 _BLOCK = re.compile(r"(<!-- generated: (.*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 _INTERNAL = {
@@ -76,17 +73,6 @@ def options(*, tuning: bool) -> Iterator[str]:
             yield from table(["Option", "Default", "Meaning"], rows)
 
 
-def import_order() -> Iterator[str]:
-    """Yield the order of packages and of their folders, as the tests enforce it."""
-    layers = itertools.groupby(sorted(RANKS, key=RANKS.__getitem__), key=RANKS.__getitem__)
-    yield " → ".join(", ".join(f"`{name}`" for name in names) for _, names in layers)
-    rows = [
-        [f"`{package}`", " → ".join(f"`{name}`" if name else "its own modules" for name in folders)]
-        for package, folders in FOLDERS.items()
-    ]
-    yield from table(["Package", "Order of its folders"], rows)
-
-
 def faults() -> Iterator[str]:
     """Yield the table of the simulator's faults."""
     rows = []
@@ -101,7 +87,6 @@ _LISTS: dict[str, Callable[[], Iterator[str]]] = {
     "options": partial(options, tuning=False),
     "tuning": partial(options, tuning=True),
     "faults": faults,
-    "import_order": import_order,
     **messages.LISTS,
     **numbers.LISTS,
     **vectors.LISTS,

@@ -16,6 +16,7 @@ from dynacache.wire.rows import ABSENT, Row, Table
 from tests.architecture_rules import KIND_NAMES
 
 _BASIC_REQUESTS = {"GET", "SET", "DELETE", "TOUCH", "INCREMENT", "CALL", "PING"}
+_INTERNAL_REQUESTS = {"TRANSACT", "SCRIPT", "RESTORE", "TRACK"}
 _REPEATS = {Retry.ALWAYS: "Yes", Retry.WITH_ID: "With an id", Retry.NEVER: "No"}
 _WIRE_TYPES = {
     Sequence: "array",
@@ -93,7 +94,7 @@ def request_table(*, basic: bool) -> Iterator[str]:
             with_default(field, default) if row.at[field] > last_required else field
             for field, default in row.fields.items()
         )
-        if (name in _BASIC_REQUESTS) == basic:
+        if (name in _BASIC_REQUESTS) == basic and name not in _INTERNAL_REQUESTS:
             rows.append([f"`{name}`", f"`[{row.kind}, rid, {fields}]`", _REPEATS[row.retry], comments[name]])
     yield from table(["Name", "Message", "Repeatable", "Meaning"], rows)
 
