@@ -13,8 +13,8 @@ _NAMES_SHOWN = 5
 def why_incomplete(report: _Report, *, excuses_absent: bool = False) -> str | None:
     """Return what one node still waits for, or None.
 
-    With ``excuses_absent``, a node that has loaded its disk does not wait for a minority that is down. It still
-    catches up with the peers that are alive.
+    With ``excuses_absent``, a node does not wait for a minority that is down. It still fetches all that
+    the live owners have.
     """
     if not report.get("ready"):
         return report.get("reason") or "the node is stopping"

@@ -56,7 +56,7 @@ _COMPLETE: Final = {
 _RECOVERED: Final = {
     **_COMPLETE,
     "name": "recovered",
-    "description": "Like `complete`, but a node that has loaded its disk does not wait for a minority that is down.",
+    "description": "Like `complete`, but the node does not wait for a minority that is down.",
 }
 _MAJORITY: Final = {
     **_COMPLETE,

@@ -238,17 +238,16 @@ class Reports:
     def _awaited_members(self, *, is_changing: bool) -> list[NodeId]:
         """Return the members that are down, if they are a minority and this node waits only for them.
 
-        That needs a data directory: the node then lacks only what the absent members alone may have stored.
+        It then has all that the live owners have, and lacks only what the absent members alone may have stored.
         """
         ring = self.members.table.voters
         down = [name for name in ring if self.members.liveness(name) in ("dead", "stopped")]
-        warming = self._warming_partitions()
         is_minority = 2 * len(down) < len(ring)
-        not_loaded = warming - self.transfer.plan.loaded
-        if not is_minority or not_loaded:
+        if not is_minority:
             return []
         if is_changing and not self.namespaces.strong.group.why_unavailable():
             return []
+        warming = self._warming_partitions()
         sources = [source for name, source in self.transfer.sources.items() if name not in down]
         awaits_live_source = any((warming & source.owned) - source.merged for source in sources)
         return [] if awaits_live_source else down

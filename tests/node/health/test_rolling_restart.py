@@ -99,6 +99,23 @@ def test_after_an_outage_a_majority_recovers_without_the_rest():
     cluster.close()
 
 
+@pytest.mark.slow
+def test_empty_nodes_recover_in_turn_while_an_owner_is_down_and_lose_nothing():
+    cluster = SimulatedCluster.start(seed=1, nodes=3)
+    cache = cluster.client(timeout=20)
+    values = {f"key:{number}": number for number in range(100)}
+    cache.set_many(values)
+    cluster.world.machines["n3"].crash()
+    for name in ("n1", "n2"):
+        cluster.world.machines[name].crash()
+        cluster.world.machines[name].start()
+        assert cluster.wait_until(lambda name=name: not why_waiting(cluster, name, excuses_absent=True))
+        assert "warming" in why_waiting(cluster, name)
+    found = cache.get_many(values)
+    cluster.close()
+    assert found == values
+
+
 def test_the_gate_names_the_other_end_of_a_broken_link():
     cluster = FakeCluster()
     cluster.block("n1", "n2")
