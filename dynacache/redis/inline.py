@@ -24,7 +24,6 @@ from dynacache.redis.expiring_additions import (
     with_touch,
 )
 from dynacache.redis.expiring_sets import EXPIRING_SETS, value_and_ttl_ms
-from dynacache.redis.fast_path import SHORT_FORMS
 from dynacache.redis.pins import LARGE_BYTES, Pins
 from dynacache.redis.plans import Ask, Plan, Request
 from dynacache.redis.read_keys import ESCAPED, GET_NAMES
@@ -43,11 +42,11 @@ from dynacache.wire.requests import RESULT_AT
 _EXACT: Final = 1 << 63
 _SET: Final = frozenset((b"SET", b"set"))
 _HMSET: Final = frozenset((b"HMSET", b"hmset"))
-_ADDITIONS: Final = {
-    spelling: SHORT_FORMS.get(name, (0, None))
+_ADDITIONS: Final = frozenset(
+    spelling
     for name in b"INCR INCRBY DECR DECRBY LPUSH RPUSH SADD HSET HMSET HINCRBY ZADD ZINCRBY".split()
     for spelling in (name, name.lower())
-}
+)
 
 
 def plan_of(client: Client, words: Sequence[bytes]) -> Plan:
@@ -112,7 +111,7 @@ class InlineCommands:
                     break
                 requests.append((SET, slot, key, PAYLOAD_RAW, value, 0, 0, ttl_ms, 0, 0, None, self._identity % slot))
                 slots.last_write = slot
-            elif words[0] in _ADDITIONS and (request := self._addition(slot, key, words)) is not None:
+            elif words[0] in _ADDITIONS and (request := self._addition(slot, words)) is not None:
                 at = slot - first + carried + is_transaction + 1
                 has_expire = at < len(commands) and commands[at][0] in EXPIRE_UNITS_MS
                 if has_expire and (ttl_ms := self._ttl_ms_to_carry(words, commands[at])):
@@ -176,14 +175,11 @@ class InlineCommands:
         may_join = client.shared.host.joins_touches(client.namespace)
         return ttl_ms_behind(addition, following, client) if may_join else 0
 
-    def _addition(self, slot: int, key: bytes, words: Sequence[bytes]) -> Request | None:
+    def _addition(self, slot: int, words: Sequence[bytes]) -> Request | None:
         """Return the request of a write that is one request and has a short reply, or None for any other."""
         if self.client.shared.blocked:
             return None
-        count, translate = _ADDITIONS[words[0]]
         try:
-            if len(words) == count and translate is not None:
-                return translate(slot, key, words)
             ask = plan_of(self.client, words)
         except (CommandError, DynacacheError):
             return None

@@ -11,10 +11,8 @@ from dynacache.errors import ConnectionLost, NotEnoughReplicas, OutOfMemory
 from dynacache.gateway.resp.manual import command_tables
 from dynacache.namespaces.names import COLOCATED, namespace_of, qualify
 from dynacache.redis import native
-from dynacache.redis.fast_path import SHORT_FORMS
 from dynacache.redis.pins import PIN_S, Pins
 from dynacache.redis.session import OUTPUT_LIMIT_BYTES, SMALL_WINDOW, WINDOW
-from dynacache.redis.table import lookup
 from dynacache.wire.messages import (
     CALL,
     DELETE,
@@ -255,12 +253,3 @@ def test_a_long_pipeline_in_a_strong_namespace_starts_a_little_at_a_time(command
     assert len(session.requests) == SMALL_WINDOW
     assert b"\n-" not in local.settle(session, 1_000)
     assert session.is_idle
-
-
-@pytest.mark.parametrize(
-    "command", ["INCR k", "DECR k", "LPUSH k a", "RPUSH k a", "SADD k a", "HSET k f 1", "ZADD k 2 a"]
-)
-def test_the_short_form_of_an_addition_makes_its_handlers_request(command):
-    words, client = command.encode().split(), Local().open().client
-    count, translate = SHORT_FORMS[words[0]]
-    assert (count, [translate(0, b"k", words)]) == (len(words), lookup(words).handler(client, *words[1:]).requests)

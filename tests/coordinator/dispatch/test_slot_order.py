@@ -4,7 +4,8 @@ import pytest
 
 from dynacache.events import Connected
 from dynacache.namespaces.names import qualify, user_key
-from dynacache.redis.fast_path import SHORT_FORMS
+from dynacache.redis.client import Caller
+from dynacache.redis.commands import lookup
 from dynacache.redis.pins import Pins
 from dynacache.types import Role
 from dynacache.wire.messages import COMMAND, ERROR, GET, SET
@@ -16,7 +17,9 @@ def request(command):
     key = qualify("cluster", words[1])
     if words[0] in (b"SET", b"GET"):
         return [SET, key, 1, words[2]] if words[0] == b"SET" else [GET, key]
-    kind, _, *fields = SHORT_FORMS[words[0]][1](0, key, words)
+    caller = Caller()
+    caller.select("cluster")
+    ((kind, _, *fields),) = lookup(words).handler(caller, *words[1:]).requests
     return [kind, *fields]
 
 
