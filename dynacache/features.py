@@ -8,7 +8,7 @@ from typing import Final
 
 Feature = frozenset[int]
 
-_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0")
+_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.11.0")
 """The first release of each protocol version, from version 1."""
 
 NEWEST_VERSION: Final = len(_RELEASES)
@@ -150,3 +150,10 @@ LONE_OWNERS: Final = _since(9)
 """When most owners of a key are lost, a complete one updates counters and collections alone, and refuses at once."""
 SLOPPY_INVALIDATIONS: Final = _since(9)
 """An invalidation at ``quorum`` does not need the members that are lost."""
+
+LARGE_MEMBERS: Final = _since(10)
+"""A member or hash field can exceed 65,535 bytes. An older node could not remove or restore it."""
+MANY_CHANNELS: Final = _since(10)
+"""A subscription can have more than 4,096 channels, and a ``LISTEN`` can name only those that change."""
+DATABASE_ZERO: Final = _since(10)
+"""Redis database 0 can be the colocated namespace ``0``."""

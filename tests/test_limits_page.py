@@ -68,6 +68,7 @@ LIMITS = {
     "Script run": ["redis.lua.budget:INSTRUCTIONS_LIMIT", "redis.lua.budget:CPU_LIMIT_S"],
     "Published message": ["wire.messages:PUBLISH_LIMIT_BYTES"],
     "Pub/sub subscriptions": ["coordinator.push.channels:LISTENERS_LIMIT", "wire.messages:CHANNEL_LIMIT_COUNT"],
+    "Channels of a Redis connection": ["coordinator.push.channels:CHANNELS_LIMIT"],
     "Different channel patterns": [
         "coordinator.push.channels:PATTERNS_LIMIT",
         "coordinator.push.channels:_NEW_PATTERNS_LIMIT_BYTES",

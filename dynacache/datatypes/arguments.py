@@ -17,8 +17,11 @@ from dynacache.errors import InvalidRequest
 ITEMS_LIMIT: Final = 8_192
 """The maximum number of members, values or fields in one call, which runs in one turn and replicates as one delta."""
 
-MEMBER_LIMIT_BYTES: Final = 65_535
-"""The longest member of a set or sorted set, field of a hash, or item of a HyperLogLog."""
+MEMBER_LIMIT_BYTES: Final = 1024 * 1024 + 1
+"""The longest member of a set or sorted set, field of a hash, or item of a HyperLogLog, with its type byte."""
+
+OLD_MEMBER_LIMIT_BYTES: Final = 65_535
+"""The longest member that may be stored without ``features.LARGE_MEMBERS``."""
 
 PAYLOAD_LIMIT_BYTES: Final = 1024 * 1024
 """The longest list element or hash value."""

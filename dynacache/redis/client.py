@@ -253,6 +253,8 @@ class Client(Caller):
     """Each watched key's version at its coordinator, or what a read found if the cluster had no transactions."""
     channels: dict[bytes, bool] = attrs.field(factory=dict)
     """Its channels, and whether each is a shard channel."""
+    shard_count: int = 0
+    """How many of its channels are shard channels."""
     patterns: dict[bytes, bool] = attrs.field(factory=dict)
     channel_namespace: str = DEFAULT
     """The namespace of its subscriptions."""
@@ -283,6 +285,12 @@ class Client(Caller):
     def id(self) -> int:
         """Its ``CLIENT ID``."""
         return self.shared.first_id + self.number
+
+    def forget_channels(self) -> None:
+        """Forget its channels and patterns."""
+        self.channels = {}
+        self.shard_count = 0
+        self.patterns = {}
 
     def stop_tracking(self) -> None:
         """Turn ``CLIENT TRACKING`` off."""

@@ -205,10 +205,11 @@ _ROWS: Final = (
     ),
     # Replaces a subscription's channels and patterns. Answered by SUBSCRIBED, or with ``only_changes`` by DONE.
     # With ``notifications`` it also receives keyspace notifications, which needs access to all keys (version 7).
+    # With ``removed_channels`` it keeps its other channels, and ``channels`` are added (version 10).
     RequestType(
         kinds.LISTEN, "listen",
         dict(subscription=..., namespace_prefix=..., channels=..., patterns=..., only_changes=False,
-             notifications=False),
+             notifications=False, removed_channels=None),
         _READ,
     ),
     # Subscribes a near cache to the node's changes. Answered by SUBSCRIBED (version 2).

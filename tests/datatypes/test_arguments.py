@@ -59,7 +59,7 @@ def test_a_wrong_call_gets_a_specific_error(arguments: list[Any], text: str) -> 
 @pytest.mark.parametrize(
     ("check", "value", "text"),
     [
-        (member, bytes(MEMBER_LIMIT_BYTES + 1), "it has 65536 bytes, the limit is 65535"),
+        (member, bytes(MEMBER_LIMIT_BYTES + 1), "it has 1048578 bytes, the limit is 1048577"),
         (payload, bytes(PAYLOAD_LIMIT_BYTES + 1), "it has 1048577 bytes, the limit is 1048576"),
         (payload, None, "it is None, expected bytes"),
         (items(member), b"ab", "it is b'ab', expected a list"),

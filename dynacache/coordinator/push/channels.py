@@ -8,6 +8,7 @@ channels take at most ``_TOTAL_SHARE`` times that; beyond it the longest queues 
 """
 
 from collections.abc import Callable, Collection, Container
+from itertools import chain
 from typing import Any, NamedTuple
 
 import attrs
@@ -18,7 +19,6 @@ from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import namespace_of, prefix, qualify, split
 from dynacache.wire.channel_names import is_sharded
 from dynacache.wire.messages import (
-    CHANNEL_LIMIT_COUNT,
     DONE,
     NUMBER,
     PAYLOAD_FLAGS,
@@ -33,6 +33,9 @@ from dynacache.wire.requests import RID_AT, fields_of
 LISTENERS_LIMIT = 4_096
 """Subscriptions to channels per node."""
 
+CHANNELS_LIMIT = 131_072
+"""Channels of one subscription. Celery has one for each pending result."""
+
 PATTERNS_LIMIT = 1_024
 """Different patterns per node. Each message is matched against those of its namespace."""
 
@@ -40,11 +43,13 @@ TURN_LIMIT_BYTES = 1024 * 1024
 """Once a turn's replies are this large, further subscribers get an empty answer and poll again."""
 
 _TOTAL_SHARE = 4
+_NAMES_SHARE = 3
+"""The part of ``_TOTAL_SHARE`` that the names of channels may take."""
 _MESSAGE_BYTES = 256
 """The memory of a message without its channel and payload."""
 _SLOT_BYTES = 64
 """What each queue is charged for holding a message."""
-_NAME_BYTES = 400
+_NAME_BYTES = 300
 """The memory of one channel or pattern of a subscription, without its name."""
 _ID_BYTES = 16
 _NEW_PATTERNS_LIMIT_BYTES = 8 * 1024
@@ -54,6 +59,8 @@ _Name = tuple[str, bytes]
 """A namespace, and a channel or pattern in it."""
 _Names = dict[_Name, None]
 """An ordered set of names."""
+_Index = dict[_Name, tuple["Listener", ...]]
+"""The subscriptions that have each name. Most names have one, for which a tuple is a fifth of a dictionary."""
 
 
 class _Topics(NamedTuple):
@@ -124,8 +131,8 @@ class Channels(Subscriptions[Listener]):
     published: int = 0
     """Messages that were published here."""
     _usage: _Usage = attrs.field(factory=_Usage)
-    _by_channel: dict[_Name, dict[Listener, None]] = attrs.field(factory=dict)
-    _by_pattern: dict[_Name, dict[Listener, None]] = attrs.field(factory=dict)
+    _by_channel: _Index = attrs.field(factory=dict)
+    _by_pattern: _Index = attrs.field(factory=dict)
     _matchers: dict[_Name, Callable[[bytes], object]] = attrs.field(factory=dict)
 
     @property
@@ -174,7 +181,7 @@ class Channels(Subscriptions[Listener]):
         """Return what ``publish`` would answer, or raise as it would."""
         return _count_reply(message, self._checked_receivers(fields_of(message, allows_more=True), hops=0))
 
-    def _checked_receivers(self, fields: list[Any], hops: int) -> dict[Listener, None]:
+    def _checked_receivers(self, fields: list[Any], hops: int) -> Collection[Listener]:
         """Validate the fields of a PUBLISH, and return the subscriptions that it matches."""
         channel, flags, payload, message_id = fields
         has_valid_types = type(channel) is bytes and type(payload) is bytes and type(flags) is int
@@ -190,8 +197,9 @@ class Channels(Subscriptions[Listener]):
         return self._receivers(namespace, _checked("channel", name))
 
     def listen(self, connection: ConnectionId, message: Message, hops: int) -> None:
-        """Open a subscription, or replace its channels and patterns. Raises ``InvalidRequest`` or ``Overloaded``."""
-        number, head, channels, patterns, only_changes, notifications = fields_of(message, allows_more=True)
+        """Open a subscription, or change its channels and patterns. Raises ``InvalidRequest`` or ``Overloaded``."""
+        fields = fields_of(message, allows_more=True)
+        number, head, channels, patterns, only_changes, notifications, removed_channels = fields
         is_valid = type(number) is int and type(head) is bytes and len(head) != 1
         if not is_valid or hops:
             raise InvalidRequest("listen: expected a subscription id and a namespace prefix")
@@ -206,7 +214,12 @@ class Channels(Subscriptions[Listener]):
             return
         removed = _NO_TOPICS
         if listener is not None:
-            removed = _Topics(_without(listener.channels, channels), _without(listener.patterns, patterns))
+            if removed_channels is None:
+                gone = _without(listener.channels, channels)
+            else:
+                named = _without(_names("channel", namespace, removed_channels), channels)
+                gone = {name: None for name in named if name in listener.channels}
+            removed = _Topics(gone, _without(listener.patterns, patterns))
         self._change(number, connection, added=_Topics(channels, patterns), removed=removed)
         self.subscriptions[number].is_notified |= notifications is True
         reply = (DONE, message[RID_AT], True) if only_changes else (SUBSCRIBED, message[RID_AT], number)
@@ -245,13 +258,11 @@ class Channels(Subscriptions[Listener]):
             and any(each.connection is not None for each in listeners)
         ]
 
-    def _receivers(self, namespace: str, name: bytes) -> dict[Listener, None]:
-        receivers = self._by_channel.get((namespace, name), {})
+    def _receivers(self, namespace: str, name: bytes) -> Collection[Listener]:
+        receivers = self._by_channel.get((namespace, name), ())
         matched = [each for each, matches in self._matchers.items() if each[0] == namespace and matches(name)]
         if matched and not is_sharded(name):
-            receivers = dict(receivers)
-            for pattern in matched:
-                receivers |= self._by_pattern[pattern]
+            return dict.fromkeys(chain(receivers, *(self._by_pattern[pattern] for pattern in matched)))
         return receivers
 
     def _change(self, number: int, connection: ConnectionId, added: _Topics, removed: _Topics) -> None:
@@ -269,16 +280,15 @@ class Channels(Subscriptions[Listener]):
         self._enforce_memory_limit()
 
     def _require_room(self, listener: Listener, added: _Topics, removed: _Topics) -> None:
-        for current, more, fewer in zip((listener.channels, listener.patterns), added, removed, strict=True):
-            if len(current) + len(more) - len(fewer) > CHANNEL_LIMIT_COUNT:
-                raise InvalidRequest(f"a subscription can have {CHANNEL_LIMIT_COUNT} channels, and as many patterns")
+        if len(listener.channels) + len(added.channels) - len(removed.channels) > CHANNELS_LIMIT:
+            raise InvalidRequest(f"a subscription can have {CHANNELS_LIMIT} channels")
         new = _without(added.patterns, self._matchers)
         if sum(len(pattern) for _, pattern in new) > _NEW_PATTERNS_LIMIT_BYTES:
             raise InvalidRequest(f"patterns: expected at most {_NEW_PATTERNS_LIMIT_BYTES} bytes of them together")
         if len(self._matchers) + len(new) > PATTERNS_LIMIT:
             raise Overloaded(f"this node's subscribers would have more than {PATTERNS_LIMIT} different patterns")
         growth_bytes = added.size_bytes() - removed.size_bytes()
-        if growth_bytes > 0 and self._usage.names_bytes + growth_bytes > self.limit_bytes // 2:
+        if growth_bytes > 0 and self._usage.names_bytes + growth_bytes > _NAMES_SHARE * self.turn.value_limit_bytes:
             raise Overloaded("this node has no memory for more subscribed channels; use patterns, or raise --memory")
 
     def _register(self, listener: Listener, added: _Topics, removed: _Topics) -> None:
@@ -319,7 +329,7 @@ class Channels(Subscriptions[Listener]):
         super()._close(number)
 
 
-def _count_reply(message: Message, receivers: dict[Listener, None]) -> Message:
+def _count_reply(message: Message, receivers: Collection[Listener]) -> Message:
     return NUMBER, message[RID_AT], sum(listener.connection is not None for listener in receivers)
 
 
@@ -330,8 +340,8 @@ def _checked(what: str, name: object) -> bytes:
 
 
 def _names(what: str, namespace: str, given: object) -> _Names:
-    if not isinstance(given, list | tuple) or len(given) > CHANNEL_LIMIT_COUNT:
-        raise InvalidRequest(f"listen: expected a list of at most {CHANNEL_LIMIT_COUNT} {what}s")
+    if not isinstance(given, list | tuple) or len(given) > CHANNELS_LIMIT:
+        raise InvalidRequest(f"listen: expected a list of at most {CHANNELS_LIMIT} {what}s")
     return {(namespace, _checked(what, name)): None for name in given}
 
 
@@ -343,17 +353,17 @@ def _names_bytes(*names: _Name) -> int:
     return sum(len(name) + _NAME_BYTES for _, name in names)
 
 
-def _reindex(
-    index: dict[_Name, dict[Listener, None]], listener: Listener, current: _Names, added: _Names, removed: _Names
-) -> int:
+def _reindex(index: _Index, listener: Listener, current: _Names, added: _Names, removed: _Names) -> int:
     """Change a listener's names and their index. Return by how many bytes they grew."""
     gone = [name for name in removed if name in current]
     for name in gone:
         del current[name]
-        del index[name][listener]
+        listeners = index[name]
+        at = listeners.index(listener)
+        index[name] = listeners[:at] + listeners[at + 1 :]
         if not index[name]:
             del index[name]
     for name in added:
         current[name] = None
-        index.setdefault(name, {})[listener] = None
+        index[name] = (*index.get(name, ()), listener)
     return _names_bytes(*added) - _names_bytes(*gone)

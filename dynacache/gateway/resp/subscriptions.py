@@ -4,7 +4,8 @@ A subscriber must poll every node, which is what the native client does. So each
 runs a native subscription on the node's own client.
 
 This node's channels are changed directly, as a command is parsed, and the native subscription only polls it. The other
-nodes are sent the whole list without waiting for earlier changes, which their one connection keeps in order.
+nodes are sent updates (``redis.channel_updates``) without waiting for earlier ones, which their one connection keeps
+in order.
 """
 
 from collections import deque
@@ -16,16 +17,18 @@ from typing import Any, Final
 import attrs
 import trio
 
+from dynacache import features
 from dynacache.client.calls import Call
 from dynacache.client.channels import Listening, Message
 from dynacache.client.io.asynchronous.client import AsyncClient
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
 from dynacache.entropy import draw_random
-from dynacache.errors import DynacacheError, Overloaded, UnavailableError, UncertainError
+from dynacache.errors import DynacacheError, InvalidRequest, Overloaded, UnavailableError, UncertainError
 from dynacache.gateway.security import reopen_after_bugs
 from dynacache.namespaces.names import prefix
 from dynacache.namespaces.notifications import subject_of
 from dynacache.node import Node
+from dynacache.redis.channel_updates import ChannelUpdate, ChannelUpdates
 from dynacache.redis.client import Client
 from dynacache.redis.mapping import value_bytes
 from dynacache.redis.replies import Push
@@ -34,12 +37,12 @@ from dynacache.server.connections import Connection
 from dynacache.server.data_loop import DataLoop
 from dynacache.server.transport import INTERNAL_ERROR
 from dynacache.wire.channel_names import is_sharded, name_of
-from dynacache.wire.messages import DONE, LISTEN, SUBSCRIBED
+from dynacache.wire.messages import CHANNEL_LIMIT_COUNT, DONE, LISTEN, SUBSCRIBED
 from dynacache.wire.patterns import compile_pattern
-from dynacache.wire.requests import field_of
+from dynacache.wire.requests import RESULT_AT, field_of
 
 _SENDING_LIMIT: Final = 16
-"""Lists of channels that one connection may have on their way to the other nodes."""
+"""Updates that one connection may have on their way to the other nodes."""
 _LINGER_S: Final = 10.0
 """How long a subscription without channels is kept for the next one."""
 _CONNECT_S: Final = 2.0
@@ -69,6 +72,7 @@ class _Subscriber:
     subscription: AsyncSubscription[Message] = attrs.field(init=False)
     has_begun: trio.Event = attrs.field(factory=trio.Event)
     sending: trio.Semaphore = attrs.field(factory=lambda: trio.Semaphore(_SENDING_LIMIT))
+    updates: ChannelUpdates = attrs.field(factory=ChannelUpdates)
     is_due: bool = False
     """A task is about to send the latest changes."""
     pending: deque[SubscriptionChange] = attrs.field(factory=deque)
@@ -88,14 +92,16 @@ class _Subscriber:
         self.node.push.channels.amend(self.number, self.client.number, self.namespace, channels, patterns, is_adding)
 
     async def _run(self, calls: Sequence[Call[Any]]) -> None:
-        """Run the subscription's requests. An earlier list of channels must not replace the one that this node has."""
+        """Run the subscription's requests. Its interest is empty, so each ``LISTEN`` is given its names here."""
         endpoints = self.native.executor.router.endpoints
         others = []
+        updates = []
         for call in calls:
-            if call.message[0] == LISTEN:
-                call.put("notifications", True)
             endpoint = endpoints.get(call.address) if call.address else None
-            if call.message[0] != LISTEN or endpoint is None or endpoint.node_id != self.node.cluster.node_id:
+            if call.message[0] != LISTEN:
+                others.append(call)
+            elif endpoint is None or endpoint.node_id != self.node.cluster.node_id:
+                updates.append((call, self._fill(call)))
                 others.append(call)
             elif field_of(call.message, "only_changes"):
                 call.reply = [DONE, 0, True]
@@ -105,6 +111,20 @@ class _Subscriber:
                 call.reply = [SUBSCRIBED, 0, self.number]
         if others:
             await self.native.run(others)
+        for call, update in updates:
+            if call.error is None and call.reply is not None and (call.reply[0] == SUBSCRIBED or call.reply[RESULT_AT]):
+                update.confirm()
+
+    def _fill(self, call: Call[Any]) -> ChannelUpdate:
+        """Put the names that another node needs into a ``LISTEN``."""
+        may_amend = field_of(call.message, "only_changes") and self.node.cluster.version in features.MANY_CHANNELS
+        update = self.updates.update_for(call.address, self.client.channels, is_whole=not may_amend)
+        call.put("channels", update.channels)
+        call.put("patterns", list(self.client.patterns))
+        call.put("notifications", True)
+        if update.removed is not None:
+            call.put("removed_channels", update.removed)
+        return update
 
     async def send(self) -> None:
         """Send the changes so far to the other nodes, and confirm them."""
@@ -112,7 +132,7 @@ class _Subscriber:
             self.is_due = False
             count = self.confirmed + len(self.pending)
             if self.pending:
-                await self.subscription.change(*self.client.channels, patterns=self.client.patterns)
+                await self.subscription.change()
         await self.has_begun.wait()
         while self.pending and self.confirmed < count:
             self._confirm(self.pending.popleft())
@@ -186,10 +206,17 @@ class Subscriptions:
 
     def change(self, node: Node, client: Client, change: SubscriptionChange) -> None:
         """Change a connection's subscription on this node, and start to send it. Raises if this node refuses it."""
+        is_many = change.is_adding and len(client.channels) + len(change.channels) > CHANNEL_LIMIT_COUNT
+        if is_many and node.cluster.version not in features.MANY_CHANNELS:
+            raise InvalidRequest(
+                f"a subscription can have {CHANNEL_LIMIT_COUNT} channels until every node has release"
+                f" {features.first_release(features.MANY_CHANNELS)} or later"
+            )
         subscriber = self._subscribers.get(client.number) or _Subscriber(
             node, client, self.native, draw_random().getrandbits(62), client.channel_namespace
         )
         subscriber.amend(change.channels, change.patterns, change.is_adding)
+        subscriber.updates.changed(change.channels, len(client.channels))
         subscriber.pending.append(change)
         self.loop.share()
         if client.number not in self._subscribers:

@@ -82,8 +82,7 @@ def _reset(client: Client) -> Script[str]:
     client.watched = {}
     client.protocol = 2
     client.labels.pop("name", None)
-    client.channels = {}
-    client.patterns = {}
+    client.forget_channels()
     client.stop_tracking()
     host.unsubscribe(client)
     client.is_authenticated = host.authenticate(client, None)
@@ -104,8 +103,7 @@ def _log_in(client: Client, password: bytes) -> None:
     try:
         host.authorize_listening(client, list(client.channels), list(client.patterns))
     except PermissionDenied:
-        client.channels = {}
-        client.patterns = {}
+        client.forget_channels()
         client.is_closing = True
         raise CommandError("NOPERM the new credential does not cover this connection's subscriptions") from None
 
@@ -202,16 +200,15 @@ def _client_id(client: Client) -> int:
 
 def _describe(client: Client) -> str:
     """Return a connection's line in ``CLIENT LIST``."""
-    shard_count = sum(client.channels.values())
     fields = {
         "id": client.id,
         "addr": client.address,
         "name": "",
         "db": client.namespace if client.namespace.isdigit() else 0,
         "namespace": client.namespace,
-        "sub": len(client.channels) - shard_count,
+        "sub": len(client.channels) - client.shard_count,
         "psub": len(client.patterns),
-        "ssub": shard_count,
+        "ssub": client.shard_count,
         "multi": -1 if client.transaction is None else len(client.transaction.commands),
         "user": client.user,
         "resp": client.protocol,

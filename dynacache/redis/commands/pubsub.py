@@ -81,7 +81,7 @@ def _change_subscriptions(client: Client, names: Sequence[bytes], *, kind: _Kind
     is_shard = kind is _Kind.SHARD
     subscribed = client.patterns if are_patterns else client.channels
     action = kind.value + (b"subscribe" if is_adding else b"unsubscribe")
-    shard_count = sum(client.channels.values())
+    shard_count = client.shard_count
     # As in Redis, a confirmation counts shard channels apart from channels and patterns.
     counted = shard_count if is_shard else len(client.channels) - shard_count + len(client.patterns)
     uncounted = len(client.channels) + len(client.patterns) - counted
@@ -108,6 +108,8 @@ def _change_subscriptions(client: Client, names: Sequence[bytes], *, kind: _Kind
         channels = [] if are_patterns else changed
         patterns = changed if are_patterns else []
         client.shared.host.subscribe(client, channels, patterns, is_adding, confirm)
+    if is_shard:
+        client.shard_count += len(changed) if is_adding else -len(changed)
     for name in names:
         if is_adding:
             subscribed[name] = is_shard

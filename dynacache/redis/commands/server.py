@@ -88,7 +88,9 @@ def _config_get(client: Client, *patterns: bytes) -> dict[bytes, bytes]:
     return {name: value for name, value in settings.items() if any(matches(name) for matches in matchers)}
 
 
-@command("CONFIG|SET", -4, note=f"Only [`{_NOTIFY}`](../guides/pubsub.md#keyspace-notifications), for the whole cluster.")
+@command(
+    "CONFIG|SET", -4, note=f"Only [`{_NOTIFY}`](../guides/pubsub.md#keyspace-notifications), for the whole cluster."
+)
 def _config_set(client: Client, *words: bytes) -> Script[str]:
     if len(words) % 2:
         raise syntax_error()

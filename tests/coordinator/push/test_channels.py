@@ -154,10 +154,29 @@ def test_bad_requests_are_refused(cluster, message, text):
 def test_limits_refuse_new_subscriptions(cluster, monkeypatch):
     monkeypatch.setattr(channels, "LISTENERS_LIMIT", 3)
     monkeypatch.setattr(channels, "PATTERNS_LIMIT", 1)
-    names = [b"%04d" % index for index in range(4096)]
+    names = [b"%04d" % index for index in range(8192)]
     listen(cluster, 1, names, [b"a*"])
     listen(cluster, 2, names, [b"a*"])
     assert "no memory" in ask(cluster, LISTEN, 3, b"", names, [])[2]
     assert "different patterns" in ask(cluster, LISTEN, 3, b"", [], [b"b*"])[2]
     listen(cluster, 3, [b"c"])
     assert ask(cluster, LISTEN, 4, b"", [b"c"], [])[:2] == [ERROR, Overloaded.code]
+
+
+def test_a_subscription_can_name_only_the_channels_that_change(cluster):
+    listen(cluster, 1, [b"kept", b"removed"], [b"old*"])
+    change = [[b"added"], [b"new*"], True, False, [b"removed", b"unknown"]]
+    assert ask(cluster, LISTEN, 1, b"", *change) == [DONE, True]
+    assert [publish(cluster, name) for name in (b"kept", b"added", b"new", b"removed", b"old")] == [1, 1, 1, 0, 0]
+    assert ask(cluster, LISTEN, 2, b"", *change) == [DONE, False]
+
+
+def test_a_node_has_room_for_100_000_pending_celery_results(cluster):
+    node = cluster.nodes["n1"]
+    node.turn.value_limit_bytes = Config().memory.value_limit_bytes
+    names = [b"celery-task-meta-%036d" % number for number in range(channels.CHANNELS_LIMIT)]
+    assert len(names) > 100_000
+    node.push.channels.amend(1, CLIENT, "", names, [], is_adding=True)
+    assert publish(cluster, names[-1]) == 1
+    with pytest.raises(InvalidRequest, match="can have 131072 channels"):
+        node.push.channels.amend(1, CLIENT, "", [b"more"], [], is_adding=True)

@@ -54,11 +54,22 @@ def test_a_subscription_is_ordered_with_other_commands(connect):
 
 def test_a_refused_subscription_changes_nothing(connect):
     link = connect()
-    link.send(["SUBSCRIBE", *range(4096)], "SUBSCRIBE more", "UNSUBSCRIBE 7")
-    assert [link.read() for _ in range(4096)][-1] == [b"subscribe", b"4095", 4096]
-    assert "4096 channels" in error_of(link.read())
-    assert link.read() == [b"unsubscribe", b"7", 4095]
-    assert connect(1)("PUBSUB NUMSUB more 7 8") == [b"more", 0, b"7", 0, b"8", 1]
+    link.send("SUBSCRIBE 7 8", ["PSUBSCRIBE", *range(1025)], "UNSUBSCRIBE 7")
+    assert [link.read() for _ in range(2)][-1] == [b"subscribe", b"8", 2]
+    assert "1024 different patterns" in error_of(link.read())
+    assert link.read() == [b"unsubscribe", b"7", 1]
+    assert connect(1).pipeline(["PUBSUB NUMSUB 7 8", "PUBSUB NUMPAT"]) == [[b"7", 0, b"8", 1], 0]
+
+
+def test_every_node_follows_the_changes_of_a_long_list_of_channels(connect):
+    link = connect()
+    link.send(["SUBSCRIBE", *range(5000)])
+    assert [link.read() for _ in range(5000)][-1] == [b"subscribe", b"4999", 5000]
+    link.send("SUBSCRIBE more", "UNSUBSCRIBE 7 8", "SUBSCRIBE 8")
+    assert [link.read() for _ in range(4)][-1] == [b"subscribe", b"8", 5000]
+    for node in range(3):
+        assert connect(node).pipeline([f"PUBLISH {name} hi" for name in ("more", 7, 8, 9)]) == [1, 0, 1, 1]
+        assert [link.read() for _ in range(3)] == [[b"message", name, b"hi"] for name in (b"more", b"8", b"9")]
 
 
 def test_subscriptions_are_listed_on_every_node(connect, cache):
