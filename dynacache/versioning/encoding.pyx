@@ -300,7 +300,13 @@ cdef _take(Cursor* source, bint is_raw, int depth):
     if code < NIL:
         return _take_bytes(source, code - FIXSTR) if is_raw else None
     cdef bint is_number = UINT_8 <= code <= UINT_64
-    cdef size_t size = 1 << code - UINT_8 if is_number else 2 - (code == BIN_8)
+    cdef size_t size  # of the number or the length that follows the code
+    if is_number:
+        size = 1 << (code - UINT_8)
+    elif code == BIN_8:
+        size = 1
+    else:
+        size = 2
     if source.left < size:
         return None
     cdef uint64_t number = _read(_advance(source, size), size)

@@ -131,7 +131,7 @@ def ttl_rank(version: Version) -> tuple[int, int]:
 
 
 def _ends_before(ttl: Version, written: Version) -> bool:
-    """Return whether one version's TTL was over when another was written, so that it must not remove that write."""
+    """Return whether ``ttl`` had expired before ``written`` was written."""
     return 0 < end_of(ttl) <= written.time >> COUNTER_BITS
 
 
@@ -142,7 +142,7 @@ def with_later_ttl(version: Version, other: Version) -> Version:
     change. An expired cell keeps its subtotal for that, which makes the merge of such versions converge without being
     strictly associative.
 
-    An expired cell comes back to life, and expires again when it is stored if the new TTL is over too.
+    A later TTL restores an expired cell. If that TTL has run out too, the cell expires again when it is stored.
     """
     if ttl_rank(other) <= ttl_rank(version) or _ends_before(other, version):
         return version

@@ -5,7 +5,8 @@ replicas check them as usual (``write.addition_checks``). A report promotes the 
 get its transaction, so corrections have one implementation.
 
 A correction can repeat only the latest transaction on a key. The caller therefore leaves a key with several writes in
-one turn to ``transaction.coalescing``, which makes one transaction of them.
+one turn to ``transaction.coalescing``, which makes one transaction of them. A write to a new, watched or tagged key
+is a transaction too, as is one with a sliding TTL or an expiry date, and an increment that renews a default TTL.
 """
 
 from collections.abc import Callable
@@ -42,7 +43,7 @@ _LEVELS: Final = {CHECK_ADDITIONS: int(Level.QUORUM), CHECK_TTL: int(Level.STRIC
 _flight_of: Final = attrgetter("check", "timeout_ms")
 
 
-class Plan:
+class UpdatePlan:
     """What the operation and options of an update mean, as long as its namespace has these settings."""
 
     namespace: NamespaceSettings
@@ -70,14 +71,14 @@ class Plan:
             self.check = CHECK_ADDITIONS
 
 
-class Located:
-    """An unchecked update whose options and key are valid."""
+class RoutedUpdate:
+    """An update with its key's route. Its options and key are valid, but its operand is unchecked."""
 
     connection: ConnectionId
     message: Any
-    plan: Plan
+    plan: UpdatePlan
     key: bytes
-    """As it is stored."""
+    """The key as it is stored."""
     partition: int
     route: Route
 
@@ -106,7 +107,7 @@ class Additions:
         self._rules: dict[tuple[Route, int], Rule | None] = {}
         self.unsent = []
 
-    def take(self, update: Located, origin: Origin | None) -> bool:
+    def take(self, update: RoutedUpdate, origin: Origin | None) -> bool:
         """Store an update and return True if it is a plain addition, or else do nothing."""
         if not update.plan.check or not update.route.leads:
             return False
@@ -151,12 +152,12 @@ class Additions:
         invalidation = self._store.invalidation
         return bool(invalidation.unswept) and invalidation.without_invalidated(key, held) is not held
 
-    def _is_late(self, update: Located, origin: Origin | None) -> bool:
+    def _is_late(self, update: RoutedUpdate, origin: Origin | None) -> bool:
         if origin is None or self._turn.now_s - origin.sent_s <= AGE_SLACK_S:
             return False
         return self._turn.now_s > self._lateness.deadline_s(update.message, origin)
 
-    def _rule_of(self, update: Located) -> Rule | None:
+    def _rule_of(self, update: RoutedUpdate) -> Rule | None:
         """Return None unless this node and the other owners are healthy. That cannot change before `send`."""
         if not self.unsent:
             self._rules.clear()
@@ -167,7 +168,7 @@ class Additions:
             self._rules[name] = rule_for(self._cluster, update.route, _LEVELS[update.plan.check])
         return self._rules[name]
 
-    def _apply(self, update: Located, held: bytes) -> tuple[bytes, bytes, int] | None:
+    def _apply(self, update: RoutedUpdate, held: bytes) -> tuple[bytes, bytes, int] | None:
         """Store the next record, and return it with its replicated form and the result. An error changes nothing."""
         turn = self._turn
         issuer = self._local.issuer
@@ -201,7 +202,7 @@ class Additions:
         self._flights.depart()
 
     def _transaction_of(
-        self, update: Located, held: bytes, stored: bytes, origin: Origin | None, stored_s: float
+        self, update: RoutedUpdate, held: bytes, stored: bytes, origin: Origin | None, stored_s: float
     ) -> Single:
         """Return the transaction that would have stored an addition."""
         request = update.request()

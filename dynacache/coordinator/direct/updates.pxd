@@ -1,6 +1,6 @@
 cimport cython
 
-from dynacache.coordinator.direct.additions cimport Additions, Located, Plan
+from dynacache.coordinator.direct.additions cimport Additions, RoutedUpdate, UpdatePlan
 from dynacache.storage cimport primitives
 
 cdef Py_ssize_t ARGUMENTS_AT, DELTA_AT, KEY_AT, RID_AT, USER_KEY_LIMIT_BYTES, _CALL_AT, _REQUESTS_AT
@@ -11,13 +11,13 @@ cdef class Updates:
     cdef Additions _additions
     cdef dict _plans, _write_counts
 
-    @cython.locals(update=Located)
+    @cython.locals(update=RoutedUpdate)
     cpdef bint serve(self, connection, message, hops) except -1
-    @cython.locals(update=Located)
-    cdef Located locate(self, connection, message, hops)
-    @cython.locals(plan=Plan)
-    cdef Plan _plan_of(self, tuple name, namespace, message, hops)
-    cdef bint _forward(self, Located update) except -1
+    @cython.locals(update=RoutedUpdate)
+    cdef RoutedUpdate locate(self, connection, message, hops)
+    @cython.locals(plan=UpdatePlan)
+    cdef UpdatePlan _plan_of(self, tuple name, namespace, message, hops)
+    cdef bint _forward(self, RoutedUpdate update) except -1
     cdef bint _is_only_write(self, sent_key) except -1
     cdef _count_writes(self, message)
 

@@ -8,7 +8,7 @@ Any doubt leaves it to the general path, which names the error.
 from typing import Any, Final
 
 from dynacache import fast_paths
-from dynacache.coordinator.direct.additions import ARGUMENTS_AT, DELTA_AT, Additions, Located, Plan
+from dynacache.coordinator.direct.additions import ARGUMENTS_AT, DELTA_AT, Additions, RoutedUpdate, UpdatePlan
 from dynacache.coordinator.dispatch.fast_path import PLANS_LIMIT, FastPath
 from dynacache.coordinator.request.key_order import FORWARDED
 from dynacache.coordinator.transaction.coalescing import Coalescer
@@ -40,7 +40,7 @@ class Updates:
         self._cluster = fast_path.cluster
         self._key_order = fast_path.key_order
         self._forwarder = fast_path.router.forwarder
-        self._plans: dict[tuple[object, ...], Plan] = {}
+        self._plans: dict[tuple[object, ...], UpdatePlan] = {}
         self._write_counts: dict[bytes, int] = {}
         self._counted_turn = -1
 
@@ -57,7 +57,7 @@ class Updates:
             self._coalescer.start(connection, message, request, update.partition)
         return True
 
-    def locate(self, connection: ConnectionId, message: Any, hops: int) -> Located | None:
+    def locate(self, connection: ConnectionId, message: Any, hops: int) -> RoutedUpdate | None:
         """Return an unchecked increment or call with its plan and route, or None if it needs the general path."""
         if len(message) <= DELTA_AT or type(message[RID_AT]) is not int:
             return None
@@ -67,7 +67,7 @@ class Updates:
         options = _options_of(message)
         if options is None or key in self._key_order.lanes.get(connection, ()) or not fast_paths.enabled:
             return None
-        update = Located.__new__(Located)
+        update = RoutedUpdate.__new__(RoutedUpdate)
         try:
             if key[0]:
                 head = b""
@@ -87,17 +87,17 @@ class Updates:
         update.key = key
         return update
 
-    def _plan_of(self, name: tuple[object, ...], namespace: NamespaceSettings, message: Any, hops: int) -> Plan:
+    def _plan_of(self, name: tuple[object, ...], namespace: NamespaceSettings, message: Any, hops: int) -> UpdatePlan:
         plan = self._plans.get(name)
         if plan is None or plan.namespace is not namespace:
             request = self._fast_path.parser.parse_in(namespace, message, hops, is_read=False)
             request.arguments = ()
             if len(self._plans) >= PLANS_LIMIT:
                 self._plans.clear()
-            plan = self._plans[name] = Plan(namespace, request)
+            plan = self._plans[name] = UpdatePlan(namespace, request)
         return plan
 
-    def _forward(self, update: Located) -> bool:
+    def _forward(self, update: RoutedUpdate) -> bool:
         """Send a client's update to its healthy first owner. At level ``one``, any owner may take an addition."""
         peer = self._forwarder.first_owner(update.route)
         if not peer or update.plan.request.level == _ONE:

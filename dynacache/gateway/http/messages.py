@@ -38,7 +38,7 @@ class Request:
         self.body = bytearray()
         self.is_complete = False
         self.shape: object = None
-        """What it shares with the requests that a shortcut could serve in the same way."""
+        """The key under which this request's shortcut is cached."""
 
     def read_head(self) -> None:
         """Set the attributes that only the routes need. The values of a repeated header are joined with commas."""

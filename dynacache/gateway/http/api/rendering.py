@@ -229,7 +229,7 @@ def _listed(items: Iterable[Any]) -> Iterator[_Run]:
 
 
 class _Rendering:
-    """The text of one value. It is right once a pass over it has learned nothing new."""
+    """The text of one value. It is right once a pass over it leaves `encoding_choices` unchanged."""
 
     def __init__(self, value: Any) -> None:
         self.value = value
@@ -250,8 +250,9 @@ class _Rendering:
             return self._run(_Items(_listed(chain.from_iterable(value.items())), is_map=True))
         return self._run(value if type(value) is Stored else _Items(_listed(value)))
 
-    def knowledge(self) -> object:
-        return self.is_extended and (len(self._paired), len(self._failed))
+    def encoding_choices(self) -> tuple[int, int] | None:
+        """Return how many maps and values the extended encoding treats specially, or None in the plain encoding."""
+        return (len(self._paired), len(self._failed)) if self.is_extended else None
 
     def _run(self, run: _Run) -> Iterator[bytes]:
         if isinstance(run, list):
@@ -361,8 +362,8 @@ def with_value(
     if value.is_within(min(WINDOW_BYTES, kept_bytes)) if is_stored else not isinstance(value, dict | list | InParts):
         return [json_bytes({**before, **to_json(name, value.decoded() if is_stored else value), **after})]
     rendering = _Rendering(value)
-    knowledge = object()
-    while knowledge != (knowledge := rendering.knowledge()):
+    while True:
+        choices_before = rendering.encoding_choices()
         kept = []
         size = 0
         paused_at = 0
@@ -373,6 +374,8 @@ def with_value(
             if size - paused_at >= WINDOW_BYTES // 2:
                 paused_at = size
                 yield None
+        if rendering.encoding_choices() == choices_before:
+            break
     rendering.size_bytes = size
     rest = {"encoding": EXTENDED, **after} if rendering.is_extended else after
     opening = b'%b, "%b": ' % (json_bytes(before)[:-1], name.encode())
