@@ -12,17 +12,20 @@ import math
 import random
 import statistics
 import time
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
+
+import attrs
 
 from dynacache.bench.core_node import START_MS, Store
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.report import Record, log, table, with_errors
 from dynacache.cli.output import Result
 from dynacache.config.storage import StorageSettings
-from dynacache.harness.traces import read_sized_trace
+from dynacache.errors import InvalidOption
+from dynacache.harness.traces import MalformedTrace, read_sized_trace
 from dynacache.storage.changes import departures
 from dynacache.storage.eviction.ghosts import GHOST_BYTES, GHOST_SHARD_BYTES
 from dynacache.versioning.hybrid_clock import timestamp_at
@@ -50,6 +53,7 @@ def measure_hit_ratio(
     verdicts = []
     rows = []
     errors = []
+    warnings = [warning for path in options.hit_ratio for warning in _check(path)]
     for case, requests in _cases(options.hit_ratio, shares):
         name = "{trace} by {unit} at {share:.0%}".format(**case)
         libraries = _libraries(case["unit"])
@@ -77,7 +81,19 @@ def measure_hit_ratio(
         for system in dict.fromkeys(each["system"] for each in measured)
     }
     tables = table("hit ratio, %", rows), table("mean time per access, including inserts, ns", [times])
-    return with_errors({"measured": measured, "verdicts": verdicts}, tables, errors)
+    result = with_errors({"measured": measured, "verdicts": verdicts}, tables, errors)
+    return attrs.evolve(result, error="\n".join([*errors, *warnings]))
+
+
+def _check(path: Path) -> list[str]:
+    """Return the warnings about a trace. Raises InvalidOption for its format, before the long replay of any trace."""
+    try:
+        counts = Counter(key for key, _ in read_sized_trace(path))
+    except MalformedTrace as error:
+        raise InvalidOption(f"--hit-ratio: {error}") from error
+    if counts.total() > len(counts):
+        return []
+    return [f"Warning: no key repeats in {path}, so no cache can hit. Each line must begin with its key, not a time."]
 
 
 def _cases(paths: Sequence[Path], shares: Sequence[float]) -> Iterator[tuple[Record, list[Request]]]:

@@ -118,8 +118,8 @@ class BenchOptions:
     redis-benchmark against that node and against Redis, if they are installed.
     """
     hit_ratio: Annotated[tuple[Path, ...], Parameter(negative=(), show_default=False, group=_SELECTORS)] = ()
-    """Hit ratio of each eviction policy on this trace, against exact LRU, the optimum and the libraries of the `bench`
-    extra; repeatable.
+    """Hit ratio of each eviction policy on this trace (one key per line, optionally followed by its size), against
+    exact LRU, the optimum and the libraries of the `bench` extra; repeatable.
     """
     entries: int = 1_000_000
     """Number of entries for --memory, --exchange, --expiry and --invalidate."""

@@ -4,20 +4,29 @@ import gzip
 import itertools
 import lzma
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from dynacache.server.text_files import as_text
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 
 _OPENERS: dict[str, Callable[[Path, str], Any]] = {".xz": lzma.open, ".gz": gzip.open}
+_FORMAT: Final = "one key per line, optionally followed by a space and its size in bytes, such as `user:7 512`"
+_SIZE_LIMIT_DIGITS: Final = 18
+_SEPARATORS: Final = {b",": "comma", b";": "semicolon"}
+_SAMPLE_COUNT: Final = 100
+"""This many requests show whether a file is CSV."""
+
+
+class MalformedTrace(ValueError):
+    """A file has another format."""
 
 
 def read_trace(path: Path, limit: int | None = None) -> Iterator[bytes]:
     """Yield the key of each request, at most `limit` of them.
 
-    Raises ValueError for a file that cannot be read or a line without a usable key.
+    Raises ValueError for a file that cannot be read, and MalformedTrace for one in another format.
     """
     return (key for key, _ in read_sized_trace(path, limit))
 
@@ -28,15 +37,36 @@ def read_sized_trace(path: Path, limit: int | None = None) -> Iterator[tuple[byt
         with _OPENERS.get(path.suffix.lower(), open)(path, "rb") as stream, as_text(stream, "surrogateescape") as text:
             lines = (line.encode("utf-8", "surrogateescape") for line in text)
             requests = (_request_of(line, path, number) for number, line in enumerate(lines, 1) if line.strip())
-            if (first := next(requests, None)) is None:
+            first = list(itertools.islice(requests, _SAMPLE_COUNT))
+            if not first:
                 raise ValueError(f"{path} has no requests")
-            yield from itertools.islice(itertools.chain([first], requests), limit)
+            _refuse_csv(first, path)
+            yield from itertools.islice(itertools.chain(first, requests), limit)
     except (OSError, EOFError, UnicodeError, lzma.LZMAError, zlib.error) as error:
         raise ValueError(f"cannot read the trace {path}: {error}") from error
 
 
 def _request_of(line: bytes, path: Path, number: int) -> tuple[bytes, int | None]:
-    fields = line.split(None, 2)
-    if len(fields[0]) > USER_KEY_LIMIT_BYTES:
-        raise ValueError(f"{path}, line {number}: expected a key of 1 to {USER_KEY_LIMIT_BYTES} bytes")
-    return fields[0], int(fields[1]) if len(fields) > 1 and fields[1].isdigit() else None
+    key, *rest = line.strip().split(None, 1)
+    if len(key) > USER_KEY_LIMIT_BYTES:
+        raise MalformedTrace(f"{path}, line {number}: expected a key of 1 to {USER_KEY_LIMIT_BYTES} bytes")
+    if not rest:
+        return key, None
+    (size,) = rest
+    if not size.isdigit() or len(size) > _SIZE_LIMIT_DIGITS:
+        raise MalformedTrace(f"{path}, line {number}: got {_quoted(line)}, expected {_FORMAT}")
+    return key, int(size)
+
+
+def _refuse_csv(requests: Sequence[tuple[bytes, int | None]], path: Path) -> None:
+    """A row of CSV has no space, so each would pass for a key."""
+    for separator, name in _SEPARATORS.items():
+        if all(separator in key and size is None for key, size in requests):
+            raise MalformedTrace(
+                f"{path}: got CSV such as {_quoted(requests[0][0])}, expected {_FORMAT}; keep only the column of keys,"
+                f" or add sizes if every key has a {name}"
+            )
+
+
+def _quoted(line: bytes) -> str:
+    return f"{line.strip().decode(errors='replace')!r:.80}"

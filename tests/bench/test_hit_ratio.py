@@ -7,7 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.bench.hit_ratio import POLICIES, Request, exact_lru, optimum, play_engine
+from dynacache.bench.hit_ratio import POLICIES, Request, exact_lru, measure_hit_ratio, optimum, play_engine
+from dynacache.bench.options import BenchOptions
+from dynacache.errors import InvalidOption
 
 
 def of(text: str) -> list[Request]:
@@ -57,3 +59,20 @@ def test_a_policy_is_near_exact_lru_and_below_the_optimum(policy: str) -> None:
 def test_everything_fits() -> None:
     requests = of("abcabcabc")
     assert play_engine(requests, 3, "s3fifo") == exact_lru(requests, 3) == optimum(requests, 3) == 6
+
+
+def test_every_trace_is_checked_before_any_is_replayed(tmp_path, capsys):
+    good, bad = tmp_path / "good.txt", tmp_path / "bad.txt"
+    good.write_text("a\na\n")
+    bad.write_text("a\n" * 200 + "GET user:7\n")
+    with pytest.raises(InvalidOption, match=r"bad\.txt, line 201.*one key per line"):
+        measure_hit_ratio(BenchOptions(hit_ratio=(good, bad)))
+    assert capsys.readouterr().err == ""
+
+
+@pytest.mark.parametrize(("content", "is_warned"), [("1700000001 7\n1700000002 7\n", True), ("a\nb\na\n", False)])
+def test_a_trace_in_which_no_key_repeats_gets_a_warning(tmp_path, content, is_warned):
+    path = tmp_path / "trace.txt"
+    path.write_text(content)
+    result = measure_hit_ratio(BenchOptions(hit_ratio=(path,)), [0.25], ["lru"])
+    assert ("no key repeats" in result.error, result.exit_code) == (is_warned, 0)

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from dynacache.harness.traces import read_sized_trace, read_trace
+from dynacache.harness.traces import MalformedTrace, read_sized_trace, read_trace
 
 
 @pytest.mark.parametrize("compressed", [False, True])
 def test_keys_come_in_order(tmp_path: Path, compressed: bool) -> None:
-    content = b"17\nabc 512\n\xff\xfe\n17 x y\n"
+    content = b"17\nabc 512\n\xff\xfe\n17\n"
     path = tmp_path / ("trace.txt.xz" if compressed else "trace.txt")
     path.write_bytes(lzma.compress(content) if compressed else content)
     assert list(read_trace(path)) == [b"17", b"abc", b"\xff\xfe", b"17"]
@@ -36,5 +36,31 @@ def test_what_is_no_trace_is_said(tmp_path: Path, name: str, content: bytes | No
 
 def test_sizes_come_with_the_keys_where_there_are_any(tmp_path: Path) -> None:
     path = tmp_path / "trace.txt"
-    path.write_text("a 512\nb\nc x 9\nd 0\n")
-    assert list(read_sized_trace(path)) == [(b"a", 512), (b"b", None), (b"c", None), (b"d", 0)]
+    path.write_text("a 512\nb\n c\t9 \nd 0\n")
+    assert list(read_sized_trace(path)) == [(b"a", 512), (b"b", None), (b"c", 9), (b"d", 0)]
+
+
+@pytest.mark.parametrize(
+    ("content", "complaint"),
+    [
+        ("a\nGET user:7", "line 2: got 'GET user:7'"),
+        ("1700000001 7 100", "line 1"),
+        ("a 1.5", "line 1"),
+        pytest.param("a " + "9" * 5_000, "line 1", id="huge size"),
+        ("a \x1b[2J", r"got 'a \\x1b"),
+        ("1700000001,user:7,100\n1700000001,user:7,100", "got CSV such as '1700000001,user:7,100'"),
+        ("key;size\nuser:7;100", "got CSV"),
+    ],
+)
+def test_another_format_is_refused_with_the_expected_one(tmp_path, content, complaint):
+    path = tmp_path / "trace.txt"
+    path.write_text(content)
+    with pytest.raises(MalformedTrace, match=f"{complaint}.*expected one key per line"):
+        list(read_trace(path))
+
+
+@pytest.mark.parametrize("content", ["tile:3,4\nhome", "tile:3,4 100\ntile:3,5 100"])
+def test_a_key_may_have_a_comma(tmp_path, content):
+    path = tmp_path / "trace.txt"
+    path.write_text(content)
+    assert next(read_trace(path)) == b"tile:3,4"
