@@ -32,7 +32,8 @@ for _name in list(os.environ):
     if _name.startswith("DYNACACHE_") and not _name.startswith(("DYNACACHE_TEST_", "DYNACACHE_COMPILED")):
         del os.environ[_name]
 
-if loading.slow_build_warning():  # nodes print the same on a machine without a compiler
+_LACKS_BINARIES = loading.slow_build_warning() is not None
+if _LACKS_BINARIES:  # or else every node would warn; the summary does so instead
     os.environ[loading.VARIABLE] = loading.Mode.OFF.value
 
 gc.set_threshold(20_000, 20, 20)
@@ -47,6 +48,18 @@ _CORE_FOLDERS = tuple(
     for name in ("cluster", "coordinator", "datatypes", "node", "redis", "repair", "sim", "storage", "versioning")
 )
 _REAL_TIME_MODULES = {"socket", "subprocess", "threading", "time"}
+
+
+def pytest_report_header() -> str:
+    """Name the build under test."""
+    return f"dynacache build: {loading.build_name()}"
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Warn where even a quiet run shows it, because a pass says nothing about an edit to a compiled module."""
+    if _LACKS_BINARIES:
+        terminalreporter.section("tested as pure Python", red=True, bold=True)
+        terminalreporter.line("The compiled modules are missing or outdated. Run `just build` to test them.")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
