@@ -1,7 +1,8 @@
 """Makes a scenario's calls with the ordinary client, on simulated nodes or on real ones."""
 
+import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import count
 from typing import Final, TypeVar
@@ -12,13 +13,17 @@ from dynacache.errors import DynacacheError
 
 from ..hosting.client import Client
 from .history import Remains, decode_value, encode_value
-from .load import KEYS_AT_REST, Call, Kind, Load
+from .jobs import backlogs
+from .load import KEYS_AT_REST, QUEUEING, Call, Hold, Kind, Load
 
 T = TypeVar("T")
 
 _LASTING_S: Final = 86_400
 """The least TTL of counters and sets. If they expired during a run, that would hide what they had lost."""
 _AT_REST: Final = encode_value(0, 8)
+_LOCK_TTL_S: Final = 30.0
+"""The client's default, for a load without a TTL."""
+_JOBS_PER_PUSH: Final = 1_000
 
 
 @attrs.define(eq=False)
@@ -26,6 +31,10 @@ class Caller:
     """Numbers the values of all clients of a run."""
 
     load: Load
+    _clock: Callable[[], float] = time.monotonic
+    _sleep: Callable[[float], None] = time.sleep
+    _functions: dict[Client, Callable[[str, str, Call], bytes]] = attrs.field(factory=dict)
+    """The cached function of each client."""
     _numbers: dict[str, Iterator[int]] = attrs.field(factory=lambda: defaultdict(partial(count, 1)))
 
     def fill(self, client: Client, keys: list[str]) -> list[Call]:
@@ -38,6 +47,19 @@ class Caller:
             client.set_many(values, tags=[tag] if tag else (), level="all")
         client.set_many(dict.fromkeys(KEYS_AT_REST, _AT_REST), level="all")
         return [Call("", key, Kind.SET, -1.0, -1.0, 0) for key in (*keys, *KEYS_AT_REST)]
+
+    def prepare(self, client: Client, planned: Sequence[Call]) -> list[Call]:
+        """Give the queues their initial jobs, and return those pushes. Let the cluster choose its acceptors."""
+        if Kind.LOCK in self.load.mix:
+            with client.lock("setup"):
+                pass
+        pushes = []
+        for queue, length in backlogs(planned).items():
+            jobs = [next(self._numbers[queue]) for _ in range(length)]
+            for first in range(0, length, _JOBS_PER_PUSH):
+                client.list(queue).push_right(*jobs[first : first + _JOBS_PER_PUSH], level="all")
+            pushes += [Call("", queue, Kind.PUSH, -1.0, -1.0, job) for job in jobs]
+        return pushes
 
     def make(self, client: Client, call: Call) -> None:
         """Make a call, and record its outcome in it."""
@@ -71,6 +93,38 @@ class Caller:
                 client.invalidate_tag(key)
             case Kind.TOUCH:
                 call.is_declined = not client.touch(key, ttl_s)
+            case Kind.CACHED:
+                call.value = decode_value(self._function_of(client)(key, self.load.tag_of(key), call))
+            case Kind.LOCK:
+                self._work_under_lock(client, call)
+            case Kind.PUSH:
+                call.value = next(self._numbers[key])
+                client.list(key).push_right(call.value)
+            case Kind.POP:
+                call.value = client.list(key).pop_left()
+                call.is_declined = call.value is None
+
+    def _function_of(self, client: Client) -> Callable[[str, str, Call], bytes]:
+        def query(key: str, tag: str, call: Call) -> bytes:
+            call.has_loaded = True
+            self._sleep(self.load.query_time_s)
+            return self._next_value(call)
+
+        if client not in self._functions:
+            tags = ["{tag}"] if Kind.INVALIDATE_TAG in self.load.mix else []
+            self._functions[client] = client.cached(key="{key}", tags=tags, ttl=self.load.ttl_s)(query)
+        return self._functions[client]
+
+    def _work_under_lock(self, client: Client, call: Call) -> None:
+        """Like the body of a ``with`` statement, the work goes on if the lock expires."""
+        lock = client.lock(call.key, self.load.ttl_s or _LOCK_TTL_S)
+        if not lock.acquire(timeout=0):
+            call.is_declined = True
+            return
+        begin_s = self._clock()
+        self._sleep(self.load.hold_time_s)
+        call.hold = Hold(begin_s, self._clock(), has_expired=not lock.held)
+        lock.release()
 
     def _next_value(self, call: Call) -> bytes:
         call.value = next(self._numbers[call.key])
@@ -78,15 +132,17 @@ class Caller:
 
 
 def read_remains(client: Client, calls: Iterable[Call]) -> Remains:
-    """Read the keys at rest, and the counters and sets of some calls. What cannot be read counts as missing."""
+    """Read the keys at rest, and the counters, sets and queues of some calls. What cannot be read counts as missing."""
     kinds = {call.key: call.kind for call in calls}
     counters = [key for key, kind in kinds.items() if kind is Kind.INCREMENT]
     sets = [key for key, kind in kinds.items() if kind is Kind.ADD_MEMBER]
+    queues = [key for key, kind in kinds.items() if kind in QUEUEING]
     found = _read(partial(client.get_many, [*KEYS_AT_REST, *counters])) or {}
     return Remains(
         at_rest={key for key in KEYS_AT_REST if found.get(key) == _AT_REST},
         counters={key: found.get(key, 0) for key in counters},
         members={key: _read(client.set_of(key).members) or set() for key in sets},
+        queues={key: _read(client.list(key).range) or [] for key in queues},
     )
 
 

@@ -149,7 +149,7 @@ def _check_flags(seeds: int, plot: Path | None, key: str | None) -> None:
 
 
 def _check_key(scenario: Scenario, seed: int, key: str) -> None:
-    used = {call.key for client in scenario.clients for call in scenario.load.calls(client, seed, scenario.duration_s)}
+    used = {call.key for call in scenario.calls(seed)}
     if key not in {*scenario.keys, *KEYS_AT_REST, *used}:
         plain = f"{scenario.keys[0]} to {scenario.keys[-1]}"
         raise InvalidOption(f"--timeline: got {key!r:.80}, expected one of {plain}, or another key of this run")

@@ -4,19 +4,32 @@ import math
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import attrs
 
 from . import updates
 from .history import History
-from .load import KEYS_AT_REST, Call, Kind
+from .jobs import Jobs
+from .load import KEYS_AT_REST, QUEUEING, Call, Kind, Load
 from .reads import Reads, judged
 from .scenario import Scenario
 from .versions import Value, Versions
 
 _ROUNDING_S: Final = 0.002
 """Clocks and TTLs count whole milliseconds."""
+OPTIONAL: Final = {
+    "failed_cached_calls": (Kind.CACHED,),
+    "database_loads": (Kind.CACHED,),
+    "failed_locks": (Kind.LOCK,),
+    "locks_with_two_holders": (Kind.LOCK,),
+    "expired_locks": (Kind.LOCK,),
+    "failed_pushes": (Kind.PUSH,),
+    "failed_pops": (Kind.POP,),
+    "lost_jobs": QUEUEING,
+    "jobs_taken_twice": (Kind.POP,),
+}
+"""These counts are reported only for a load with one of their kinds of call."""
 
 
 class Totals(NamedTuple):
@@ -32,6 +45,10 @@ class Totals(NamedTuple):
     failed_member_additions: int = 0
     failed_invalidations: int = 0
     failed_touches: int = 0
+    failed_cached_calls: int = 0
+    failed_locks: int = 0
+    failed_pushes: int = 0
+    failed_pops: int = 0
     stale_reads: int = 0
     deleted_reads: int = 0
     invalidated_reads: int = 0
@@ -42,6 +59,11 @@ class Totals(NamedTuple):
     lost_increments: int = 0
     lost_members: int = 0
     adds_with_two_winners: int = 0
+    database_loads: int = 0
+    locks_with_two_holders: int = 0
+    expired_locks: int = 0
+    lost_jobs: int = 0
+    jobs_taken_twice: int = 0
     lost_to_concurrent: int = 0
     concurrent_versions: int = 0
     hints: int = 0
@@ -54,9 +76,20 @@ class Figures(NamedTuple):
     failed_calls: int
     stale_reads: int
     misses: int
+    database_loads: int
     latency_median_s: float | None
     latency_p99_s: float | None
     latency_max_s: float | None
+
+
+def is_reported(name: str, load: Load) -> bool:
+    """Return whether the results of a load include a count."""
+    return name not in OPTIONAL or any(kind in load.mix for kind in OPTIONAL[name])
+
+
+def reported(counts: Totals | Figures, load: Load) -> dict[str, Any]:
+    """Return the counts that the results of a load include, by name."""
+    return {name: count for name, count in counts._asdict().items() if is_reported(name, load)}
 
 
 @attrs.frozen
@@ -75,6 +108,8 @@ class Run:
     lost_increments: Counter[str]
     lost_members: set[Call]
     second_winners: set[Call]
+    second_holders: set[Call]
+    jobs: Jobs
 
     @classmethod
     def of(cls, scenario: Scenario, seed: int, history: History) -> "Run":
@@ -96,6 +131,8 @@ class Run:
             lost_increments=updates.lost_increments(calls, history.remains),
             lost_members=updates.lost_members(calls, history.remains),
             second_winners=updates.second_winners(calls, (scenario.load.ttl_s or math.inf) - clock_error_s),
+            second_holders=updates.second_holders(calls),
+            jobs=Jobs.of(calls, history.remains),
         )
 
     @property
@@ -120,6 +157,11 @@ class Run:
             lost_increments=self.lost_increments.total(),
             lost_members=len(self.lost_members),
             adds_with_two_winners=len({call.key for call in self.second_winners}),
+            database_loads=sum(call.has_loaded for call in self.calls),
+            locks_with_two_holders=len(self.second_holders),
+            expired_locks=sum(call.hold.has_expired for call in self.calls if call.hold is not None),
+            lost_jobs=len(self.jobs.lost),
+            jobs_taken_twice=len(self.jobs.taken_twice),
             lost_to_concurrent=len(self.hidden),
             concurrent_versions=len(self.versions.concurrent),
             hints=self.history.hints,
@@ -137,7 +179,9 @@ class Run:
         quantiles_s = [latencies_s[math.ceil(share * len(calls)) - 1] if calls else None for share in (0.5, 0.99, 1)]
         failed = sum(bool(call.error) for call in calls)
         stale = len(self.reads.stale.intersection(calls))
-        return Figures(len(calls), failed, stale, len(self.reads.misses.intersection(calls)), *quantiles_s)
+        misses = len(self.reads.misses.intersection(calls))
+        loads = sum(call.has_loaded for call in calls)
+        return Figures(len(calls), failed, stale, misses, loads, *quantiles_s)
 
     def of_kind(self, kind: Kind) -> list[Call]:
         """Return the clients' calls of one kind."""

@@ -1,36 +1,41 @@
 """The table ``[expect]``: its names, and what each of them bounds."""
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from ..faults import values
 from ..faults.values import Mistake, unexpected
-from .counts import Totals
+from .counts import OPTIONAL, Totals
 from .load import Kind, Load
 from .scenario import Bound
 
 SLOWEST: Final = "slowest_call"
 NAMES: Final = (*Totals._fields, SLOWEST)
 
-_NEEDS: Final = {kind.failures: (kind,) for kind in Kind} | {
-    "deleted_reads": (Kind.GET, Kind.DELETE),
-    "invalidated_reads": (Kind.GET, Kind.INVALIDATE_TAG),
-    "misses": (Kind.GET,),
-    "expired_after_renewal": (Kind.TOUCH,),
-    "lost_increments": (Kind.INCREMENT,),
-    "lost_members": (Kind.ADD_MEMBER,),
-    "adds_with_two_winners": (Kind.ADD,),
+_NEEDS: Final[Mapping[str, Sequence[Sequence[Kind]]]] = {
+    **{kind.failures: [[kind]] for kind in Kind},
+    **{name: [kinds] for name, kinds in OPTIONAL.items()},
+    "deleted_reads": [[Kind.GET], [Kind.DELETE]],
+    "invalidated_reads": [[Kind.GET, Kind.CACHED], [Kind.INVALIDATE_TAG]],
+    "misses": [[Kind.GET]],
+    "expired_after_renewal": [[Kind.TOUCH]],
+    "lost_increments": [[Kind.INCREMENT]],
+    "lost_members": [[Kind.ADD_MEMBER]],
+    "adds_with_two_winners": [[Kind.ADD]],
 }
-"""Without these calls a count is always zero, so its bound would be met in vain."""
+"""Without a call from each of its groups a count is always zero, so its bound would be met in vain."""
+_LOSSES: Final = ("lost_writes", "lost_increments", "lost_members", "lost_jobs")
 
 
 def read_bounds(value: object, load: Load) -> dict[str, Bound]:
     """Return the bounds by name. Raises Mistake."""
     table = values.table(value, "expect", NAMES)
     for name in table:
-        if missing := [kind for kind in _NEEDS.get(name, ()) if kind not in load.mix]:
-            raise Mistake(f"{name} is always 0, because the load has no {missing[0]}; add it to the mix", name)
+        for kinds in _NEEDS.get(name, ()):
+            if load.mix.keys().isdisjoint(kinds):
+                missing = " or ".join(kinds)
+                raise Mistake(f"{name} is always 0, because the load has no {missing}; add it to the mix", name)
     return {name: _bound(each, name) for name, each in table.items()}
 
 
@@ -51,7 +56,7 @@ def measured(name: str, expected: Collection[str], totals: Totals, slowest_s: fl
 
 def unbounded_losses(expected: Collection[str], totals: Totals) -> dict[str, int]:
     """Return the counts of lost data that are above zero, and that no bound applies to."""
-    losses = {name: getattr(totals, name) for name in ("lost_writes", "lost_increments", "lost_members")}
+    losses = {name: getattr(totals, name) for name in _LOSSES}
     if "lost_at_rest" in expected and totals.lost_at_rest == totals.lost_writes:
         del losses["lost_writes"]
     return {name: count for name, count in losses.items() if count and name not in expected}

@@ -23,8 +23,8 @@ _STRICT: Final = frozenset({Level.STRICT_QUORUM, Level.ALL, Level.STRONG})
 _HEALTHY_LATENCY_S: Final = 0.025
 """Above this, some round trips take so long that nodes count as slow."""
 _SKEW_LIMIT_MS: Final = CoordinationConfig().max_clock_skew_ms
-_TRACELESS: Final = (*REMOVALS, Kind.TOUCH)
-"""These leave nothing to find at the end, so only the reads show whether they held."""
+_TRACELESS: Final = (*REMOVALS, Kind.TOUCH, Kind.LOCK, Kind.POP)
+"""These leave nothing to find at the end, so only other calls show whether they held."""
 _EVICTION: Final = "eviction can remove a key at any level"
 
 
@@ -52,14 +52,14 @@ def findings(run: Run) -> list[Finding]:
 
 def _durability(run: Run) -> Finding:
     writes = [call for call in run.history.calls if call.kind not in _TRACELESS and call.is_acknowledged]
-    lost = len(run.lost) + run.lost_increments.total() + len(run.lost_members)
+    lost = len(run.lost) + run.lost_increments.total() + len(run.lost_members) + run.jobs.unexplained_losses
     return _finding("no acknowledged write is lost", _why_lossy(run.scenario), lost, len(writes), "write")
 
 
 def _refusals(run: Run) -> Finding:
     refused = [call for call in run.calls if call.is_write and call.is_refused and call.kind not in _TRACELESS]
     stored = sum(call.stores_value and Value(call.key, call.value) in run.versions.stored for call in refused)
-    applied = stored + applied_refusals(run.calls, run.history.remains)
+    applied = stored + applied_refusals(run.calls, run.history.remains) + run.jobs.applied_refusals
     return _finding("a refused write changes nothing", "", applied, len(refused), "refused write")
 
 

@@ -19,6 +19,7 @@ class Remains:
     """The keys at rest that still had their value."""
     counters: Mapping[str, int]
     members: Mapping[str, set[int]]
+    queues: Mapping[str, Sequence[int]] = attrs.field(factory=dict)
 
 
 @attrs.frozen

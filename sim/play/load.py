@@ -3,7 +3,7 @@
 import enum
 from collections.abc import Iterator, Mapping
 from itertools import count
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -25,12 +25,15 @@ class Kind(enum.StrEnum):
     ADD_MEMBER = "add_member"
     INVALIDATE_TAG = "invalidate_tag"
     TOUCH = "touch"
+    CACHED = "cached"
+    LOCK = "lock"
+    PUSH = "push"
+    POP = "pop"
 
     @property
     def plural(self) -> str:
         """What a report calls several."""
-        irregular = {Kind.ADD_MEMBER: "member additions", Kind.INVALIDATE_TAG: "invalidations", Kind.TOUCH: "touches"}
-        return irregular.get(self, f"{self}s")
+        return _PLURALS.get(self, f"{self}s")
 
     @property
     def failures(self) -> str:
@@ -39,6 +42,8 @@ class Kind(enum.StrEnum):
 
 
 REMOVALS: Final = (Kind.DELETE, Kind.INVALIDATE_TAG)
+QUEUEING: Final = (Kind.PUSH, Kind.POP)
+_READING: Final = (Kind.GET, Kind.CACHED)
 _STORING: Final = frozenset({Kind.SET, Kind.ADD})
 _LETTERS: Final = {
     Kind.GET: "k",
@@ -47,7 +52,27 @@ _LETTERS: Final = {
     Kind.TOUCH: "k",
     Kind.INCREMENT: "c",
     Kind.ADD_MEMBER: "s",
+    Kind.CACHED: "f",
+    Kind.LOCK: "l",
+    Kind.PUSH: "q",
+    Kind.POP: "q",
 }
+_PLURALS: Final = {
+    Kind.ADD_MEMBER: "member additions",
+    Kind.INVALIDATE_TAG: "invalidations",
+    Kind.TOUCH: "touches",
+    Kind.CACHED: "cached calls",
+    Kind.PUSH: "pushes",
+}
+
+
+class Hold(NamedTuple):
+    """The time in which a client worked under a lock."""
+
+    begin_s: float
+    end_s: float
+    has_expired: bool
+    """The lock was no longer ``held`` at the end."""
 
 
 @attrs.define(eq=False)
@@ -55,24 +80,27 @@ class Call:
     """One call, with its retries. Times are seconds since the load began."""
 
     client: str
-    """Empty for the write of a key's initial value."""
+    """Empty for the write of a key's initial value, and the push of an initial job."""
     key: str
     """For an invalidation, the tag."""
     kind: Kind
     begin_s: float
     end_s: float = 0.0
     value: int | None = None
-    """The number of the value or member that was written or read, counted for each key. None is a miss."""
+    """The number of the value, member or job that was written or read, counted for each key. None is a miss."""
     error: str = ""
     is_refused: bool = False
     """Its error said that nothing was changed."""
     is_declined: bool = False
-    """It is an ``add`` or ``touch`` that returned false."""
+    """It is an ``add`` or ``touch`` that returned false, or it found its lock taken or its queue empty."""
+    has_loaded: bool = False
+    """It ran the cached function, which stands for a query of the database."""
+    hold: Hold | None = None
 
     @property
     def is_write(self) -> bool:
         """Whether it tries to change something."""
-        return self.kind is not Kind.GET
+        return self.kind not in _READING
 
     @property
     def stores_value(self) -> bool:
@@ -102,6 +130,16 @@ class Load:
     shared: bool
     value_size: int
     ttl_s: float | None = None
+    query_time_s: float = 0.0
+    """How long the cached function runs."""
+    hold_time_s: float = 0.0
+    """How long a client works under a lock."""
+
+    @property
+    def longest_work_s(self) -> float:
+        """How long a call can take apart from its requests."""
+        times_s = {Kind.CACHED: self.query_time_s, Kind.LOCK: self.hold_time_s}
+        return max(times_s.get(kind, 0.0) for kind in self.mix)
 
     @property
     def storing_share(self) -> float:
@@ -113,11 +151,11 @@ class Load:
         return [self._named(client, "k", number) for number in range(1, self.keys + 1)]
 
     def tag_of(self, key: str) -> str:
-        """Return the tag of one of those keys, which is empty if the load invalidates none."""
+        """Return the tag of one of those keys or of a cached result. It is empty if the load invalidates none."""
         if Kind.INVALIDATE_TAG not in self.mix:
             return ""
-        prefix, _, number = key.rpartition("k")
-        return f"{prefix}t{(int(number) - 1) % _TAGS + 1}"
+        client, colon, name = key.rpartition(":")
+        return f"{client}{colon}t{(int(name[1:]) - 1) % _TAGS + 1}"
 
     def calls(self, client: str, seed: int, duration_s: float) -> Iterator[Call]:
         """Yield a client's calls, which depend on neither the levels nor the faults.

@@ -22,6 +22,8 @@ from .scenario import Event, Scenario
 _PERIODS_LIMIT: Final = 60
 _FAULT: Final = "#e0a84c"
 _COLORS: Final = ("#0072b2", "#56b4e9", "#777777", "#009e73", "#d55e00", "#cc79a7", "#332288", "#999933")
+_KIND_COLORS: Final = dict(zip(Kind, (*_COLORS, "#44aa99", "#661100", "#ddcc77", "#aa4499"), strict=True))
+_LINE_COLORS: Final = ("#b2182b", "#542788", "#d55e00", "#009e73", "#0072b2")
 _DASHES: Final = ("-", "--", ":", "-.")
 _ROWS: Final = ("Failed calls / s", "Wrong reads / s", "Slowest call", "Writes, cumulative")
 _ROW_INCHES: Final = 1.6
@@ -89,7 +91,7 @@ def _draw_run(run: Run, failed: Axes, reads: Axes, slowest: Axes, writes: Axes) 
     periods = min(_PERIODS_LIMIT, round(scenario.duration_s))
     edges_s = [index * scenario.duration_s / periods for index in range(periods + 1)]
     failures = {kind.value: [call for call in run.of_kind(kind) if call.error] for kind in scenario.load.mix}
-    _stack(failed, edges_s, failures, dict(zip(Kind, _COLORS, strict=True)))
+    _stack(failed, edges_s, failures, {kind.value: color for kind, color in _KIND_COLORS.items()})
     removed = run.reads.deleted | run.reads.invalidated
     wrong = {
         "overwritten value": run.reads.stale - removed,
@@ -107,10 +109,14 @@ def _draw_run(run: Run, failed: Axes, reads: Axes, slowest: Axes, writes: Axes) 
 
 def _draw_writes(run: Run, edges_s: list[float], axes: Axes) -> None:
     """The final sums do not show which increments were lost, so those have only a total."""
-    lines = {"lost later": run.lost | run.lost_members, "lost to a concurrent one": run.hidden}
-    if Kind.ADD in run.scenario.load.mix:
-        lines["second winner of add"] = run.second_winners
-    for (label, calls), color, dashes in zip(lines.items(), ("#b2182b", "#542788", "#d55e00"), _DASHES, strict=False):
+    lines = {"lost later": run.lost | run.lost_members | run.jobs.lost, "lost to a concurrent one": run.hidden}
+    conflicts = (
+        (Kind.ADD, "second winner of add", run.second_winners),
+        (Kind.LOCK, "second holder of a lock", run.second_holders),
+        (Kind.POP, "pop of a job taken twice", run.jobs.repeated_pops),
+    )
+    lines |= {label: calls for kind, label, calls in conflicts if kind in run.scenario.load.mix}
+    for (label, calls), color, dashes in zip(lines.items(), _LINE_COLORS, cycle(_DASHES), strict=False):
         counts = list(accumulate(_by_period(calls, edges_s)))
         axes.stairs(counts, edges_s, baseline=None, color=color, linestyle=dashes, linewidth=1.5, label=label)
     if run.lost_increments:

@@ -44,6 +44,8 @@ LOAD: Final[Mapping[str, Any]] = {
     "keys": 20,
     "shared": True,
     "value_size": 32,
+    "query_time": "50ms",
+    "hold_time": "100ms",
 }
 
 _HOMES: Final[Mapping[str, str]] = {
@@ -63,6 +65,7 @@ _WRITTEN_LIMIT_BYTES: Final = 32 * 1024 * 1024
 """The history keeps every version, and no store should have to evict."""
 _VALUE_LIMIT_BYTES: Final = 64 * 1024
 _TTL_LIMIT_S: Final = 365 * 86_400
+_WORK_LIMIT_S: Final = 60
 
 
 def scenario_of(source: Source, document: Mapping[str, Any]) -> Scenario:
@@ -137,6 +140,8 @@ def _load(given: Mapping[str, Any]) -> Load:
         shared=values.parsed(parse_bool, given["shared"], "shared"),
         value_size=values.whole(value_size, "value_size", 8, _VALUE_LIMIT_BYTES),
         ttl_s=None if given["ttl"] is None else values.duration(given["ttl"], "ttl", 0.01, _TTL_LIMIT_S),
+        query_time_s=values.duration(given["query_time"], "query_time", 0.001, _WORK_LIMIT_S),
+        hold_time_s=values.duration(given["hold_time"], "hold_time", 0.001, _WORK_LIMIT_S),
     )
 
 
@@ -177,9 +182,11 @@ def _check_size(scenario: Scenario) -> None:
     calls = rate * scenario.duration_s
     keys = len(scenario.keys)
     written_bytes = (calls * load.storing_share + keys) * load.value_size
+    waiting = rate * (scenario.timeout_s + load.longest_work_s)
+    wait = "(timeout + query_time or hold_time)" if load.longest_work_s else "timeout"
     for key, what, amount, limit in (
         ("rate", "calls (clients × rate × duration)", calls, _CALLS_LIMIT),
-        ("rate", "calls that can wait at once (clients × rate × timeout)", rate * scenario.timeout_s, _WAITING_LIMIT),
+        ("rate", f"calls that can wait at once (clients × rate × {wait})", waiting, _WAITING_LIMIT),
         ("keys", "keys (clients × keys)", keys, _KEYS_LIMIT),
         ("value_size", "written bytes (writes × value_size)", written_bytes, _WRITTEN_LIMIT_BYTES),
     ):

@@ -16,7 +16,7 @@ from .load import REMOVALS, Call, Kind, Load
 
 @attrs.frozen
 class Reads:
-    """The gets that did not return the latest value."""
+    """The gets and cached calls that did not return the latest value."""
 
     stale: set[Call] = attrs.field(factory=set)
     """They returned a value although a newer write had been acknowledged before they began."""
@@ -70,6 +70,7 @@ def judged(calls: Sequence[Call], load: Load, clock_error_s: float = 0.0) -> Rea
     reads = Reads()
     _judge_misses(reads, calls, load, clock_error_s)
     _judge_hits(reads, calls, load)
+    _judge_cached_results(reads, calls, load)
     return reads
 
 
@@ -116,6 +117,16 @@ def _judge_hits(reads: Reads, calls: Sequence[Call], load: Load) -> None:
             reads.stale.add(get)
             if source.is_uncertain:
                 reads.excused.add(get)
+
+
+def _judge_cached_results(reads: Reads, calls: Sequence[Call], load: Load) -> None:
+    loads = {(call.key, call.value): call for call in calls if call.has_loaded}
+    invalidated = _began(calls, Kind.INVALIDATE_TAG)
+    for call in calls:
+        source = loads.get((call.key, call.value))
+        if source is not None and source.end_s < invalidated.at(call.begin_s, load.tag_of(call.key)):
+            reads.invalidated.add(call)
+            reads.stale.add(call)
 
 
 def _began(calls: Iterable[Call], kind: Kind) -> _Latest:

@@ -7,9 +7,10 @@ from typing import Final, NamedTuple
 
 from ..faults.requests import Cast
 from ..faults.wording import counted, seconds
+from .counts import is_reported
 from .expectations import SLOWEST, counted_as
 from .guarantees import Status
-from .load import KEYS_AT_REST, Kind
+from .load import KEYS_AT_REST, Kind, Load
 from .results import Expectation, Result, Series
 from .ring_changes import RingChange
 from .scenario import Event, Scenario
@@ -39,10 +40,22 @@ _COUNTS: Final = (
     _Count("lost_increments", "Lost increments", "acknowledged, but not in the final sum", Kind.INCREMENT),
     _Count("lost_members", "Lost members", "acknowledged, but not in the final set", Kind.ADD_MEMBER),
     _Count("adds_with_two_winners", "Adds with two winners", "keys that more than one client could add", Kind.ADD),
+    _Count("database_loads", "Database loads", "calls that ran the cached function"),
+    _Count("locks_with_two_holders", "Locks with two holders", "acquired while another holder was still at work"),
+    _Count("expired_locks", "Expired locks", "no longer held when their holder's work ended"),
+    _Count("lost_jobs", "Lost jobs", "pushed, but neither popped nor in the final queue"),
+    _Count("jobs_taken_twice", "Jobs taken twice", "popped again, or back in the final queue"),
     _Count("lost_to_concurrent", "Lost to a concurrent write", "kept as a sibling, but get returns the other value"),
     _Count("concurrent_versions", "Concurrent versions", "values that a replica held side by side"),
     _Count("hints", "Hints", "writes kept for an owner that was away"),
 )
+_PHASE_COLUMNS: Final = {
+    "calls": "Calls",
+    "failed_calls": "Failed",
+    "stale_reads": "Stale reads",
+    "misses": "Misses",
+    "database_loads": "Loads",
+}
 _AGREED: Final = "Replicas agreed after"
 _MIXED: Final = "per client"
 
@@ -56,7 +69,7 @@ def report(columns: Sequence[Series], own: Series) -> str:
         parts = [_by_seed(own), _by_kind(own), _totals(own), _verdict(own)]
     else:
         tip = [f"To follow an affected key, add --timeline {first.notable_key}"] if first.notable_key else []
-        parts = [_by_phase(first), _by_kind(own), _totals(own) + tip, _verdict(own)]
+        parts = [_by_phase(first, own.scenario.load), _by_kind(own), _totals(own) + tip, _verdict(own)]
     parts = [_setup(own), *parts, _ring_changes(own), _expectations(own)]
     return "\n\n".join("\n".join(part) for part in parts if part)
 
@@ -79,11 +92,20 @@ def _setup(series: Series) -> list[str]:
         *(["" if index else "Clients", text] for index, text in enumerate(_clients(scenario))),
         ["Load", f"{load.rate:g} calls/s per client on {keys}{ttl}"],
         ["", ", ".join(f"{share * 100:.3g}% {kind}" for kind, share in load.mix.items())],
+        ["", _work(load)],
     ]
     for number, event in enumerate(scenario.events, 1):
         rows.append([f"Fault {number}" if len(scenario.events) > 1 else "Fault", event.text])
         rows.append(["", _bystanders(scenario, event)])
     return _table([row for row in rows if row[1]], "<<")
+
+
+def _work(load: Load) -> str:
+    texts = {
+        Kind.CACHED: f"the cached function takes {seconds(load.query_time_s)}",
+        Kind.LOCK: f"a lock is held for {seconds(load.hold_time_s)}",
+    }
+    return ", ".join(text for kind, text in texts.items() if kind in load.mix)
 
 
 def _clients(scenario: Scenario) -> list[str]:
@@ -100,10 +122,11 @@ def _bystanders(scenario: Scenario, event: Event) -> str:
     return f"{', '.join(others)} can still reach every side" if named and others else ""
 
 
-def _by_phase(result: Result) -> list[str]:
-    rows = [["Phase", "Time", "Client", "Calls", "Failed", "Stale reads", "Misses", "Median latency", "Slowest"]]
+def _by_phase(result: Result, load: Load) -> list[str]:
+    columns = {name: label for name, label in _PHASE_COLUMNS.items() if is_reported(name, load)}
+    rows = [["Phase", "Time", "Client", *columns.values(), "Median latency", "Slowest"]]
     for phase, client, seen in result.rows:
-        counts = [f"{count:,}" for count in (seen.calls, seen.failed_calls, seen.stale_reads, seen.misses)]
+        counts = [f"{getattr(seen, name):,}" for name in columns]
         latencies = [_time(seen.latency_median_s), _time(seen.latency_max_s)]
         rows.append([phase.name, f"{phase.begin_s:g}-{phase.end_s:g} s", client, *counts, *latencies])
     return _table(rows, "<<<")
@@ -139,7 +162,8 @@ def _totals(series: Series) -> list[str]:
 
 
 def _counts(scenario: Scenario) -> list[_Count]:
-    return [each for each in _COUNTS if each.kind is None or each.kind in scenario.load.mix]
+    load = scenario.load
+    return [each for each in _COUNTS if each.kind in (None, *load.mix) and is_reported(each.name, load)]
 
 
 def _by_seed(series: Series) -> list[str]:

@@ -7,10 +7,10 @@ from typing import Any, NamedTuple
 import attrs
 
 from ..faults.wording import counted
-from .counts import Figures, Run, Totals
+from .counts import Figures, Run, Totals, reported
 from .expectations import measured, unbounded_losses
 from .guarantees import Finding, Status, findings
-from .load import Kind
+from .load import Kind, Load
 from .ring_changes import RingChange
 from .scenario import Phase, Scenario
 
@@ -53,7 +53,9 @@ class Result:
         """Summarize a run."""
         phases = run.scenario.phases()
         seen = {client: run.over_time(client, [phase.begin_s for phase in phases]) for client in run.scenario.clients}
-        harmed = run.lost or run.lost_members or run.reads.expired or run.hidden or run.reads.stale or run.reads.misses
+        losses = run.lost or run.lost_members or run.jobs.lost or run.reads.expired
+        conflicts = run.second_holders or run.jobs.taken_twice or run.hidden
+        harmed = losses or conflicts or run.reads.stale or run.reads.misses
         notable = run.lost_increments or Counter(call.key for call in harmed)
         return cls(
             seed=run.seed,
@@ -75,22 +77,23 @@ class Result:
         """How long the slowest call took."""
         return self.overall.latency_max_s or 0.0
 
-    def as_json(self) -> dict[str, Any]:
+    def as_json(self, load: Load) -> dict[str, Any]:
         """Return its fields in JSON."""
         rows = [
-            {"phase": phase.name, "begin_s": phase.begin_s, "end_s": phase.end_s, "client": client} | figures._asdict()
+            {"phase": phase.name, "begin_s": phase.begin_s, "end_s": phase.end_s, "client": client}
+            | reported(figures, load)
             for phase, client, figures in self.rows
         ]
         return {
             "seed": self.seed,
             "trace": self.trace,
-            **self.overall._asdict(),
-            **self.totals._asdict(),
+            **reported(self.overall, load),
+            **reported(self.totals, load),
             "errors": dict(self.errors),
             "agreed_after_s": self.agreed_after_s,
             "ring_changes": [change._asdict() for change in self.ring_changes],
             "phases": rows,
-            "kinds": {kind.value: figures._asdict() for kind, figures in self.kinds.items()},
+            "kinds": {kind.value: reported(figures, load) for kind, figures in self.kinds.items()},
         }
 
 
@@ -169,14 +172,14 @@ class Series:
             "write_level": str(self.scenario.write_level),
             "read_level": str(self.scenario.read_level),
             "clients": clients,
-            **self.totals._asdict(),
+            **reported(self.totals, self.scenario.load),
             "slowest_call_s": self.slowest_s,
             "agreed_after_s": self.agreed_after_s,
             "guarantees": [finding._asdict() for finding in self.findings],
             "unmet_expectations": {each.name: list(each.unmet) for each in self.expectations if each.unmet},
             "seeds_without_success": self.seeds_without_success,
             "warnings": self.warnings,
-            "runs": [result.as_json() for result in self.results],
+            "runs": [result.as_json(self.scenario.load) for result in self.results],
         }
 
     def _joined(self, by_run: Sequence[Finding]) -> Finding:

@@ -14,7 +14,7 @@ from ..faults.schedule import Fault
 from ..faults.wording import seconds
 from ..hosting.settings import ClientSettings, Zones, latency_s_of
 from ..options import Options
-from .load import Load
+from .load import Call, Load
 
 
 @attrs.frozen
@@ -112,6 +112,10 @@ class Scenario:
     def clock_skew_ms(self) -> float:
         """How far the faults can move two clocks apart."""
         return max((self.clock_skew_ms_at(event) for event in self.events), default=0.0)
+
+    def calls(self, seed: int) -> list[Call]:
+        """Return the calls that the clients will make, one client after the other."""
+        return [call for client in self.clients for call in self.load.calls(client, seed, self.duration_s)]
 
     def levels_of(self, client: str) -> Levels:
         """Return a client's own levels, or else the scenario's."""

@@ -73,7 +73,8 @@ class _Stage:
         self._hosts = Hosts(world, self.scheduler)
         self._clients: dict[str, HostedClient] = {}
         self._calls: list[Call] = []
-        self._caller = Caller(scenario.load)
+        self._caller = Caller(scenario.load, lambda: world.heap.now_s, self.scheduler.sleep)
+        self._planned = scenario.calls(world.options.seed)
         self._unanswered = 0
         self._start_s = 0.0
         self._had_hot_keys = False
@@ -94,6 +95,7 @@ class _Stage:
         self.scheduler.sleep(_WARM_UP_S)
         with self._patient_client("(setup)") as setup:
             self._calls += self._caller.fill(setup, scenario.keys)
+            self._calls += self._caller.prepare(setup, self._planned)
         self._empty_bytes = max(_emptied_bytes(each.node) for each in world.machines.values() if each.node is not None)
         for name, own in scenario.clients.items():
             settings = parse_settings(
@@ -110,10 +112,9 @@ class _Stage:
         self._start_s = heap.now_s
         for index, event in enumerate(self._scenario.events):
             heap.after(event.begin_s + index * _TIE_S, self._inject, event)
-        for name in self._clients:
-            for call in self._scenario.load.calls(name, self._world.options.seed, self._scenario.duration_s):
-                heap.after(call.begin_s, self.scheduler.start, partial(self._make, call))
-                self._unanswered += 1
+        for call in self._planned:
+            heap.after(call.begin_s, self.scheduler.start, partial(self._make, call))
+            self._unanswered += 1
         end_s = self._start_s + self._scenario.duration_s
         while (before_s := heap.now_s) < end_s:
             self.scheduler.jump(min(end_s, before_s + _STEP_S))

@@ -16,6 +16,7 @@ from .versions import value_of
 
 _TOGETHER_S = 0.05
 """Nodes that make the same change within this time share a line."""
+_DECLINED = {Kind.ADD: "exists", Kind.TOUCH: "a miss", Kind.LOCK: "taken", Kind.POP: "empty"}
 _REMOVALS = {
     StoreCause.LOST: "lost with the node's memory",
     StoreCause.EVICT: "evicted",
@@ -34,7 +35,8 @@ class Entry(NamedTuple):
 
 def timeline(run: Run, key: str) -> list[Entry]:
     """Return everything that concerns a key, in order."""
-    names = {key, run.scenario.load.tag_of(key)} if key in run.scenario.keys else {key}
+    is_tagged = key in run.scenario.keys or any(call.key == key for call in run.of_kind(Kind.CACHED))
+    names = {key, run.scenario.load.tag_of(key)} if is_tagged else {key}
     calls = [Entry(call.begin_s, call.client, _call_text(run, call)) for call in run.calls if call.key in names]
     events = [each for each in run.history.changes if each.key == key.encode()] if key in run.history.owners else []
     entries = sorted([*_changes(key, events), *_faults(run), *calls], key=lambda entry: entry.at_s)
@@ -58,6 +60,9 @@ def _remains_text(run: Run, key: str) -> str:
     remains = run.history.remains
     if key in remains.counters:
         return f"the counter is {remains.counters[key]:,}, with {counted(run.lost_increments[key], 'lost increment')}"
+    if key in remains.queues:
+        lost = ", ".join(f"v{job}" for job in sorted(push.value or 0 for push in run.jobs.lost if push.key == key))
+        return f"the queue has {counted(len(remains.queues[key]), 'job')}" + (f", and has lost {lost}" if lost else "")
     return f"the set has {counted(len(remains.members[key]), 'member')}" if key in remains.members else ""
 
 
@@ -70,18 +75,21 @@ def _faults(run: Run) -> Iterator[Entry]:
 
 def _call_text(run: Run, call: Call) -> str:
     value = "a miss" if call.value is None else f"v{call.value}"
-    action = f"{call.kind} {value}" if call.is_write and call.value is not None else call.kind
-    why_declined = "a miss" if call.kind is Kind.TOUCH else "exists"
-    result = why_declined if call.is_declined else "ok"
-    outcome = call.error or (value if call.kind is Kind.GET else result)
+    returns_value = call.kind in (Kind.GET, Kind.CACHED, Kind.POP)
+    action = call.kind if returns_value or call.value is None else f"{call.kind} {value}"
+    result = value if returns_value else "ok"
+    outcome = call.error or (_DECLINED[call.kind] if call.is_declined else result)
     marks = {
         "STALE": run.reads.stale,
         "deleted": run.reads.deleted,
         "invalidated": run.reads.invalidated,
         "MISSING": run.reads.misses,
         "EXPIRED after a renewal": run.reads.expired,
-        "LOST": run.lost_members if call.kind is Kind.ADD_MEMBER else run.lost,
+        "LOST": {Kind.ADD_MEMBER: run.lost_members, Kind.PUSH: run.jobs.lost}.get(call.kind, run.lost),
         "SECOND WINNER": run.second_winners,
+        "SECOND HOLDER": run.second_holders,
+        "TAKEN TWICE": run.jobs.repeated_pops,
+        "loaded": {call} if call.has_loaded else (),
         "loses to a concurrent write": run.hidden,
     }
     notes = "".join(f" ({mark})" for mark, calls in marks.items() if call in calls)

@@ -1,5 +1,6 @@
-"""Compares the increments, members and ``add`` calls that were acknowledged with what came of them."""
+"""Compares the increments, members, ``add`` calls and locks that were acknowledged with what came of them."""
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
@@ -37,3 +38,15 @@ def second_winners(calls: Iterable[Call], lasts_s: float) -> set[Call]:
             by_key[call.key].append(call)
     pairs = (pair for winners in by_key.values() for pair in pairwise(winners))
     return {later for earlier, later in pairs if max(earlier.end_s, later.end_s) < earlier.begin_s + lasts_s}
+
+
+def second_holders(calls: Iterable[Call]) -> set[Call]:
+    """Return each call that got its lock while another was still working under it."""
+    holds = {call: call.hold for call in calls if call.hold is not None}
+    busy_until_s: dict[str, float] = defaultdict(lambda: -math.inf)
+    found = set()
+    for call in sorted(holds, key=holds.__getitem__):
+        if holds[call].begin_s < busy_until_s[call.key]:
+            found.add(call)
+        busy_until_s[call.key] = max(busy_until_s[call.key], holds[call].end_s)
+    return found

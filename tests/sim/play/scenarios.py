@@ -22,6 +22,10 @@ partition = [["n1", "n2", "a"], ["n3", "n4", "b"]]
 """
 MIX = "mix = { get = 8, set = 4, delete = 1, increment = 2, add = 2, add_member = 2, invalidate_tag = 1, touch = 2 }"
 MIXED = f"duration = 3\n[load]\nkeys = 2\nttl = '300ms'\n{MIX}\n"
+PATTERNS = """
+duration = 2
+load = { keys = 2, ttl = 1, mix = { cached = 8, lock = 4, push = 2, pop = 3, invalidate_tag = 1 } }
+"""
 
 
 def read(text):

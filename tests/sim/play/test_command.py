@@ -8,9 +8,8 @@ import pytest
 
 from sim.cli import main
 from sim.play import command
-from sim.play.load import Kind
 from tests import installed_wheel
-from tests.sim.play.scenarios import CALM, MIXED, SPLIT
+from tests.sim.play.scenarios import CALM, MIXED, PATTERNS, SPLIT
 
 wheel = installed_wheel.wheel
 installed = installed_wheel.installed
@@ -122,6 +121,21 @@ def test_the_report_has_each_kind_of_call_and_can_bound_the_slowest(play):
     assert code == 1
 
 
+def test_only_a_load_with_cached_calls_locks_or_jobs_reports_their_counts(play):
+    words = ("database_loads", "Database loads", "Loads", "lock", "job", "pop", "push", "cached")
+    plain = play(CALM)[1] + play(CALM, "--output", "json")[1]
+    assert [word for word in words if word in plain] == []
+    bounded = PATTERNS + "[expect]\ndatabase_loads = 1\nlocks_with_two_holders = 0"
+    code, text, _ = play(bounded, "--timeline", "f1")
+    result = json.loads(play(bounded, "--output", "json")[1])
+    assert code == 1
+    assert result["unmet_expectations"] == {"database_loads": [1]}
+    assert result["runs"][0]["kinds"]["cached"]["database_loads"] == result["database_loads"] > 1
+    assert re.search(rf"^Database loads +{result['database_loads']} ", text, re.MULTILINE)
+    assert re.search(r"^Jobs taken twice +0 ", text, re.MULTILINE)
+    assert re.search(r"cached -> v1 in .* \(loaded\)", text)
+
+
 @pytest.mark.slow
 def test_the_plot_shows_overlapping_faults_and_the_levels_of_each_client(play):
     faults = "fault = [{at = 1, duration = 1, pause = 'n1'}, {at = 1, duration = 1, loss = '1%'}]"
@@ -183,5 +197,5 @@ def test_every_example_plays_from_an_installed_wheel(installed, tmp_path, name):
     ran = installed_wheel.ran_elsewhere(installed, tmp_path, "-m", "dynacache", "sim", "play", name, "--output", "json")
     assert ran.returncode == 0, ran.stdout + ran.stderr
     (run,) = json.loads(ran.stdout)["runs"]
-    assert {kind for kind, seen in run["kinds"].items() if seen["calls"]} >= set(Kind) - {Kind.TOUCH}
+    assert {kind for kind, seen in run["kinds"].items() if seen["calls"]} == set(command.load(name).load.mix)
     assert run["agreed_after_s"] is not None

@@ -22,7 +22,7 @@ def healthy():
 
 
 def test_deletes_invalidations_and_expiry_are_neither_losses_nor_misses(healthy):
-    assert {call.kind for call in healthy.calls if not call.error} == set(Kind)
+    assert {call.kind for call in healthy.calls if not call.error} == set(healthy.scenario.load.mix)
     assert any(call.value is None for call in healthy.of_kind(Kind.GET))
     assert healthy.totals() == Totals(calls=120)
     assert verdict(healthy, "is lost") == verdict(healthy, "before any") == verdict(healthy, "agree") == "held"
@@ -73,7 +73,7 @@ def test_failed_calls_are_counted_by_kind_and_must_change_nothing(monkeypatch):
 
     monkeypatch.setattr(Caller, "_send", refuse)
     run = played(LASTING)
-    for kind in Kind:
+    for kind in run.scenario.load.mix:
         assert getattr(run.totals(), kind.failures) == len(run.of_kind(kind)) > 0
     assert verdict(run, "refused") == "violated"
 

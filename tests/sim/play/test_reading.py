@@ -108,6 +108,10 @@ def test_phases_follow_the_faults():
         (FAULT + "delay = 'n1'", 1, "expected a value for extra"),
         ("[load.mix]\nget = 1\ntouch = 1", 3, "no TTL to renew"),
         ("[expect]\nexpired_after_renewal = 0", 2, "the load has no touch"),
+        ("[expect]\ndatabase_loads = 9", 2, "the load has no cached"),
+        ("[expect]\nlost_jobs = 0", 2, "the load has no push or pop"),
+        ("[load]\nhold_time = 100", 2, "1 ms to 60 s"),
+        ("[load]\nrate = 100\nhold_time = 60\nmix = { lock = 1 }", 2, "query_time or hold_time"),
         (FAULT + "disk_full = 'n1'", 3, "set fsync"),
     ],
 )
