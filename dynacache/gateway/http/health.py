@@ -21,12 +21,14 @@ def _readyz(gateway: Gateway, request: Request) -> Response | Coroutine[Any, Any
     if not report["ready"]:
         raise NotReady(report["reason"])
     query = dict(parse_qsl(request.target.partition(b"?")[2].decode(), True))
-    complete, recovered, majority = (
+    complete, recovered, majority, excuse_stopped = (
         parse_bool(query.get(name, "false") or "true", name, InvalidRequest)
-        for name in ("complete", "recovered", "majority")
+        for name in ("complete", "recovered", "majority", "excuse_stopped")
     )
     if majority and gateway.node.links.is_isolated:
-        raise NotReady("this node is isolated: it reaches only a minority of the ring")
+        is_excused = excuse_stopped and gateway.node.reports.neighbors.has_majority_of_running()
+        if not is_excused:
+            raise NotReady("this node is isolated: it reaches only a minority of the ring")
     if complete or recovered:
         if reason := why_incomplete(report, excuses_absent=not complete):
             raise NotReady(reason)
@@ -63,6 +65,11 @@ _MAJORITY: Final = {
     "name": "majority",
     "description": "Also require that the node reaches at least half of the ring, itself included.",
 }
+_EXCUSE_STOPPED: Final = {
+    **_COMPLETE,
+    "name": "excuse_stopped",
+    "description": "With `majority`, also accept over half of the members that have not been stopped cleanly.",
+}
 
 
 def _operation(summary: str, **more: object) -> dict[str, Any]:
@@ -79,7 +86,7 @@ ENDPOINTS: Final = (
         _operation(
             "Check that the node is serving requests",
             description="`complete` and `recovered` cover every worker of the machine, and wait for peers to reach it.",
-            parameters=[_COMPLETE, _RECOVERED, _MAJORITY],
+            parameters=[_COMPLETE, _RECOVERED, _MAJORITY, _EXCUSE_STOPPED],
         ),
         public=True,
     ),

@@ -59,6 +59,18 @@ class Neighbors:
         unreached = [name for name in ring if name != cluster.node_id and name not in answering]
         return unreached if 2 * len(unreached) > len(ring) else []
 
+    def has_majority_of_running(self) -> bool:
+        """Return whether over half of the members that have not announced a stop are in touch with this node.
+
+        A peer's own connection counts, because DNS may still have its previous address. A tie is not enough: a stopped
+        member may have returned on the other side of a network partition.
+        """
+        own = self.members.cluster.node_id
+        running = [name for name in self.members.table.voters if self.members.liveness(name) != "stopped"]
+        alive = [name for name in running if self.members.liveness(name) == "alive"]
+        in_touch = [name for name in alive if name == own or self.handover.is_followed_by(name)]
+        return 2 * len(in_touch) > len(running)
+
     def liveness(self, name: NodeId) -> Liveness:
         """Return a member's state for operators. One that gossip may be about to find is only suspect."""
         member = self.members.swim.member(name)
