@@ -1,41 +1,61 @@
-# Needs the Secrets dynacache and dynacache-tls, and three machines.
+---
+# Source: dynacache/templates/disruption-budget.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: dynacache
+  labels:
+    app.kubernetes.io/name: dynacache
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: dynacache
+
+---
+# Source: dynacache/templates/services.yaml
 apiVersion: v1
 kind: Service
 metadata:
   name: dynacache-nodes
+  labels:
+    app.kubernetes.io/name: dynacache
+    app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
   # Nodes must find each other before they are ready.
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: dynacache}
+  selector:
+    app.kubernetes.io/name: dynacache
   ports:
     - {name: native, port: 7400}
     - {name: gossip, port: 7400, protocol: UDP}
     - {name: https, port: 8080}
 ---
+# Source: dynacache/templates/services.yaml
 apiVersion: v1
 kind: Service
 metadata:
   name: dynacache
+  labels:
+    app.kubernetes.io/name: dynacache
+    app.kubernetes.io/component: clients
 spec:
-  selector: {app.kubernetes.io/name: dynacache}
+  selector:
+    app.kubernetes.io/name: dynacache
   ports:
     - {name: native, port: 7400}
+    - {name: redis, port: 6379}
     - {name: https, port: 8080}
+
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: dynacache
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: dynacache}
----
+# Source: dynacache/templates/stateful-set.yaml
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: dynacache
+  labels:
+    app.kubernetes.io/name: dynacache
 spec:
   serviceName: dynacache-nodes
   replicas: 3
@@ -43,14 +63,17 @@ spec:
   # that is already down, so check that all pods are ready first.
   podManagementPolicy: Parallel
   selector:
-    matchLabels: {app.kubernetes.io/name: dynacache}
+    matchLabels:
+      app.kubernetes.io/name: dynacache
   template:
     metadata:
-      labels: {app.kubernetes.io/name: dynacache}
+      labels:
+        app.kubernetes.io/name: dynacache
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # For the preStop hook, the handover and the last sync of the data directory.
+      # A stop takes at most 50 s: 5 for the preStop hook, 25 while other owners need the node's data, 10 for its
+      # Redis and HTTP clients, and 10 for the handover. The rest is for the last sync of a data directory.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -64,13 +87,15 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {app.kubernetes.io/name: dynacache}
+                matchLabels:
+                  app.kubernetes.io/name: dynacache
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: dynacache}
+            matchLabels:
+              app.kubernetes.io/name: dynacache
       containers:
         - name: dynacache
           image: dynacache:0.11.0
@@ -84,6 +109,7 @@ spec:
             - "--host=::" # IPv4 and IPv6
             - --advertise-host=$(POD).dynacache-nodes.$(NAMESPACE).svc
             - --http-port=8080
+            - --resp-port=6379
             - --memory=85%
             - --data-dir=/var/lib/dynacache/data
             - --secret-file=/etc/dynacache/secret/secret
@@ -106,6 +132,7 @@ spec:
           ports:
             - {name: native, containerPort: 7400}
             - {name: gossip, containerPort: 7400, protocol: UDP}
+            - {name: redis, containerPort: 6379}
             - {name: https, containerPort: 8080}
           # Lets the Service stop sending connections before the node refuses them.
           lifecycle:
@@ -114,14 +141,16 @@ spec:
           # Holds a rolling update back until the node has all its data and its peers reach it, for up to two hours.
           # Allow an hour per GiB of memory, which covers small values under heavy load.
           # A pod that reaches under half of the ring, as with a wrong Secret, does not pass.
-          # After an outage, a majority of the pods with their volumes passes without the rest.
+          # It does not wait for a minority of the pods that is down.
           startupProbe:
             httpGet: {path: "/readyz?recovered=true", port: https, scheme: HTTPS}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3600
+          # A pod that is cut off from most others leaves the Service, because its values may be old.
+          # One that is alone because the others are restarting stays.
           readinessProbe:
-            httpGet: {path: /readyz, port: https, scheme: HTTPS}
+            httpGet: {path: "/readyz?majority=true&excuse_stopped=true", port: https, scheme: HTTPS}
             periodSeconds: 2
             timeoutSeconds: 2
           livenessProbe:
@@ -130,8 +159,11 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           resources:
-            requests: {cpu: "1", memory: 2Gi}
-            limits: {memory: 2Gi}
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -142,9 +174,9 @@ spec:
             - {name: tls, mountPath: /etc/dynacache/tls, readOnly: true}
       volumes:
         - name: secret
-          secret: {secretName: dynacache, defaultMode: 0440}
+          secret: {secretName: "dynacache", defaultMode: 0440}
         - name: tls
-          secret: {secretName: dynacache-tls, defaultMode: 0440}
+          secret: {secretName: "dynacache-tls", defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -9,10 +9,13 @@ from tests.processes.nodes import ROOT
 FOLDER = ROOT / "docs/deploy"
 
 
+def by_kind_and_name(text):
+    return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(text)}
+
+
 def manifests():
-    """The Kubernetes objects by kind and name."""
-    documents = yaml.safe_load_all((FOLDER / "kubernetes.yaml").read_text())
-    return {(each["kind"], each["metadata"]["name"]): each for each in documents}
+    """The objects of kubernetes.yaml."""
+    return by_kind_and_name((FOLDER / "kubernetes.yaml").read_text())
 
 
 def container():

@@ -53,7 +53,9 @@ def test_the_manifests_fit_together(tmp_path, zone):
     assert objects["Service", spec["serviceName"]]["spec"]["clusterIP"] == "None"
     assert config.cluster.seeds == (f"{spec['serviceName']}.default.svc:7400",)
     assert (config.cluster.founders, config.network.zone) == (spec["replicas"], zone)
-    assert {each["containerPort"] for each in container()["ports"]} == {config.network.port, config.http.port}
+    ports = {config.network.port, config.resp.port, config.http.port}
+    assert {each["containerPort"] for each in container()["ports"]} == ports
+    assert {each["port"] for each in objects["Service", "dynacache"]["spec"]["ports"]} == ports
     assert config.network.host == "::"
     mounts = [Path(f"{tmp_path}{each['mountPath']}") for each in container()["volumeMounts"]]
     for path in (config.persistence.data_dir, config.network.secret_file, config.tls.cert, config.tls.key):
@@ -95,7 +97,7 @@ def test_the_guides_commands_name_their_files_and_check_before_an_update():
     guide = (FOLDER / "index.md").read_text()
     assert guide.count("docker compose ") == guide.count("docker compose -f docs/deploy/compose.yaml ")
     assert [name for name in re.findall(r"(?:docs|\.ci)/[\w./-]+", guide) if not (ROOT / name).exists()] == []
-    assert re.search(r"kubectl rollout status [^`]* && kubectl set image", guide)
+    assert re.search(r"kubectl rollout status [^`]* && helm upgrade", guide)
 
 
 def test_the_units_configuration_loads():

@@ -1,0 +1,11 @@
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "dynacache.name" . }}
+  labels:
+    {{ include "dynacache.label" . }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{ include "dynacache.label" . }}

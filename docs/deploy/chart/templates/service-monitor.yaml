@@ -1,0 +1,26 @@
+{{- if .Values.serviceMonitor.enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ include "dynacache.name" . }}
+  labels:
+    {{- merge (dict) (.Values.serviceMonitor.labels | default dict) (include "dynacache.label" . | fromYaml) | toYaml | nindent 4 }}
+spec:
+  selector:
+    matchLabels:
+      {{ include "dynacache.label" . }}
+      app.kubernetes.io/component: nodes
+  endpoints:
+    - port: https
+      scheme: https
+      authorization:
+        credentials: {name: {{ include "dynacache.tokensSecret" . | quote }}, key: prometheus}
+      tlsConfig:
+        ca:
+          secret: {name: {{ include "dynacache.tlsSecret" . | quote }}, key: ca.crt}
+        # Prometheus connects to the pods' addresses, which are not in the certificate.
+        serverName: {{ include "dynacache.name" . }}.{{ .Release.Namespace }}.svc
+      # The alerting rules and the dashboard take each job for one cluster.
+      relabelings:
+        - {targetLabel: job, replacement: "{{ .Release.Namespace }}/{{ include "dynacache.name" . }}"}
+{{- end }}
