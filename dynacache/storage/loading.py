@@ -19,7 +19,6 @@ from dynacache.storage.formats import HEADER_BYTES
 from dynacache.storage.memory.accounting import ENTRY_BYTES, stored_bytes
 from dynacache.storage.merkle import contributions as hashes
 from dynacache.storage.segments import Segment
-from dynacache.storage.store import DEAD_LOG
 from dynacache.storage.uses import SavedUses
 from dynacache.versioning.layout import KIND_AT, LOCAL_AT, VALUE
 
@@ -108,9 +107,8 @@ class BulkLoader:
     def _end_of_run(self, ends: list[int], first: int) -> int:
         """Return where the records end that fit in the newest segment and in the limit, if no cleaning is due."""
         store = self.engine.store
-        log = store.log
         segment = store.groups.default.main.head
-        if segment is None or log.dead_bytes > log.segment_bytes + (store.live.size_bytes >> DEAD_LOG):
+        if segment is None or store.needs_cleaning:
             return first
         end = bisect_right(ends, ends[first] + segment.room) - 1
         free_bytes = store.budget.limit_bytes - store.budget.used_bytes - (end - first) * (ENTRY_BYTES - HEADER_BYTES)
