@@ -23,9 +23,9 @@ class TransferConfig:
     source_bytes_per_s: int = 96 * 1024 * 1024
     """Maximum transfer rate from one source node."""
 
-    page_bytes: int = attrs.field(default=64 * 1024)
+    page_bytes: int = attrs.field(default=128 * 1024)
     """Size of one page. Larger pages need fewer round trips, but clients wait while one is read or merged. Pages
-    grow up to fourfold while their source answers slowly.
+    grow up to fourfold, to at most 256 KiB, while their source answers slowly.
     """
 
     @page_bytes.validator

@@ -25,18 +25,31 @@ class Fingerprints:
         if at == len(block) or block[at] != number:
             block.insert(at, number)
         if len(block) >= 2 * _HALF_COUNT:
-            self._blocks[place : place + 1] = block[:_HALF_COUNT], block[_HALF_COUNT:]
-            self._bounds.insert(place, block[_HALF_COUNT])
+            self._split(place)
 
     def update(self, numbers: list[int]) -> None:
         """Add fingerprints. This is quick if they are above all earlier ones."""
+        ordered = sorted(set(numbers))
         last = self._blocks[-1]
-        for number in sorted(numbers):
-            if last and number > last[-1] and len(last) < 2 * _HALF_COUNT:
-                last.append(number)
-            else:
+        if last and ordered and ordered[0] <= last[-1]:
+            for number in ordered:
                 self.add(number)
-                last = self._blocks[-1]
+            return
+        last.extend(ordered)
+        while len(self._blocks[-1]) >= 2 * _HALF_COUNT:
+            self._split(len(self._blocks) - 1)
+
+    def _split(self, place: int) -> None:
+        block = self._blocks[place]
+        self._blocks[place : place + 1] = block[:_HALF_COUNT], block[_HALF_COUNT:]
+        self._bounds.insert(place, block[_HALF_COUNT])
+
+    def between(self, low: int, high: int) -> set[int]:
+        """Return the fingerprints from ``low`` to below ``high``."""
+        found: set[int] = set()
+        for block in self._blocks[bisect_right(self._bounds, low) : bisect_right(self._bounds, high) + 1]:
+            found.update(block[bisect_left(block, low) : bisect_left(block, high)])
+        return found
 
     def __contains__(self, number: int) -> bool:
         block = self._blocks[bisect_right(self._bounds, number)]

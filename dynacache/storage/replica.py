@@ -5,7 +5,7 @@ whatever each has evicted, expired or reaped.
 """
 
 from array import array
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import Final
 
@@ -20,10 +20,9 @@ from dynacache.storage.memory.admission import RoomMaker
 from dynacache.storage.merkle.contributions import DELETED, PREFIX_BITS, REST_BITS
 from dynacache.storage.merkle.index import SETTLED_PER_SLICE
 from dynacache.storage.merkle.listing import Listed, ListedGhost, Listing
-from dynacache.storage.primitives import read_times
 from dynacache.storage.purges import Purge, Purges
 from dynacache.storage.records import is_tombstone
-from dynacache.storage.snapshot import Snapshot, unpack_ghosts
+from dynacache.storage.snapshot import Snapshot
 from dynacache.storage.store import Store
 from dynacache.versioning.hybrid_clock import timestamp_at
 from dynacache.versioning.records import packed
@@ -160,15 +159,15 @@ class Replica:
                 taken += self.witness(partition, (number, time, added, second))
         return taken
 
-    def take_ghosts(self, partition: int, ghosts: bytes, confirmed: bool = True) -> Iterator[int]:
-        """Return a walk that keeps the packed ghosts of a transfer's source, or raises as ``unpack_ghosts``.
+    def take_ghosts(self, partition: int, ghosts: list[Ghost], confirmed: bool = True) -> Iterator[int]:
+        """Return a walk that keeps the ghosts of a transfer's source.
 
         The index cannot find a fingerprint, so each step examines the keys at one tree position. A ghost discards older
         versions that came from another source, so that the order of the pages does not matter.
         """
         live = self._store.live.shards[partition]
         tombstones = self._store.tombstones.shards[partition]
-        for _, group in groupby(unpack_ghosts(ghosts), lambda ghost: ghost[GHOST_FINGERPRINT_AT] >> REST_BITS):
+        for _, group in groupby(ghosts, lambda ghost: ghost[GHOST_FINGERPRINT_AT] >> REST_BITS):
             versions = [(number, added, time, second, bool(added & DELETED)) for number, time, added, second in group]
             self.witness_many(partition, versions, superseding=True, confirmed=confirmed)
             yield _GHOST_COST * len(versions) + (live.count + tombstones.count >> PREFIX_BITS)
@@ -213,27 +212,6 @@ class Replica:
         else:
             self._store.replace(partition, key, record, kept, Cause.DISCARD, self._admission)
         return kept is None
-
-    def evict_unlisted(self, partition: int, watermark: int, is_listed: Callable[[int], bool]) -> None:
-        """Evict all that is below the watermark of a transfer's source, unless the source listed its fingerprint."""
-        store = self._store
-        absence = self._absence
-
-        def condemns(key: bytes, record: bytes) -> bool:
-            is_doubted = read_times(record)[0] < watermark and not is_listed(store.fingerprint(key))
-            return is_doubted and store.may_evict(partition, key)
-
-        def evict(shard: int, key: bytes, record: bytes) -> None:
-            (absence.evict_tombstone if is_tombstone(record) else absence.evict)(shard, key)
-
-        self._purge(
-            partition,
-            Purge(
-                condemns,
-                evict,
-                lambda ghost: ghost[GHOST_TIME_AT] < watermark and not is_listed(ghost[GHOST_FINGERPRINT_AT]),
-            ),
-        )
 
     def clear(self, partition: int) -> None:
         """Remove everything that is held or remembered of a partition."""

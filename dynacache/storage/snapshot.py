@@ -7,19 +7,17 @@ stay valid, so a lost page can be requested again.
 
 import struct
 from collections.abc import Callable, Sequence
-from itertools import repeat
+from itertools import starmap
 from operator import itemgetter
 from typing import Any, Final
 
-import attrs
-
-from dynacache.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT, Ghost
+from dynacache.storage.eviction.ghost_shard import GHOST_CONTRIBUTION_AT, GHOST_FINGERPRINT_AT, Ghost
 from dynacache.storage.inventory import Inventory
-from dynacache.storage.merkle.contributions import PREFIX_MASK, REST_BITS, REST_MASK
-from dynacache.storage.primitives import digest, key_hash
+from dynacache.storage.merkle.contributions import DELETED, REST_BITS
 from dynacache.storage.store import Store
 from dynacache.storage.tables import PREFIX_END, Table
 from dynacache.versioning.collections.record import unpacked_bytes
+from dynacache.versioning.layout import KIND_AT, LOCAL_AT, MANY
 from dynacache.versioning.records.packed import wire
 
 _GHOST: Final = struct.Struct(">QQQI")
@@ -29,11 +27,11 @@ PACKED_GHOST_BYTES: Final = _GHOST.size
 PAGE_LOOKS_COUNT: Final = 2_048
 """Keys and ghosts examined for one page, wanted or not."""
 
-_STEP_COUNT: Final = 32
+_STEP_COUNT: Final = 64
 """Keys and ghosts that are listed at a time. Those beyond the end of a page are listed again for the next."""
 
-_SIZE_AT: Final = 4
-"""Where an entry has the size of its record."""
+_HASH_MASK: Final = (1 << 64) - 1 - DELETED
+_fingerprint_of: Final = itemgetter(0)
 
 _PAIR_BYTES: Final = 10
 """What a key and a record cost in a message beside their bytes."""
@@ -44,7 +42,7 @@ HasRoom = Callable[[int], bool]
 
 def pack_ghosts(ghosts: list[Ghost]) -> bytes:
     """Return ghosts as they travel."""
-    return b"".join([_GHOST.pack(*ghost) for ghost in ghosts])
+    return b"".join(starmap(_GHOST.pack, ghosts))
 
 
 def unpack_ghosts(content: object) -> list[Ghost]:
@@ -56,28 +54,48 @@ def unpack_ghosts(content: object) -> list[Ghost]:
 
 def fingerprints_of(store: Store, keys: Sequence[bytes]) -> list[int]:
     """As ``Store.fingerprint`` for each key."""
-    shift = store.trees.prefix_shift
-    return [(key_hash(key) >> shift & PREFIX_MASK) << REST_BITS | digest(key, 0) & REST_MASK for key in keys]
+    return [store.index.fingerprint(key) for key in keys]
 
 
-@attrs.define(eq=False)
+def inventory_of(store: Store, partition: int, first: int, count: int) -> Inventory:
+    """List about ``count`` entries from a tree position on."""
+    span = PREFIX_END * count // max(1, store.count_of(partition))
+    end = min(PREFIX_END, first + max(1, span))
+    records = []
+    for table in (store.live, store.tombstones):
+        for entry in table.entries(partition, first, end):
+            _, _, _, key, _ = entry
+            records.append(store.index.contribution(key, table.versions(entry)))
+    ghosts = [ghost[GHOST_CONTRIBUTION_AT] & _HASH_MASK for ghost in store.ghosts.between(partition, first, end)]
+    return Inventory(end, frozenset(records), frozenset(ghosts))
+
+
 class Snapshot:
     """One partition. The first page's cursor is 0."""
 
     _store: Store
     _partition: int
     _settle_range: Callable[[int, int, int], int]
-    is_wanted: Callable[[int], bool] | None = None
+    is_wanted: Callable[[int], bool] | None
     """Selects keys and ghosts by fingerprint."""
 
-    inventory: Inventory | None = None
+    inventory: Inventory | None
     """What the receiver of the next page has. The page leaves that out, and ends where the inventory does."""
 
-    known: list[int] = attrs.field(factory=list)
+    known: list[int]
     """The fingerprints that the last page left out for its inventory."""
 
-    _starts: list[int] = attrs.field(factory=lambda: [0])
+    _starts: list[int]
     """By cursor, the first fingerprint of its page."""
+
+    def __init__(self, store: Store, partition: int, settle_range: Callable[[int, int, int], int]) -> None:
+        self._store = store
+        self._partition = partition
+        self._settle_range = settle_range
+        self.is_wanted = None
+        self.inventory = None
+        self.known = []
+        self._starts = [0]
 
     def page(self, cursor: int, limit_bytes: int, has_room: HasRoom) -> tuple[list[bytes], bytes, int | None]:
         """Return ([key, record, key, record, ...], packed ghosts, cursor of the next page or None after the last).
@@ -112,18 +130,22 @@ class Snapshot:
                 if inventory is not None and self._is_in(inventory, table, item):
                     self.known.append(number)
                     continue
-                if table is not None and item[_SIZE_AT] > limit_bytes and not has_room(item[_SIZE_AT]):
+                if table is None:
+                    limit_bytes -= PACKED_GHOST_BYTES
+                    if limit_bytes < 0 and (records or ghosts):
+                        return self._cut(records, ghosts, number)
+                    ghosts.append(item)
+                    continue
+                _, _, _, key, size = item
+                if size > limit_bytes and not has_room(size):
                     return self._cut(records, ghosts, number)
-                record = None if table is None else table.record(item)
-                limit_bytes -= (
-                    PACKED_GHOST_BYTES if record is None else len(item[3]) + unpacked_bytes(record) + _PAIR_BYTES
-                )
+                record = table.record(item)
+                is_many = record[KIND_AT] == MANY
+                limit_bytes -= len(key) + (unpacked_bytes(record) if is_many else len(record)) + _PAIR_BYTES
                 if limit_bytes < 0 and (records or ghosts):
                     return self._cut(records, ghosts, number)
-                if record is None:
-                    ghosts.append(item)
-                else:
-                    records += item[3], wire(record)
+                records.append(key)
+                records.append(wire(record) if is_many or record[LOCAL_AT] else record)
             looks += settled
         if stop < PREFIX_END:
             return self._cut(records, ghosts, stop << REST_BITS)
@@ -135,8 +157,10 @@ class Snapshot:
 
     def _is_in(self, inventory: Inventory, table: Table | None, item: Any) -> bool:
         if table is None:
-            return inventory.covers_ghost(item)
-        return self._store.index.contribution(item[3], table.versions(item)) in inventory.records
+            contribution = item[GHOST_CONTRIBUTION_AT] & _HASH_MASK
+            return contribution in inventory.ghosts or contribution in inventory.records
+        _, _, _, key, _ = item
+        return self._store.index.contribution(key, table.versions(item)) in inventory.records
 
     def _cut(self, records: list[bytes], ghosts: list[Ghost], following: int) -> tuple[list[bytes], bytes, int]:
         self._starts.append(following)
@@ -151,7 +175,14 @@ class Snapshot:
         shard = self._partition
         found: list[tuple[int, Table | None, Any]] = []
         for table in (store.live, store.tombstones):
-            if entries := table.entries(shard, first, end):
-                found += zip(fingerprints_of(store, [entry[3] for entry in entries]), repeat(table), entries)
-        found += [(ghost[GHOST_FINGERPRINT_AT], None, ghost) for ghost in store.ghosts.between(shard, first, end)]
-        return sorted([each for each in found if each[0] >= start], key=itemgetter(0))
+            for entry in table.entries(shard, first, end):
+                _, _, _, key, _ = entry
+                number = store.index.fingerprint(key)
+                if number >= start:
+                    found.append((number, table, entry))
+        ghosts = store.ghosts.between(shard, first, end)
+        found += [
+            (ghost[GHOST_FINGERPRINT_AT], None, ghost) for ghost in ghosts if ghost[GHOST_FINGERPRINT_AT] >= start
+        ]
+        found.sort(key=_fingerprint_of)
+        return found

@@ -8,11 +8,12 @@ import pytest
 from pyroaring import BitMap
 
 from dynacache.storage.buckets import FULL_BYTES
+from dynacache.storage.fingerprints import Fingerprints
 from dynacache.storage.merkle.contributions import REST_BITS
 from dynacache.storage.merkle.index import SETTLED_PER_SLICE
 from dynacache.storage.primitives import key_hash
+from dynacache.storage.refill import Refill
 from dynacache.storage.segments import Segment
-from dynacache.storage.snapshot import pack_ghosts
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.wire.marker_names import FLUSH, marker_name
 from tests.builds import in_pure_build
@@ -57,7 +58,6 @@ def distrust(engine):
 PURGES = {
     "clear": lambda engine: engine.replica.clear(0),
     "discard_older": lambda engine: engine.replica.discard_older(0, LATER_MS),
-    "evict_unlisted": lambda engine: engine.replica.evict_unlisted(0, LATER, lambda number: False),
     "distrust": distrust,
 }
 REMOVALS = {**PURGES, "flush": flush, "reap": lambda engine: engine.cleanup.sweep(LATER_MS)}
@@ -121,7 +121,7 @@ def haunted(ttl_ms=0):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["clear", "discard_older", "evict_unlisted", "expiry"])
+@pytest.mark.parametrize("name", ["clear", "discard_older", "expiry"])
 @in_pure_build
 def test_ghosts_are_removed_in_bounded_steps_and_hidden_at_once(name):
     engine = haunted(1_000 if name == "expiry" else 0)
@@ -140,7 +140,7 @@ def test_ghosts_are_removed_in_bounded_steps_and_hidden_at_once(name):
     assert engine.budget.used_bytes == engine.store.usage().total_bytes
 
 
-@pytest.mark.parametrize("name", ["clear", "discard_older", "evict_unlisted"])
+@pytest.mark.parametrize("name", ["clear", "discard_older"])
 def test_a_purge_spares_the_ghosts_of_what_arrives_later(name):
     engine, time = haunted(), START_MS << 16
     PURGES[name](engine)
@@ -155,12 +155,25 @@ def test_a_purge_spares_the_ghosts_of_what_arrives_later(name):
     assert engine.replica.check_trees(0)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("build", [filled, haunted])
+@in_pure_build
+def test_what_a_source_did_not_list_is_evicted_in_bounded_steps(build):
+    engine = build()
+    walk = Refill(engine).evict_unlisted(0, LATER, Fingerprints(), ())
+    while engine.store.count_of(0):
+        assert calls(next, walk) < CALLS_LIMIT
+    assert engine.absence.watermark(0) == START_MS << 16
+    assert engine.replica.check_trees(0)
+    assert engine.store.usage() == engine.store.recount()
+
+
 @pytest.mark.parametrize("confirmed", [True, False])
 @in_pure_build
 def test_scattered_ghosts_are_taken_in_bounded_steps(confirmed):
     engine = filled()
     numbers = sorted(engine.store.fingerprint(key_of(number)) for number in range(COUNT - 1_024, COUNT + 1_024))
-    walk = engine.replica.take_ghosts(0, pack_ghosts([(number, LATER, 8, 0) for number in numbers]), confirmed)
+    walk = engine.replica.take_ghosts(0, [(number, LATER, 8, 0) for number in numbers], confirmed)
     while engine.ghosts.count < len(numbers):
         assert 0 < calls(next, walk) < 400
     assert engine.store.live.count == COUNT - 1_024
@@ -170,7 +183,7 @@ def test_scattered_ghosts_are_taken_in_bounded_steps(confirmed):
 @pytest.mark.slow
 def test_a_step_of_taking_ghosts_reports_the_keys_that_it_examines():
     engine = filled(keys=map(key_of, range(10 * COUNT)))
-    ghosts = pack_ghosts([(prefix << REST_BITS, LATER, 8, 0) for prefix in range(0, 16_384, 8)])
+    ghosts = [(prefix << REST_BITS, LATER, 8, 0) for prefix in range(0, 16_384, 8)]
     assert sum(engine.replica.take_ghosts(0, ghosts)) - sum(engine_of(1).replica.take_ghosts(0, ghosts)) > COUNT
 
 

@@ -9,7 +9,7 @@ from dynacache.storage.cleanup import SWEEP_COUNT
 from dynacache.storage.engine import REFUSED, TAKEN, WITNESSED, Engine
 from dynacache.storage.memory.admission import ADMIT_SHARE
 from dynacache.storage.merkle.contributions import DELETED
-from dynacache.storage.snapshot import pack_ghosts
+from dynacache.storage.snapshot import pack_ghosts, unpack_ghosts
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed
 from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
@@ -336,9 +336,8 @@ def test_ghosts_travel_with_a_partition_and_malformed_ones_change_nothing() -> N
         evict(source, 1, key_of(number))
     ghosts = pack_ghosts(sorted(source.store.ghosts.between(1)))
     with pytest.raises(ValueError, match="ghosts"):
-        list(target.replica.take_ghosts(1, ghosts[:-1]))
-    assert target.statistics().ghosts == 0
-    list(target.replica.take_ghosts(1, ghosts))
+        unpack_ghosts(ghosts[:-1])
+    list(target.replica.take_ghosts(1, unpack_ghosts(ghosts)))
     assert target.replica.root(1) == source.replica.root(1)
     assert target.statistics().ghosts == 6
     assert sound(target)

@@ -9,6 +9,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from dynacache.errors import OutOfMemory
 from dynacache.storage.engine import REFUSED, TAKEN, Engine
+from dynacache.storage.refill import Refill
+from dynacache.storage.snapshot import unpack_ghosts
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed
 from tests.storage.builders import START_MS, Mirror, engine_of, key_of
@@ -198,7 +200,7 @@ class Replicas(RuleBasedStateMachine):
                 records, ghosts, cursor = snapshot.page(cursor, limit_bytes, lambda _: True)
                 for index in range(0, len(records), 2):
                     assert filled.merge_cold(partition, records[index], records[index + 1], self.now_ms) == 0
-                list(filled.replica.take_ghosts(partition, ghosts))
+                list(Refill(filled).take_ghosts(partition, unpack_ghosts(ghosts), True))
         compare(filled, source, self.now_ms)
 
     @invariant()

@@ -97,7 +97,7 @@ def test_what_is_evicted_or_reaped_early_between_two_pages_is_in_a_later_one() -
         records, ghosts, cursor = snapshot.page(cursor, 1, lambda _: True)
         for place in range(0, len(records), 2):
             target.merge_cold(1, records[place], records[place + 1], START_MS + 60_000)
-        list(target.replica.take_ghosts(1, ghosts))
+        list(target.replica.take_ghosts(1, unpack_ghosts(ghosts)))
     assert target.replica.root(1) == source.replica.root(1)
     assert target.absence.missing(1, key_of(3)) == source.absence.missing(1, key_of(3)) == START_MS << 16
     assert target.absence.superseded_before(1, key_of(0)) == START_MS << 16
@@ -109,7 +109,7 @@ def test_of_two_sources_the_one_that_has_evicted_a_newer_version_counts_in_eithe
     source.put(1, b"key", packed.strip_local(value(now_ms=START_MS + 10)))
     while source.peek(1, b"key") is not None:
         source.evictor.evict_one()
-    ghosts = pack_ghosts(sorted(source.store.ghosts.between(1)))
+    ghosts = sorted(source.store.ghosts.between(1))
     if ghosts_first:
         list(target.replica.take_ghosts(1, ghosts))
         before = target.absence.superseded_before(1, b"key")

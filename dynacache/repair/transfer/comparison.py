@@ -16,8 +16,9 @@ from dynacache.repair.transfer.source import Source
 from dynacache.repair.transfer.warming_plan import WarmingPlan
 from dynacache.storage.engine import Engine
 from dynacache.storage.inventory import Inventory
+from dynacache.storage.snapshot import inventory_of
 
-INVENTORY_COUNT = 512
+INVENTORY_COUNT = 1_024
 """The entries in the inventories of a usual pull. Listing them takes as long as merging a page."""
 
 
@@ -74,7 +75,7 @@ class Comparison:
             if found and count > room:
                 break
             first = source.begun[partition].position if partition in source.begun else 0
-            found.append(Inventory.of(store, partition, first, room))
+            found.append(inventory_of(store, partition, first, room))
             room -= count + 1
         return found
 

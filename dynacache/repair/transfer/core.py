@@ -2,8 +2,8 @@
 
 It marks partitions as warming, pulls them page by page from other owners (PULL, PAGE), and completes each by the rules
 in ``warming``. A gained partition is marked before anything else happens under the new table. Pages are only merged, so
-they may be repeated, late or reordered while writes continue. The rate falls as client load rises. A page's ghosts may
-take several turns, and its pull stays pending until the whole page is merged.
+they may be repeated, late or reordered while writes continue. The rate falls as client load rises. Merging a page may
+take several turns, and its pull stays pending until then.
 
 A transfer counts only if it started behind the fence, that is, under the partition's current owners. A restart changes
 no owners, so the node instead waits ``settle_s`` for the writes that its previous process acknowledged to reach the
@@ -37,7 +37,7 @@ from dynacache.repair.transfer.warming import Ending, owner_sets
 from dynacache.repair.transfer.warming_plan import WarmingPlan
 from dynacache.storage.engine import Engine
 from dynacache.storage.refill import Refill
-from dynacache.storage.snapshot import HasRoom
+from dynacache.storage.snapshot import HasRoom, unpack_ghosts
 from dynacache.storage.walks import advance
 from dynacache.types import NodeId
 from dynacache.versioning.hybrid_clock import timestamp_at
@@ -57,7 +57,7 @@ _FULL_S = 5.0
 _MIN_PAGE_BYTES = 1_024
 """The smallest page requested, however low the rate."""
 _MERGE_COUNT = 1_000
-"""The work units that one turn spends on a source's ghosts."""
+"""The work units that one turn spends on a source's page."""
 _WAITING_S = 60.0
 """The interval between warnings that partitions are waiting for an unreachable node."""
 _MALFORMED = (DynacacheError, LookupError, TypeError, ValueError, ArithmeticError, AttributeError)
@@ -99,6 +99,8 @@ class Transfer:
     """Starts a read of all owners that fetches a key; returns False when busy."""
     is_handing_over: Callable[[], bool] = lambda: False
     """Whether the store still holds partitions that it is about to drop."""
+    has_hints: Callable[[], bool] = attrs.field(default=lambda: True, kw_only=True)
+    """Whether the node keeps any hint."""
     refill: Refill = attrs.field(default=attrs.Factory(lambda self: Refill(self.store), takes_self=True))
     sources: dict[NodeId, Source] = attrs.field(init=False, factory=dict)
     plan: WarmingPlan = attrs.field(init=False)
@@ -136,7 +138,7 @@ class Transfer:
             TokenBucket(rate),
             self.last_syncs_ms,
         )
-        self.merger = Merger(self.port, self.store, self.refill, self.fresh)
+        self.merger = Merger(self.port, self.store, self.refill, self.fresh, self.has_hints)
         self.top_up = TopUp(
             self.port, self.store, self.refill, self.sources, self.fresh, self.verify, self.is_handing_over
         )
@@ -435,7 +437,7 @@ class Transfer:
             records = _since(part.records, timestamp_at(self.port.now_ms - self.stale_after_ms))
             part = attrs.evolve(part, records=records, uses=b"")
         is_first = not self.plan.has_had_source(partition)
-        yield from self.store.replica.take_ghosts(partition, part.ghosts, is_first)
+        yield from self.refill.take_ghosts(partition, unpack_ghosts(part.ghosts), is_first)
         refused = self.merger.refused
         is_handover = source.node_id not in self.port.placement.new(partition)
         merged = self.merger.merge(part, begun, is_first=is_first, is_handover=is_handover)
@@ -450,6 +452,7 @@ class Transfer:
             source.begun.clear()
             source.begun[partition] = attrs.evolve(begun, cursor=part.cursor, position=part.position)
         else:
+            yield from self.merger.take_watermark(part, begun)
             self.plan.merged(source, partition, begun)
 
     def _is_more_current(self, partition: int, page: Page) -> bool:

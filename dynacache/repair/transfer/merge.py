@@ -13,13 +13,15 @@ If it does not fit and the source is about to drop its replica, the partition st
 A record that a write could not store either (too large, or its clock is full) is skipped, counted and logged.
 """
 
+from collections.abc import Callable, Iterator
+
 import attrs
 from pyroaring import BitMap
 
 from dynacache.errors import DynacacheError, OutOfMemory
 from dynacache.repair.ports import RepairPort
 from dynacache.repair.transfer.callbacks import Fresh
-from dynacache.repair.transfer.messages import Outcome, Part
+from dynacache.repair.transfer.messages import Part
 from dynacache.repair.transfer.source import PartialTransfer
 from dynacache.storage.engine import REFUSED, TAKEN, Engine
 from dynacache.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT
@@ -27,6 +29,8 @@ from dynacache.storage.primitives import read_times
 from dynacache.storage.refill import Refill
 from dynacache.storage.snapshot import unpack_ghosts
 from dynacache.versioning.hybrid_clock import timestamp_at
+
+_AT_LEAST_ONE = bytes([1, *range(1, 256)])
 
 _ASSUMED_AGE_MS = 6_000
 """Age of the watermark that is assumed for a protocol 1 source: recent, but below the writes in flight."""
@@ -40,6 +44,8 @@ class Merger:
     store: Engine
     refill: Refill
     fresh: Fresh
+    has_hints: Callable[[], bool] = lambda: True
+    """Whether ``fresh`` must also see the records that nothing here supersedes, to update hints with them."""
     did_not_fit: int = 0
     left_out: int = 0
     no_room: int = 0
@@ -63,37 +69,48 @@ class Merger:
             with self.refill.page():
                 if not self._merge_records(part, is_first, is_handover):
                     return False
-        if part.outcome is Outcome.LAST:
-            self._take_watermark(part, begun)
         return True
 
     def _merge_records(self, part: Part, is_first: bool, is_handover: bool) -> bool:
         partition = part.partition
-        keys = part.records[::2]
+        records = part.records
+        uses = part.uses or bytes(len(records) >> 1)
+        if not is_first and partition in self.taken_whole:
+            uses = uses.translate(_AT_LEAST_ONE)
         now_ms = self.port.now_ms
-        least_uses = 1 if not is_first and partition in self.taken_whole else 0
-        for key, sent, uses in zip(keys, part.records[1::2], part.uses or bytes(len(keys)), strict=True):
-            if not is_first and self.store.absence.doubts(partition, key, sent):
-                continue
+        announce = self.fresh if self.has_hints() else None
+        number = 0
+        while True:
+            number = self.refill.merge_unknown(partition, records, uses, number, is_first, now_ms, announce)
+            if number == len(uses):
+                return True
+            key, sent = records[2 * number : 2 * number + 2]
             try:
-                record = self.fresh(partition, key, sent)
-                if record is None:
-                    continue
-                if self.store.store.may_evict(partition, key):
-                    outcome = self._store_evictable(partition, key, record, now_ms, uses or least_uses)
-                else:
-                    outcome = self._store_noeviction(partition, key, record, is_handover)
-                if outcome != TAKEN:
-                    self.taken_whole.discard(partition)
-                    self.no_room += is_first
-                    self.refused += outcome == REFUSED
+                self._merge_record(partition, key, sent, uses[number], is_first, is_handover)
             except OutOfMemory:
                 self.did_not_fit += 1
                 return False
             except DynacacheError as error:
                 self.left_out += 1
                 self.port.note("transfer.left_out", "warning", partition=partition, reason=str(error))
-        return True
+            number += 1
+
+    def _merge_record(
+        self, partition: int, key: bytes, sent: bytes, uses: int, is_first: bool, is_handover: bool
+    ) -> None:
+        if not is_first and self.store.absence.doubts(partition, key, sent):
+            return
+        record = self.fresh(partition, key, sent)
+        if record is None:
+            return
+        if self.store.store.may_evict(partition, key):
+            outcome = self._store_evictable(partition, key, record, self.port.now_ms, uses)
+        else:
+            outcome = self._store_noeviction(partition, key, record, is_handover)
+        if outcome != TAKEN:
+            self.taken_whole.discard(partition)
+            self.no_room += is_first
+            self.refused += outcome == REFUSED
 
     def _store_noeviction(self, partition: int, key: bytes, record: bytes, is_handover: bool) -> int:
         """Return or raise as ``merge_cold``."""
@@ -118,13 +135,14 @@ class Merger:
             self.store.absence.inherit_watermark(partition, read_times(record)[0] + 1)
             return REFUSED
 
-    def _take_watermark(self, part: Part, begun: PartialTransfer) -> None:
+    def take_watermark(self, part: Part, begun: PartialTransfer) -> Iterator[int]:
+        """Return the walk that follows a partition's last part. The source does not count until it has ended.
+
+        The watermark rises first, so that nothing older can arrive behind the walk.
+        """
         if part.watermark is None:
             self.store.absence.inherit_watermark(part.partition, timestamp_at(self.port.now_ms - _ASSUMED_AGE_MS))
         elif part.watermark:
-            if begun.complete and not part.equal:
-                skipped = part.skipped or ()
-                self.store.replica.evict_unlisted(
-                    part.partition, part.watermark, lambda number: number in begun.listed or number in skipped
-                )
             self.store.absence.inherit_watermark(part.partition, part.watermark)
+            if begun.complete and not part.equal:
+                yield from self.refill.evict_unlisted(part.partition, part.watermark, begun.listed, part.skipped or ())

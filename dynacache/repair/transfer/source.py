@@ -25,7 +25,7 @@ from dynacache.storage.fingerprints import Fingerprints
 from dynacache.types import NodeId
 
 _LEAST_WINDOW = 8
-_RECORDS_PER_PAGE = 64
+_RECORDS_PER_PAGE = 128
 """The target number of records per page. Merging them takes about a millisecond, however small they are."""
 _FIRST_RECORD_BYTES = 128
 _LEAST_PAGE_BYTES = 4_096

@@ -137,14 +137,14 @@ def test_only_the_first_reply_or_failure_is_passed_on() -> None:
 
 def test_pages_of_small_records_are_small() -> None:
     source = source_of()
-    assert source.page_bytes(65_536) == 8_192
+    assert source.page_bytes(65_536) == 16_384
     source.served(1, page_of(parts=1, record_bytes=1_200))
     assert source.page_bytes(65_536) == 65_536
     assert source.page_bytes(8_192) == 8_192
     source.served(1, page_of(parts=1, record_bytes=100))
-    assert source.page_bytes(65_536) == 6_400
+    assert source.page_bytes(65_536) == 12_800
     source.served(1, page_of(parts=1))
-    assert source.page_bytes(65_536) == 6_400, "an empty page says nothing"
+    assert source.page_bytes(65_536) == 12_800, "an empty page says nothing"
     source.served(1, page_of(parts=1, record_bytes=2))
     assert source.page_bytes(65_536) == 4_096
 

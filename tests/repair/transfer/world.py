@@ -4,7 +4,6 @@ A test can cut links, kill or restart nodes, and change the member table at one 
 arrive after ``delay_s``. A request is answered, fails or times out exactly once. Time moves only in ``run``.
 """
 
-from collections.abc import Iterator
 from contextlib import nullcontext
 from heapq import heappop, heappush
 from random import Random
@@ -23,9 +22,9 @@ from dynacache.errors import OutOfMemory
 from dynacache.events import Message
 from dynacache.repair.ports import Waiter
 from dynacache.repair.transfer.core import Transfer
-from dynacache.repair.transfer.messages import GHOST_BYTES
 from dynacache.repair.transfer.warming import Ending
 from dynacache.storage.engine import REFUSED
+from dynacache.storage.snapshot import pack_ghosts
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import PULL
@@ -130,17 +129,6 @@ class FakeStore:
     def fingerprint(self, key):
         return mmh3_x64_128_utupledigest(key, 0)[0]
 
-    def evict_unlisted(self, partition, watermark, is_listed):
-        held = self.records[partition].items()
-        self.records[partition] = {
-            key: each for key, each in held if is_listed(self.fingerprint(key)) or packed.time_of(each) >= watermark
-        }
-
-    def take_ghosts(self, partition: int, ghosts: bytes, confirmed: bool) -> Iterator[int]:
-        for at in range(0, len(ghosts), GHOST_BYTES):
-            self.ghosts[partition] += ghosts[at : at + GHOST_BYTES]
-            yield self.ghost_cost
-
     def discard_older(self, partition: int, before_ms: int) -> None:
         kept = self.records[partition]
         self.records[partition] = {key: each for key, each in kept.items() if _time_ms(each) >= before_ms}
@@ -159,6 +147,22 @@ class FakeRefill:
 
     def merge(self, partition, key, record, now_ms, uses):
         return self.store.merge_cold(partition, key, record, now_ms)
+
+    def merge_unknown(self, partition, records, uses, first, confirmed, now_ms, announce):
+        return first
+
+    def take_ghosts(self, partition, ghosts, confirmed):
+        for ghost in ghosts:
+            self.store.ghosts[partition] += pack_ghosts([ghost])
+            yield self.store.ghost_cost
+
+    def evict_unlisted(self, partition, watermark, listed, skipped):
+        held = self.store.records[partition]
+        for key in list(held):
+            number = self.store.fingerprint(key)
+            if number not in listed and number not in skipped and packed.time_of(held[key]) < watermark:
+                del held[key]
+        yield 1
 
 
 def _time_ms(record: bytes) -> int:

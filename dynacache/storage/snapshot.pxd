@@ -1,0 +1,29 @@
+cimport cython
+from libc.stdint cimport int64_t
+
+from dynacache.storage.store cimport Store
+from dynacache.storage.tables cimport Table
+
+cdef int64_t GHOST_CONTRIBUTION_AT, GHOST_FINGERPRINT_AT, KIND_AT, LOCAL_AT, MANY
+cdef int64_t _PAIR_BYTES
+
+cpdef list fingerprints_of(Store store, keys)
+
+@cython.locals(table=Table)
+cpdef inventory_of(Store store, partition, first, count)
+
+@cython.final
+cdef class Snapshot:
+    cdef Store _store
+    cdef object _partition, _settle_range
+    cdef list _starts
+    cdef public object is_wanted, inventory
+    cdef readonly list known
+
+    @cython.locals(store=Store, table=Table, looks=int64_t, size=int64_t, records=list, ghosts=list)
+    cpdef tuple page(self, cursor, int64_t limit_bytes, has_room)
+
+    cdef bint _is_in(self, inventory, Table table, tuple item) except -1
+
+    @cython.locals(store=Store, table=Table, found=list)
+    cdef list _between(self, first, end, start)
