@@ -16,7 +16,7 @@ class TransferConfig:
 
     bytes_per_s: int = 128 * 1024 * 1024
     """Maximum total transfer rate of a node, in each direction. Each record counts as 1 KiB extra, for its CPU cost.
-    A node uses half of this rate while it serves 2,000 reads and writes per second, and a tenth at 18,000.
+    A node that serves clients uses less, according to the CPU time that it has to spare, but at least 5%.
     ``dynacache handoff limit`` changes it at runtime.
     """
 

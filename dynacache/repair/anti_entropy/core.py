@@ -35,6 +35,7 @@ from dynacache.repair.anti_entropy.scheduler import Runner
 from dynacache.repair.anti_entropy.session import Session
 from dynacache.repair.anti_entropy.sync_times import SyncTimes
 from dynacache.repair.anti_entropy.tree_nodes import Forest
+from dynacache.repair.load_meter import LoadMeter
 from dynacache.repair.ports import Handler, RepairPort
 from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
@@ -92,9 +93,8 @@ class AntiEntropy:
         port = self.port
         settings = self.settings
         placement = port.placement
-        pace = Pace(
-            settings.repair_bytes_per_s, settings.pause_load, settings.busy_pause_s, self.cpu_s, self.cpu_wait_s
-        )
+        meter = LoadMeter(self.cpu_s, self.cpu_wait_s)
+        pace = Pace(settings.repair_bytes_per_s, settings.pause_load, settings.busy_pause_s, meter)
         sync = SyncTimes.since(port.now_ms, placement.numbers_end, self.grace_ms)
         forest = Forest.of(placement)
         self.context = AntiEntropyContext(
@@ -124,7 +124,7 @@ class AntiEntropy:
         if self.engine.stale:
             self._clear_stale_sole_replicas()
             self.context.pace.hurry(self.port.now_s)
-        self.context.pace.measure_load(self.port.now_s)
+        self.context.pace.meter.measure(self.port.now_s)
         self.doubt_watch.tick()
         self._expedite_priority()
         self.runner.tick()
@@ -177,7 +177,7 @@ class AntiEntropy:
             "positions_in_doubt": sum(len(view.doubts) for view in context.peers.values()),
             "owed_partitions": sum(len(view.owed & view.left_out) for view in context.peers.values()),
             "oldest_comparison_s": self._oldest_comparison_ms_ago() / 1000,
-            "cpu_s": context.pace.spent_s,
+            "cpu_s": context.pace.meter.spent_s,
             "departing_partitions": len(context.departing),
             "stale_partitions": len(self.engine.stale & context.owned),
         }

@@ -53,7 +53,7 @@ class Patrol:
             view = min(views, key=lambda each: min(map(each.compared_ms.__getitem__, each.backlog)))
             session = self._session(view)
             self.due_s = math.inf
-            ended = partial(self._rest, session, self.context.pace.spent_s)
+            ended = partial(self._rest, session, self.context.pace.meter.spent_s)
             self.runner.start(view.node_id, _compare_slice(session, view.backlog), ended)
 
     def next_due_s(self) -> float:
@@ -75,8 +75,8 @@ class Patrol:
 
     def _rest(self, session: Session, spent_before_s: float, finished: bool) -> None:
         self._ended(session, finished)
-        pace = self.context.pace
-        cost_s = _COST_FACTOR * (pace.spent_s - spent_before_s) * pace.slowdown
+        meter = self.context.pace.meter
+        cost_s = _COST_FACTOR * (meter.spent_s - spent_before_s) * meter.slowdown
         self.due_s = self.context.port.now_s + max(_LEAST_REST_S, cost_s / CPU_SHARE)
 
 

@@ -22,6 +22,7 @@ from dynacache.cluster.placement.placement import Placement
 from dynacache.config.transfer import TransferConfig
 from dynacache.errors import DynacacheError, InvalidOption
 from dynacache.events import Message
+from dynacache.repair.load_meter import LoadMeter
 from dynacache.repair.ports import Handler, RepairPort
 from dynacache.repair.replica_state import is_outdated
 from dynacache.repair.token_bucket import TokenBucket
@@ -101,6 +102,8 @@ class Transfer:
     """Whether the store still holds partitions that it is about to drop."""
     has_hints: Callable[[], bool] = attrs.field(default=lambda: True, kw_only=True)
     """Whether the node keeps any hint."""
+    meter: LoadMeter = attrs.field(factory=LoadMeter, kw_only=True)
+    """Its job is serving and merging pages."""
     refill: Refill = attrs.field(default=attrs.Factory(lambda self: Refill(self.store), takes_self=True))
     sources: dict[NodeId, Source] = attrs.field(init=False, factory=dict)
     plan: WarmingPlan = attrs.field(init=False)
@@ -137,6 +140,7 @@ class Transfer:
             self.has_room_to_send,
             TokenBucket(rate),
             self.last_syncs_ms,
+            self.meter,
         )
         self.merger = Merger(self.port, self.store, self.refill, self.fresh, self.has_hints)
         self.top_up = TopUp(
@@ -238,6 +242,7 @@ class Transfer:
         self.begin(new, "new partitions")
 
     def tick(self) -> None:
+        self.meter.measure(self.port.now_s)
         self.server.tick()
         for source in self.sources.values():
             up = self.port.is_up(source.node_id)
@@ -283,7 +288,9 @@ class Transfer:
         for source in self.sources.values():
             if not (source.asked and source.asked.merging):
                 continue
-            if advance(source.asked.merging, _MERGE_COUNT) < _MERGE_COUNT:
+            with self.meter.working():
+                is_merged = advance(source.asked.merging, _MERGE_COUNT) < _MERGE_COUNT
+            if is_merged:
                 source.asked = None
             else:
                 self.port.call_soon(self._advance)
@@ -292,7 +299,7 @@ class Transfer:
             return
         self.plan.step()
         active = sum(1 for source in self.sources.values() if source.asked is not None and source.asked.named)
-        share = transfer_share(self.port)
+        share = transfer_share(self.port, self.meter)
         self._bucket.share = share
         for source in self.sources.values():
             if source.asked is not None or not source.is_up or self.port.now_s < source.not_before_s:
@@ -303,7 +310,9 @@ class Transfer:
                 return
             if chosen or self._is_probe_due(source):
                 active += bool(chosen)
-                self._pull(source, self.comparison.fields(source, chosen), limit_bytes, self._take_parts)
+                with self.meter.working():
+                    fields = self.comparison.fields(source, chosen)
+                self._pull(source, fields, limit_bytes, self._take_parts)
 
     def _choose(self, source: Source) -> tuple[list[int], int]:
         """Return the partitions to pull from a source now, and the size limit."""
@@ -336,7 +345,7 @@ class Transfer:
         if reading is None:
             return
         source = self.sources[reading.owners[0]]
-        self._bucket.share = source.bucket.share = transfer_share(self.port)
+        self._bucket.share = source.bucket.share = transfer_share(self.port, self.meter)
         limit_bytes = self._allowed_bytes(source)
         if limit_bytes and self.port.now_s >= source.not_before_s:
             wanted = [[reading.partition, reading.cursor, 0]]
@@ -368,7 +377,8 @@ class Transfer:
             self._settle(asked, 0)
             return
         try:
-            page = read_page(message, asked.named, self.port.placement)
+            with self.meter.working():
+                page = read_page(message, asked.named, self.port.placement)
             if message[CLOCK_AT] > self.port.hybrid:
                 raise ValueError(f"clock {message[CLOCK_AT]} of the source: further ahead than is allowed")
         except _MALFORMED as error:

@@ -13,6 +13,7 @@ from pyroaring import BitMap
 from dynacache import features
 from dynacache.config.transfer import TransferConfig
 from dynacache.events import Message
+from dynacache.repair.load_meter import LoadMeter
 from dynacache.repair.ports import RepairPort
 from dynacache.repair.replica_state import pack_state
 from dynacache.repair.token_bucket import TokenBucket
@@ -54,6 +55,7 @@ class Server:
     has_room_to_send: HasRoom
     bucket: TokenBucket
     last_syncs_ms: dict[int, int] = attrs.field(factory=dict)
+    meter: LoadMeter = attrs.field(factory=LoadMeter)
     pages: int = 0
     bytes_out: int = 0
     refused: int = 0
@@ -85,7 +87,8 @@ class Server:
         if unowned:
             raise ValueError(f"PULL of partition {unowned[0]}, which this node does not own")
         self.pulled_s[node_id] = self.port.now_s
-        parts = self._parts(node_id, pull)
+        with self.meter.working():
+            parts = self._parts(node_id, pull)
         size_bytes = sum(map(part_bytes, parts))
         self.bucket.take(size_bytes + sum(part.work_bytes for part in parts))
         self.pages += 1
@@ -113,7 +116,7 @@ class Server:
         return min((each.used_s for each in self._open.values()), default=float("inf")) + self.settings.snapshot_idle_s
 
     def _parts(self, node_id: NodeId, pull: Pull) -> list[Part]:
-        self.bucket.share = transfer_share(self.port)
+        self.bucket.share = transfer_share(self.port, self.meter)
         budget = pull.limit_bytes
         if not self.bucket.available(self.port.now_s):
             return [Part(each.partition, Outcome.BUSY) for each in pull.wanted[:1]]

@@ -63,7 +63,9 @@ def test_busy_clients_slow_repair_down_and_never_stop_it() -> None:
     world.run(25)
     for owner in world.owners.values():
         counters = owner.anti_entropy.context.counters
-        owner.anti_entropy.context.pace.cpu_s = lambda counters=counters: 0.9 * world.now_s + counters.nodes_compared
+        owner.anti_entropy.context.pace.meter.cpu_s = lambda counters=counters: (
+            0.9 * world.now_s + counters.nodes_compared
+        )
     world.run(2)
     for index in range(20):
         world.write(b"key%d" % index, b"value", "a", reaches=())

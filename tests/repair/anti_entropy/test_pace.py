@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.repair.anti_entropy.pace import Pace
+from dynacache.repair.load_meter import LoadMeter
 
 
 def test_a_debt_delays_the_next_step() -> None:
@@ -37,10 +38,10 @@ def test_idle_time_before_a_large_message_does_not_pay_for_it() -> None:
 def test_repair_yields_to_other_work(load: float, step_s: float, is_hurried: bool, steps_per_s: float) -> None:
     steps = []
     now_s = 0.0
-    pace = Pace(10**9, 0.5, 1.0, lambda: load * now_s + step_s * len(steps))
+    pace = Pace(10**9, 0.5, 1.0, LoadMeter(lambda: load * now_s + step_s * len(steps)))
     for tick in range(1500):
         now_s = tick / 100
-        pace.measure_load(now_s)
+        pace.meter.measure(now_s)
         if is_hurried:
             pace.hurry(now_s)
         if pace.ready_s(now_s) <= now_s:
@@ -70,10 +71,10 @@ def test_a_node_that_is_saturated_on_a_third_of_a_core_gives_repair_a_tenth_of_t
     def cpu_s():
         return 0.3 * now_s + 0.001 * len(steps)
 
-    pace = Pace(10**9, 0.5, 1.0, cpu_s, lambda: 2 * cpu_s())
+    pace = Pace(10**9, 0.5, 1.0, LoadMeter(cpu_s, lambda: 2 * cpu_s()))
     for tick in range(1500):
         now_s = tick / 100
-        pace.measure_load(now_s)
+        pace.meter.measure(now_s)
         if pace.ready_s(now_s) <= now_s:
             with pace.working(now_s):
                 steps.append(now_s)

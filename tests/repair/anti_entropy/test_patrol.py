@@ -95,7 +95,7 @@ def test_the_patrol_keeps_to_its_share_and_reaches_every_partition(monkeypatch: 
     world = watermarked()
     forget_on_one_side(world, KEY, 200)
     anti_entropy = world.owners["a"].anti_entropy
-    anti_entropy.context.pace.cpu_s = lambda: world.counters("a").entries_listed * 0.005
+    anti_entropy.context.pace.meter.cpu_s = lambda: world.counters("a").entries_listed * 0.005
     anti_entropy.patrol.due_s = 0.0
     world.run(200)
     assert 0.3 < statistic(world, "cpu_s") / 200 / patrol.CPU_SHARE < 0.6  # the other half is for answers
@@ -108,8 +108,8 @@ def test_waiting_for_a_cpu_counts_toward_the_share_of_the_patrol(monkeypatch: py
     forget_on_one_side(world, KEY, 200)
     anti_entropy = world.owners["a"].anti_entropy
     pace = anti_entropy.context.pace
-    pace.cpu_s = lambda: world.counters("a").entries_listed * 0.005 + anti_entropy.port.now_s / 10
-    pace.cpu_wait_s = lambda: 2 * pace.cpu_s()
+    pace.meter.cpu_s = lambda: world.counters("a").entries_listed * 0.005 + anti_entropy.port.now_s / 10
+    pace.meter.cpu_wait_s = lambda: 2 * pace.meter.cpu_s()
     anti_entropy.patrol.due_s = 0.0
     world.run(200)
     assert 0.1 < statistic(world, "cpu_s") / 200 / patrol.CPU_SHARE < 0.25

@@ -11,6 +11,7 @@ from dynacache.cluster.placement.table import MemberState
 from dynacache.config.transfer import TransferConfig
 from dynacache.errors import InvalidOption
 from dynacache.repair.transfer.messages import GHOST_BYTES, RECORD_COST_BYTES
+from dynacache.repair.transfer.share import transfer_share
 from dynacache.repair.transfer.warming import Ending
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import PAGE
@@ -121,6 +122,35 @@ def test_the_rate_is_kept_and_can_be_changed() -> None:
         c.core.set_limit(0)
 
 
+def occupy(member, load):
+    """Let other work take a share of a node's time."""
+    member.core.meter.cpu_s = lambda: load * member.now_s
+
+
+@pytest.mark.parametrize(
+    ("load", "operations_per_s", "share"), [(0.45, 18_000, 0.5), (0.9, 18_000, 0.1), (0.9, 90_000, 0.05), (1.0, 0, 1.0)]
+)
+def test_a_transfer_uses_the_time_that_clients_leave(load, operations_per_s, share):
+    world = World(table_of(THREE, partition_count=16))
+    member = world.members["a"]
+    member.operations_per_s = operations_per_s
+    occupy(member, load)
+    world.run(3.0)
+    assert transfer_share(member, member.core.meter) == pytest.approx(share)
+
+
+def test_its_own_work_does_not_slow_a_transfer():
+    world = World(table_of(THREE, partition_count=16))
+    fill(world, 300)
+    c = world.restart("c")
+    merge, spent = c.store.merge_cold, []
+    c.store.merge_cold = lambda *arguments: (spent.append(0.003), merge(*arguments))[1]
+    c.core.meter.cpu_s = lambda: sum(spent)
+    world.run(1.5)
+    assert c.core.meter.spent_s == pytest.approx(0.9)
+    assert c.core.meter.load == pytest.approx(0.0)
+
+
 def test_each_source_has_its_own_rate() -> None:
     settings = TransferConfig(source_bytes_per_s=100_000, page_bytes=8_192)
     world = World(table_of(THREE, partition_count=16), settings=settings)
@@ -138,12 +168,13 @@ def test_each_source_has_its_own_rate() -> None:
 @pytest.mark.parametrize(("signal", "level"), [("load", 1.0), ("operations_per_s", 50_000)])
 def test_a_transfer_yields_to_clients_but_goes_on(busy: str, signal: str, level: float) -> None:
     settings = TransferConfig(bytes_per_s=1_000_000, page_bytes=8_192)
-    world = World(table_of(THREE, partition_count=16), settings=settings)
+    world = World(table_of(THREE, partition_count=16), settings=settings, settle_s=2.0)
     fill(world, 4_000, 1_000)
     c = world.restart("c")
     for name in "ab" if busy == "source" else "c":
         setattr(world.members[name], signal, level)
-    world.run(4.0)
+        occupy(world.members[name], 1.0)
+    world.run(2.0 + 4.0)
     counted = c.core.bytes_in * (1 + RECORD_COST_BYTES / 1_063)
     assert 0.04 * 4_000_000 < counted < 0.15 * 4_000_000
     for member in world.members.values():
