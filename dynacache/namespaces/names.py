@@ -23,6 +23,8 @@ from dynacache.errors import InvalidRequest
 
 DEFAULT: Final = ""
 """The name of the default namespace."""
+ZERO: Final = "0"
+"""The namespace that can take the default one's place as Redis database 0."""
 NAME_LIMIT: Final = 64
 """The most characters in a name."""
 FACTOR_LIMIT: Final = 9

@@ -7,7 +7,7 @@ other namespace has its own, in which it is database 0.
 import re
 from typing import Final, NamedTuple
 
-from dynacache.namespaces.names import DEFAULT, qualify
+from dynacache.namespaces.names import DEFAULT, ZERO, qualify
 from dynacache.types import KeyChange
 
 SETTING: Final = "notify_keyspace_events"
@@ -17,7 +17,7 @@ CHANNEL_PREFIX: Final = b"__key"
 
 _CLASSES: Final = "g$lshzxetd"
 """What ``A`` stands for."""
-_NUMBERED: Final = frozenset(map(str, range(1, 16)))
+_NUMBERED: Final = frozenset(map(str, range(16)))
 _CHANNEL: Final = re.compile(rb"__key(?P<kind>space|event)@(?P<database>[0-9]|1[0-5])__:")
 
 
@@ -72,7 +72,7 @@ def notifications_of(flags: str, change: int, namespace: str, key: bytes) -> lis
     return notifications
 
 
-def subject_of(namespace: str, channel: bytes, message: bytes) -> bytes:
+def subject_of(namespace: str, channel: bytes, message: bytes, database_zero: str = DEFAULT) -> bytes:
     """Return the qualified name that the receiver of a message must be allowed to read.
 
     That is the key of a notification, and the channel of any other message.
@@ -82,4 +82,6 @@ def subject_of(namespace: str, channel: bytes, message: bytes) -> bytes:
         return qualify(namespace, channel)
     database = match["database"].decode()
     key = message if match["kind"] == b"event" else channel[match.end() :]
-    return qualify(database if namespace == DEFAULT and database in _NUMBERED else namespace, key)
+    if namespace != DEFAULT:
+        return qualify(namespace, key)
+    return qualify(database_zero if database == ZERO else database, key)

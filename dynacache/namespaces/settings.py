@@ -68,6 +68,7 @@ class NamespaceSettings:
     - ``persistent``: nodes with a data directory write its entries to disk.
     - ``colocated``: all its keys share one partition. It changes only while the namespace is empty.
     - ``slots``: its keys are partitioned by Redis Cluster hash slot. It too changes only while the namespace is empty.
+    - ``database_zero``: Redis database 0 is this namespace. Only a colocated namespace named "0" can have it.
     - ``notify_keyspace_events``: the keyspace notifications that Redis clients get, in Redis's letters.
     """
 
@@ -86,6 +87,7 @@ class NamespaceSettings:
     colocated: bool = False
     slots: bool = False
     notify_keyspace_events: str = ""
+    database_zero: bool = False
     unknown: tuple[tuple[str, Any], ...] = ()
     """Fields of a later release, kept."""
     read_level: int = attrs.field(init=False, eq=False, default=0)
@@ -106,7 +108,7 @@ class NamespaceSettings:
             value = getattr(self, lifetime)
             is_right = type(value) is int and 0 <= value <= _TTL_LIMIT_MS
             _expect(lifetime, value, is_right, f"milliseconds from 0 (none) to {_TTL_LIMIT_MS}")
-        for switch in ("sliding", "key_events", "persistent", "colocated", "slots"):
+        for switch in ("sliding", "key_events", "persistent", "colocated", "slots", "database_zero"):
             _expect(switch, getattr(self, switch), type(getattr(self, switch)) is bool, "true or false")
         _one_of("eviction", self.eviction, _POLICIES)
         share = self.memory_share

@@ -108,6 +108,21 @@ class NodeHost:
         ports = node.cluster_ports
         return assign_slots(own, partitions, coordinators, ports.addresses(), ports.last_addresses())
 
+    def database_zero(self) -> str | None:
+        """Return the namespace of database 0, or None while the settings are not known."""
+        node = self._find_node()
+        return node.namespaces.database_zero if node is not None and node.namespaces.is_known else None
+
+    def follow_settings(self, listener: Callable[[str], None]) -> None:
+        """Have the node call a function whenever a namespace's settings change, unless it already does."""
+        listeners = self.node.namespaces.changed
+        if listener not in listeners:
+            listeners.append(listener)
+
+    def count_refusal(self, namespace: str) -> None:
+        """Report a script or transaction that was refused for its keys."""
+        self.node.namespace_admin.refusals.add(namespace)
+
     def is_strong(self, namespace: str) -> bool:
         """Return whether a namespace is known to be strong."""
         node = self._find_node()
@@ -185,7 +200,8 @@ class NodeHost:
         if self._find_node() is not None:
             admin = self.node.namespace_admin
             usage = admin.held()
-            labels = {namespace_of_database(number): f"db{number}" for number in range(DATABASES)}
+            zero = self.node.namespaces.database_zero
+            labels = {namespace_of_database(number, zero): f"db{number}" for number in range(DATABASES)}
             labels.setdefault(selected, f"namespace_{selected}")
             for name, label in labels.items():
                 entries = usage[name].entries if name in usage else 0

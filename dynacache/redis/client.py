@@ -10,7 +10,7 @@ from dynacache.config.resp import RespConfig
 from dynacache.coordinator.push.channels import Channels
 from dynacache.events import Message
 from dynacache.features import Feature
-from dynacache.namespaces.names import DEFAULT, namespace_of, prefix, qualify
+from dynacache.namespaces.names import DEFAULT, ZERO, namespace_of, prefix, qualify
 from dynacache.redis.lua.scripts import Scripts
 from dynacache.redis.native import Entry
 from dynacache.redis.pins import Pins
@@ -43,6 +43,15 @@ class Host(Protocol):
 
     def slot_map(self) -> SlotMap:
         """Return the node of each slot. Raises CommandError until the cluster port can serve."""
+
+    def database_zero(self) -> str | None:
+        """Return the namespace of database 0, or None while the settings are not known."""
+
+    def follow_settings(self, listener: Callable[[str], None]) -> None:
+        """Have the node call a function whenever a namespace's settings change, unless it already does."""
+
+    def count_refusal(self, namespace: str) -> None:
+        """Report a script or transaction that was refused for its keys."""
 
     def is_strong(self, namespace: str) -> bool:
         """Return whether a namespace is known to be strong."""
@@ -162,6 +171,12 @@ class Shared:
     def __attrs_post_init__(self) -> None:
         self.pins.layout_of = lambda key: self.host.layout(namespace_of(key))
 
+    def settings_changed(self, namespace: str) -> None:
+        """Move the connections on database 0 at once, because their plain commands never ask the `Host`."""
+        if namespace == ZERO:
+            for client in self.clients.values():
+                client.find_database_zero()
+
     def wake(self, key: bytes) -> None:
         """Have the client that has waited longest for a key look at it."""
         for client, is_waiting in self.blocked.get(key, {}).items():
@@ -190,6 +205,8 @@ class Caller:
     namespace: str = attrs.field(default=DEFAULT, init=False)
     head: bytes = attrs.field(default=b"", init=False)
     """The prefix of the namespace's keys."""
+    database_zero: str = attrs.field(default=DEFAULT, init=False)
+    """The namespace of database 0."""
     is_upgraded: bool = attrs.field(default=True, init=False)
     """Every member of the cluster could run transactions when the command began. Commands never ask the `Host`."""
     is_cluster: bool = attrs.field(default=False, init=False)
@@ -236,6 +253,10 @@ class Client(Caller):
     """Ends the `Sleep` of its script, or the next one."""
     push: Callable[[Any], None] = lambda _: None
     """Sends it a message that answers no command."""
+    is_idle: Callable[[], bool] = lambda: True
+    """Returns whether all its commands have been answered."""
+    knows_database_zero: bool = False
+    """False while the node starts. No command may then use a key of database 0."""
     is_authenticated: bool = False
     user: str = "default"
     token_id: str = ""
@@ -301,3 +322,20 @@ class Client(Caller):
     def begin_command(self) -> None:
         """Fix the mode of the command that starts now. The cluster's version may change between its steps."""
         self.is_upgraded = self.shared.host.has_transactions()
+        if not self.knows_database_zero:
+            self.find_database_zero()
+
+    def find_database_zero(self) -> None:
+        """Learn the namespace of database 0. Close a connection that waits for, watches or caches keys of the other."""
+        host = self.shared.host
+        namespace = host.database_zero()
+        if namespace is None:
+            return
+        host.follow_settings(self.shared.settings_changed)
+        if self.namespace == self.database_zero != namespace:
+            self.select(namespace)
+            if self.watched or self.tracking or (self.knows_database_zero and not self.is_idle()):
+                self.is_closing = True
+                self.wake()
+        self.database_zero = namespace
+        self.knows_database_zero = True

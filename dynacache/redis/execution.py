@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from dynacache.errors import CrossPartition, DynacacheError, TransactionTooLarge
 from dynacache.events import Message
+from dynacache.observability.conditions import colocation_command, database_of
 from dynacache.redis.blocking import behind_blocked
 from dynacache.redis.client import Client
 from dynacache.redis.misescaped import with_misescaped
@@ -24,10 +25,7 @@ from dynacache.wire.messages import BATCH_LIMIT_COUNT, FRAME_LIMIT_BYTES, SET, T
 from dynacache.wire.requests import RESULT_AT, position
 
 _CLUSTER_REMEDY: Final = "give them the same hash tag, such as {user:7}:cart and {user:7}:total"
-_REMEDY: Final = (
-    "begin them with the same hash tag, such as {user:7}:cart and {user:7}:total, or select a database that was set up"
-    " with `dynacache namespaces set 1 --colocated`"
-)
+_REMEDY: Final = "begin them with the same hash tag, such as {user:7}:cart and {user:7}:total"
 NO_KEY: Final = b"script"
 """Chooses the coordinator of a script that declares no keys."""
 PAUSE_COUNT: Final = 4_096
@@ -201,6 +199,8 @@ def transact(
     program = [client.namespace, client.protocol, commands, versions]
     if client.is_cluster:
         program.append(True)
+    elif client.database_zero:
+        program += [False, client.database_zero]
     level = shared.host.read_level(client.namespace) if is_read and not watched else 0
     declared = keys[:BATCH_LIMIT_COUNT]  # the others are found when they are used
     request = [TRANSACT, 0, declared, LANGUAGE, program, client.token_id, level]
@@ -263,6 +263,7 @@ def _at_coordinator(client: Client, command: Command, words: Sequence[bytes]) ->
     except CommandError as error:
         if not isinstance(error.cause, CrossPartition):
             raise
+    client.shared.host.count_refusal(client.namespace)
     if not keys:
         raise CommandError(
             f"CROSSSLOT the script must declare its keys, as in EVAL script 1 key; if it has several, {remedy(client)}"
@@ -274,4 +275,6 @@ def _at_coordinator(client: Client, command: Command, words: Sequence[bytes]) ->
 
 def remedy(client: Client) -> str:
     """Return the advice for keys that must share a partition. The cluster port has no colocated database."""
-    return _CLUSTER_REMEDY if client.is_cluster else _REMEDY
+    if client.is_cluster:
+        return _CLUSTER_REMEDY
+    return f"{_REMEDY}, or empty the database and run `{colocation_command(database_of(client.namespace))}`"

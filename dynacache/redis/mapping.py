@@ -32,9 +32,9 @@ _BIN_8: Final = b"\xc4"
 """The first byte of a short MessagePack binary. The second byte is its length."""
 
 
-def namespace_of_database(number: int) -> str:
-    """Return the namespace that a database number selects."""
-    return str(number) if number else DEFAULT
+def namespace_of_database(number: int, database_zero: str = DEFAULT) -> str:
+    """Return the namespace that a database number selects, given that of database 0."""
+    return str(number) if number else database_zero
 
 
 def member_of(name: bytes) -> str | bytes:

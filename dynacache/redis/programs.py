@@ -26,6 +26,7 @@ from dynacache.datatypes.listings import Listing
 from dynacache.datatypes.members import NotYet
 from dynacache.errors import DynacacheError, InvalidRequest, TransactionTooLarge
 from dynacache.events import Message
+from dynacache.namespaces.names import DEFAULT, ZERO
 from dynacache.redis.client import Caller, Queued
 from dynacache.redis.hit_counts import count_once
 from dynacache.redis.plans import Ask, Cost, Script, has_written, is_script, pay, resume
@@ -455,7 +456,7 @@ class Interpreter:
         return (yield from self._attempt(scope, body, math.inf))
 
     def _attempt(self, scope: Scope, body: Any, claimed_bytes: float) -> _Steps[list[Any]]:
-        namespace, protocol, commands, watched, is_cluster = yield from _parse(body, scope)
+        namespace, protocol, commands, watched, is_cluster, database_zero = yield from _parse(body, scope)
         is_sliced = scope.program.is_sliced
         is_alone = watched is None and len(commands) == 1 and not is_sliced
         watched = watched or ()
@@ -469,6 +470,7 @@ class Interpreter:
             scope.load(may_create=True)
         program = self._new_program(scope, namespace, protocol, claimed_bytes)
         program.is_cluster = is_cluster
+        program.database_zero = database_zero
         if is_alone:
             _limit_single_command(program, *commands[0])
         try:
@@ -523,7 +525,7 @@ def _are_words(words: Any) -> bool:
     return type(words) in _LISTS and set(map(type, words)) == {bytes}
 
 
-def _parse(body: Any, scope: Scope) -> _Steps[tuple[str, int, list[Queued], Any, bool]]:
+def _parse(body: Any, scope: Scope) -> _Steps[tuple[str, int, list[Queued], Any, bool, str]]:
     """Check a program's description, and look up its commands. Raises InvalidRequest."""
     try:
         namespace, protocol, sent, watched, *optional = body
@@ -539,9 +541,9 @@ def _parse(body: Any, scope: Scope) -> _Steps[tuple[str, int, list[Queued], Any,
         is_valid = type(namespace) is str and type(protocol) is int and protocol in (2, 3)
         is_valid = is_valid and (watched is None or type(watched) in _LISTS)
         is_valid = is_valid and len(commands) == len(sent)
-        is_valid = is_valid and optional in ([], [True])
+        is_valid = is_valid and optional in ([], [True], [False, ZERO])
         if is_valid and all(type(key) is bytes for key, _ in watched or ()):
-            return namespace, protocol, commands, watched, bool(optional)
+            return namespace, protocol, commands, watched, optional == [True], ZERO if ZERO in optional else DEFAULT
     except (CommandError, LookupError, TypeError, ValueError):
         pass
     raise InvalidRequest("program: expected a namespace, a protocol version, Redis commands on keys, and watched keys")

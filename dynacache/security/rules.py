@@ -100,7 +100,11 @@ def _invalidated_namespaces(grant: Grant, message: Message) -> bool:
 
 
 def _changed_namespace(grant: Grant, message: Message) -> bool:
-    return grant.allows(message[3]["name"].encode(), b"")
+    """Database 0 is otherwise the default namespace, so taking its place needs access to both."""
+    arguments = message[3]
+    if (arguments.get("options") or {}).get("database_zero") and not grant.allows(b"", b""):
+        return False
+    return grant.allows(arguments["name"].encode(), b"")
 
 
 _READ_KEY: Final = Rule(READ, key_at(2))

@@ -10,6 +10,7 @@ from dynacache.config import Config
 from dynacache.events import Connected, Disconnected
 from dynacache.namespaces.names import layout_of
 from dynacache.node import Node
+from dynacache.node.redis_host import NodeHost
 from dynacache.redis.client import Client, Shared
 from dynacache.redis.session import Session
 from dynacache.types import Instant, Role
@@ -118,6 +119,12 @@ class Local:
 
     def settings(self, namespace):
         return {"databases": 16}
+
+    def database_zero(self):
+        return self.node.namespaces.database_zero if self.node.namespaces.is_known else None
+
+    follow_settings = NodeHost.follow_settings
+    count_refusal = NodeHost.count_refusal
 
     def is_strong(self, namespace):
         return self.node.namespaces.named(namespace).is_strong

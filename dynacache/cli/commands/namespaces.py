@@ -24,7 +24,7 @@ from dynacache.errors import (
     InvalidRequest,
     UnavailableError,
 )
-from dynacache.namespaces.names import check_name
+from dynacache.namespaces.names import DEFAULT, ZERO, check_name
 from dynacache.namespaces.settings import DEFAULTS
 from dynacache.parsing import parse_level
 
@@ -157,7 +157,7 @@ def configure(
         Replicas per key, 1 to 9; 0 for the cluster's. Only with a namespace's first settings; waits for all nodes.
     colocated
         Keep all keys in one partition, so that scripts and transactions may use any of them. The namespace must be
-        empty and every node up.
+        empty and every node up. On namespace 0, this also makes it Redis database 0, which must be empty.
     slots
         Partition by hash slot, for Redis Cluster clients. The namespace must be empty and every node up.
     """
@@ -184,17 +184,49 @@ def _given_settings(flags: dict[str, Any]) -> dict[str, Any]:
 def drop(context: Context, name: _Name, *, version: _Version = None, level: _Level = "quorum") -> Result:
     """Invalidate all values of a namespace and reset its settings."""
     name = _parse_name(name)
-    entries = sum(report["entries"] for report in report_from_all(context, "namespaces", name).reports.values())
+    entries = _count_entries(context, name)
     result = _change(context, "namespace_drop", {"name": name}, version, level)
     text = f"{result.text}; all values invalidated ({_entries(entries)})"
     return attrs.evolve(result, record={**result.record, "dropped_entries": entries}, text=text)
 
 
 def _configure(context: Context, name: str, options: dict[str, Any], version: int | None, level: str) -> Result:
+    if name == ZERO:
+        return _configure_zero(context, options, version, level)
+    return _set_options(context, name, options, version, level)
+
+
+def _set_options(context: Context, name: str, options: dict[str, Any], version: int | None, level: str) -> Result:
     warnings = _losses(context, name, options) if options.keys() & _LOSSY else []
     result = _change(context, "namespace_set", {"name": name, "options": options}, version, level)
+    return _with_warnings(result, *warnings)
+
+
+def _configure_zero(context: Context, options: dict[str, Any], version: int | None, level: str) -> Result:
+    """Change namespace 0. Only an explicit setting makes it database 0, because earlier releases allowed the name."""
+    is_moving = False
+    if options.get("colocated"):
+        reports = report_from_all(context, "namespaces", ZERO).reports
+        if older := [node for node, report in reports.items() if "database_zero" not in report["settings"]]:
+            raise InvalidRequest(f"colocating database 0 needs release 0.11.0 or later; upgrade {', '.join(older)}")
+        is_moving = not any(report["settings"]["database_zero"] for report in reports.values())
+        options = options | {"database_zero": True}
+    result = _set_options(context, ZERO, options, version, level)
+    if not result.record["settings"].get("database_zero"):
+        return _with_warnings(result, "Redis database 0 is the default namespace (.), until namespace 0 is --colocated")
+    if is_moving and (entries := _count_entries(context, DEFAULT)):
+        return _with_warnings(result, f"{_entries(entries)} were written meanwhile, and stay in the default namespace")
+    return result
+
+
+def _with_warnings(result: Result, *added: str) -> Result:
+    warnings = [*result.record.get("warnings", ()), *added]
     error = "\n".join(f"warning: {each}" for each in warnings)
     return attrs.evolve(result, record={**result.record, "warnings": warnings}, error=error)
+
+
+def _count_entries(context: Context, name: str) -> int:
+    return sum(report["entries"] for report in report_from_all(context, "namespaces", name).reports.values())
 
 
 def _losses(context: Context, name: str, options: Mapping[str, Any]) -> list[str]:

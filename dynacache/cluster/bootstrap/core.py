@@ -108,6 +108,8 @@ class Bootstrap:
     """The cluster's protocol version. A node learns it here, so that it never serves with an older one."""
     needs_slots: bool = attrs.field(default=False, init=False)
     """A namespace is partitioned by hash slot. A node without that feature would misplace its keys, and is refused."""
+    needs_database_zero: bool = attrs.field(default=False, init=False)
+    """Redis database 0 is colocated. A node without that feature would serve other keys there, and is refused."""
     split: Split = attrs.field(factory=Split, init=False)
     _listens_until_s: float | None = attrs.field(default=None, init=False)
     _unrelated: deque[bytes] = attrs.field(factory=lambda: deque(maxlen=_UNRELATED_LIMIT), init=False)

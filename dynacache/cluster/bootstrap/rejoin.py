@@ -50,8 +50,10 @@ class NodeAcceptor(Acceptor):
                 self.cluster_id = b""
         is_hello = not self.version
         replies = super().receive(message)
-        is_earlier_node = is_hello and self.role != Role.CLIENT and self.version not in features.SLOTS
-        if is_earlier_node and self._bootstrap.needs_slots:
+        is_from_node = is_hello and self.role != Role.CLIENT
+        if is_from_node and self._bootstrap.needs_database_zero and self.version not in features.DATABASE_ZERO:
+            raise VersionMismatch("database 0 of this cluster is colocated, so nodes need release 0.11.0 or later")
+        if is_from_node and self._bootstrap.needs_slots and self.version not in features.SLOTS:
             raise VersionMismatch("a namespace of this cluster has --slots, so nodes need release 0.6.0 or later")
         if self._is_foreign and self.done:
             self.done = False

@@ -27,6 +27,7 @@ from dynacache.namespaces.names import (
     NAME_AT,
     NAME_LENGTH_AT,
     SLOTTED_LAYOUTS,
+    ZERO,
     bare,
     check_name,
     factor_of,
@@ -84,6 +85,11 @@ class Namespaces:
     def __attrs_post_init__(self) -> None:
         self.catalogue.listeners.append(self._follow)
         self.catalogue.dropped.append(self._forget)
+
+    @property
+    def database_zero(self) -> str:
+        """The namespace that Redis database 0 selects."""
+        return ZERO if self.named(ZERO).database_zero else DEFAULT
 
     def of(self, key: bytes) -> NamespaceSettings:
         """Return the settings for a qualified key; raises ``InvalidRequest`` for a malformed one."""
@@ -182,8 +188,11 @@ class Namespaces:
             raise InvalidRequest("mode: the default namespace cannot be strong; create a named one")
         if name == DEFAULT and settings.colocated:
             raise InvalidRequest(
-                "colocated: the default namespace (Redis database 0) cannot be colocated; use a named one, such as 1"
+                "colocated: the default namespace cannot be colocated; use a named one, or for Redis database 0 run"
+                " `dynacache namespaces set 0 --colocated`"
             )
+        if settings.database_zero and not (name == ZERO and settings.colocated):
+            raise InvalidRequest("database_zero: only a colocated namespace named 0 can be Redis database 0")
         if name == DEFAULT and settings.slots:
             raise InvalidRequest(
                 "slots: the default namespace cannot be partitioned by hash slot; use a named one, such as cluster"

@@ -9,7 +9,7 @@ import attrs
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.coordinator.push.channels import Channels
 from dynacache.coordinator.push.key_events import KeyEvents
-from dynacache.namespaces.names import split
+from dynacache.namespaces.names import DEFAULT, ZERO, split
 from dynacache.namespaces.notifications import notifications_of, notifying_namespace
 
 
@@ -37,6 +37,8 @@ class Notifier:
         if not self.channels.subscriptions:
             return
         namespace, key = split(qualified)
+        if namespace in (DEFAULT, ZERO) and namespace != self.namespaces.database_zero:
+            return  # no database selects it
         notifying = notifying_namespace(namespace)
         for channel, message in notifications_of(self._flags.get(notifying, ""), change, namespace, key):
             self.channels.notify(notifying, channel, message)

@@ -151,7 +151,9 @@ class _Subscriber:
         change.done()
 
     def _may_read(self, grant: Grant, channel: bytes, message: bytes) -> bool:
-        return grant.is_unlimited or grant.covers(subject_of(self.namespace, channel, message))
+        return grant.is_unlimited or grant.covers(
+            subject_of(self.namespace, channel, message, self.client.database_zero)
+        )
 
     async def deliver(self, channel: bytes, message: bytes, connection: Connection) -> None:
         """Send a message once for the channel and once for each pattern that it matches, after their confirmations."""

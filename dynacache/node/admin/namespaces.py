@@ -18,8 +18,9 @@ from dynacache.cluster.placement.table import FACTORS_LIMIT, FACTORS_PARTITION_L
 from dynacache.datatypes.sorted_views import SortedViews
 from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas, Overloaded
 from dynacache.namespaces import notifications
-from dynacache.namespaces.names import DEFAULT, NAME_AT, bare, check_name, prefix
+from dynacache.namespaces.names import DEFAULT, NAME_AT, ZERO, bare, check_name, prefix
 from dynacache.namespaces.settings import NamespaceSettings
+from dynacache.node.admin.refusals import Refusals
 from dynacache.node.catalogue.acknowledgements import Finished
 from dynacache.node.peers.members import Members
 from dynacache.node.services.strong import Strong
@@ -73,15 +74,17 @@ class NamespaceAdmin:
     strong: Strong
     retention_ms: int
     """How long a dropped namespace is remembered, which is as long as invalidation markers are."""
+    refusals: Refusals = attrs.field(init=False)
     _announced: tuple[object, ...] = attrs.field(factory=lambda: ({}, [], {}, []))
     """The settings that clients were last sent."""
     _groups: tuple[str, tuple[GroupSettings, ...]] | None = None
     _next_expiry_s: float = 0.0
 
     def __attrs_post_init__(self) -> None:
+        self.refusals = Refusals(self.turn, self.namespaces)
         self.namespaces.changed.append(self._apply)
         self.catalogue.accepts.append(self._accepts)
-        self.members.bootstrap.needs_slots = self.namespaces.any_slotted
+        self._refuse_older_nodes()
 
     def change(
         self, name: str, options: dict[str, Any], version: int | None = None, write_level: int = Level.QUORUM
@@ -91,12 +94,14 @@ class NamespaceAdmin:
         for option in options:
             if not isinstance(option, str):
                 raise InvalidRequest(f"option: got {option!r:.80}, expected its name")
+        if options.get("colocated") is False:
+            options = {"database_zero": False} | options
         entry = self.namespaces.change(name, options, version, self.turn.timestamp())
         _, _, value = entry
         new = NamespaceSettings.from_value(value)
         old = self.namespaces.named(name)
         if options.get(notifications.SETTING):
-            self._require_notifications(name)
+            self._require_notifications(name, new)
         if new.is_strong != old.is_strong:
             return self._change_mode(name, entry, new)
 
@@ -108,6 +113,9 @@ class NamespaceAdmin:
         if new.slots and (count := self.members.table.partition_count) > SLOT_COUNT:
             raise InvalidRequest(f"slots: this cluster has {count} partitions, expected at most {SLOT_COUNT}")
         changed = [each for each in _PARTITIONINGS if getattr(new, each) != getattr(old, each)]
+        if new.database_zero != old.database_zero or options.get("database_zero"):
+            check = partial(self._before_database_zero, old, new)
+            return PendingChange(entry, Level.ALL, answer, precondition=check)
         if checked := changed or [each for each in _PARTITIONINGS if options.get(each)]:
             # Key migration moves what is written between the check and the change.
             check = partial(self._before_partitioning, name, checked[-1], must_be_empty=bool(changed))
@@ -116,10 +124,10 @@ class NamespaceAdmin:
             write_level = Level.ALL  # a node that does not know it yet writes elsewhere
         return PendingChange(entry, write_level, answer, awaits_reachable=notifications.SETTING in options)
 
-    def _require_notifications(self, name: str) -> None:
+    def _require_notifications(self, name: str, new: NamespaceSettings) -> None:
         """Raise unless keyspace notifications can be turned on for a namespace."""
-        if notifications.notifying_namespace(name) != name:
-            raise InvalidRequest(f"{notifications.SETTING}: databases 1 to 15 use the setting of the default namespace")
+        if notifications.notifying_namespace(name) != name and (name != ZERO or new.database_zero):
+            raise InvalidRequest(f"{notifications.SETTING}: databases 0 to 15 use the setting of the default namespace")
         if self.cluster.version not in features.KEYSPACE_NOTIFICATIONS:
             raise InvalidRequest(f"{notifications.SETTING}: every node needs release 0.7.0 or later")
 
@@ -134,23 +142,46 @@ class NamespaceAdmin:
         return PendingChange(entry, Level.ALL, answer, flushed=name.encode(), precondition=partial(check, name))
 
     def _before_partitioning(self, name: str, setting: str, finished: Finished, *, must_be_empty: bool) -> None:
-        def checked(error: DynacacheError | None) -> None:
-            # A client would retry NotEnoughReplicas until its timeout, and then report only that.
-            finished(InvalidRequest(str(error)) if isinstance(error, NotEnoughReplicas) else error)
-
         refusal = InvalidRequest(
             f"{setting}: namespace {name} holds data, and this setting changes only while it is empty; use a new"
             " namespace, or flush this one"
         )
-        try:
-            self.strong.namespace_check.check(
-                name,
-                subject=f"{setting}: this setting",
-                feature=_PARTITIONINGS[setting],
-                refusal=refusal if must_be_empty else None,
-                finished=checked,
+        subject = f"{setting}: this setting"
+        self._check_members(name, subject, _PARTITIONINGS[setting], refusal if must_be_empty else None, finished)
+
+    def _before_database_zero(self, old: NamespaceSettings, new: NamespaceSettings, finished: Finished) -> None:
+        """Check that Redis clients lose sight of no key, and that namespace 0 can change its layout."""
+
+        def checked(error: DynacacheError | None) -> None:
+            if error is None and new.layout != old.layout:
+                self._before_partitioning(ZERO, "colocated", finished, must_be_empty=new.colocated != old.colocated)
+            else:
+                finished(error)
+
+        refusal = None
+        if new.database_zero and not old.database_zero:
+            refusal = InvalidRequest(
+                "colocated: database 0 holds data, and can be colocated only while it is empty. It is the default"
+                " namespace, which the Python client and HTTP use too. Stop its writers and flush it, or colocate"
+                " database 1 and end the Redis URL with /1"
             )
-        except NotEnoughReplicas as error:
+        elif not new.database_zero:
+            refusal = InvalidRequest("colocated: database 0 holds data, and stays colocated until it is empty")
+        current = self.namespaces.database_zero
+        self._check_members(current, "colocating database 0", features.DATABASE_ZERO, refusal, checked)
+
+    def _check_members(
+        self, name: str, subject: str, feature: features.Feature, refusal: InvalidRequest | None, finished: Finished
+    ) -> None:
+        """Check that every member is up and has a feature, and with a ``refusal``, that a namespace is empty."""
+
+        def checked(error: DynacacheError | None) -> None:
+            # A client would retry NotEnoughReplicas until its timeout, and then report only that.
+            finished(InvalidRequest(str(error)) if isinstance(error, NotEnoughReplicas) else error)
+
+        try:
+            self.strong.namespace_check.check(name, subject=subject, feature=feature, refusal=refusal, finished=checked)
+        except (InvalidRequest, NotEnoughReplicas) as error:
             checked(error)
 
     def _require_room(self, factor: int) -> None:
@@ -183,7 +214,8 @@ class NamespaceAdmin:
         return PendingChange(entry, write_level, answer, flushed=name.encode())
 
     def tick(self) -> None:
-        """Forget namespaces that were dropped so long ago that no node can bring back their settings."""
+        """Log refusals, and forget namespaces that were dropped so long ago that no node can bring them back."""
+        self.refusals.log()
         if self.turn.now_s < self._next_expiry_s:
             return
         self._next_expiry_s = self.turn.now_s + _EXPIRY_INTERVAL_S
@@ -262,7 +294,11 @@ class NamespaceAdmin:
         if factor:
             self.members.add_factor(factor, milliseconds(namespaces.version(name)))
         self._update_eviction_groups()
-        self.members.bootstrap.needs_slots = namespaces.any_slotted
+        self._refuse_older_nodes()
+        if namespaces.named(name).colocated:
+            self.refusals.forget(name)
+        if namespaces.database_zero == ZERO:
+            self.refusals.forget(DEFAULT)
         announced = (
             namespaces.for_clients(),
             namespaces.strong_for_clients(),
@@ -274,6 +310,11 @@ class NamespaceAdmin:
         if announced != self._announced:
             self._announced = announced
             self.members.topology_changed = True
+
+    def _refuse_older_nodes(self) -> None:
+        """Keep out the nodes that would misread the settings."""
+        self.members.bootstrap.needs_slots = self.namespaces.any_slotted
+        self.members.bootstrap.needs_database_zero = self.namespaces.database_zero == ZERO
 
     def _update_eviction_groups(self) -> None:
         """Pass the namespaces with their own eviction policy or memory share to the store."""

@@ -265,6 +265,7 @@ class Reports:
             "clock": self.quarantine.watch.trust.value,
             "drained": self.turn.state.is_drained,
             "conditions": observed_conditions(self.cluster),
+            "cross_partition_refusals": self.namespaces.refusals.report(),
             "handed_over": self.shutdown.is_handed_over,
             "in_flight": count_foreground(self.in_flight),
             "hints": self.replay.hints.counts(),

@@ -8,7 +8,7 @@ import attrs
 from dynacache import features
 from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas, Overloaded
 from dynacache.events import ConnectionId, Message
-from dynacache.namespaces.names import LAYOUTS, prefix
+from dynacache.namespaces.names import DEFAULT, LAYOUTS, is_in_named_namespace, prefix
 from dynacache.node.catalogue.acknowledgements import Finished
 from dynacache.node.peers.members import Members
 from dynacache.node.peers.requests import PeerRequests
@@ -100,15 +100,23 @@ class NamespaceCheck:
 
     def _holds(self, name: str) -> int:
         """Return whether this node stores a key of a namespace, or ``SWEEPING``."""
-        census = self.engine.store.census
         invalidation = self.engine.invalidation
-        prefixes = [prefix(name, layout) for layout in LAYOUTS | {0}]
-        tenants = [census.tenants[each] for each in prefixes if each in census.tenants]
-        if not tenants:  # the namespace may be among those that are not counted separately
-            tenants = [census.other]
-        if not any(tenant.entries for tenant in tenants):
+        if not self._count(name):
             return False
         if invalidation.unswept and invalidation.markers.get(FLUSH, name.encode()):
             invalidation.hurry()
             return SWEEPING
         return True
+
+    def _count(self, name: str) -> int:
+        """Return at least the number of a namespace's entries on this node."""
+        census = self.engine.store.census
+        if name == DEFAULT:
+            entries, _ = self.engine.store.held()
+            named = [tenant for head, tenant in census.tenants.items() if is_in_named_namespace(head)]
+            return entries - sum(tenant.entries for tenant in named)
+        prefixes = [prefix(name, layout) for layout in LAYOUTS | {0}]
+        tenants = [census.tenants[each] for each in prefixes if each in census.tenants]
+        if not tenants:  # the namespace may be among those that are not counted separately
+            tenants = [census.other]
+        return sum(tenant.entries for tenant in tenants)

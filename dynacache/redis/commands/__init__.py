@@ -33,7 +33,7 @@ from dynacache.redis.execution import plan_of
 from dynacache.redis.plans import Plan
 from dynacache.redis.programs import Interpreter
 from dynacache.redis.replies import CommandError, Several
-from dynacache.redis.table import Command, lookup
+from dynacache.redis.table import READ, WRITE, Command, lookup
 from dynacache.storage.memory.workspace import Workspace
 from dynacache.wire.messages import VALUE_LIMIT_BYTES
 
@@ -81,6 +81,10 @@ def dispatch(client: Client, words: Sequence[bytes]) -> Plan:
     return plan_of(client, command, words)
 
 
+def _uses_data(command: Command) -> bool:
+    return command.has_keys or READ in command.flags or WRITE in command.flags
+
+
 def _check_state(client: Client, command: Command) -> None:
     if not client.is_authenticated and "no_auth" not in command.flags:
         raise CommandError("NOAUTH Authentication required.")
@@ -90,6 +94,8 @@ def _check_state(client: Client, command: Command) -> None:
     elif "cluster" in command.flags:
         name, _, _ = command.name.partition("|")
         raise CommandError(f"ERR unknown command '{name}': it is supported only on the port of --resp-cluster-port")
+    if not client.knows_database_zero and not client.namespace and _uses_data(command):
+        raise CommandError(client.shared.host.unavailable() or "LOADING the namespace settings are not known yet")
     if command.since and not client.shared.host.has_feature(command.since):
         refusal = f"ERR {command.name} needs release {first_release(command.since)} or later on every node"
         raise CommandError(client.shared.host.unavailable() or refusal)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from dynacache.errors import PermissionDenied
-from dynacache.namespaces.names import DEFAULT, check_name
+from dynacache.namespaces.names import check_name
 from dynacache.redis import native
 from dynacache.redis.arguments import integer, one_of, syntax_error, wrong_count
 from dynacache.redis.client import Caller, Client
@@ -30,7 +30,7 @@ def parse_database(client: Caller, database: bytes) -> str:
     number = integer(database)
     if not 0 <= number < DATABASES:
         raise CommandError("ERR DB index is out of range")
-    return namespace_of_database(number)
+    return namespace_of_database(number, client.database_zero)
 
 
 def _parse_namespace(client: Caller, database: bytes) -> str:
@@ -77,7 +77,7 @@ def _reset(client: Client) -> Script[str]:
     yield native.barrier()
     host = client.shared.host
     if not client.is_cluster:
-        client.select(DEFAULT)
+        client.select(client.database_zero)
     client.transaction = None
     client.watched = {}
     client.protocol = 2

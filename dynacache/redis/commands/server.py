@@ -39,7 +39,7 @@ def _flush(client: Client, mode: bytes = b"SYNC", *extra: bytes, all_databases: 
     one_of(mode, b"SYNC", b"ASYNC")
     namespaces = [client.namespace]
     if all_databases and not client.is_cluster:
-        namespaces += map(namespace_of_database, range(DATABASES))
+        namespaces += [namespace_of_database(number, client.database_zero) for number in range(DATABASES)]
     requests = [
         build(INVALIDATE, scope=_WHOLE_NAMESPACE, namespace=namespace.encode(), strict=True)
         for namespace in dict.fromkeys(namespaces)

@@ -55,6 +55,7 @@ _ONE_TURN_SCRIPTS: Final = 128
 """More scripts than this are sliced, because those of one turn share their limits."""
 _WATCH_LIMIT_COUNT: Final = BATCH_LIMIT_COUNT
 _LOADING: Final = ("EVAL", "EVAL_RO", "SCRIPT|LOAD")
+_WHOLE_DATABASE: Final = "it cannot have a command on the whole database"
 _SEE: Final = "See [Transactions](../guides/redis.md#transactions)."
 
 
@@ -154,7 +155,7 @@ def _run(
     """Run the commands of ``EXEC`` with as much isolation as their keys allow."""
     obstacle = f"its keys and the watched keys must share a partition; {remedy(client)}"
     if keys is None:
-        obstacle = "it cannot have a command on the whole database"
+        obstacle = _WHOLE_DATABASE
     elif watched or not _is_one_read(commands, keys):
         declared = list(dict.fromkeys([*watched, *keys]))
         if (yield from share_a_partition(client, declared)):
@@ -270,6 +271,8 @@ def _run_watched(client: Client, commands: Sequence[Queued], watched: dict[bytes
         return replies
     if not client.is_upgraded:
         return (yield from batches.run_guarded(client, commands, watched))
+    if obstacle != _WHOLE_DATABASE:
+        client.shared.host.count_refusal(client.namespace)
     raise CommandError(f"EXECABORT Transaction discarded: with WATCH, {obstacle}")
 
 

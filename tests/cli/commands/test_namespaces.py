@@ -114,3 +114,39 @@ def test_outdated_and_unreachable_nodes_are_named(command, cores):
         assert "web: these settings have not reached n3 yet" in command(line).out
     cores.cluster.kill("n3")
     assert "n3" in command("namespaces list").record["silent"]
+
+
+def database_zero(cores):
+    return {node.namespaces.database_zero for node in cores.cluster.nodes.values()}
+
+
+def test_colocating_namespace_0_makes_it_database_0_while_that_is_empty(command, cores):
+    cores.cluster.ask("n2", set_message(b"plain", b"value", level=4))
+    refused = command("namespaces set 0 --colocated")
+    assert refused.code == 2
+    assert "database 0 holds data" in refused.err
+    assert database_zero(cores) == {""}
+    command("namespaces drop .")
+    cores.pause(10.0)
+    cores.cluster.ask("n2", set_message(qualify("other", b"key"), b"value", level=4))
+    for _ in range(2):
+        ran = command("namespaces set 0 --colocated")
+        assert (ran.code, ran.err, database_zero(cores)) == (0, "", {"0"})
+        cores.cluster.ask("n2", set_message(qualify("0", b"key"), b"value", level=4))
+    assert "stays colocated until it is empty" in command("namespaces set 0 --no-colocated").err
+    assert all(node.members.bootstrap.needs_database_zero for node in cores.cluster.nodes.values())
+
+
+def test_other_settings_of_namespace_0_do_not_move_database_0(command, cores):
+    assert "Redis database 0 is the default namespace" in command("namespaces set 0 --sliding").err
+    assert database_zero(cores) == {""}
+    command("namespaces set 0 --colocated")
+    assert (command("namespaces set 0 --eviction lru").err, database_zero(cores)) == ("", {"0"})
+    assert (command("namespaces set 0 --no-colocated").code, database_zero(cores)) == (0, {""})
+
+
+def test_database_0_is_not_colocated_beside_an_older_node(command, cores):
+    for node in cores.cluster.nodes.values():
+        node.cluster.version = 9
+    assert "once every member has been upgraded" in command("namespaces set 0 --colocated").err
+    assert database_zero(cores) == {""}
