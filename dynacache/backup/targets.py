@@ -4,7 +4,6 @@ A file appears whole or not at all, and is durable when ``put`` returns. Failure
 """
 
 import contextlib
-import functools
 import os
 import re
 import ssl
@@ -16,6 +15,7 @@ from urllib.parse import unquote, urlsplit
 
 import attrs
 
+from dynacache.backup.uploads import Uploader, UploadRefused
 from dynacache.errors import InvalidOption
 from dynacache.server.syncing import sync
 from dynacache.server.text_files import read_text
@@ -33,6 +33,7 @@ _RETRIES: Any = {
     "max_retries": 1_000,  # more than fit in the timeout
     "backoff": {"init_backoff": timedelta(milliseconds=100), "max_backoff": timedelta(seconds=5), "base": 2},
 }
+_TIMEOUT = timedelta(minutes=5)
 _PROBE_TIMEOUT = timedelta(seconds=5)
 _BAD_CERTIFICATE = re.compile(r"InvalidCertificate\(\s*(?:Other\w*\(\s*)*(\w*)")
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[\w\s+/=]*-----END CERTIFICATE-----", re.ASCII)
@@ -122,6 +123,7 @@ class Bucket:
 
     url: str
     store: Any
+    uploader: Uploader
     probe: Callable[[], object] | None = None
     """A request without retries, to send before the first. obstore would retry a bad certificate for a minute."""
 
@@ -151,11 +153,11 @@ class Bucket:
     def put(self, directory: str, name: str, content: bytes) -> None:
         """Write a file."""
         with self._translated():
-            self.store.put(f"{directory}/{name}", content, use_multipart=False)
+            self.uploader.put(f"{directory}/{name}", content)
 
     def delete(self, directory: str, name: str) -> None:
-        """Delete a file."""
-        with self._translated():
+        """Delete a file. Some servers answer 404 if it is gone, as after a retry."""
+        with self._translated(), contextlib.suppress(FileNotFoundError):
             self.store.delete(f"{directory}/{name}")
 
     @contextlib.contextmanager
@@ -167,7 +169,9 @@ class Bucket:
             self._check_certificate()
             yield
         except (BaseError, OSError) as error:
-            raise OSError(f"{self.url}: {ascii(_reason(str(error)))[1:-1][:400]}") from error
+            attempts = error.errors if isinstance(error, UploadRefused) else [str(error)]
+            reasons = dict.fromkeys(ascii(_reason(each))[1:-1][:400] for each in attempts)
+            raise OSError(f"{self.url}: {'; '.join(reasons)}") from error
 
     def _check_certificate(self) -> None:
         from obstore.exceptions import BaseError
@@ -214,7 +218,7 @@ def _open_bucket(url: str, endpoint: str | None) -> Bucket:
         raise InvalidOption("target: expected s3://BUCKET/PREFIX; give the server with --endpoint")
     _strip_variables()
     endpoint = endpoint or next(filter(None, map(os.environ.get, _ENDPOINTS)), None)
-    settings: dict[str, Any] = {}
+    settings: dict[str, Any] = {"disable_bulk_delete": True}  # not every server has DeleteObjects
     if endpoint:
         if not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", endpoint, re.ASCII):
             raise InvalidOption("--endpoint: expected a URL such as https://s3.example.com:9000")
@@ -228,21 +232,31 @@ def _open_bucket(url: str, endpoint: str | None) -> Bucket:
     except ImportError as error:
         raise InvalidOption("s3:// targets need the package obstore: pip install 'dynacache[s3]'") from error
     uses_tls = not (endpoint and endpoint.startswith("http://"))
-    options: Any = {"allow_http": bool(endpoint), "timeout": timedelta(minutes=5)}
+    options: Any = {"allow_http": bool(endpoint)}
     if uses_tls and (bundle := os.environ.get("AWS_CA_BUNDLE")):
         options["root_certificate"] = _read_authorities(Path(bundle).expanduser())
-    open_store = functools.partial(S3Store, bucket, prefix=prefix.strip("/") or None, **settings)
+
+    def open_store(
+        *, retries: bool = True, timeout: timedelta = _TIMEOUT, headers: dict[str, str] | None = None, **more: Any
+    ) -> Any:
+        return S3Store(
+            bucket,
+            prefix=prefix.strip("/") or None,
+            client_options=options | {"timeout": timeout, "default_headers": headers or {}},
+            retry_config=_RETRIES if retries else _RETRIES | {"max_retries": 0},
+            **settings,
+            **more,
+        )
 
     def probe() -> None:
-        once = _RETRIES | {"max_retries": 0}
-        open_store(client_options=options | {"timeout": _PROBE_TIMEOUT}, retry_config=once).list_with_delimiter()
+        open_store(retries=False, timeout=_PROBE_TIMEOUT).list_with_delimiter()
 
     try:
-        store = open_store(client_options=options, retry_config=_RETRIES)
+        store = open_store()
     except (BaseError, ValueError) as error:
         reason = str(error).partition("\n")[0]
         raise InvalidOption(f"target: cannot use {url!r}: {reason}") from error
-    return Bucket(url, store, probe if uses_tls else None)
+    return Bucket(url, store, Uploader(open_store), probe if uses_tls else None)
 
 
 def _strip_variables() -> None:
