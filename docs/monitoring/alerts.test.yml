@@ -37,6 +37,8 @@ tests:
     input_series:
       - {series: 'up{instance="n1",job="dynacache"}', values: 0x20}
       - {series: 'up{instance="n2",job="dynacache"}', values: 1x20}
+      - {series: 'up{instance="n3",job="shop/dynacache"}', values: 0x20}
+      - {series: 'up{instance="db",job="postgres"}', values: 0x20}
     alert_rule_test:
       - eval_time: 3m
         alertname: DynacacheScrapeFailed
@@ -44,7 +46,64 @@ tests:
           - exp_labels: {severity: critical, job: dynacache, instance: n1}
             exp_annotations:
               summary: Prometheus cannot scrape n1
-              runbook: docs/operations/alerts.md#nodedown
+              runbook: docs/operations/alerts.md#scrapefailed
+          - exp_labels: {severity: critical, job: shop/dynacache, instance: n3}
+            exp_annotations:
+              summary: Prometheus cannot scrape n3
+              runbook: docs/operations/alerts.md#scrapefailed
+      - {eval_time: 3m, alertname: DynacacheNoTargets, exp_alerts: []}
+
+  - name: one of two clusters loses all its targets, until one returns
+    interval: 15s
+    input_series:
+      - {series: 'up{instance="n1",job="dynacache"}', values: 1x3 stale}
+      - {series: 'up{instance="n2",job="dynacache"}', values: 1x40}
+      - {series: 'up{instance="n3",job="dynacache-shop"}', values: 1x3 stale}
+      - {series: 'up{instance="n4",job="dynacache-shop"}', values: _x20 1x20}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: DynacacheNoTargets, exp_alerts: []}
+      - eval_time: 4m
+        alertname: DynacacheNoTargets
+        exp_alerts: &no_shop
+          - exp_labels: {severity: critical, job: dynacache-shop}
+            exp_annotations:
+              summary: Prometheus finds no node of dynacache-shop
+              runbook: docs/operations/alerts.md#notargets
+      - {eval_time: 6m, alertname: DynacacheNoTargets, exp_alerts: []}
+
+  - name: the only cluster loses its targets, which is one alert
+    interval: 15s
+    input_series:
+      - {series: 'up{instance="n1",job="dynacache-shop"}', values: 1x3 stale}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: DynacacheNoTargets, exp_alerts: *no_shop}
+
+  - name: no job has ever had a target
+    interval: 15s
+    input_series:
+      - {series: 'up{instance="db",job="postgres"}', values: 1x20}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: DynacacheNoTargets
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: Prometheus finds no node of any dynacache job
+              runbook: docs/operations/alerts.md#notargets
+
+  - name: a node stays unready for longer than a restart takes
+    interval: 15s
+    input_series:
+      - {series: 'dynacache_ready{instance="n1"}', values: 0x20}
+      - {series: 'dynacache_ready{instance="n2"}', values: 1x5 0x6 1x10}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: DynacacheNodeNotReady
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1}
+            exp_annotations:
+              summary: n1 runs, but does not serve requests
+              runbook: docs/operations/alerts.md#nodenotready
 
   - name: credential problems are reported at once, until they are fixed
     interval: 15s

@@ -1,4 +1,5 @@
 # Prometheus alerting rules for dynacache. docs/operations/alerts.md has a runbook for each.
+# Give each cluster its own job, with "dynacache" in its name.
 groups:
   - name: dynacache
     rules:
@@ -18,12 +19,31 @@ groups:
           runbook: docs/operations/alerts.md#nodedown
 
       - alert: DynacacheScrapeFailed
-        expr: up{job="dynacache"} == 0
+        expr: up{job=~".*dynacache.*"} == 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "Prometheus cannot scrape {{ $labels.instance }}"
-          runbook: docs/operations/alerts.md#nodedown
+          runbook: docs/operations/alerts.md#scrapefailed
+
+      # Service discovery drops the targets that are gone, so no scrape fails. The last line never expires.
+      - alert: DynacacheNoTargets
+        expr: |
+          (group by (job) (present_over_time(up{job=~".*dynacache.*"}[1d])) unless on (job) up{job=~".*dynacache.*"})
+          or on () absent(up{job=~".*dynacache.*"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Prometheus finds no node of {{ or $labels.job "any dynacache job" }}'
+          runbook: docs/operations/alerts.md#notargets
+
+      - alert: DynacacheNodeNotReady
+        expr: dynacache_ready == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} runs, but does not serve requests"
+          runbook: docs/operations/alerts.md#nodenotready
 
       - alert: DynacacheMemoryPressure
         expr: |

@@ -42,6 +42,7 @@ class Scrape:
     namespace_bytes: Mapping[str, int]
     alerts: Sequence[Mapping[str, Any]]
     resident_bytes: int | None
+    cpu_s: float
     conditions: Mapping[str, Sequence[str]]
     """Of this node and its peers, by node."""
 

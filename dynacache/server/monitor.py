@@ -3,6 +3,7 @@
 It belongs to the server because latency needs a real clock. The node core, and so the simulator, know nothing of it.
 """
 
+import time
 from collections import Counter, deque
 from collections.abc import Callable
 from contextlib import closing
@@ -199,6 +200,7 @@ class Monitor:
             namespace_bytes=size_bytes,
             alerts=self.alerts.raised(),
             resident_bytes=resident_bytes,
+            cpu_s=time.process_time(),
             conditions=self._conditions(),
         )
 

@@ -187,7 +187,7 @@ _ROWS: Final = (
     RequestType(
         kinds.LOCK, "lock",
         dict(key=..., owner=..., ttl_ms=0, timeout_ms=0, only_renews=False, only_asks=False),
-        _WRITE, writes=True,
+        _WRITE, writes=True, metric="lock",
     ),
     # Answered by NUMBER, the count of subscribers. ``key`` is the channel. ``id`` is 8 bytes for the publisher and 8
     # for the message's number.

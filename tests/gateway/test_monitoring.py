@@ -152,10 +152,16 @@ def test_the_manual_and_the_rules_name_what_exists(cluster):
     served = {family.name + "_total" * (family.type == "counter") for family in families(cluster[0])}
     section = (ROOT / "docs/reference/monitoring.md").read_text().split("## Metrics")[1].split("\n## ")[0]
     first_cells = "".join(re.findall(r"^\|[^|]*", section, re.MULTILINE))
-    assert {f"dynacache_{name}" for name in re.findall(r"`(\w+)`", first_cells)} == served
+    listed = re.findall(r"`(\w+)`", first_cells)
+    assert {name if name.startswith("process_") else f"dynacache_{name}" for name in listed} == served
     rules = (ROOT / "docs/monitoring/alerts.yml").read_text()
     assert {re.sub(r"_(bucket|count)$", "", name) for name in re.findall(r"dynacache_\w+", rules)} <= served
-    assert set(re.findall(r"alert: Dynacache(\w+)", rules)) == {*SEVERITIES, "ScrapeFailed"}
+    assert set(re.findall(r"alert: Dynacache(\w+)", rules)) == {
+        *SEVERITIES,
+        "ScrapeFailed",
+        "NoTargets",
+        "NodeNotReady",
+    }
     section = (ROOT / "docs/operations/alerts.md").read_text().split("## Responding to an alert")[1].split("\n## ")[0]
     runbooks = re.findall(r"^### (\w+)", section, re.MULTILINE)
     assert set(re.findall(r"alerts\.md#(\w+)", rules)) == {name.lower() for name in runbooks}

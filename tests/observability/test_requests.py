@@ -9,7 +9,23 @@ from dynacache.datatypes.operations import OPERATIONS
 from dynacache.namespaces.names import qualify
 from dynacache.observability.latency import BOUNDS_S, bucket_of, merged, quantile_s
 from dynacache.observability.requests import FOLLOWED_LIMIT, SAMPLES_PER_TICK, RequestMeter
-from dynacache.wire.messages import BATCH, CALL, DONE, ERROR, GET, MISS, PING, REPORT, RESULT, SET, STAMP, TIME, VALUE
+from dynacache.wire.messages import (
+    BATCH,
+    CALL,
+    DONE,
+    ERROR,
+    GET,
+    LOCK,
+    MISS,
+    NUMBER,
+    PING,
+    REPORT,
+    RESULT,
+    SET,
+    STAMP,
+    TIME,
+    VALUE,
+)
 
 NUMBERS = {operation.name: number for number, operation in OPERATIONS.items()}
 
@@ -29,6 +45,12 @@ def test_requests_are_counted_by_operation_and_monitoring_is_not():
     expected = {"get": 2, "collection_read": 1, "collection_write": 1}
     assert {name: count for name, count in meter.requests().items() if count} == expected
     assert {name: sum(counts) for name, counts in meter.latency.items() if any(counts)} == expected
+
+
+def test_locks_are_an_operation_with_latency_and_a_namespace():
+    meter = RequestMeter(5)
+    serve(meter, [[LOCK, 1, qualify("jobs", b"nightly"), b"owner", 1000]], NUMBER)
+    assert (meter.requests()["lock"], sum(meter.latency["lock"]), meter.outcomes) == (1, 1, {("jobs", "ok"): 1})
 
 
 def test_a_direct_read_of_a_collection_is_counted_as_in_a_turn():
