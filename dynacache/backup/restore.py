@@ -14,7 +14,11 @@ from dynacache.formatting import format_timestamp
 from dynacache.namespaces.settings import DEFAULTS
 from dynacache.versioning.hybrid_clock import milliseconds
 
-_PARTITIONINGS: Final = {"colocated": "colocated", "slots": "partitioned by hash slot"}
+_PARTITIONINGS: Final = {
+    "colocated": "colocated",
+    "slots": "partitioned by hash slot",
+    "database_zero": "Redis database 0",
+}
 """The settings that change only while a namespace is empty, as notes describe them."""
 
 
