@@ -24,12 +24,12 @@ class NotInHistory(Exception):
     """This checkout lacks the commit of a release."""
 
 
-def unpack(version, folder):
+def unpack(version, folder, *other_packages):
     """Put the package of a release in a new folder, with its bytecode, which each node would otherwise compile.
 
     It has no compiled modules, so it cannot run where `DYNACACHE_COMPILED` requires them.
     """
-    command = ["git", "-c", f"safe.directory={ROOT}", "archive", RELEASES[version], "dynacache"]
+    command = ["git", "-c", f"safe.directory={ROOT}", "archive", RELEASES[version], "dynacache", *other_packages]
     try:
         archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError) as error:

@@ -1,6 +1,6 @@
 """What an operator does and sees."""
 
-from tests.sim.small_clusters.sweep import START_S
+from tests.sim.small_clusters.events import START_S
 
 
 def node_of(cluster, name):

@@ -1,20 +1,47 @@
-"""After a change of behavior, write the sweep's output to `expected.txt`, and review the difference."""
+"""No event does more harm than on the previous release. The sample of the usual CI run has only `USUAL`."""
 
-from pathlib import Path
+import os
 
 import pytest
 
-from tests.sim.small_clusters.sweep import cases, row_of
+from tests.acceptance.releases import PREVIOUS, NotInHistory
+from tests.sim.small_clusters.events import cases
+from tests.sim.small_clusters.sweep import Cell, harm_on, worse_cells
+from tests.sim.small_clusters.trades import reason_for
 
-_, *ROWS = Path(__file__).with_name("expected.txt").read_text().splitlines()
-EXPECTED = list(zip(cases(), ROWS, strict=True))
+USUAL = [
+    "3 nodes, all stop a second after one, with disks",
+    "3 nodes, restarts as soon as ready",
+    "5 nodes, crash during cut-off",
+]
+NAMES = [str(case) for case in cases()]
+GROUPS = [USUAL] if os.environ.get("DYNACACHE_TEST_SAMPLE") == "1" else [NAMES[first::14] for first in range(14)]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("case", "row"), EXPECTED, ids=[str(case) for case, _ in EXPECTED])
-def test_an_event_has_its_expected_results(case, row):
-    assert row_of(case) == row
+@pytest.mark.parametrize("names", GROUPS, ids=lambda names: f"{names[0]} and others")
+def test_no_cell_is_worse_than_on_the_previous_release(names, missing):
+    try:
+        before = harm_on(PREVIOUS, names)
+    except NotInHistory as needed:
+        missing("history", f"needs {needed}")
+    now = harm_on(None, names)
+    assert sorted(now) == sorted(names)
+    assert [str(cell) for cell in worse_cells(PREVIOUS, before, now) if not reason_for(cell)] == []
 
 
-def test_no_event_is_expected_to_lose_a_write():
-    assert [row for row in ROWS if row.split()[-1] != "0"] == []
+@pytest.mark.parametrize(
+    ("harm", "before", "now", "is_worse"),
+    [
+        ("python", 0, 3, False),
+        ("python", 0, 4, True),
+        ("redis", 100, 113, False),
+        ("redis", 100, 114, True),
+        ("winners", 0, 1, True),
+        ("old", 0, 1, True),
+        ("lost", 50, 51, True),
+        ("returned", 1, 0, False),
+    ],
+)
+def test_only_failures_may_vary_a_little_from_none(harm, before, now, is_worse):
+    assert Cell("", harm, "", before, now).is_worse() == is_worse

@@ -1,0 +1,183 @@
+"""Ordinary events on small clusters, alone and in pairs.
+
+An event is a generator, which is resumed every `TICK_S`. It ends when its nodes run and are connected again.
+"""
+
+from functools import partial
+from itertools import product, zip_longest
+from typing import NamedTuple
+
+TICK_S = 0.1
+START_S = 1.5
+"""From the exit of a process until the next one listens."""
+LONG_S = 14
+"""Enough for the others to give a node up."""
+
+
+class Case(NamedTuple):
+    nodes: int
+    name: str
+    event: object
+    options: dict
+
+    def __str__(self):
+        return f"{self.nodes} nodes, {self.name}"
+
+    @property
+    def small_side(self):
+        return ["n1", "n2"] if self.nodes == 5 else ["n1"]
+
+
+def sleep(seconds):
+    for _ in range(round(seconds / TICK_S)):
+        yield
+
+
+def until(is_met):
+    while not is_met():
+        yield
+
+
+def together(*events):
+    for _ in zip_longest(*events):
+        yield
+
+
+def later(seconds, event):
+    yield from sleep(seconds)
+    yield from event
+
+
+# What happens to one node
+
+
+def exits(app, node):
+    machine = app.cluster.world.machines[node]
+    yield from until(lambda: node in app.cluster.running)
+    app.cluster.fault("stop", node=node)
+    yield from until(lambda: machine.process is None)
+
+
+def returns(app, node, after_s):
+    yield from sleep(after_s)
+    app.cluster.world.machines[node].start()
+    yield from until(lambda: node in app.cluster.running)
+
+
+def stop(app, node, down_s=LONG_S):
+    yield from exits(app, node)
+    yield from returns(app, node, down_s)
+
+
+def crash(app, node, down_s=START_S):
+    app.cluster.world.machines[node].crash()
+    yield from returns(app, node, down_s)
+
+
+def pause(app, node):
+    app.cluster.fault("pause", node=node, duration_s=8)
+    yield from sleep(8)
+
+
+def cut_off(app, node, seconds=LONG_S):
+    """Each site stays with its own nodes."""
+    is_near = node in app.sites[app.near]
+    side = [*app.sites[app.near], app.near] if is_near else [node]
+    rest = [name for name in app.cluster.nodes if name not in side]
+    app.cluster.partition(side, [*rest, app.far], duration=seconds)
+    yield from sleep(seconds)
+
+
+SINGLE = {
+    "restart": partial(stop, down_s=START_S),
+    "stop": stop,
+    "crash": crash,
+    "pause": pause,
+    "cut-off": cut_off,
+}
+ENDS_PROCESS = {"restart", "stop", "crash"}
+
+# Several events
+
+
+def overlapping(first, second, app):
+    return together(first(app, "n1"), later(2, second(app, "n3")))
+
+
+def following(first, second, app):
+    yield from first(app, "n1")
+    yield from second(app, "n3")
+
+
+def outage(seconds, app):
+    app.cluster.fault("blackout", duration_s=seconds)
+    yield from sleep(seconds)
+
+
+def quick_restarts(app):
+    """As `docker restart` of each node, which returns before the new process serves."""
+    for node in app.cluster.nodes:
+        yield from exits(app, node)
+        app.cluster.world.heap.after(START_S, app.cluster.world.machines[node].start)
+    yield from sleep(START_S)
+
+
+def restarts_when_ready(app):
+    for node in app.cluster.nodes:
+        yield from stop(app, node, START_S)
+
+
+def restarts_beside_dead(app):
+    app.cluster.world.machines["n1"].crash()
+    yield from sleep(8)
+    for node in ("n2", "n3"):
+        yield from stop(app, node, START_S)
+        yield from sleep(8)
+    yield from returns(app, "n1", 0)
+
+
+def stop_all(delays_s, app):
+    """The first to stop is back long before the others."""
+    first, *others = app.cluster.nodes
+    yield from together(exits(app, first), *(later(s, exits(app, n)) for s, n in zip(delays_s, others, strict=False)))
+    yield from together(returns(app, first, START_S), *(returns(app, node, LONG_S) for node in others))
+
+
+def uneven_healing(app):
+    large = [*app.sites[app.far], app.far]
+    app.cluster.partition(["n2", app.near], large, duration=17)
+    app.cluster.partition(["n1", app.near], large, duration=20)
+    yield from sleep(20)
+
+
+def one_left(app):
+    return together(*(crash(app, node, LONG_S) for node in app.cluster.nodes[1:]))
+
+
+def cases():
+    def both(nodes, name, event, *, has_disks=True):
+        yield Case(nodes, name, event, {})
+        if has_disks:
+            yield Case(nodes, f"{name}, with disks", event, {"fsync": "everysec"})
+
+    for nodes, firsts in ((3, SINGLE), (5, ["cut-off"])):
+        for first, second in product(firsts, SINGLE):
+            has_disks = nodes == 3 and bool({first, second} & ENDS_PROCESS)
+            for word, timing in (("during", overlapping), ("after", following)):
+                if word == "after" and "stop" in (first, second):  # a restart ends and begins in the same way
+                    continue
+                event = partial(timing, SINGLE[first], SINGLE[second])
+                yield from both(nodes, f"{second} {word} {first}", event, has_disks=has_disks)
+    for nodes in (2, 3, 5):
+        for seconds in (3, 10):
+            yield Case(nodes, f"network down for {seconds} s", partial(outage, seconds), {})
+        yield from both(nodes, "quick restarts", quick_restarts)
+        yield from both(nodes, "restarts as soon as ready", restarts_when_ready)
+        yield Case(nodes, "all stop a second apart, with disks", partial(stop_all, (1, 2, 3, 4)), {"fsync": "everysec"})
+    yield Case(3, "all stop a second after one, with disks", partial(stop_all, (1, 1)), {"fsync": "everysec"})
+    yield from both(3, "restarts beside a dead node", restarts_beside_dead)
+    yield Case(3, "one node left, at level one", one_left, {"write_level": "one"})
+    yield Case(5, "uneven healing", uneven_healing, {})
+    yield Case(
+        5, "cut-off for longer than hints last", partial(cut_off, node="n1", seconds=30), {"hint_lifetime_ms": 3000}
+    )
