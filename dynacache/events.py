@@ -122,6 +122,11 @@ class MemoryMeasured:
 
 
 @attrs.frozen
+class StopSignaled:
+    """The node will stop once no other node needs it."""
+
+
+@attrs.frozen
 class StopRequested:
     """The node must stop by ``deadline_s`` (monotonic seconds), without leaving the ring."""
 
@@ -136,8 +141,8 @@ class TablesSynced:
 
 
 Input = (
-    Connected | Disconnected | Blocked | Writable | DatagramReceived | LoopLag | MemoryMeasured | StopRequested
-    | TablesSynced
+    Connected | Disconnected | Blocked | Writable | DatagramReceived | LoopLag | MemoryMeasured | StopSignaled
+    | StopRequested | TablesSynced
 )  # fmt: skip
 
 

@@ -342,7 +342,6 @@ class PersistentNode:
         records = self._records
         state = self._state
         skipped = frozenset(name for name, each in self.node.namespaces.by_name.items() if not each.persistent)
-        self.node.stop_wait.is_all_persistent = not skipped
         if not skipped <= state.unsaved:
             state.unsaved |= skipped
             state.log_process()

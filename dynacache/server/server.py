@@ -51,6 +51,7 @@ from dynacache.events import (
     Note,
     Stopped,
     StopRequested,
+    StopSignaled,
     TrimMemory,
 )
 from dynacache.extensions.loading import build_name
@@ -491,12 +492,13 @@ class Server:
         self.loop.finish(monotonic_now() + FINISH_GRACE_S)
 
     async def _serve_while_needed(self, wait: StopWait) -> None:
-        wait.begin(monotonic_now(), self.log.write)
+        wait.begin(monotonic_now())
+        self.loop.add_input(StopSignaled())
         try:
-            while not wait.is_over(monotonic_now()):  # noqa: ASYNC110 - it depends on the time too
+            while not wait.is_over(monotonic_now(), self.log.write):  # noqa: ASYNC110 - it depends on the time too
                 await trio.sleep(POLL_S)
         finally:
-            wait.end(monotonic_now(), self.log.write)
+            wait.end(self.log.write)
 
     def _dismiss_native_clients(self) -> None:
         """Close with ``NotReady``, which says that the requests still on their way have not run."""

@@ -29,6 +29,7 @@ from dynacache.events import (
     Note,
     Stopped,
     StopRequested,
+    StopSignaled,
 )
 from dynacache.node import Node
 from dynacache.node.health.stop_wait import POLL_S
@@ -189,7 +190,9 @@ class Machine:
             return
         process.is_asked_to_stop = True
         if process.node is not None:
-            process.node.stop_wait.begin(self.heap.now_s, partial(self.recorder.note, self.name))
+            process.node.stop_wait.begin(self.heap.now_s)
+            process.connections.inputs.append(StopSignaled())
+            self._soon()
         self._stop_unless_needed(process, within_s, after_wait)
 
     def _stop_unless_needed(self, process: Process, within_s: float, after_wait: Callable[[], None]) -> None:
@@ -197,10 +200,11 @@ class Machine:
             return
         if process.node is not None:
             wait = process.node.stop_wait
-            if not wait.is_over(self.heap.now_s):
+            log = partial(self.recorder.note, self.name)
+            if not wait.is_over(self.heap.now_s, log):
                 self.heap.after(POLL_S, self._stop_unless_needed, process, within_s, after_wait)
                 return
-            wait.end(self.heap.now_s, partial(self.recorder.note, self.name))
+            wait.end(log)
         self._stop_now(process, within_s)
         after_wait()
 

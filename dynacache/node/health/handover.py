@@ -84,6 +84,10 @@ class Handover:
         """Return whether a peer has connected to this node, and follows its state."""
         return peer in self._subscribers
 
+    def connection_from(self, peer: NodeId) -> ConnectionId | None:
+        """Return the connection on which a peer follows this node's state, if it does."""
+        return self._subscribers[peer].connection if peer in self._subscribers else None
+
     def followers(self) -> list[ConnectionId]:
         """Return the connections on which peers follow this node's state."""
         return [subscriber.connection for subscriber in self._subscribers.values()]

@@ -48,7 +48,7 @@ from dynacache.wire.peers import Pull, unnumbered
 from dynacache.wire.positions import CLOCK_AT
 
 PROBE_S = 1.0
-"""The interval between state probes of a source that is still needed. They also put off its stop."""
+"""The interval between state probes of a source that is still needed. They put off the stop of release 0.10.0."""
 _TURN_S = 0.05
 """The polling interval while there is something to pull. It is shorter than the token bucket's burst."""
 _BUSY_S = 0.1
@@ -192,6 +192,16 @@ class Transfer:
         """Return whether data is still to come from a reachable node. Waiting for a dead one is no refill."""
         reachable = (source for source in self.sources.values() if source.is_up)
         return any((self.store.warming & source.owned) - source.merged for source in reachable)
+
+    def needs(self, peer: NodeId) -> bool:
+        """Return whether data that a running peer owns is still to come, from it or from another reachable node."""
+        if peer not in self.sources:
+            return False
+        shared = self.sources[peer].owned
+        if shared & self.top_up.todo:
+            return True
+        running = (source for source in self.sources.values() if source.is_up or source.node_id == peer)
+        return any((self.store.warming & shared & source.owned) - source.merged for source in running)
 
     def set_limit(self, bytes_per_s: int) -> None:
         """Set the rate limit for pulling and serving, until the process exits."""

@@ -2,7 +2,9 @@
 
 import pytest
 
+from dynacache.node.health.stop_wait import Need, StopWait
 from dynacache.observability.restart_gate import why_incomplete
+from tests.sim.small_clusters.events import START_S
 from tests.sim.small_clusters.operating import logged, node_of, restart, stop
 
 pytestmark = pytest.mark.slow
@@ -74,6 +76,92 @@ def test_all_nodes_stop_quickly_together_even_during_a_refill(start):
     assert node_of(cluster, "n1").engine.warming
     assert stop(cluster, *cluster.nodes) < 3
     assert not logged(cluster, "node.stopped_early")
+
+
+@pytest.mark.parametrize("fsync", [None, "everysec"])
+@pytest.mark.parametrize("nodes", [3, 5])
+def test_all_nodes_stop_quickly_a_second_apart(start, nodes, fsync):
+    cluster = start(nodes, fsync=fsync)
+    for delay_s, name in enumerate(cluster.nodes[:-1]):
+        cluster.fault("stop", node=name, after_s=delay_s)
+    cluster.advance(nodes - 1)
+    assert stop(cluster, cluster.nodes[-1]) < 2
+    assert cluster.wait_until(lambda: not cluster.running, 1)
+    assert not logged(cluster, "node.stopped_early") + logged(cluster, "node.owners_down")
+
+
+def test_the_workers_of_the_last_machine_do_not_take_each_other_for_the_whole_cluster(start):
+    cluster = start(4, workers=2)
+    cluster.client().set_many(VALUES, level="all")
+    machines = node_of(cluster, "n1").cluster.routes.machines
+    first = [name for name in cluster.nodes if machines.of(name) == machines.of("n1")]
+    stop(cluster, *first)
+    for name in first:
+        cluster.world.heap.after(START_S, cluster.world.machines[name].start)
+    stop(cluster, *(name for name in cluster.nodes if name not in first))
+    cluster.settle()
+    assert cluster.client().get_many(VALUES) == VALUES
+
+
+@pytest.mark.parametrize(("nodes", "factor"), [(2, 2), (3, 2)])
+def test_a_node_that_has_only_just_returned_is_waited_for(start, nodes, factor):
+    cluster = start(nodes, replication_factor=factor)
+    cluster.client().set_many(VALUES, level="all")
+    for name in cluster.nodes:
+        restart(cluster, name)
+        assert cluster.wait_until(lambda name=name: name in cluster.running)
+        cluster.advance(0.1)
+    cluster.settle()
+    assert cluster.client().get_many(VALUES) == VALUES
+
+
+def test_disks_that_go_with_their_process_lose_nothing(start):
+    cluster = start(fsync="everysec")
+    cluster.client().set_many({key: bytes(4_000) for key in VALUES}, level="all")
+    for name in cluster.nodes:
+        restart(cluster, name)
+        cluster.world.machines[name].disk.wipe()
+        for other in cluster.running:
+            node_of(cluster, other).transfer.set_limit(16_000)
+    cluster.settle()
+    assert len(cluster.client().get_many(VALUES)) == len(VALUES)
+
+
+def test_the_copy_of_many_strong_keys_is_waited_for(start):
+    cluster = start()
+    strong = cluster.client().namespace("strong")
+    strong.configure({"mode": "strong"})
+    for first in range(0, 3_000, 200):
+        strong.set_many({f"charge:{number}": number for number in range(first, first + 200)})
+    cluster.fault("delay", node="n1", extra="130ms")
+    for name in cluster.nodes:
+        restart(cluster, name)
+    cluster.settle()
+    assert strong.get("charge:1") == 1
+
+
+def test_a_node_that_is_warming_only_for_a_dead_one_is_not_waited_for(start):
+    cluster = start()
+    cluster.fault("crash", node="n1")
+    restart(cluster, "n2")
+    cluster.advance(15)
+    assert node_of(cluster, "n2").engine.warming
+    assert stop(cluster, "n3") < 7
+    assert not logged(cluster, "node.stopped_early")
+
+
+def test_a_node_of_an_earlier_release_gets_the_whole_wait(start, monkeypatch):
+    monkeypatch.setattr(StopWait, "answer", lambda *_: Need.UNKNOWN)
+    cluster = start()
+    assert 25 <= stop(cluster, "n1") < 27
+    assert not logged(cluster, "node.stopped_early")
+
+
+def test_a_healthy_cluster_delays_no_stop(start):
+    cluster = start()
+    cluster.advance(5)
+    assert stop(cluster, "n1") < 1.5
+    assert not logged(cluster, "node.stop_delayed")
 
 
 def test_a_node_that_stays_down_is_awaited_only_briefly(start):
