@@ -24,12 +24,13 @@ from dynacache.coordinator.dispatch.many import ManyWriter
 from dynacache.coordinator.dispatch.plain_fills import PlainFills
 from dynacache.coordinator.local.store import LocalStore
 from dynacache.coordinator.read.collection_calls import CollectionReader
+from dynacache.coordinator.read.flags import FLAG_MARK, FLAG_NO_TIME, FLAG_UPDATE
 from dynacache.coordinator.read.local import LocalReader
-from dynacache.coordinator.read.operation import FLAG_UPDATE, ReadCallback
+from dynacache.coordinator.read.operation import ReadCallback
 from dynacache.coordinator.read.ranges import reply_with_part
 from dynacache.coordinator.read.reader import Reader
-from dynacache.coordinator.read.reply import FLAG_NO_TIME, reply_to_read
-from dynacache.coordinator.read.sessions import FLAG_MARK, follow, level_for
+from dynacache.coordinator.read.reply import reply_to_read
+from dynacache.coordinator.read.sessions import follow, level_for
 from dynacache.coordinator.request.forward import LOOPBACK, Forwarder, keep_waiting
 from dynacache.coordinator.request.key_order import FORWARDED, READING, WRITING, KeyOrder, Queued
 from dynacache.coordinator.request.lateness import AGE_SLACK_S, Lateness

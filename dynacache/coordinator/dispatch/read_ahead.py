@@ -14,7 +14,8 @@ import attrs
 
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.coordinator.dispatch.dispatcher import Dispatcher
-from dynacache.coordinator.read.operation import FLAG_CREATE, FLAG_EXTEND, ReadOperation, ReadResult
+from dynacache.coordinator.read.flags import FLAG_CREATE, FLAG_EXTEND
+from dynacache.coordinator.read.operation import ReadOperation, ReadResult
 from dynacache.coordinator.request.key_order import Queued
 from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction.read_policy import carries_ttl, level_of_read, read_need

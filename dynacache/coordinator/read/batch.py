@@ -15,7 +15,8 @@ import attrs
 
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.local.store import LocalStore
-from dynacache.coordinator.read.operation import FLAG_LATE_ANSWERS, ReadOperation
+from dynacache.coordinator.read.flags import FLAG_LATE_ANSWERS
+from dynacache.coordinator.read.operation import ReadOperation
 from dynacache.coordinator.read.probes import PROBES_LIMIT, Probes
 from dynacache.coordinator.read.reply import reply_to_read
 from dynacache.events import ConnectionId, Message

@@ -15,7 +15,8 @@ import attrs
 
 from dynacache import features
 from dynacache.cluster.placement.placement import Placement
-from dynacache.coordinator.read.operation import FLAG_IN_USE, ReadOperation, ReadResult
+from dynacache.coordinator.read.flags import FLAG_IN_USE
+from dynacache.coordinator.read.operation import ReadOperation, ReadResult
 from dynacache.coordinator.read.reader import Reader
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId, Message

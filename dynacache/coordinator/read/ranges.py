@@ -3,9 +3,10 @@
 Misses and errors are those of a whole read. A compressed value is sent whole, for the client to decompress.
 """
 
+from dynacache.coordinator.read.flags import FLAG_MARK
 from dynacache.coordinator.read.operation import ReadOperation, ReadResult
 from dynacache.coordinator.read.reply import reply_to_read
-from dynacache.coordinator.read.sessions import FLAG_MARK, mark_of
+from dynacache.coordinator.read.sessions import mark_of
 from dynacache.coordinator.request.parse import Request
 from dynacache.datatypes.reading import read
 from dynacache.datatypes.text import cut, length_of

@@ -20,10 +20,10 @@ from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.local.store import LocalStore
 from dynacache.coordinator.local.watermarks import absence
 from dynacache.coordinator.read.batch import FastItem, ReadBatcher
-from dynacache.coordinator.read.operation import FLAG_UPDATE, ReadCallback, ReadOperation, ReadResult
+from dynacache.coordinator.read.flags import FLAG_MARK, FLAG_UPDATE
+from dynacache.coordinator.read.operation import ReadCallback, ReadOperation, ReadResult
 from dynacache.coordinator.read.probes import PROBES_LIMIT, Probes
 from dynacache.coordinator.read.reply import reply_to_read
-from dynacache.coordinator.read.sessions import FLAG_MARK
 from dynacache.coordinator.read.warming import WarmingBatch
 from dynacache.coordinator.request.key_order import KeyOrder, SharedRead
 from dynacache.errors import Overloaded

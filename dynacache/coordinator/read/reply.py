@@ -4,13 +4,14 @@ A receipt says which nodes were asked, which answered, and where the result is w
 ``wire.metadata`` lists the one-letter keys of the metadata.
 """
 
-from typing import Any, Final
+from typing import Any
 
 from dynacache.cluster.placement.partitions import fingerprint
 from dynacache.coordinator.local.fills import fill_token
+from dynacache.coordinator.read.flags import FLAG_MARK, FLAG_NO_TIME
 from dynacache.coordinator.read.near_cache import near_cache_grant
 from dynacache.coordinator.read.operation import ReadOperation, ReadResult
-from dynacache.coordinator.read.sessions import FLAG_MARK, mark_of
+from dynacache.coordinator.read.sessions import mark_of
 from dynacache.datatypes.operations import TYPE_NAMES
 from dynacache.datatypes.reading import View, read
 from dynacache.datatypes.sorted_views import SortedViews
@@ -55,9 +56,6 @@ from dynacache.wire.metadata import (
     META_VIEW_BYTES,
 )
 from dynacache.wire.named_changes import key_states
-
-FLAG_NO_TIME: Final = 8192
-"""An internal read flag: leave out the node's time. Clients of 0.3.0 spread hot reads only while replies are equal."""
 
 
 def reply_to_read(operation: ReadOperation, outcome: ReadResult, extra: dict[str, Any] | None = None) -> None:

@@ -8,8 +8,6 @@ The node's clock follows the mark, so that a session's write wins over what it h
 expire stays expired on a node whose clock is behind.
 """
 
-from typing import Final
-
 from dynacache.coordinator.local.store import LocalStore
 from dynacache.errors import SessionAhead
 from dynacache.runtime.turn import Turn
@@ -17,9 +15,6 @@ from dynacache.types import Level
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.marks import make_mark, parse_mark
 from dynacache.versioning.records import packed
-
-FLAG_MARK: Final = 256
-"""An internal read flag, outside the range that clients can set: include a mark in the reply."""
 
 
 def follow(turn: Turn, mark: bytes) -> int:

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.coordinator.read.operation import FLAG_CREATE
+from dynacache.coordinator.read.flags import FLAG_CREATE
 from dynacache.coordinator.read.sessions import mark_of
 from dynacache.coordinator.request.key_order import size_of
 from dynacache.coordinator.request.parse import Request

@@ -8,8 +8,9 @@ from typing import Any
 import attrs
 
 from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.coordinator.read.flags import FLAG_LATE_ANSWERS
 from dynacache.coordinator.read.leases import Leases
-from dynacache.coordinator.read.operation import FLAG_LATE_ANSWERS, ReadCallback, ReadOperation, ReadResult
+from dynacache.coordinator.read.operation import ReadCallback, ReadOperation, ReadResult
 from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction.acknowledgements import ITSELF
 from dynacache.coordinator.transaction.checked_writes import note_report
