@@ -36,7 +36,7 @@ def test_what_is_no_trace_is_said(tmp_path: Path, name: str, content: bytes | No
 
 def test_sizes_come_with_the_keys_where_there_are_any(tmp_path: Path) -> None:
     path = tmp_path / "trace.txt"
-    path.write_text("a 512\nb\n c\t9 \nd 0\n")
+    path.write_text("# key and size\na 512.0\nb\n c\t9 \nd 0\n")
     assert list(read_sized_trace(path)) == [(b"a", 512), (b"b", None), (b"c", 9), (b"d", 0)]
 
 
@@ -49,6 +49,7 @@ def test_sizes_come_with_the_keys_where_there_are_any(tmp_path: Path) -> None:
         pytest.param("a " + "9" * 5_000, "line 1", id="huge size"),
         ("a \x1b[2J", r"got 'a \\x1b"),
         ("1700000001,user:7,100\n1700000001,user:7,100", "got CSV such as '1700000001,user:7,100'"),
+        pytest.param("Requests\n" + "1,user:7\n" * 20, "got CSV", id="title"),
         ("key;size\nuser:7;100", "got CSV"),
     ],
 )
