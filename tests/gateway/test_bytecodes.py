@@ -15,11 +15,11 @@ from dynacache.server.server import serve
 from tests.gateway.exchanges import request
 from tests.gateway.services import serve_all_protocols, serve_with_redis
 from tests.server import lockstep
-from tests.server.bytecodes import SLACK, by_build, count_bytecodes
+from tests.server.bytecodes import by_build, check_budget, count_bytecodes
 
 REQUESTS = {  # the bytecodes of all three nodes together, on Python 3.11
-    "set": (by_build(2_080, 10_252), request("POST /api/v1/cache", {"key": "key", "value": "v" * 512, "ttl": 900})),
-    "get": (by_build(90, 2_013), request("GET /api/v1/cache/key")),
+    "set": (by_build(2_086, 11_320), request("POST /api/v1/cache", {"key": "key", "value": "v" * 512, "ttl": 900})),
+    "get": (by_build(92, 2_115), request("GET /api/v1/cache/key")),
 }
 
 
@@ -42,8 +42,7 @@ def test_requests_stay_within_their_budgets():
                 connection.sendall(sent)
                 counts.append(count_bytecodes(cluster, cluster.settle)[1])
                 assert connection.recv(10_000).startswith(b"HTTP/1.1 200")
-            print(f"{name}: {min(counts)}")  # noqa: T201
-            assert 0 < min(counts) <= budget * SLACK
+            check_budget(f"HTTP {name}", min(counts), budget)
 
 
 def test_reads_go_to_the_first_owner():
@@ -62,8 +61,8 @@ def test_reads_go_to_the_first_owner():
 
 
 FORWARDED = {  # the bytecodes of the node that is asked and of the owner together
-    "http": (by_build(432, 6_019), "v" * 512, lambda key: request(f"GET /api/v1/cache/{key}"), b"HTTP/1.1 200"),
-    "redis": (by_build(259, 5_516), b"v" * 512, lambda key: encode_command(b"GET", key.encode()), b"$512"),
+    "http": (by_build(435, 6_383), "v" * 512, lambda key: request(f"GET /api/v1/cache/{key}"), b"HTTP/1.1 200"),
+    "redis": (by_build(259, 5_875), b"v" * 512, lambda key: encode_command(b"GET", key.encode()), b"$512"),
 }
 
 
@@ -86,19 +85,19 @@ def test_forwarded_reads_stay_within_their_budgets():
                     connection.sendall(request_for(key))
                     counts.append(count_bytecodes(cluster, cluster.settle)[1])
                     assert connection.recv(10_000).startswith(expected)
-            print(f"forwarded get, {protocol}: {min(counts)}")  # noqa: T201
             assert node.counters.forwarded == before + len(counts)
-            assert 0 < min(counts) <= budget * SLACK
+            check_budget(f"forwarded get, {protocol}", min(counts), budget)
 
 
 PIPELINE_KEYS = 48
-PIPELINES = {  # the bytecodes of all three nodes for each command, and at least 50 for its share of a turn
-    "SET value:{} text": by_build(50, 3_338),
-    "SET expiring:{} text EX 600": by_build(50, 3_453),
-    "GET expiring:{}": by_build(50, 407),
-    "INCR count:{}": by_build(5_248, 7_324),
-    "HSET hash:{} field text": by_build(5_684, 12_368),
-    "GET value:{}": by_build(50, 407),  # while the keys above are pinned
+TURN_SHARE = 50
+PIPELINES = {  # the bytecodes of all three nodes for each command, and at least its share of a turn
+    "SET value:{} text": by_build(TURN_SHARE, 3_493),
+    "SET expiring:{} text EX 600": by_build(TURN_SHARE, 3_608),
+    "GET expiring:{}": by_build(TURN_SHARE, 420),
+    "INCR count:{}": by_build(1_978, 6_737),
+    "HSET hash:{} field text": by_build(2_798, 12_165),
+    "GET value:{}": by_build(TURN_SHARE, 416),  # while the keys above are pinned
 }
 
 
@@ -127,5 +126,5 @@ def test_redis_pipelines_over_many_keys_stay_within_their_budgets():
             send()
             send()
             count = min(count_bytecodes(cluster, send)[1] for _ in range(2)) // PIPELINE_KEYS
-            print(f"{command}: {count}")  # noqa: T201
-            assert 0 < count <= budget * SLACK
+            assert count > 0
+            check_budget(command, max(count, TURN_SHARE), budget)

@@ -5,11 +5,25 @@ import sys
 from dynacache.extensions.loading import is_compiled
 
 SLACK = 1.15
+OUTDATED_SHARE = 0.7
 
 
 def by_build(compiled, pure):
     """Return this build's budget. A build without the compiled loop, as on macOS, has that of pure Python."""
     return compiled if is_compiled("dynacache.compiled.loop") else pure
+
+
+def check_budget(name, count, budget):
+    """Fail above a budget, and also far below it, where the budget would no longer notice the loss of a fast path."""
+    print(f"{name}: {count}")  # noqa: T201
+    assert count <= budget * SLACK, f"{name} takes {count:,} bytecodes, and its budget is {budget:,}"
+    if _has_measured_build():
+        assert count >= budget * OUTDATED_SHARE, f"{name} takes {count:,} bytecodes; lower its budget of {budget:,}"
+
+
+def _has_measured_build():
+    """Later Pythons need fewer bytecodes, and so does a compiled build without the loop."""
+    return sys.version_info[:2] == (3, 11) and is_compiled() == is_compiled("dynacache.compiled.loop")
 
 
 def count_bytecodes(cluster, operation):
