@@ -1,11 +1,13 @@
-"""Prints what each fast path gains: `python -m tests.measure.fast_paths`. Run it on an idle machine.
+"""Prints what each fast path gains: `python -m tests.measure.fast_paths [ROUNDS]`. Run it on an idle machine.
 
 The gain is the CPU time of all nodes without the path over their time with it: the median of alternating rounds.
 """
 
 import itertools
+import math
 import socket
 import statistics
+import sys
 import time
 from functools import partial
 from unittest.mock import patch
@@ -36,7 +38,6 @@ ROUNDS = 41
 CALLS = 20
 VALUE = b"v" * 512
 KEYS = [b"key:%d" % number for number in range(100)]
-SHARED_KEYS = [b"shared:%d" % number for number in range(16)]
 
 
 class NodeTime:
@@ -47,6 +48,11 @@ class NodeTime:
         self.seconds += -time.thread_time() if is_starting else time.thread_time()
 
 
+class GeneralMerges(NoOverwrites):
+    def merge(self, *arguments):
+        return iter(super().merge(*arguments))  # the direct write needs an iterator
+
+
 def exchange(cluster, connection, data, reply_start, count):
     connection.sendall(data)
     cluster.settle()
@@ -55,10 +61,13 @@ def exchange(cluster, connection, data, reply_start, count):
 
 
 def node_seconds(cluster, load, patches):
-    cluster.on_nodes = used = NodeTime()
     with pytest.MonkeyPatch.context() as patcher:
         for each in patches:
             patcher.setattr(*each)
+        for server in cluster.servers:
+            server.loop.turn([])  # the direct write looks at the node again only after a turn
+        used = NodeTime()
+        patcher.setattr(cluster, "on_nodes", used)
         for _ in range(CALLS):
             load()
             cluster.settle()
@@ -69,78 +78,92 @@ def load_value():
     return VALUE
 
 
-def cases(cluster, cache, http, redis):
+def pipeline(cluster, redis, commands, reply_start):
+    """Return a load that sends some Redis commands at once."""
+    data = b"".join(encode_command(*command) for command in commands)
+    return partial(exchange, cluster, redis, data, reply_start, len(commands))
+
+
+def no_loop(cluster):
+    return [(cluster, "compiled_loops", [])]
+
+
+def read_cases(cluster, cache, http, redis):
     """Return each path's load, and the patches that turn it off."""
-    sets = b"".join(encode_command(b"SET", key, VALUE) for key in KEYS[:16])
-    gets = b"".join(encode_command(b"GET", key) for key in KEYS[:16])
-    redis_sets = partial(exchange, cluster, redis, sets, b"+OK", 16)
-    redis_gets = partial(exchange, cluster, redis, gets, b"$512", 16)
-    increments = b"".join(encode_command(b"INCR", b"count:" + key) for key in KEYS[:16])
-    redis_increments = partial(exchange, cluster, redis, increments, b":", 16)
-    http_get = partial(exchange, cluster, http, request("GET /api/v1/cache/text"), b"HTTP/1.1 200", 1)
-    set_many = partial(cache.set_many, dict.fromkeys(KEYS, VALUE))
-    no_direct = [(DirectReads, "read", lambda *_: None), (LocalReader, "get", lambda *_: None)]
-    new_keys = map(str, itertools.count())
-    no_first_cell = [(fast_paths, "enabled", False)]
-    no_first_cell += [(each, "is_first_write", lambda _: False) for each in (replica, overwrites)]
-    no_updates = [(server.node.dispatcher, "serve_update", lambda *_: False) for server in cluster.servers]
-
-    def through_two_nodes():
-        cache.delete_many(SHARED_KEYS)
-        exchange(cluster, redis, b"".join(encode_command(b"SET", key, VALUE) for key in SHARED_KEYS), b"+OK", 16)
-
-    set_many()
+    cache.set_many(dict.fromkeys(KEYS, VALUE))
     cache.set("text", "v" * 512)
     session = cache.hash("session")
     for number in range(5):
         session.set(f"field{number}", "v" * 20)
+    redis_gets = pipeline(cluster, redis, [(b"GET", key) for key in KEYS[:16]], b"$512")
+    http_get = partial(exchange, cluster, http, request("GET /api/v1/cache/text"), b"HTTP/1.1 200", 1)
+    no_python = [(DirectReads, "read", lambda *_: None), (LocalReader, "get", lambda *_: None)]
+    no_direct = no_python + no_loop(cluster)
     return {
-        "nothing, as a control": (set_many, []),
+        "nothing, as a control": (session.get_all, []),
         "direct read": (partial(cache.get, "text"), no_direct),
         "direct read of a cached function": (cache.cached(ttl=900)(load_value), no_direct),
-        "direct read of a Redis pipeline": (redis_gets, no_direct),
-        "direct read of a hash": (session.get_all, no_direct),
+        "direct read of a hash": (session.get_all, no_python),
+        "compiled loop": (redis_gets, no_loop(cluster)),
         "plain quorum get": (partial(cache.get, "text", level="quorum"), [(FastPath, "get", lambda *_: False)]),
+        "HTTP shortcuts": (http_get, [(Shortcuts, "start", lambda *_: None), *no_loop(cluster)]),
+    }
+
+
+def write_cases(cluster, cache, http, redis):
+    servers = cluster.servers
+    set_many = partial(cache.set_many, dict.fromkeys(KEYS, VALUE))
+    increment = partial(cache.increment, "count")
+    redis_increments = pipeline(cluster, redis, [(b"INCR", b"count:" + key) for key in KEYS[:16]], b":")
+    new_keys = map(str, itertools.count())
+    no_first_cell = [(fast_paths, "enabled", False)]
+    no_first_cell += [(each, "is_first_write", lambda _: False) for each in (replica, overwrites)]
+    no_direct_write = [(server.node.direct_writes, "log", NoDirectWrites()) for server in servers]
+    no_updates = [(server.node.dispatcher, "serve_update", lambda *_: False) for server in servers]
+
+    def first_overwrites():
+        keys = [next(new_keys).encode() for _ in range(16)]
+        with patch.object(cluster, "on_nodes", lambda _: None):
+            cache.set_many(dict.fromkeys(keys, VALUE))
+            cluster.settle()
+        pipeline(cluster, redis, [(b"SET", key, VALUE) for key in keys], b"+OK")()
+
+    set_many()
+    return {
+        "direct write": (partial(cache.set, "text", VALUE), no_direct_write),
         "plain set": (partial(set_many, level="one"), [(FastPath, "set", lambda *_: False)]),
-        "overwrites": (set_many, [(server.node.engine, "overwrites", NoOverwrites()) for server in cluster.servers]),
-        "dominance": (through_two_nodes, [(packed, "dominating", lambda *_: None)]),
-        "successors": (partial(cache.increment, "count"), [(overwrites, "successor", lambda *_: None)]),
+        "overwrites": (set_many, [(server.node.engine, "overwrites", GeneralMerges()) for server in servers]),
+        "dominance": (first_overwrites, [(packed, "dominating", lambda *_: None)]),
+        "successors": (increment, [(overwrites, "successor", lambda *_: None)]),
         "first cell": (lambda: cache.increment(next(new_keys), ttl=60), no_first_cell),
-        "direct updates": (redis_increments, no_updates),
+        "direct additions": (redis_increments, no_updates),
+        "lone addition": (increment, [(server.loop, "backlog_until_s", math.inf) for server in servers]),
         "inside functions": (partial(cache.hash("hash").set, "field", VALUE), [(fast_paths, "enabled", False)]),
-        "inline Redis commands": (redis_sets, [(InlineCommands, "start", lambda *_: 0)]),
-        "HTTP shortcuts": (http_get, [(Shortcuts, "start", lambda *_: None)]),
+        "inline Redis commands": (redis_increments, [(InlineCommands, "start", lambda *_: 0)]),
     }
 
 
 def forwarded_cases(cluster, cache, http, redis):
     """The same for keys of which the first of four nodes holds no replica."""
     view = cluster.servers[0].node.cluster
-    keys = [key for key in KEYS if not view.routes.route(partition_of_key(key, view.partition_shift)).is_owner][:16]
-    cache.set_many(dict.fromkeys(keys, VALUE))
-    get = partial(exchange, cluster, redis, encode_command(b"GET", keys[0]), b"$512", 1)
-    gets = partial(exchange, cluster, redis, b"".join(encode_command(b"GET", key) for key in keys), b"$512", len(keys))
+    names = [*KEYS, *(b"hash:" + key for key in KEYS)]
+    remote = [key for key in names if not view.routes.route(partition_of_key(key, view.partition_shift)).is_owner]
+    cache.set(remote[0], VALUE)
+    for key in remote[-16:]:
+        cache.hash(key).set("field", b"value")
+    get = pipeline(cluster, redis, [(b"GET", remote[0])], b"$512")
+    field_gets = pipeline(cluster, redis, [(b"HGET", key, b"field") for key in remote[-16:]], b"value")
+    not_relayed = partial(without_loop, cluster, get)
     return {
-        "unreserved get": (get, [(ReplySizes, "is_elsewhere", lambda *_: False)]),
-        "answers to forwarded reads": (gets, [(FastPath, "answer_forwarded", lambda *_: [])]),
+        "relayed get": (get, no_loop(cluster)),
+        "unreserved get": (not_relayed, [(ReplySizes, "is_elsewhere", lambda *_: False)]),
+        "answers to forwarded reads": (field_gets, [(FastPath, "answer_forwarded", lambda *_: [])]),
     }
 
 
-def loop_cases(cluster, cache, http, redis):
-    """The same through the compiled loop. The first of four nodes holds one key, and lacks the other."""
-    cluster.use_compiled_loops()
-    view = cluster.servers[0].node.cluster
-    by_owner = {view.routes.route(partition_of_key(key, view.partition_shift)).is_owner: key for key in KEYS}
-    cache.set_many(dict.fromkeys(by_owner.values(), VALUE))
-    local_gets = partial(exchange, cluster, redis, encode_command(b"GET", by_owner[True]) * 16, b"$512", 16)
-    remote_get = partial(exchange, cluster, redis, encode_command(b"GET", by_owner[False]), b"$512", 1)
-    no_loop = [(cluster, "compiled_loops", [])]
-    no_direct_write = [(server.node.direct_writes, "log", NoDirectWrites()) for server in cluster.servers]
-    return {
-        "compiled loop": (local_gets, no_loop),
-        "relayed get": (remote_get, no_loop),
-        "direct write": (partial(cache.set, "text", VALUE), no_direct_write),
-    }
+def without_loop(cluster, load):
+    with patch.object(cluster, "compiled_loops", []):
+        load()
 
 
 def marker_cases(cluster, cache, http, redis):
@@ -152,17 +175,16 @@ def marker_cases(cluster, cache, http, redis):
     return {"age and tags": (partial(cache.increment, "count"), [(markers, "age_and_tags", lambda _: (0, []))])}
 
 
-def measure(node_count, cases_of):
+def measure(node_count, cases_of, rounds):
     with patch.object(lockstep, "serve", serve_all_protocols), lockstep.lockstep(node_count) as (cluster, cache):
         lockstep.prepare(cluster)
+        cluster.use_compiled_loops()
         http, redis = (socket.create_connection(service.address, 30) for service in cluster.servers[0].services)
         for name, (load, off) in cases_of(cluster, cache, http, redis).items():
-            gains = [node_seconds(cluster, load, off) / node_seconds(cluster, load, []) for _ in range(ROUNDS)]
-            print(f"{name}: {statistics.median(gains):.2f}")  # noqa: T201
+            gains = [node_seconds(cluster, load, off) / node_seconds(cluster, load, []) for _ in range(rounds)]
+            print(f"{name}: {statistics.median(gains):.2f}", flush=True)  # noqa: T201
 
 
 if __name__ == "__main__":
-    measure(3, cases)
-    measure(3, marker_cases)
-    measure(4, forwarded_cases)
-    measure(4, loop_cases)
+    for node_count, cases_of in ((3, read_cases), (3, write_cases), (3, marker_cases), (4, forwarded_cases)):
+        measure(node_count, cases_of, int(sys.argv[1]) if sys.argv[1:] else ROUNDS)
