@@ -120,7 +120,7 @@ def test_errors_are_listed_under_their_base_class() -> None:
         ("guides/inspecting.md", "Miss reasons", [reason.name.lower() for reason in MissReason]),
         ("guides/namespaces.md", "Settings", NAMESPACE_SETTINGS),
         ("operations/memory.md", "Eviction policies", EVICTION_POLICIES),
-        ("reference/scenarios.md", "All kinds", KINDS),
+        ("reference/scenarios.md", "Faults", KINDS),
     ],
     ids=["levels", "miss reasons", "namespace settings", "eviction policies", "faults"],
 )
