@@ -28,20 +28,20 @@ from docs.measure.tables import TITLES, compared, markdown, number, quotient, wr
 from dynacache.bench.aged.run import measure_aged
 from dynacache.bench.application import run_calls, run_rows
 from dynacache.bench.application_servers import plain_servers
-from dynacache.bench.capacity import capacity_job, cpu_us_of
 from dynacache.bench.failover.our_system import Dynacache
 from dynacache.bench.failover.run import measure_failover
 from dynacache.bench.hit_ratio import measure_hit_ratio
 from dynacache.bench.http_api import measure_http
+from dynacache.bench.load.generator import fill
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.overload.run import measure_overload
 from dynacache.bench.replay import run_replay
 from dynacache.bench.report import log
-from dynacache.bench.rounds import Calls, changed, run_checked, run_rounds
+from dynacache.bench.rounds import Calls, changed, cluster_job, run_checked, run_rounds, summarise
 from dynacache.bench.running import run_tool
 from dynacache.bench.server_overhead import measure_servers
-from dynacache.bench.systems import rival_programs
-from dynacache.bench.throughput import filled_jobs
+from dynacache.bench.systems import our_cluster, rival_programs
+from dynacache.bench.throughput import filled_jobs, load_fields
 from dynacache.cli.output import plural
 from dynacache.extensions.loading import build_name
 from dynacache.harness.processes import terminate_as_exit
@@ -224,13 +224,15 @@ def capacity(run: Run) -> _Tables:
     options = run.options(rounds=3, seconds=1.0, read_level="one")
     cpu_us = {}
     for size in (small, large):  # one cluster at a time, because they would share the cores
-        with capacity_job(attrs.evolve(options, nodes=size)) as job:
+        with our_cluster(attrs.evolve(options, nodes=size)) as cluster:
+            job = cluster_job(options, cluster, **load_fields(options) | {"value_bytes": 1024})
+            fill(job)
             jobs = {
                 load: attrs.evolve(job, read_share=0.8, connections=per_node * size or 1, depth=depth)
                 for load, (per_node, depth) in _LOADS.items()
             }
             (found,) = run_rounds({f"{size} nodes": jobs}, options.rounds_wanted, run_checked).values()
-        cpu_us[size] = {load: cpu_us_of(outcomes) for load, outcomes in found.items()}
+        cpu_us[size] = {load: summarise(outcomes).server_cpu_us or 0.0 for load, outcomes in found.items()}
     rows = []
     for load in _LOADS:
         small_us, large_us = (number(cpu_us[size][load]) for size in (small, large))

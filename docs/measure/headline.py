@@ -8,7 +8,7 @@ import math
 from docs.measure.tables import Row, markdown, number, quotient, read_rows, value_of
 from dynacache.bench.aged.run import ROOMY
 from dynacache.bench.application_calls import CACHED_MIX
-from dynacache.bench.capacity import nodes_for, rate_per_node
+from dynacache.bench.capacity.run import nodes_for, rate_per_node
 
 USUAL_LOAD = "16 connections per node"
 """The load on which the recommendation rests."""

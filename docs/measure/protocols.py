@@ -1,4 +1,4 @@
-"""The CPU time of all nodes for one request of each protocol, counted as `dynacache bench --capacity` does.
+"""The CPU time of all nodes for one request of each protocol.
 
 One caller sends one request at a time. Native and Redis Cluster clients send it to the key's owner. The other
 protocols send it to a random node, as a load balancer does.

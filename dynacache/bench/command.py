@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dynacache.bench import anti_entropy, soak, trials
 from dynacache.bench.aged.run import measure_aged
 from dynacache.bench.application import measure_application
-from dynacache.bench.capacity import measure_capacity
+from dynacache.bench.capacity.run import measure_capacity
 from dynacache.bench.churn import measure_churn
 from dynacache.bench.collections.run import measure_types
 from dynacache.bench.expiry import measure_expiry

@@ -86,7 +86,9 @@ class BenchOptions:
     types: _Benchmark = False
     """Speed, wire size and memory use of collections of 10, 1,000 and 100,000 members. Includes Redis if installed."""
     capacity: _Benchmark = False
-    """CPU time per read and write, and the nodes needed for each --rate (100,000 and 1,000,000 requests per second)."""
+    """CPU time per request of each protocol, and the nodes needed for each --rate (100,000 and 1,000,000 requests per
+    second). One node gets a core to itself. Redis and HTTP requests use the default levels.
+    """
     near_cache: _Benchmark = False
     """A near-cache hit beside a redis-py `get`, and the spread of a hot key's reads. Needs redis-server and the `bench`
     extra.

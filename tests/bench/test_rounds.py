@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from dynacache.bench.capacity import nodes_for
+from dynacache.bench.capacity.run import nodes_for
 from dynacache.bench.expiry import lateness_of
 from dynacache.bench.load.job import Outcome
 from dynacache.bench.report import Target, table, with_targets

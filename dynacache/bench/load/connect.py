@@ -44,13 +44,18 @@ def connect(job: Job, target: int, stack: contextlib.ExitStack) -> socket.socket
     return _open(job, target, stack)[0]
 
 
-def routed(job: Job) -> Job:
-    """Ask the job's first target for the topology, and route each partition to its first replica, as clients do."""
+def member_table(job: Job) -> MemberTable:
+    """Ask the job's first target for the topology. Raises UnavailableError."""
     with contextlib.ExitStack() as stack:
         try:
-            table = MemberTable.from_wire(_open(job, 0, stack)[1])
+            return MemberTable.from_wire(_open(job, 0, stack)[1])
         except OSError as error:
             raise UnavailableError(f"cannot reach {format_address(*job.targets[0])}: {error}") from error
+
+
+def routed(job: Job) -> Job:
+    """Route each partition to its first replica, as clients do."""
+    table = member_table(job)
     by_partition = Placement.from_table(table).owners_by_partition
     names = sorted({node_id for owners in by_partition for node_id in owners})
     targets = tuple((table.entries[node_id].host, table.entries[node_id].port) for node_id in names)
@@ -61,7 +66,7 @@ def _open(job: Job, target: int, stack: contextlib.ExitStack) -> tuple[socket.so
     """Return a connection, and the member table that a node sends after the handshake."""
     connected = stack.enter_context(socket.create_connection(job.targets[target], job.timeout_s))
     connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    if job.dialect == "redis":
+    if job.dialect != "dynacache":
         return connected, None
     if job.tls_ca:
         context = client_context(job.tls_ca)

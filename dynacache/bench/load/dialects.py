@@ -1,10 +1,11 @@
-"""Encode requests and classify replies, for the dynacache protocol and for RESP.
+"""Encode requests and classify replies, for the dynacache protocol, RESP and HTTP.
 
 The Redis equivalent of a quorum write is SET followed by WAIT 1: the primary and one replica have the value.
 """
 
 from collections.abc import Sequence
 
+from dynacache.bench.load.http import HttpDialect
 from dynacache.bench.load.job import Batch, Job
 from dynacache.bench.load.requests import Request, payload_of
 from dynacache.bench.load.resp import CONFIRMATION, READ, UNCONFIRMED, WRITE, RespReader, encode_command
@@ -124,4 +125,8 @@ class RedisDialect:
         return b"-" in data or b":0" in data
 
 
-DIALECTS: dict[str, type[DynacacheDialect | RedisDialect]] = {"dynacache": DynacacheDialect, "redis": RedisDialect}
+DIALECTS: dict[str, type[DynacacheDialect | RedisDialect | HttpDialect]] = {
+    "dynacache": DynacacheDialect,
+    "redis": RedisDialect,
+    "http": HttpDialect,
+}

@@ -18,6 +18,7 @@ import attrs
 
 from dynacache.bench.load.connect import connect
 from dynacache.bench.load.dialects import DEPTH_LIMIT, DIALECTS, FramesReader
+from dynacache.bench.load.http import HttpReader
 from dynacache.bench.load.job import Batch, Job, Outcome, percentile
 from dynacache.bench.load.polling import Poller
 from dynacache.bench.load.requests import Request, requests_for
@@ -62,7 +63,13 @@ def _feed(job: Job, requests: list[Request]) -> Iterator[Batch]:
 class _Lane:
     """One connection."""
 
-    def __init__(self, opened: socket.socket, feed: Iterator[Batch], reader: FramesReader | RespReader, poller: Poller):
+    def __init__(
+        self,
+        opened: socket.socket,
+        feed: Iterator[Batch],
+        reader: FramesReader | RespReader | HttpReader,
+        poller: Poller,
+    ):
         self.descriptor = opened.fileno()
         self.receive = opened.recv
         self.send = opened.send
@@ -110,8 +117,10 @@ class _Lane:
 class Run:
     """One run of a job. Counts, latencies and CPU time all cover the same interval, which starts after the warm-up."""
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: Job, arrivals: Iterator[tuple[int, float]] | None = None) -> None:
         self.job = job
+        self._arrivals = arrivals or zip(itertools.cycle(range(job.connections)), itertools.repeat(1.0))
+        """Open loop: each request's connection, and the time until the next as a multiple of the mean."""
         self.requests = 0
         self.parsed: Counter[str] = Counter()
         """Outcomes of the replies that were parsed, which include all that are not ``ok``."""
@@ -209,14 +218,15 @@ class Run:
     def _open_loop(self) -> int:
         """Return the number of requests that were never answered."""
         clock = time.perf_counter
-        lanes = itertools.cycle(self._lanes.values())
+        lanes = list(self._lanes.values())
         interval_s = 1 / self.job.rate
         due_s = heard_s = clock()
         while self._goes_on(now_s := clock()):
             while due_s <= now_s:
                 self._lateness_s.append(now_s - due_s)
-                next(lanes).submit(due_s)
-                due_s += interval_s
+                position, gap = next(self._arrivals)
+                lanes[position].submit(due_s)
+                due_s += gap * interval_s
             if self._receive(max(0.0, due_s - clock())):
                 heard_s = clock()
             else:
@@ -242,7 +252,7 @@ class Run:
                 raise ConnectionError("a server closed a connection during the run")
             now_s = time.perf_counter()
             for rid, outcome in lane.reader.feed(data):
-                rid = rid or next(iter(lane.in_flight))  # Redis replies in order, without ids
+                rid = rid or next(iter(lane.in_flight))  # Redis and HTTP reply in order, without ids
                 due_s = lane.in_flight.pop(rid)
                 lane.free_ids.append(rid)
                 if lane.waiting:

@@ -13,7 +13,7 @@ class Job:
     """One run of the load generator."""
 
     dialect: str
-    """``dynacache`` or ``redis``."""
+    """``dynacache``, ``redis`` or ``http``."""
     targets: tuple[tuple[str, int], ...]
     """Host and port of each server; connections are spread over them in turn."""
     connections: int = 50

@@ -1,0 +1,1 @@
+"""`dynacache bench --capacity`: the nodes that a request rate needs."""

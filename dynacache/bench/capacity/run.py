@@ -1,0 +1,131 @@
+"""Finds the request rate at which a node with its own core is 60% busy, and from it the size of a cluster.
+
+The other nodes of a large cluster soon saturate their shared cores. So it gets two estimates:
+
+- *Scaled*: the curve of three nodes, times the ratio of both clusters' CPU use at the larger one's highest rate. This
+  is somewhat optimistic, because in a busy cluster of three, more writes share their messages.
+- *Extended*: the line through its own two highest rates. This is pessimistic, because a request costs less at a busier
+  node.
+"""
+
+import itertools
+import math
+import statistics
+from collections.abc import Sequence
+
+import attrs
+
+from dynacache.bench.capacity.one_node import Measure, Point, cores, pinned_cluster, protocol_load
+from dynacache.bench.options import BenchOptions
+from dynacache.bench.report import log, table
+from dynacache.cli.output import Result
+
+LOADS = {"native": "dynacache", "Redis, behind a balancer": "redis", "HTTP, behind a balancer": "http"}
+"""The dialect of each load."""
+
+_FIRST_RATE = 125.0
+_STEP_FACTOR = 1.8
+_STEPS_LIMIT = 12
+_LEAST_PART = 0.2
+_RATES = (100_000.0, 1_000_000.0)
+_CORE_SHARE = 0.6
+"""The share of its core that the busiest node may use."""
+_SKEW = 1.25
+"""The load of the busiest node over the mean."""
+_REPLICAS = 3
+
+
+def nodes_for(requests_per_s: float, cpu_us: float) -> int:
+    """Return the nodes that serve a rate with one of them down, if a request costs all nodes together ``cpu_us``."""
+    cores = requests_per_s * cpu_us / 1e6
+    return max(_REPLICAS, math.ceil(cores * _SKEW / _CORE_SHARE)) + 1
+
+
+def rate_per_node(cpu_us: float) -> float:
+    """Return the requests per second to plan for each node, if a request costs all nodes together ``cpu_us``."""
+    return 1e6 / cpu_us * _CORE_SHARE / _SKEW
+
+
+def rate_at(curve: Sequence[Point], core_share: float) -> float:
+    """Return the rate at which a curve of two or more points reaches a share of the core, between or beyond them."""
+    pairs = list(itertools.pairwise(curve))
+    low, high = next(((low, high) for low, high in pairs if high.core_share >= core_share), pairs[-1])
+    if high.core_share <= low.core_share or high.rate <= low.rate or core_share <= low.core_share:
+        return high.rate * core_share / high.core_share
+    return low.rate + (core_share - low.core_share) * (high.rate - low.rate) / (high.core_share - low.core_share)
+
+
+def scaled_rate(curve: Sequence[Point], of_three: Sequence[Point]) -> float:
+    """Return the scaled estimate. Both curves were measured at the same steps."""
+    step = min(len(curve), len(of_three)) - 1
+    growth = (curve[step].core_share / curve[step].rate) / (of_three[step].core_share / of_three[step].rate)
+    return rate_at(of_three, _CORE_SHARE / growth)
+
+
+@attrs.frozen
+class _Costs:
+    """One load on one cluster."""
+
+    curves: list[list[Point]]
+    """One for each round."""
+    read_us: float
+    write_us: float
+    """The cost of each kind alone, at its rate in the mix. Both include the node's background work."""
+
+
+def _curve(measure: Measure, read_share: float) -> list[Point]:
+    """Raise the rate until the node is busy enough, or the other cores are too busy. The first two points count."""
+    curve: list[Point] = []
+    for step in range(_STEPS_LIMIT):
+        point = measure(_FIRST_RATE * _STEP_FACTOR**step, read_share)
+        if point.is_distorted and len(curve) >= 2:
+            break
+        if point.is_distorted:
+            log("a low rate was not served in time, so the result is unreliable")
+        curve.append(point)
+        if len(curve) >= 2 and (point.is_distorted or point.core_share >= _CORE_SHARE):
+            break
+    return curve
+
+
+def _costs_of(measure: Measure, read_share: float, rounds: int) -> _Costs:
+    for _ in range(2):  # a node works out each partition's route when it first needs it
+        measure(2 * _FIRST_RATE, read_share)
+    curves = [_curve(measure, read_share) for _ in range(rounds)]
+    rate = curves[-1][-1].rate
+    reads = measure(rate * max(read_share, _LEAST_PART), 1.0)
+    writes = measure(rate * max(1 - read_share, _LEAST_PART), 0.0)
+    return _Costs(curves, *(1e6 * each.core_share / each.rate for each in (reads, writes)))
+
+
+def _costs(options: BenchOptions, read_share: float) -> dict[str, _Costs]:
+    found = {}
+    with pinned_cluster(options) as cluster:
+        for load, dialect in LOADS.items():
+            log(f"{options.nodes} nodes: {load}")
+            with protocol_load(options, cluster, dialect) as measure:
+                found[load] = _costs_of(measure, read_share, options.rounds_wanted)
+    return found
+
+
+def measure_capacity(options: BenchOptions) -> Result:
+    """Run the benchmark. Raises StartFailed."""
+    share = 0.8 if options.read_share is None else options.read_share
+    if not cores()[0]:
+        log("a node cannot have a core to itself here, so the result is unreliable")
+    found = _costs(options, share)
+    of_three = _costs(attrs.evolve(options, nodes=_REPLICAS), share) if options.nodes > _REPLICAS else found
+    rows = []
+    for load, costs in found.items():
+        scaled = list(map(scaled_rate, costs.curves, of_three[load].curves))
+        extended = [rate_at(curve, _CORE_SHARE) for curve in costs.curves]
+        mix_us, extended_us = (1e6 * _CORE_SHARE / statistics.median(rates) for rates in (scaled, extended))
+        row: dict[str, object] = {"load": load}
+        cpu_us = {"read_cpu_us": costs.read_us, "write_cpu_us": costs.write_us, "mix_cpu_us": mix_us}
+        row |= {name: round(each, 1) for name, each in cpu_us.items()}
+        for rate in options.rate or _RATES:
+            row[f"nodes_for_{rate:.0f}"] = nodes_for(rate, mix_us)
+            row[f"most_for_{rate:.0f}"] = nodes_for(rate, max(mix_us, extended_us))
+        rows.append(row)
+    title = f"CPU time of all nodes per request, at {_CORE_SHARE:.0%} of a core each; the mix has {share:.0%} reads"
+    return Result({"capacity": rows}, tables=(table(title, rows),))
