@@ -21,7 +21,7 @@ from dynacache.client.patterns.loading.near_hits import peek
 from dynacache.client.patterns.loading.policy import LoadOptions, Policy
 from dynacache.client.patterns.loading.statistics import LoadStatistics
 from dynacache.client.patterns.methods import as_method
-from dynacache.client.patterns.operations import Operations
+from dynacache.client.patterns.operations import LOST, Operations
 from dynacache.client.patterns.results.annotation_checks import Expectation
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Runtime, Steps
@@ -37,6 +37,7 @@ Done = TypeVar("Done", covariant=True)
 _NOT_CACHED: Final = "is not cached when its arguments give no key or tags"
 _NOT_INVALIDATED: Final = "has no result to invalidate for arguments that give no key"
 _ALL_INVALIDATED: Final = "drops all its results when an invalidation's arguments give no key"
+_OBJECT_UNKNOWN: Final = "drops all its results when it is invalidated without its object"
 _GUESSES: Final = "sends many deletes for each invalidation, because it guesses the types of its arguments"
 
 Start = Callable[[Runtime | None], Steps[Any]]
@@ -233,7 +234,7 @@ class Caching:
         """Return the methods of `CachedFunction`."""
         mark = self.driver.mark
         return Operations(
-            key=self.keys.key_of_some,
+            key=self.key,
             invalidate=mark(self.invalidate),
             refresh=mark(self.refresh),
             many=mark(self.many),
@@ -272,8 +273,28 @@ class Caching:
     def _invocation(self, key: Key, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Invocation:
         return Invocation(self.function, self.keys, key, args, kwargs, self.expectation, self._report_uncached)
 
+    def key(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Key:
+        """As `CachedFunction.key`. ``instance`` holds what a method is bound to, if it is."""
+        if self._lacks_object(instance, args, kwargs):
+            if self.keys.depends_on_object:
+                raise TypeError(self._advice("key"))
+            instance = (None,)
+        return self.keys.key_of_some(instance, *args, **kwargs)
+
+    def _lacks_object(self, instance: tuple[Any, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        receiver = self.keys.receiver
+        return instance is LOST and receiver.may_be_omitted(args, kwargs) and not receiver.may_be_given(args, kwargs)
+
+    def _advice(self, operation: str) -> str:
+        receiver, *others = self.keys.signature.parameters
+        arguments = ", ".join([receiver, *(f"{name}=..." for name in others if name in self.keys.keyed)])
+        call = f"{receiver}.{self.function.__name__}.{operation}({arguments})"
+        return f"the method is unbound or another decorator has wrapped it, so pass the object, as in {call}"
+
     def refresh(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
-        """As `CachedFunction.refresh`. ``instance`` holds what a method is bound to, if it is."""
+        """As `CachedFunction.refresh`."""
+        if self._lacks_object(instance, args, kwargs):
+            raise TypeError(self._advice("refresh"))
         args = (*instance, *args)
         invocation = self._invocation(self.keys.key(args, kwargs), args, kwargs)
         return self.driver.load(functools.partial(refresh_steps, self.requests, invocation, self.policy))
@@ -282,6 +303,10 @@ class Caching:
         """As `CachedFunction.many`."""
         items = checked_items("items", items, loader)
         arguments = ItemArguments(self.keys.signature, self.keys.keyed, instance, shared)
+        if instance is LOST and self.keys.depends_on_object:
+            for item in items:
+                if not self.keys.receiver.may_be_given(*arguments.of(item)):
+                    raise TypeError("many: a decorator has wrapped the method, so begin each item with the object")
         keys = {item: self.key_of(*arguments.of(item)) for item in items}
         for item, key in keys.items():
             if key is None:  # the function itself is not called, so it cannot report wrong arguments
@@ -295,8 +320,17 @@ class Caching:
 
     def invalidate(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
         """As `CachedFunction.invalidate`."""
+        may_lack_object = self._may_lack_object(instance, args, kwargs)
+        if may_lack_object and self.keys.needs_object:
+            if not (self.keys.prefix or self.keys.own_tag):
+                raise TypeError(self._advice("invalidate"))
+            self.warn_once(_OBJECT_UNKNOWN, self._advice("invalidate"))
+            return self._remove_all()
+        keys_for = functools.partial(
+            self.keys.keys_to_invalidate, args=args, kwargs=kwargs, warn=functools.partial(self.warn_once, _GUESSES)
+        )
         try:
-            keys = self.keys.keys_to_invalidate(instance, args, kwargs, functools.partial(self.warn_once, _GUESSES))
+            keys = self._keys_of_both_forms(keys_for, args, kwargs) if may_lack_object else keys_for(instance)
         except InvalidRequest as error:
             if self.keys.prefix:  # the arguments may stand for any of its results
                 self._report(_ALL_INVALIDATED, error)
@@ -305,12 +339,41 @@ class Caching:
             keys = []
         return self.remove(self.requests.invalidate, keys)
 
+    def _may_lack_object(self, instance: tuple[Any, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        keys = self.keys
+        if instance is LOST:
+            return keys.receiver.may_be_omitted(args, kwargs)
+        is_unbound = not instance and keys.is_method and bool(keys.owner)  # also behind a proxy, such as wrapt's
+        return is_unbound and self._lacks_object(LOST, args, kwargs)
+
+    def _keys_of_both_forms(
+        self, keys_for: Callable[[tuple[Any, ...]], list[Key]], args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> list[Key]:
+        """Return the keys for arguments whose first may be an ignored object, or None in its place, or neither."""
+        may_have_object = bool(args) and (args[0] is None or self.keys.receiver.may_be_given(args, kwargs))
+        if not may_have_object:
+            return keys_for((None,))
+        keys: list[Key] = []
+        errors = []
+        for instance in ((), (None,)):
+            try:
+                keys += keys_for(instance)
+            except (InvalidRequest, TypeError, AttributeError, LookupError) as error:  # that form was not meant
+                errors.append(error)
+        if not keys:
+            raise errors[0]
+        return keys
+
     def invalidate_all(self) -> Any:
         """As `CachedFunction.invalidate_all`."""
         if not self.keys.prefix:
             raise InvalidRequest("invalidate_all: this function has its own key; give it a tag, and invalidate that")
-        if self.keys.scope is not None:
-            return self.remove(self.requests.invalidate_tag, [self.keys.scope.name(self.keys.prefix)])
+        return self._remove_all()
+
+    def _remove_all(self) -> Any:
+        if tag := self.keys.own_tag:
+            scope = self.keys.scope
+            return self.remove(self.requests.invalidate_tag, [tag if scope is None else scope.name(tag)])
         escaped = re.sub(r"([*?\[\\])", r"\\\1", self.keys.prefix)
         return self.remove(self.requests.invalidate_pattern, [escaped + "*"])
 

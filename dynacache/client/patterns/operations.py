@@ -5,9 +5,17 @@ Each is a real function or method, because ``mock.create_autospec`` drops a func
 
 from collections.abc import Callable
 from types import MethodType
-from typing import Any
+from typing import Any, Final
 
 import attrs
+
+
+class _Lost(tuple[Any, ...]):
+    __slots__ = ()
+
+
+LOST: Final = _Lost()
+"""The empty ``instance`` of a method's operations once another decorator has copied them to its own wrapper."""
 
 
 @attrs.frozen
@@ -21,8 +29,8 @@ class Operations:
     invalidate_all: Callable[[], Any]
     statistics: Callable[[], Any]
 
-    def add_to(self, target: Any, *instance: object) -> None:
-        """Add them to a cached function, which may be bound to an instance."""
+    def add_to(self, target: Any, instance: tuple[Any, ...] = ()) -> None:
+        """Add them to a cached function. ``instance`` holds what it is bound to, if it is."""
         target.key = MethodType(self.key, instance)
         target.invalidate = MethodType(self.invalidate, instance)
         target.refresh = MethodType(self.refresh, instance)

@@ -258,7 +258,7 @@ def test_methods_of_every_kind_are_invalidated(cache, count):
         method.invalidate(2)
         assert [call for call, old in zip(calls, before, strict=True) if call[0](call[1]) != old] == [(method, 2)]
     with pytest.raises(TypeError, match="self: got int"):
-        Pages.plain.invalidate(2)
+        Pages.plain.invalidate(2, 1)
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ import hashlib
 import inspect
 import itertools
 import math
+import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, Protocol
 
@@ -24,9 +25,11 @@ from dynacache.client.patterns.keys.descriptions import (
 )
 from dynacache.client.patterns.keys.equivalents import enums_in, enums_with, forms_of, package_of
 from dynacache.client.patterns.keys.name_collisions import ClassNames, script_digest
+from dynacache.client.patterns.keys.receivers import Receiver
 from dynacache.client.patterns.keys.templates import Template
 from dynacache.client.patterns.keys.wrappers import ShiftCheck, may_shift_arguments
 from dynacache.client.patterns.loading.lifecycle import is_cancellation
+from dynacache.client.patterns.results.entries import method_tag
 from dynacache.errors import InvalidRequest
 from dynacache.versioning.attachments import TAGS_LIMIT
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
@@ -104,6 +107,10 @@ class KeyMaker:
                     "key: a lambda, partial, bound method or callable object has no name of its own, so it needs key="
                 )
             self.prefix = name_of(function) + "("
+        self.receiver = Receiver(function, self.signature, self.owner, self.keyed)
+        self.depends_on_object = self.receiver.name in self.keyed
+        self.own_tag = self._own_tag()
+        """The tag of all its results, if it needs one to drop them."""
         self._is_simple = key is None and not self.ignored and not self.is_method
         self.classes = ClassNames()
         self.script_digest = script_digest(function, self.ignored)
@@ -113,6 +120,18 @@ class KeyMaker:
         self._owner_class: type | None = None
         self._enums: dict[str, Sequence[type]] = {}
         """The declared enums of each parameter whose annotation has been evaluated."""
+
+    def _own_tag(self) -> Key:
+        """A scope may hash its keys, so that no pattern finds them. A pattern for a chosen key could match others."""
+        if self.prefix:
+            return "" if self.scope is None else self.prefix
+        may_lose_object = self.owner and self.is_method and self.depends_on_object
+        return method_tag(name_of(self._function)) if may_lose_object else ""
+
+    @property
+    def needs_object(self) -> bool:
+        """Whether the keys of a method's call cannot be known without its object."""
+        return self.depends_on_object or (self._ignores_self and self._known_owner() is None)
 
     def foreseen_problems(self) -> str:
         """Return a message about the parameters whose annotations show that calls will give no key, if any do."""
@@ -251,8 +270,8 @@ class KeyMaker:
         arguments = self._bind(args, kwargs)
         text = self._described(arguments)
         subclasses = [self._subclass(arguments), None]
-        if self._ignores_self and self._owner_class is not None:
-            subclasses += with_subclasses(self._owner_class)[1:]
+        if self._ignores_self and (owner := self._known_owner()) is not None:
+            subclasses += with_subclasses(owner)[1:]
         return list(dict.fromkeys(self._default_key(text, self._scoped, each) for each in subclasses))
 
     def find_owner(self, kind: type | None) -> type | None:
@@ -262,6 +281,15 @@ class KeyMaker:
                 self._owner_class = base
                 return base
         return None
+
+    def _known_owner(self) -> type | None:
+        """Return the class that defines the method. Under another decorator, it may have to be found by name."""
+        if self._owner_class is None:
+            found: Any = sys.modules.get(self._function.__module__)
+            for name in self.owner.split("."):
+                found = getattr(found, name, None)
+            self.find_owner(found if isinstance(found, type) else None)
+        return self._owner_class
 
     def _subclass(self, arguments: Mapping[str, Any]) -> type | None:
         """Return the class of an ignored ``self`` or ``cls``, if it inherits the method."""
@@ -297,10 +325,9 @@ class KeyMaker:
         """Return the arguments of an invalidation, with None for each omitted one that the key does not need."""
         bound = self.signature.bind_partial(*instance, *args, **kwargs)
         given = dict(bound.arguments)
-        if not instance and args and self.is_method and self.owner and self._names[0] in self.keyed:
-            kinds = (*type(args[0]).__mro__, *(args[0].__mro__ if isinstance(args[0], type) else ()))
-            if all(kind.__qualname__ != self.owner for kind in kinds):
-                raise TypeError(f"{self._names[0]}: got {type(args[0]).__name__}, expected {self.owner}")
+        expects_object = not instance and self.is_method and self.owner and self.depends_on_object
+        if expects_object and args and not self.receiver.accepts(args[0]):
+            raise TypeError(f"{self._names[0]}: got {type(args[0]).__name__}, expected {self.owner}")
         self._check_positions(given, self._names[len(instance) : len(instance) + len(args)])
         bound.apply_defaults()
         omitted = [name for name in self._names if name not in bound.arguments and name not in self.keyed]
@@ -336,11 +363,8 @@ class KeyMaker:
         return bound.args, bound.kwargs
 
     def tags(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Sequence[Key]:
-        """Return the checked tags of a call.
-
-        A scope may hash its keys, so that no pattern finds them. The `prefix` is therefore a tag too.
-        """
-        shared = [self.prefix] if self.scope is not None and self.prefix else []
+        """Return the checked tags of a call."""
+        shared = [self.own_tag] if self.own_tag else []
         if callable(self._tags):
             tags = listed("tags", self._tags(*args, **kwargs))
         elif self._tags:
@@ -354,6 +378,8 @@ class KeyMaker:
         if self.scope is not None:
             own = [self.scope.name(tag) for tag in (*tags, *shared)]
             tags = own + self.scope.bare_tags(tags)[: max(0, TAGS_LIMIT - _OWN_TAGS - len(own))]
+        else:
+            tags = [*tags, *shared]
         if not tags:
             return ()
         return tags_field([shortened(tag) for tag in tags]) or ()

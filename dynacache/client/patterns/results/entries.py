@@ -5,6 +5,7 @@ The records are tags, so the value itself stays readable by a plain ``get`` and 
 - ``dynacache:shape:<digest>`` identifies the classes and fields of the loader's return annotation. A cached
   function in ``__main__`` adds ``@`` and the digest of its code.
 - ``dynacache:fresh:<ms>+<ms>`` says how long after its timestamp the result is fresh, and how much longer it is kept.
+- ``dynacache:method:<digest>`` marks all results of a method whose chosen key depends on its object.
 
 During a deploy, two releases of an application may want different shapes under one key. The one that comes second uses
 a *variant key*, named after its own shape and the version of the first one's entry. It reads that entry before each use
@@ -33,6 +34,11 @@ _FRESHNESS: Final = re.compile(rb"dynacache:fresh:(\d+)\+(\d+)")
 def freshness_tag(fresh_s: float, grace_s: float) -> bytes:
     """Return the tag of a result that is kept for ``grace_s`` after it stops being fresh."""
     return b"dynacache:fresh:%d+%d" % (1000 * fresh_s, 1000 * grace_s)
+
+
+def method_tag(name: str) -> str:
+    """Return the tag of all results of the method with this full name."""
+    return "dynacache:method:" + hashlib.sha256(name.encode(errors="replace")).hexdigest()[:12]
 
 
 def recorded_freshness(tags: Sequence[bytes]) -> tuple[float, float] | None:

@@ -1,0 +1,75 @@
+"""Finds out whether the arguments of an operation such as ``invalidate`` begin with the method's object.
+
+A decorator above ``cached`` copies the operations to a real function, where they never learn their object. Callers
+then write either ``shop.sales.invalidate(day)`` or ``shop.sales.invalidate(shop, day)``.
+"""
+
+import contextlib
+import inspect
+from collections.abc import Collection, Mapping
+from types import UnionType
+from typing import Any, Literal, Union, get_args, get_origin
+
+import attrs
+
+from dynacache.client.patterns.annotations import evaluated
+
+
+@attrs.frozen
+class Receiver:
+    """The first parameter of a method, which takes an object or a class."""
+
+    _function: Any
+    _signature: inspect.Signature
+    _owner: str
+    """The qualified name of the class that defines the method."""
+    _keyed: Collection[str]
+    """The parameters that the key depends on."""
+
+    @property
+    def name(self) -> str:
+        """The parameter's name."""
+        return next(iter(self._signature.parameters), "")
+
+    def accepts(self, value: object) -> bool:
+        """Return whether a value is the method's class, a subclass, or an instance of one."""
+        kinds = (*type(value).__mro__, *(value.__mro__ if isinstance(value, type) else ()))
+        return any(kind.__qualname__ == self._owner for kind in kinds)
+
+    def may_be_given(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
+        """Return whether some arguments are complete if they include the object."""
+        has_object = self.name in kwargs or (bool(args) and self.accepts(args[0]))
+        return has_object and self._is_complete(args, kwargs)
+
+    def may_be_omitted(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
+        """Return whether some arguments can be those of a bound method. Its first argument may be another object."""
+        if not self._is_complete((None, *args), kwargs):
+            return False
+        return not self.may_be_given(args, kwargs) or self._suits_second_parameter(args[0])
+
+    def _is_complete(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
+        try:
+            bound = self._signature.bind_partial(*args, **kwargs)
+        except TypeError:
+            return False
+        bound.apply_defaults()
+        return all(name in bound.arguments for name in self._keyed)
+
+    def _suits_second_parameter(self, value: object) -> bool:
+        """Return False only if the parameter's annotation, or else its default, rules a value out."""
+        parameters = list(self._signature.parameters.values())
+        parameter = parameters[min(1, len(parameters) - 1)]
+        if parameter.annotation is not parameter.empty:
+            with contextlib.suppress(Exception):  # an annotation can be any expression
+                return _may_be(value, evaluated(parameter.annotation, self._function))
+            return True
+        has_telling_default = parameter.default is not parameter.empty and parameter.default is not None
+        return not has_telling_default or isinstance(value, type(parameter.default))
+
+
+def _may_be(value: object, kind: Any) -> bool:
+    """Raises TypeError for an annotation that names no class."""
+    origin = get_origin(kind)
+    if origin in (Union, UnionType):
+        return any(_may_be(value, each) for each in get_args(kind))
+    return value in get_args(kind) if origin is Literal else isinstance(value, origin or kind)
