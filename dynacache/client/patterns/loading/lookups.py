@@ -34,7 +34,7 @@ from dynacache.errors import (
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.versioning.marks import make_mark, parse_mark
 from dynacache.wire.leases import CLAIM_ALWAYS, CLAIM_FALLBACK, CLAIM_IF_MISSING, CLAIM_STALE
-from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_METADATA, GET, MISS, VALUE
+from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_METADATA, FLAG_UNCOUNTED, GET, MISS, VALUE
 from dynacache.wire.metadata import (
     META_CLOCK_LEAD_MS,
     META_COLLECTION,
@@ -48,7 +48,7 @@ from dynacache.wire.metadata import (
     META_UPDATED_MS,
 )
 from dynacache.wire.positions import VALUE_FLAGS_AT, VALUE_PAYLOAD_AT
-from dynacache.wire.requests import TIMEOUT_AT
+from dynacache.wire.requests import TIMEOUT_AT, add_flag
 
 MISSING: Final[Any] = object()
 IN_BATCH: Final = b"\0"
@@ -179,6 +179,8 @@ class Lookup:
     """The lease has been granted, or asked for without an answer."""
     has_waited: bool = attrs.field(default=False, init=False)
     _has_failed: bool = attrs.field(default=False, init=False)
+    _marks_rereads: bool = attrs.field(default=True, init=False)
+    """False for a node of a release without `FLAG_UNCOUNTED`."""
 
     def run(self, patience_s: float) -> Steps[Found]:
         """Read until there is a value, this caller is to load it, or it has waited for ``patience_s``."""
@@ -231,20 +233,28 @@ class Lookup:
     def read_again(self, key: Key) -> Steps[Found]:
         """Read the call's own key once more, without asking for the lease."""
         lease = attrs.evolve(self.lease, key=encode_key(key, self.requests.head))
-        return attrs.evolve(self, key=key, lease=lease, asks_for_lease=False).read_and_claim()
+        other = attrs.evolve(self, key=key, lease=lease, asks_for_lease=False)
+        self.has_read = True
+        return other.read_and_claim()
 
     def _read(self, claim: int) -> Steps[Found]:
         self.may_hold_lease = True
         call = self.first_read
         self.first_read = None
+        is_marked = call is None and self.has_read and self._marks_rereads
         if call is None:
             wanted = claim if self.asks_for_lease else None
             kind = Reread if self.has_read else Call
             call = read_of(self.requests, self.policy, self.lease.key, self.lease.holder, wanted, self.may_miss, kind)
+            if is_marked:
+                add_flag(call.message, FLAG_UNCOUNTED)
             yield from self.exchange(self.runtime, (call,))
         self.has_read = True
         self.may_hold_lease = False
         if call.error is not None:
+            if isinstance(call.error, InvalidRequest) and is_marked:
+                self._marks_rereads = False
+                return (yield from self._read(claim))
             if isinstance(call.error, InvalidRequest) and self.asks_for_lease:
                 self.asks_for_lease = False
                 return (yield from self._read(claim))

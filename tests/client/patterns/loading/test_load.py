@@ -49,6 +49,22 @@ def test_a_slow_loader_keeps_its_lease(cluster, clients):
     assert 5 <= clients[0].get_or_load("k", slow, lease=1) < 5.2
 
 
+@pytest.mark.parametrize("is_batch", [False, True])
+def test_a_caller_that_waits_counts_as_one_miss(cluster, clients, is_batch):
+    def counted():
+        all_counters = [machine.node.counters for machine in cluster.world.machines.values()]
+        return sum(each.hits for each in all_counters), sum(each.misses for each in all_counters)
+
+    def slow():
+        if is_batch:
+            return clients[1].get_or_load_many(["k"], lambda _: {}, max_wait=2)
+        return clients[1].get_or_load("k", lambda: None, max_wait=2, negative_ttl=0)
+
+    hits, misses = counted()
+    clients[0].get_or_load("k", slow)
+    assert counted() == (hits, misses + 2)
+
+
 @pytest.mark.parametrize(
     "overtake",
     [
