@@ -6,6 +6,7 @@ import attrs
 import pytest
 
 import dynacache
+from dynacache import AsyncClient
 from dynacache.client.bulk.multi_key import set_calls
 from dynacache.client.serializers import BUILT_IN, codec_of
 from dynacache.errors import InvalidRequest, UncertainError
@@ -59,3 +60,9 @@ def test_flags_must_be_booleans(cache, flag):
             dynacache.connect("127.0.0.1:1", **{name: flag})
     with pytest.raises(InvalidRequest, match=r"^ttl_on_create: got"):
         cache.requests.increment("n", ttl=1, ttl_on_create=flag)
+
+
+@pytest.mark.parametrize(("args", "options"), [(["a:1"], {}), ([["a:1"]], {"timeout": 1}), ([], {"addresses": "a"})])
+def test_calling_the_async_class_with_addresses_names_the_function_to_use(args, options):
+    with pytest.raises(TypeError, match=r"dynacache\.connect"):
+        AsyncClient(*args, **options)

@@ -346,8 +346,10 @@ class AsyncClient(AsyncSession, AsyncOperations):
     true, nothing was changed.
     """
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings | None = None, **options: object) -> None:
         """Create a closed client. Use `dynacache.connect` instead of calling this."""
+        if options or not isinstance(settings, Settings):
+            raise TypeError("AsyncClient takes no addresses or options; use dynacache.connect(addresses, ...) instead")
         route = Route.of(settings, is_async=True)
         super().__init__(settings if route is None else route.settings, route)
         self._feed: AsyncNearFeed | None = None
