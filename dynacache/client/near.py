@@ -13,6 +13,7 @@ The first owner alone cannot be the witness. Writes are acknowledged without it 
 notice that it lags may not reach it while it still answers polls.
 
 All times are when this client sent a request, on its own clock, so neither delays nor clock skew can stretch the bound.
+That clock stands still while the machine is suspended or a snapshot, so a jump of the wall clock drops all entries.
 Changes that arrive during a read also apply to its result.
 
 Entries are kept encoded, and only immutable values are shared between hits. Hits take no lock. Eviction is CLOCK.
@@ -44,6 +45,8 @@ from dynacache.wire.requests import build, position
 _ENTRY_BYTES: Final = 800
 """The memory of an entry without its key, value and tags."""
 _TAG_BYTES: Final = 320
+_JUMP_S: Final = 0.05
+"""Less than this may be the coarseness of the clocks."""
 UNDECODED: Final = object()
 _IMMUTABLE: Final = frozenset({bytes, str, int, float, bool, type(None)})
 _KEY_AT = position(GET, "key")
@@ -184,6 +187,8 @@ class NearStore:
     settings: NearCache
     clock: Callable[[], float]
     lock: AbstractContextManager[object]
+    wall: Callable[[], float] | None = None
+    """A clock that goes on while ``clock`` stands still."""
     on_miss: Callable[[], None] = lambda: None
     entries: OrderedDict[bytes, _Entry] = attrs.field(factory=OrderedDict)
     heard: set[str] = attrs.field(factory=set)
@@ -197,6 +202,8 @@ class NearStore:
     _witnesses: defaultdict[str, _Witness] = attrs.field(factory=lambda: defaultdict(_Witness))
     _prefixes: InvalidatedPrefixes = attrs.field(factory=InvalidatedPrefixes)
     _fills: dict[Fill, None] = attrs.field(factory=dict)
+    _lead_limit_s: float = math.inf
+    """If ``wall`` is ahead of ``clock`` by more, the process has been suspended."""
 
     def statistics(self) -> NearCacheStatistics:
         """Return the counters."""
@@ -208,7 +215,11 @@ class NearStore:
         entry = self.entries.get(key)
         if entry is None:
             return None
+        wall_s = self.wall() if self.wall else -math.inf
         now_s = self.clock()
+        if wall_s - now_s > self._lead_limit_s:
+            self.drop((EVERYTHING,))
+            return None
         # In this order: a heartbeat first drops the entries that have changed, and then extends the others.
         if now_s >= entry.until_s:
             for witness in entry.witnesses:
@@ -266,6 +277,7 @@ class NearStore:
         self.drop(item.codes, item.node)
         with self.lock:
             self.heard.add(item.node)
+            self._compare_clocks()
             self._witnesses[item.node].until_s = item.asked_s + self.settings.max_staleness
 
     def drop(self, codes: Sequence[int], node: str | None = None) -> None:
@@ -293,6 +305,12 @@ class NearStore:
         with self.lock:
             self.heard.clear()
             self._clear()
+
+    def _compare_clocks(self) -> None:
+        """Follow a wall clock that was set back. In this order, a thread switch does not look like a later jump."""
+        if self.wall:
+            now_s = self.clock()
+            self._lead_limit_s = min(self._lead_limit_s, self.wall() - now_s + _JUMP_S)
 
     def _lose(self, node: str) -> None:
         """Drop what a node has witnessed, because some of its changes will never be reported."""
@@ -331,6 +349,8 @@ class NearStore:
         self._by_code.clear()
         self._fills.clear()
         self._size_bytes = 0
+        self._lead_limit_s = math.inf
+        self._compare_clocks()
 
     def _keep(self, key: bytes, reply: Reply, fill: Fill) -> None:
         names, usable_ms, ttl_ms, tags = reply[-1][META_NEAR_GRANT]

@@ -70,7 +70,6 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import TIMEOUT_AT, build, set_request
 
-CLIENT_ID_BYTES: Final = 8
 DELTA_LIMIT: Final = 2**63 - 1
 """The largest magnitude of an increment."""
 LevelName = Level | str

@@ -9,7 +9,7 @@ subscribing again after a lost reply does not take a second slot.
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, Final, Generic, TypeVar
 
@@ -168,6 +168,8 @@ class Conversation(Generic[ItemT]):
     late: bool = False
     spare_attempts: int = 0
     """How often a live node may stay silent before the subscription begins without it."""
+    new_number: Callable[[], int] | None = None
+    """Returns the number for subscribing again. Copies of a snapshot would otherwise share one queue."""
     subscribed: bool = False
     """The node has accepted the subscription at least once."""
     failure: DynacacheError | None = None
@@ -267,6 +269,7 @@ class Conversation(Generic[ItemT]):
             return [EventsLost(self.name, None)] if lost else []
         if reply[0] == DONE or reply[HAPPENED_LAST_AT] is None:
             self._is_known = False
+            self.number = self.new_number() if self.new_number else self.number
             self.late = True
             self.pause_s = 0.0
             return []
@@ -292,10 +295,13 @@ class Conversations(Generic[ItemT]):
     _open: dict[Endpoint, Conversation[ItemT]] = attrs.field(factory=dict)
     _begun: bool = False
 
+    def _new_number(self) -> int:
+        return self.random.getrandbits(62)
+
     def follow(self, nodes: Sequence[Endpoint]) -> tuple[list[Conversation[ItemT]], list[Conversation[ItemT]]]:
         """Take the present members; return the conversations that begin now, and those that end."""
         begun = [
-            Conversation(self.wanted, endpoint, self.random.getrandbits(62), self._begun, self.spare_attempts)
+            Conversation(self.wanted, endpoint, self._new_number(), self._begun, self.spare_attempts, self._new_number)
             for endpoint in nodes
             if endpoint not in self._open
         ]

@@ -15,7 +15,7 @@ import attrs
 from dynacache.errors import DynacacheError, NotEnoughReplicas
 
 _REFUSALS_LIMIT: Final = 20
-"""In a network partition, one of so many random keys has an owner on this side."""
+"""So many refusals in a row mean that no key can be added, even in a partition."""
 _PAUSE_S: Final = 0.25
 
 

@@ -94,3 +94,19 @@ def test_a_prefix_is_applied_to_entries_and_reads_before_it_is_forgotten(store, 
             store.drop([prefix_code(b"%05d" % number)])
     assert len(store._prefixes._last_by_code) <= 10
     assert [key for key in (KEY, b"user:8", b"cart:7") if store.find(key)] == [b"cart:7"]
+
+
+@pytest.mark.parametrize(
+    ("jumps_s", "is_kept"), [([0.01], True), ([3600], False), ([-3600], True), ([-3600, 60], False)]
+)
+def test_entries_do_not_outlast_a_suspension_that_only_the_wall_clock_shows(jumps_s, is_kept):
+    wall_s = 1e9
+    store = NearStore(NearCache(1.0), lambda: 0.0, contextlib.nullcontext(), lambda: wall_s)
+    store.take(Heartbeat("a", 0.0, ()))
+    fill(store)
+    for jump_s in jumps_s:
+        wall_s += jump_s
+        store.take(Heartbeat("a", 0.0, ()))
+    assert (store.find(KEY) is not None) == is_kept
+    fill(store)
+    assert store.find(KEY) is not None

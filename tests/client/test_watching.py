@@ -228,3 +228,11 @@ def test_a_node_that_answers_after_the_beginning_is_reported() -> None:
     answer(first, SUBSCRIBED, 1)
     many.require_begun()
     assert answer(second, SUBSCRIBED, 1) == [EventsLost("n1:1", None)]
+
+
+def test_a_subscription_that_the_node_has_closed_begins_again_under_a_new_number() -> None:
+    _, [one] = begun(1)
+    first = one.number
+    answer(one, SUBSCRIBED, first)
+    answer(one, HAPPENED, None, 0, [])
+    assert first not in one.next_call().message

@@ -13,6 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from dynacache.client.calls import Call
@@ -30,6 +31,7 @@ T = TypeVar("T")
 
 LOADING: Final[ContextVar[tuple[bytes, ...]]] = ContextVar("dynacache.loading", default=())
 """The keys whose loaders the current thread or task is inside."""
+_ID_BYTES: Final = 16
 
 
 class Event(Protocol):
@@ -49,11 +51,20 @@ class Thread(Protocol):
 
 
 class Host:
-    """This machine."""
+    """This machine, or what stands for it."""
+
+    wall: Callable[[], float] | None = None
+    """Returns seconds that also pass while the machine is suspended. None if it never is."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self.monotonic = monotonic
         """Returns seconds. It is not a method, which would cost each request a Python call."""
+        self.new_id: Callable[[], bytes] = partial(self.random_bytes, _ID_BYTES)
+        """Returns the id of a write, a lease or a lock's owner.
+
+        Each is drawn afresh. Copies of a snapshot would share a prefix or a counter, and have no sign that they are
+        copies. Nodes would then take their writes for retries.
+        """
         self.loading = LOADING
 
     def attach(self, router: Router, shortcuts: Shortcuts) -> None:
@@ -135,7 +146,19 @@ class MemoryHost(Host):
         threading.Event().wait(seconds)
 
 
-THIS_MACHINE = Host(time.monotonic)
+class _RealHost(Host):
+    """Keeps no random state, because a snapshot of the process may be resumed many times."""
+
+    def __init__(self) -> None:
+        super().__init__(time.monotonic)
+        self.new_id = partial(os.urandom, _ID_BYTES)
+        self.wall = time.time
+
+    def new_random(self) -> random.Random:
+        return random.SystemRandom()
+
+
+THIS_MACHINE: Host = _RealHost()
 
 
 def host_of(settings: Settings) -> Host:

@@ -1,10 +1,8 @@
 """What a client of either I/O style holds: its request builder, and its shortcuts with their clock and lock."""
 
-import itertools
-import os
 import threading
 import weakref
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any, Self
 
 import attrs
@@ -18,7 +16,7 @@ from dynacache.client.io.simulated import Route
 from dynacache.client.near import NearStore
 from dynacache.client.patterns.keys.name_collisions import Functions
 from dynacache.client.patterns.transactions.writes import listener_of
-from dynacache.client.requests import CLIENT_ID_BYTES, Requests
+from dynacache.client.requests import Requests
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.routing.router import Router
 from dynacache.client.settings import Settings
@@ -28,40 +26,17 @@ from dynacache.types import Level
 _all: "weakref.WeakSet[Shortcuts]" = weakref.WeakSet()
 
 
-@attrs.define(eq=False)
-class OperationIds:
-    """Unique ids for writes. A forked process draws a new prefix: nodes would take its writes for retries."""
-
-    _host: Host
-    _process: int = 0
-    _prefix: bytes = b""
-    _sequence: Iterator[int] = attrs.field(factory=itertools.count)
-
-    def draw(self) -> bytes:
-        """Return a new id. Threads that race after a fork each set a good prefix."""
-        if self._process != (process := os.getpid()):
-            self._prefix = self._host.random_bytes(CLIENT_ID_BYTES)
-            self._process = process
-        return self._prefix + next(self._sequence).to_bytes(8, "big")
-
-    def reset(self) -> None:
-        """Begin again with a new prefix."""
-        self._process = 0
-        self._sequence = itertools.count()
-
-
 class Session:
     """The connections of one client."""
 
     def __init__(self, settings: Settings, router: Router, route: Route | None = None) -> None:
         self._route = route
         self._host = host = host_of(settings) if route is None else route.host
-        self._operation_ids = OperationIds(host)
         self.shortcuts = _shortcuts_for(settings, router, host)
         host.attach(router, self.shortcuts)
         self.requests = Requests(
             settings.options,
-            self._operation_ids.draw,
+            host.new_id,
             settings.namespace,
             router.compressions,
             settings.codec,
@@ -84,7 +59,6 @@ class Session:
         for node in router.nodes:
             self.shortcuts.set_hot(node.node_id or "", None)
         after_fork(self.shortcuts)
-        self._operation_ids.reset()
 
     def _next_monitor(self, settings: Settings, former: Router) -> Monitor:
         """Return the monitor for the next simulated cluster. The request builders share two tables with its router."""
@@ -125,7 +99,7 @@ def _shortcuts_for(settings: Settings, router: Router, host: Host) -> Shortcuts:
     store = None
     if near is not None and options.read_level != Level.STRONG:
         bound_s = min(near.max_staleness, options.max_staleness or near.max_staleness)
-        store = NearStore(attrs.evolve(near, max_staleness=bound_s), host.monotonic, lock)
+        store = NearStore(attrs.evolve(near, max_staleness=bound_s), host.monotonic, lock, host.wall)
     shortcuts = Shortcuts(host.monotonic, lock, store)
     router.on_hot = shortcuts.set_hot
     _all.add(shortcuts)

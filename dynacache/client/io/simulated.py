@@ -84,6 +84,12 @@ class _CurrentHost:
         """Callers keep this function, so it must look up the host each time."""
         return host_of(self._route.settings).monotonic()
 
+    def new_id(self) -> bytes:
+        """As `monotonic`."""
+        return host_of(self._route.settings).new_id()
+
+    wall = None
+
     def __getattr__(self, name: str) -> Any:
         return getattr(host_of(self._route.settings), name)
 
