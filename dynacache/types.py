@@ -18,6 +18,11 @@ MEMBER_ISOLATED = 17
 MEMBER_SLOW = 18
 """The state that a node reports for a live peer that stays much slower than the others."""
 
+TAGS_LIMIT = 64
+"""The maximum number of tags on one value."""
+
+TAG_LIMIT_BYTES = 128
+
 
 class _Named:
     """An enum that prints as its documented name instead of its number."""

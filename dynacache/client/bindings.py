@@ -6,6 +6,7 @@ these functions return.
 """
 
 import functools
+import importlib
 import inspect
 from collections.abc import Callable, Coroutine
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, get_args, overload
@@ -89,6 +90,23 @@ def stepwise(build: Callable[Concatenate[Any, P], Steps[R]]) -> Several[P, R]:
     return cast("Several[P, R]", _Definition(build, True))
 
 
+class Deferred:
+    """A method that is imported on first use, because a program that does not use it should not load its module."""
+
+    def __init__(self, module: str, function: str) -> None:
+        self._module = module
+        self._function = function
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._owner = owner
+        self._name = name
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        function = getattr(importlib.import_module(self._module), self._function)
+        setattr(self._owner, self._name, function)
+        return function.__get__(instance, owner)
+
+
 def bind(
     *,
     requests: Callable[[Function], Function] | None = None,
@@ -98,8 +116,9 @@ def bind(
     """Return a class decorator. ``requests`` and ``steps`` make a method from a definition of their kind."""
 
     def decorate(cls: ClassT) -> ClassT:
-        for name in dir(cls):
-            if isinstance(found := getattr(cls, name), _Definition):
+        members = {name: value for base in reversed(cls.__mro__) for name, value in vars(base).items()}
+        for name, found in members.items():
+            if isinstance(found, _Definition):
                 make = steps if found.is_stepwise else requests
                 assert make is not None
                 method = described(make(found.build), found.build, result)

@@ -12,7 +12,7 @@ from dynacache.client.encoding.compression import compress
 from dynacache.client.encoding.tags import appendix
 from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.options import Duration, ttl_ms_of
-from dynacache.client.patterns.transactions.tracking import UNSETTLED
+from dynacache.client.patterns.transactions.unsettled import UNSETTLED
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
 from dynacache.types import Level

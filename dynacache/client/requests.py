@@ -25,6 +25,7 @@ from dynacache.client.channels import publication
 from dynacache.client.encoding.compression import compress
 from dynacache.client.encoding.tags import appendix, pattern_bytes, shortened, shortened_once, tag_bytes
 from dynacache.client.encoding.values import Key, encode_key, encode_value
+from dynacache.client.functions import Functions
 from dynacache.client.near import NearStore, NearView
 from dynacache.client.options import (
     Duration,
@@ -36,7 +37,6 @@ from dynacache.client.options import (
     optional_timeout_s,
     ttl_ms_of,
 )
-from dynacache.client.patterns.keys.name_collisions import Functions
 from dynacache.client.results import Decoder, Fetched, Written
 from dynacache.client.scanning import ScanPage, page_call, selection
 from dynacache.client.serializers import BUILT_IN, Codec

@@ -13,7 +13,7 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.encoding.values import decode_value
-from dynacache.datatypes.operations import BITMAP, HYPERLOGLOG, TYPE_NAMES
+from dynacache.datatypes.codes import BITMAP, HYPERLOGLOG, TYPE_NAMES
 from dynacache.errors import DynacacheError, ProtocolError, UncertainError, WrongType, error_from_code
 from dynacache.types import NO_EXPIRY, Level, MissReason
 from dynacache.wire import lost_owners

@@ -22,11 +22,11 @@ from typing import Any, Final
 
 from pyroaring import BitMap
 
+from dynacache.datatypes.codes import OFFSET_LIMIT as OFFSET_LIMIT
 from dynacache.errors import InvalidRequest
 
 CHUNK_BITS: Final = 4096
 
-OFFSET_LIMIT: Final = 2**63
 
 _CHUNK_BYTES: Final = CHUNK_BITS // 8
 _LISTED_LIMIT: Final = _CHUNK_BYTES // 2 - 1

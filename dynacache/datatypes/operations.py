@@ -30,26 +30,16 @@ from dynacache.datatypes.arguments import (
 )
 from dynacache.datatypes.bit_chunks import CHUNK_BITS, OFFSET_LIMIT, check_chunk
 from dynacache.datatypes.bitmaps import POSITIONS_LIMIT
+from dynacache.datatypes.codes import BITMAP as BITMAP
+from dynacache.datatypes.codes import HASH as HASH
+from dynacache.datatypes.codes import HYPERLOGLOG as HYPERLOGLOG
+from dynacache.datatypes.codes import LIST as LIST
+from dynacache.datatypes.codes import SET as SET
+from dynacache.datatypes.codes import SORTED_SET as SORTED_SET
+from dynacache.datatypes.codes import TYPE_NAMES as TYPE_NAMES
 from dynacache.datatypes.hyperloglog_registers import BLOCK_REGISTERS, REGISTERS, check_block
 from dynacache.datatypes.members import Operate
 from dynacache.versioning.kernel import COMPRESSED, RAW
-
-SET: Final = 1
-HASH: Final = 2
-SORTED_SET: Final = 3
-LIST: Final = 4
-BITMAP: Final = 5
-HYPERLOGLOG: Final = 6
-
-TYPE_NAMES: Final = {
-    SET: "set",
-    HASH: "hash",
-    SORTED_SET: "sorted_set",
-    LIST: "list",
-    BITMAP: "bitmap",
-    HYPERLOGLOG: "hyperloglog",
-}
-"""The prefix of an operation's name, by type code."""
 
 _ROWS: Final = 16
 """The operation numbers reserved for each type."""

@@ -18,6 +18,13 @@ from typing import Any, Final
 import msgpack
 
 from dynacache.datatypes.arguments import flags
+from dynacache.datatypes.codes import ABOVE_MINIMUM as ABOVE_MINIMUM
+from dynacache.datatypes.codes import BELOW_MAXIMUM as BELOW_MAXIMUM
+from dynacache.datatypes.codes import COUNT_CHANGED as COUNT_CHANGED
+from dynacache.datatypes.codes import ONLY_HIGHER as ONLY_HIGHER
+from dynacache.datatypes.codes import ONLY_LOWER as ONLY_LOWER
+from dynacache.datatypes.codes import ONLY_NEW as ONLY_NEW
+from dynacache.datatypes.codes import ONLY_PRESENT as ONLY_PRESENT
 from dynacache.datatypes.listings import Listing
 from dynacache.datatypes.members import (
     Call,
@@ -38,22 +45,6 @@ from dynacache.datatypes.sums import each_actor_once, own_increments
 from dynacache.errors import InvalidRequest
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.totals import total
-
-ONLY_NEW: Final = 1
-"""Flag of ``add``: do not change existing members (NX)."""
-ONLY_PRESENT: Final = 2
-"""Flag of ``add``: add no new members (XX)."""
-ONLY_HIGHER: Final = 4
-"""Flag of ``add``: change a score only to a higher one (GT)."""
-ONLY_LOWER: Final = 8
-"""Flag of ``add``: change a score only to a lower one (LT)."""
-COUNT_CHANGED: Final = 16
-"""Flag of ``add``: count changed scores as well as new members (CH)."""
-
-ABOVE_MINIMUM: Final = 1
-"""Range flag: exclude the minimum."""
-BELOW_MAXIMUM: Final = 2
-"""Range flag: exclude the maximum."""
 
 _ONLY_CHANGES: Final = ONLY_PRESENT | ONLY_HIGHER | ONLY_LOWER
 _ADD_FLAGS: Final = flags(ONLY_NEW | _ONLY_CHANGES | COUNT_CHANGED)

@@ -17,6 +17,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from dynacache.errors import InvalidRequest
+from dynacache.types import TAG_LIMIT_BYTES as TAG_LIMIT_BYTES
+from dynacache.types import TAGS_LIMIT as TAGS_LIMIT
 from dynacache.versioning.kernel import MAY_BE_OUTLIVED, SLIDING, TAGGED, TOMBSTONE, Version
 
 HAS_STAMP: Final = 4
@@ -28,11 +30,6 @@ ATTACHED: Final = TAGGED | SLIDING | HAS_STAMP
 """The flags that put an attachment before the value."""
 
 SLIDING_BYTES: Final = 6
-
-TAGS_LIMIT: Final = 64
-"""The maximum number of tags on one value."""
-
-TAG_LIMIT_BYTES: Final = 128
 
 ANY_TAG: Final = b""
 """Replaces more than TAGS_LIMIT tags. Clients cannot use it."""

@@ -6,7 +6,7 @@ catalogue entries do (the larger timestamp wins), so they need no replication of
 
 from typing import Final
 
-from dynacache.versioning.attachments import TAG_LIMIT_BYTES
+from dynacache.types import TAG_LIMIT_BYTES
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES
 
 MARKER_PREFIX: Final = b"E"

@@ -13,12 +13,12 @@ docs/reference/protocol.md#fields describes the other fields.
 # ruff: noqa: C408 - keywords read better than quoted names in the table
 
 import enum
+import functools
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 import attrs
 
-from dynacache.datatypes.operations import is_read
 from dynacache.errors import InvalidRequest
 from dynacache.wire import messages as kinds
 from dynacache.wire.replies import REPLIES
@@ -364,7 +364,17 @@ def depends_on_current_value(condition: int, flags: int) -> bool:
 
 def only_reads(message: _Message) -> bool:
     """Return whether an unchecked request reads one key and changes nothing."""
-    return bool(message[0] == _GET or (message[0] == _CALL and len(message) > _CALL_AT and is_read(message[_CALL_AT])))
+    if message[0] != _CALL:
+        return bool(message[0] == _GET)
+    return len(message) > _CALL_AT and type(number := message[_CALL_AT]) is int and number in _collection_reads()
+
+
+@functools.cache
+def _collection_reads() -> frozenset[int]:
+    """Only a client that uses collections loads the data types."""
+    from dynacache.datatypes.operations import OPERATIONS, is_read
+
+    return frozenset(filter(is_read, OPERATIONS))
 
 
 def add_flag(message: list[Any], flag: int) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 from dynacache.client.encoding.values import Key, listed
 from dynacache.errors import InvalidRequest
-from dynacache.versioning.attachments import TAG_LIMIT_BYTES, TAGS_LIMIT
+from dynacache.types import TAG_LIMIT_BYTES, TAGS_LIMIT
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES
 
 

@@ -12,6 +12,7 @@ removal.
 import functools
 from collections.abc import Callable, Iterable, Sequence
 from typing import (
+    TYPE_CHECKING,
     Any,
     ClassVar,
     Concatenate,
@@ -33,13 +34,14 @@ from dynacache.client.requests import LevelName, Requests
 from dynacache.client.results import Decode, Decoder, Reply
 from dynacache.client.serializers import Codec
 from dynacache.client.steps import Steps
-from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.wire.messages import CALL, RESULT
 from dynacache.wire.requests import RESULT_AT, TIMEOUT_AT
 
+if TYPE_CHECKING:
+    from dynacache.datatypes import operations
+
 _OMITTED: Final[Any] = ...
-_BY_NAME: Final = {operation.name: operation for operation in OPERATIONS.values()}
 _TIMEOUT_POSITION: Final = TIMEOUT_AT[CALL]
 
 P = ParamSpec("P")
@@ -80,6 +82,14 @@ class Executor(Protocol):
     def execute_steps(self, steps: Steps[Any]) -> Any:
         """Run an operation that needs several calls."""
         ...
+
+
+@functools.cache
+def _operations_by_name() -> "dict[str, operations.Operation]":
+    """Only a program that uses collections loads the data types."""
+    from dynacache.datatypes.operations import OPERATIONS
+
+    return {each.name: each for each in OPERATIONS.values()}
 
 
 def returned(convert: Callable[[Any, Any], Any] = lambda result, _: result) -> Decoder:
@@ -171,7 +181,7 @@ class Handle(Styled[ModeT]):
         timeout: Duration | None = None,
     ) -> Call[Any]:
         """Build the call of an operation on this key, or on another one of the same type."""
-        operation = _BY_NAME[f"{self.type_name}.{name}"]
+        operation = _operations_by_name()[f"{self.type_name}.{name}"]
         operation.check(arguments)
         requests = self._executor.requests
         encoded = encode_key(self.key if key is None else key, requests.head)

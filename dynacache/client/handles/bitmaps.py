@@ -15,11 +15,17 @@ from dynacache.client.handles.base import Handle, Reading, Writing, operation, r
 from dynacache.client.options import Duration
 from dynacache.client.steps import Steps
 from dynacache.datatypes.arguments import ITEMS_LIMIT
-from dynacache.datatypes.bit_chunks import OFFSET_LIMIT, combined, count, positions
+from dynacache.datatypes.codes import OFFSET_LIMIT
 
 _PART: Final = 2 * ITEMS_LIMIT
 """The most elements of a chunk list in one call."""
 _plain = returned()
+
+
+def _combined(operator: str, bitmaps: Sequence[Sequence[Any]]) -> list[Any]:
+    from dynacache.datatypes.bit_chunks import combined  # only a program that uses bitmaps loads pyroaring
+
+    return combined(operator, bitmaps)
 
 
 @attrs.frozen(repr=False)
@@ -29,9 +35,13 @@ class Bits:
     _chunks: Sequence[Any]
 
     def __len__(self) -> int:
+        from dynacache.datatypes.bit_chunks import count
+
         return count(self._chunks)
 
     def __iter__(self) -> Iterator[int]:
+        from dynacache.datatypes.bit_chunks import positions
+
         return positions(self._chunks)
 
     def __repr__(self) -> str:
@@ -81,22 +91,22 @@ class Bitmap(Handle[ModeT]):
 
         Each bitmap is read separately, so this is not a snapshot. O(total size).
         """
-        return Bits(combined("or", (yield from self._all(others, options))))
+        return Bits(_combined("or", (yield from self._all(others, options))))
 
     @several
     def intersection(self, *others: Key, **options: Unpack[Reading]) -> Steps[Bits]:
         """Return the bits that are set in this bitmap and in all the others. Not a snapshot; see `union`."""
-        return Bits(combined("and", (yield from self._all(others, options))))
+        return Bits(_combined("and", (yield from self._all(others, options))))
 
     @several
     def difference(self, *others: Key, **options: Unpack[Reading]) -> Steps[Bits]:
         """Return the bits that are set in this bitmap and in none of the others. Not a snapshot; see `union`."""
-        return Bits(combined("difference", (yield from self._all(others, options))))
+        return Bits(_combined("difference", (yield from self._all(others, options))))
 
     @several
     def symmetric_difference(self, *others: Key, **options: Unpack[Reading]) -> Steps[Bits]:
         """Return the bits that are set in an odd number of the bitmaps (XOR). Not a snapshot; see `union`."""
-        return Bits(combined("xor", (yield from self._all(others, options))))
+        return Bits(_combined("xor", (yield from self._all(others, options))))
 
     @several
     def merge(self, *others: Key, ttl: Duration | None = None, **options: Unpack[Reading]) -> Steps[int]:
@@ -105,7 +115,7 @@ class Bitmap(Handle[ModeT]):
         Safe to repeat after an error.
         """
         reads = [self._call("chunks", [], _plain, key=key, **options) for key in others]
-        chunks = combined("or", (yield from results_of(reads)))
+        chunks = _combined("or", (yield from results_of(reads)))
         parts = [chunks[start : start + _PART] for start in range(0, len(chunks), _PART)]
         writes = [self._call("merge_in", [part], _plain, ttl=ttl, **options) for part in parts]
         return sum((yield from results_of(writes)))

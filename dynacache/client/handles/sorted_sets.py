@@ -12,7 +12,7 @@ from dynacache.client.calls import Call
 from dynacache.client.encoding.members import Member, decode_member, encode_member
 from dynacache.client.encoding.values import listed
 from dynacache.client.handles.base import Handle, Reading, Writing, operation, returned
-from dynacache.datatypes.sorted_sets import (
+from dynacache.datatypes.codes import (
     ABOVE_MINIMUM,
     BELOW_MAXIMUM,
     COUNT_CHANGED,

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from dynacache.client.bindings import ModeT, stepwise
+from dynacache.client.bindings import Deferred, ModeT, stepwise
 from dynacache.client.bulk.multi_key import read_many
 from dynacache.client.calls import Call
 from dynacache.client.encoding.values import Key, listed
@@ -12,12 +12,16 @@ from dynacache.client.io.session import Session
 from dynacache.client.near import NearCacheStatistics
 from dynacache.client.operations import ClientOperations
 from dynacache.client.options import Duration, checked_timeout_s
-from dynacache.client.patterns import cache_aside
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.scanning import ScanWalk, selection
 from dynacache.client.steps import Steps
 from dynacache.entropy import wall_ms_now
 from dynacache.types import Level
+
+if TYPE_CHECKING:
+    from dynacache.client.patterns import cache_aside
+
+_CACHE_ASIDE = "dynacache.client.patterns.cache_aside"
 
 
 class SharedOperations(ClientOperations[ModeT]):
@@ -44,7 +48,10 @@ class SharedOperations(ClientOperations[ModeT]):
     def _run(self, calls: Sequence[Call[Any]]) -> Any:
         return self.run(calls)
 
-    cached = cache_aside.cached
+    if TYPE_CHECKING:
+        cached = cache_aside.cached
+    else:
+        cached = Deferred(_CACHE_ASIDE, "cached")
 
     @stepwise
     def get_many(

@@ -15,7 +15,7 @@ from dynacache.client.io import hooks
 from dynacache.client.io.host import Host, host_of
 from dynacache.client.io.link import Link
 from dynacache.client.io.monitor import Monitor
-from dynacache.client.patterns.transactions.tracking import UNSETTLED
+from dynacache.client.patterns.transactions.unsettled import UNSETTLED
 from dynacache.client.results import error_of
 from dynacache.client.retries import LARGE_BYTES, first_timeout_ms, give_up, settle_all
 from dynacache.client.routing.backpressure import NOT_SENT, Backpressure, Urgency, urgency_of

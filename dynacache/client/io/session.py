@@ -1,21 +1,23 @@
 """What a client of either I/O style holds: its request builder, and its shortcuts with their clock and lock."""
 
+import sys
 import threading
 import weakref
 from collections.abc import Sequence
+from functools import cache, partial
+from types import ModuleType
 from typing import Any, Self
 
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.functions import Functions
 from dynacache.client.io.forks import register_at_fork
 from dynacache.client.io.host import Host, host_of
 from dynacache.client.io.monitor import Monitor
 from dynacache.client.io.pool import Pool
 from dynacache.client.io.simulated import Route
 from dynacache.client.near import NearStore
-from dynacache.client.patterns.keys.name_collisions import Functions
-from dynacache.client.patterns.transactions.writes import listener_of
 from dynacache.client.requests import Requests
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.routing.router import Router
@@ -23,6 +25,7 @@ from dynacache.client.settings import Settings
 from dynacache.client.shortcuts import Shortcuts
 from dynacache.types import Level
 
+_TRACKING = "dynacache.client.patterns.transactions.tracking"
 _all: "weakref.WeakSet[Shortcuts]" = weakref.WeakSet()
 
 
@@ -42,7 +45,7 @@ class Session:
             settings.codec,
             router.strong,
             near_store=self.shortcuts.near,
-            on_invalidation=listener_of(self),
+            on_invalidation=partial(_note_invalidation, weakref.ref(self)),
             client=weakref.ref(self),
             functions=Functions(frozenset(settings.addresses)),
         )
@@ -88,9 +91,26 @@ class Session:
         """The object that holds the connections."""
         return self
 
+    def _note_writes(self, calls: Sequence[Call[Any]]) -> None:
+        """Record finished calls in the caller's database transactions."""
+        _transaction_writes().note_writes(self, calls)
+
     def run(self, calls: Sequence[Call[Any]]) -> Any:
         """Run calls until each has a reply or an error. Errors are stored in the calls, not raised."""
         raise NotImplementedError
+
+
+@cache
+def _transaction_writes() -> ModuleType:
+    """Plain calls do not load the rules of database transactions."""
+    from dynacache.client.patterns.transactions import writes
+
+    return writes
+
+
+def _note_invalidation(client: "weakref.ref[Session]", call: Call[Any]) -> None:
+    if _TRACKING in sys.modules:  # or else no transaction can exist
+        _transaction_writes().note_invalidation(client(), call)
 
 
 def _shortcuts_for(settings: Settings, router: Router, host: Host) -> Shortcuts:

@@ -12,7 +12,7 @@ from dynacache.client.calls import Call
 from dynacache.client.encoding.values import Key
 from dynacache.client.patterns.batch_arguments import ItemArguments
 from dynacache.client.patterns.keys.call_keys import KeyMaker, KeySpec, Naming, Scope, TagsSpec
-from dynacache.client.patterns.keys.name_collisions import capture_warnings
+from dynacache.client.patterns.keys.name_collisions import capture_warnings, claim
 from dynacache.client.patterns.loading.batch_loads import BatchLoad, checked_items
 from dynacache.client.patterns.loading.invocations import Invocation
 from dynacache.client.patterns.loading.lifecycle import is_cancellation
@@ -191,7 +191,7 @@ def decorated(
     policy = Policy(**options)
     requests = driver.requests
     if key is None:
-        keys.classes = requests.functions.claim(requests.namespace, function, keys.ignored)
+        keys.classes = claim(requests.functions, requests.namespace, function, keys.ignored)
         for warning in capture_warnings(function, requests.namespace):
             driver.warn(warning)
     caching = (driver.caching or Caching)(function, keys, driver, policy, Expectation(function))

@@ -20,7 +20,6 @@ from dynacache.client.calls import Call
 from dynacache.client.results import Reply
 from dynacache.cluster.placement.partitions import fingerprint, key_hash
 from dynacache.types import Level
-from dynacache.versioning.marks import make_mark
 from dynacache.wire.messages import CALL, FLAG_NEAR, GET
 from dynacache.wire.metadata import META_LEASE, META_NODE_TIME_MS, META_RECEIPT, META_SESSION_MARK
 from dynacache.wire.requests import LEASE_AT, LEVEL_AT, field_of, position
@@ -34,7 +33,8 @@ _READS: Final = (GET, CALL)
 _AFTER_KEY: Final = position(GET, "key") + 1
 _LEASE_AT: Final = LEASE_AT[GET]
 """A loader's lease differs from call to call, and does not change a hit."""
-_NOTHING_SEEN: Final = (None, make_mark(0))
+_NOTHING_SEEN: Final = (None, bytes(16))
+"""No context, and an empty session mark."""
 """A load sends an empty mark, only to learn the node's time."""
 _VARYING: Final = frozenset({META_RECEIPT, META_SESSION_MARK, META_NODE_TIME_MS})
 """The metadata that differs between equal answers: the receipt, the mark and the node's time."""

@@ -24,9 +24,8 @@ from binascii import crc_hqx
 from collections.abc import Callable
 from typing import Final
 
-from mmh3 import mmh3_32_uintdigest, mmh3_x64_128_utupledigest
-
 from dynacache.cluster.placement.checks import WireValueError, shown
+from dynacache.cluster.placement.murmur import hash_32, hash_128
 from dynacache.namespaces.names import (
     COLOCATED,
     COLOCATED_LAYOUTS,
@@ -55,7 +54,7 @@ _SLOT_TO_HASH: Final = HASH_BITS - SLOT_BITS
 _OPENING: Final = ord("{")
 
 
-key_hash: Callable[[bytes], int] = mmh3_32_uintdigest
+key_hash: Callable[[bytes], int] = hash_32
 """Return the 32-bit unsigned hash of a qualified key."""
 
 
@@ -101,14 +100,14 @@ def slot_of(key: bytes) -> int:
 def partition_of_key(key: bytes, shift: int) -> int:
     """Return a qualified key's partition. Raises ``IndexError`` for a malformed key."""
     if key[0]:
-        return mmh3_32_uintdigest(key, 0) >> shift
+        return hash_32(key, 0) >> shift
     start = NAME_AT + key[NAME_LENGTH_AT]
     layout = key[start - 1]
     if COLOCATED <= layout <= MAX_LAYOUT:
         if layout >= SLOTTED:
             return (slot_of(key[start:]) << _SLOT_TO_HASH >> shift) + (layout - SLOTTED << HASH_BITS - shift)
-        return (mmh3_32_uintdigest(key[:start], 0) >> shift) + (layout - COLOCATED << HASH_BITS - shift)
-    partition = mmh3_32_uintdigest(tag_in(key) or key if key[start : start + 1] == b"{" else key, 0) >> shift
+        return (hash_32(key[:start], 0) >> shift) + (layout - COLOCATED << HASH_BITS - shift)
+    partition = hash_32(tag_in(key) or key if key[start : start + 1] == b"{" else key, 0) >> shift
     return partition + (layout << HASH_BITS - shift) if layout <= MAX_FACTOR else partition
 
 
@@ -159,4 +158,4 @@ def numbers_limit(partition_count: int) -> int:
 
 def fingerprint(key: bytes) -> int:
     """Return the 64-bit hash that binds a context to its key. It is independent of ``key_hash``."""
-    return mmh3_x64_128_utupledigest(key, 0)[0]
+    return hash_128(key, 0)[0]

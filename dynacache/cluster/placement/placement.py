@@ -18,15 +18,17 @@ Liveness plays no part. Hints and fallback nodes cover for a dead member, so a c
 from collections import defaultdict
 from collections.abc import Iterable
 from itertools import chain
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import attrs
-from pyroaring import BitMap
 
 from dynacache.cluster.placement.partitions import partition_shift
 from dynacache.cluster.placement.rendezvous import Assignment, Holder, Rendezvous, assign
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.types import NodeId
+
+if TYPE_CHECKING:
+    from pyroaring import BitMap
 
 _OLD: Final = frozenset({MemberState.NORMAL, MemberState.LEAVING, MemberState.RETIRING, MemberState.REMOVING})
 _READ: Final = frozenset({MemberState.NORMAL, MemberState.SETTLING, MemberState.LEAVING})
@@ -77,7 +79,7 @@ class Placement:
     """Partitions with more replicas in one zone than the cap."""
     _fallback_order: dict[int, Assignment]
     """By replication factor, 0 for the cluster's."""
-    _owned: dict[NodeId, BitMap]
+    _owned: dict[NodeId, "BitMap"]
     _weights: dict[NodeId, int]
     _preferences: dict[int, Owners] = attrs.field(factory=dict, init=False)
 
@@ -171,10 +173,9 @@ class Placement:
             self._preferences[partition] = known
         return known
 
-    def owned_by(self, node_id: NodeId) -> BitMap:
+    def owned_by(self, node_id: NodeId) -> "BitMap":
         """Return a new bitmap of the partitions whose writes go to ``node_id``."""
-        owned = self._owned.get(node_id)
-        return BitMap() if owned is None else BitMap(owned)
+        return _bitmap(self._owned.get(node_id))
 
     @property
     def zone_violation(self) -> bool:
@@ -246,9 +247,15 @@ def _union(sets: Iterable[Owners]) -> Owners:
     return tuple(dict.fromkeys(chain.from_iterable(sets)))
 
 
-def _partitions_by_owner(owners_by_partition: tuple[Owners, ...]) -> dict[NodeId, BitMap]:
+def _partitions_by_owner(owners_by_partition: tuple[Owners, ...]) -> dict[NodeId, "BitMap"]:
     owned: dict[NodeId, list[int]] = defaultdict(list)
     for partition, owners in enumerate(owners_by_partition):
         for node_id in owners:
             owned[node_id].append(partition)
-    return {node_id: BitMap(partitions) for node_id, partitions in owned.items()}
+    return {node_id: _bitmap(partitions) for node_id, partitions in owned.items()}
+
+
+def _bitmap(partitions: Iterable[int] | None) -> "BitMap":
+    from pyroaring import BitMap  # a client needs only `Readers`, and a second interpreter cannot load pyroaring
+
+    return BitMap(partitions)

@@ -20,10 +20,10 @@ from functools import lru_cache
 from typing import NamedTuple
 
 import attrs
-from mmh3 import mmh3_x64_128_utupledigest
 
 from dynacache.cluster.placement.checks import U64_MAX
 from dynacache.cluster.placement.identity import split_location
+from dynacache.cluster.placement.murmur import hash_128
 from dynacache.types import NodeId
 
 _CACHED_ASSIGNMENTS = 32
@@ -45,8 +45,8 @@ def distance(node_id: NodeId, weight: int, partition: int) -> int:
     """Return a node's 64-bit distance to a partition."""
     material = b"%b\0%b" % (node_id.encode(), partition.to_bytes(4, "little"))
     if weight == 1:
-        return mmh3_x64_128_utupledigest(material, 0)[0]
-    return min(mmh3_x64_128_utupledigest(material, draw)[0] for draw in range(weight))
+        return hash_128(material, 0)[0]
+    return min(hash_128(material, draw)[0] for draw in range(weight))
 
 
 @attrs.frozen
@@ -118,7 +118,7 @@ class Rendezvous:
     def _distances(self, partition: int) -> list[int]:
         """Return each holder's ``distance``, which is inlined for weight 1."""
         suffix = partition.to_bytes(4, "little")
-        distances = [mmh3_x64_128_utupledigest(prefix + suffix, 0)[0] for prefix in self._prefixes]
+        distances = [hash_128(prefix + suffix, 0)[0] for prefix in self._prefixes]
         for index, holder in self._weighted:
             distances[index] = distance(holder.node_id, holder.weight, partition)
         return distances

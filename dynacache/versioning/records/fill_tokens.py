@@ -8,13 +8,12 @@ A fill supersedes exactly what the clock covers, and is dated at the miss. The l
 delete or invalidation, so it must lose to all of them. Like a context, a token is refused for any other key.
 """
 
-import struct
 from typing import Final
 
 import attrs
 
 from dynacache.errors import InvalidContext
-from dynacache.versioning.hybrid_clock import milliseconds, timestamp_at
+from dynacache.versioning.fill_times import HEAD, TIME
 from dynacache.versioning.records.context import CONTEXT_LIMIT_BYTES, Context, make_context, parse_context
 
 FILL_TOKEN_VERSION: Final = 0x81
@@ -23,10 +22,7 @@ FILL_TOKEN_VERSION: Final = 0x81
 PROBE_TIME: Final = 0
 """A fill with this date is always refused. Its reply says when the key last changed."""
 
-_TIME: Final = struct.Struct(">Q")
-_HEAD: Final = struct.Struct(">BQ")
-
-FILL_TOKEN_LIMIT_BYTES: Final = CONTEXT_LIMIT_BYTES + _TIME.size
+FILL_TOKEN_LIMIT_BYTES: Final = CONTEXT_LIMIT_BYTES + TIME.size
 
 
 @attrs.frozen
@@ -39,42 +35,21 @@ class FillToken:
 
 def make_fill_token(record: bytes | None, fingerprint: int, time: int) -> bytes:
     """Return the token of a miss at hybrid ``time``. ``record`` is None or has no visible value."""
-    entries = make_context(record, fingerprint)[_HEAD.size :]
-    return _HEAD.pack(FILL_TOKEN_VERSION, fingerprint) + _TIME.pack(time) + entries
+    entries = make_context(record, fingerprint)[HEAD.size :]
+    return HEAD.pack(FILL_TOKEN_VERSION, fingerprint) + TIME.pack(time) + entries
 
 
 def parse_fill_token(token: object, fingerprint: int) -> FillToken:
     """Parse a token. Raises InvalidContext if it is malformed or belongs to another key."""
-    if not isinstance(token, bytes) or not _HEAD.size + _TIME.size <= len(token) <= FILL_TOKEN_LIMIT_BYTES:
+    if not isinstance(token, bytes) or not HEAD.size + TIME.size <= len(token) <= FILL_TOKEN_LIMIT_BYTES:
         shown = f"{len(token)} bytes" if isinstance(token, bytes) else type(token).__name__
         raise InvalidContext(f"fill: got {shown}, expected a fill token returned by a miss")
     if token[0] != FILL_TOKEN_VERSION:
         raise InvalidContext(f"fill: got a token of format {token[0]}, expected format {FILL_TOKEN_VERSION}")
-    head = token[1 : _HEAD.size]
+    head = token[1 : HEAD.size]
     if head != fingerprint.to_bytes(8, "big"):
         raise InvalidContext("fill: the token was issued for another key")
-    end = _HEAD.size + _TIME.size
-    (time,) = _TIME.unpack_from(token, _HEAD.size)
+    end = HEAD.size + TIME.size
+    (time,) = TIME.unpack_from(token, HEAD.size)
     context = parse_context(b"\x01" + head + token[end:], fingerprint)
     return FillToken(time, context)
-
-
-def backdated(token: bytes, earlier_ms: int) -> tuple[bytes, int]:
-    """Return a node's token as if its miss had been earlier, and that time in milliseconds.
-
-    A loader needs this if its data may be older than its miss. The token's clock still covers what the miss saw, so
-    the caller must check that this is older too.
-    """
-    time_ms = max(milliseconds(time_of(token)) - earlier_ms, 0)
-    return dated(token, timestamp_at(time_ms)), time_ms
-
-
-def time_of(token: bytes) -> int:
-    """Return the hybrid time of a node's token."""
-    time: int = _TIME.unpack_from(token, _HEAD.size)[0]
-    return time
-
-
-def dated(token: bytes, time: int) -> bytes:
-    """Return a node's token with another hybrid time."""
-    return token[: _HEAD.size] + _TIME.pack(time) + token[_HEAD.size + _TIME.size :]

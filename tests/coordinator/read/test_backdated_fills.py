@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.versioning.records.fill_tokens import backdated
+from dynacache.versioning.fill_times import backdated
 from dynacache.wire.messages import DELETE, FLAG_METADATA, GET
 from dynacache.wire.metadata import META_CLOCK_LEAD_MS, META_FILL_TOKEN, META_UPDATED_MS
 from tests.fake_cluster import FakeCluster

@@ -12,9 +12,9 @@ from typing import Any, Final
 import anyio
 import anyio.abc
 import attrs
-import trio
 
 from dynacache.client.io.asynchronous.cancellation import uninterrupted
+from dynacache.client.io.asynchronous.loops import trio_lowlevel
 from dynacache.errors import InvalidRequest
 
 OTHER_LOOP: Final = "this client was opened in another event loop, and its subscriptions work only there"
@@ -22,7 +22,12 @@ OTHER_LOOP: Final = "this client was opened in another event loop, and its subsc
 
 def current_loop() -> Any:
     """Return what identifies the running event loop."""
-    return trio.lowlevel.current_trio_token() if trio.lowlevel.in_trio_task() else asyncio.get_running_loop()
+    lowlevel = trio_lowlevel()
+    return lowlevel.current_trio_token() if lowlevel and lowlevel.in_trio_task() else asyncio.get_running_loop()
+
+
+def _is_of_trio(loop: Any) -> bool:
+    return not isinstance(loop, asyncio.AbstractEventLoop)
 
 
 def is_stopped(loop: Any) -> bool:
@@ -33,7 +38,7 @@ def is_stopped(loop: Any) -> bool:
 def call_in_loop(loop: Any, function: Callable[[], object]) -> None:
     """From any thread, have an event loop call a function soon, unless that loop has shut down."""
     with contextlib.suppress(RuntimeError):
-        (loop.run_sync_soon if isinstance(loop, trio.lowlevel.TrioToken) else loop.call_soon_threadsafe)(function)
+        (loop.run_sync_soon if _is_of_trio(loop) else loop.call_soon_threadsafe)(function)
 
 
 @attrs.define(eq=False, repr=False)
@@ -50,8 +55,8 @@ class Background:
 
     def __attrs_post_init__(self) -> None:
         """Start the task."""
-        if isinstance(self.loop, trio.lowlevel.TrioToken):
-            self._task = trio.lowlevel.spawn_system_task(self._run, name="dynacache")
+        if _is_of_trio(self.loop):
+            self._task = trio_lowlevel().spawn_system_task(self._run, name="dynacache")
         else:
             self._task = self.loop.create_task(self._run(), name="dynacache")
             self._task.add_done_callback(lambda _: self.finished.set())  # it may be cancelled before it starts

@@ -10,7 +10,8 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import TypeVar
 
 import anyio
-import trio
+
+from dynacache.client.io.asynchronous.loops import in_trio_run
 
 T = TypeVar("T")
 
@@ -18,7 +19,7 @@ T = TypeVar("T")
 async def uninterrupted(work: Callable[[], Awaitable[T]]) -> T:
     """Run ``work``, which must have a time limit, to its end. A cancellation is raised after that, over any error."""
     with anyio.CancelScope(shield=True):
-        if trio.lowlevel.in_trio_run():
+        if in_trio_run():
             return await work()
         task, cancellation = asyncio.ensure_future(work()), None
         while not task.done():
@@ -34,7 +35,7 @@ async def uninterrupted(work: Callable[[], Awaitable[T]]) -> T:
 @contextlib.contextmanager
 def move_on_after(seconds: float) -> Iterator[None]:
     """Leave the block after some time. Use it instead of anyio's wherever the task is the application's."""
-    task = None if trio.lowlevel.in_trio_run() else asyncio.current_task()
+    task = None if in_trio_run() else asyncio.current_task()
     requested = task.cancelling() if task else 0
     with anyio.move_on_after(seconds) as scope:
         yield

@@ -6,11 +6,11 @@ import os
 import ssl
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from typing import Any, Literal, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar
 
 import attrs
 
-from dynacache.client.bindings import Awaited, Function, bind
+from dynacache.client.bindings import Awaited, Deferred, Function, bind
 from dynacache.client.calls import DECODING_ERRORS, PAYLOAD_AT, Call, raise_undecodable
 from dynacache.client.channels import Message, listening
 from dynacache.client.encoding.values import Key, encode_key
@@ -21,7 +21,6 @@ from dynacache.client.io.asynchronous.session import ORIGINAL_RUN, AsyncSession
 from dynacache.client.io.asynchronous.subscription import AsyncNearFeed, AsyncSubscription
 from dynacache.client.io.locks import BaseLock
 from dynacache.client.io.operations import SharedOperations
-from dynacache.client.io.patterns import asynchronous as patterns
 from dynacache.client.io.pipelines import AsyncBatch, AsyncPipeline
 from dynacache.client.io.simulated import Route
 from dynacache.client.near import NearCache
@@ -31,7 +30,6 @@ from dynacache.client.requests import LevelName, Requests
 from dynacache.client.results import Reply
 from dynacache.client.retries import LARGE_BYTES, RetryPolicy
 from dynacache.client.serializers import Serializer
-from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
 from dynacache.client.settings import Settings, parse_settings
 from dynacache.client.steps import Steps
 from dynacache.client.watching import KeyEvent, watch
@@ -40,6 +38,12 @@ from dynacache.entropy import wall_ms_now
 from dynacache.errors import DynacacheError
 from dynacache.types import KeyChange
 from dynacache.wire.messages import GET
+
+if TYPE_CHECKING:
+    from dynacache.client.io.patterns import asynchronous as patterns
+    from dynacache.client.sessions import SessionMemory
+
+_PATTERNS = "dynacache.client.io.patterns.asynchronous"
 
 R = TypeVar("R")
 
@@ -141,10 +145,16 @@ class AsyncOperations(SharedOperations[Awaited]):
         """The same for a plain set."""
         return self.execute(plain_call(message))
 
-    get_or_load = patterns.get_or_load
-    get_or_load_many = patterns.get_or_load_many
-    _driver_for = patterns.driver_for
-    backed_by = patterns.backed_by
+    if TYPE_CHECKING:
+        get_or_load = patterns.get_or_load
+        get_or_load_many = patterns.get_or_load_many
+        _driver_for = patterns.driver_for
+        backed_by = patterns.backed_by
+    else:
+        get_or_load = Deferred(_PATTERNS, "get_or_load")
+        get_or_load_many = Deferred(_PATTERNS, "get_or_load_many")
+        _driver_for = Deferred(_PATTERNS, "driver_for")
+        backed_by = Deferred(_PATTERNS, "backed_by")
 
     def scan(
         self,
@@ -230,6 +240,8 @@ class AsyncOperations(SharedOperations[Awaited]):
         Pass the ``token`` of an earlier session, from any process, to continue it. Raises InvalidRequest for a bad
         token.
         """
+        from dynacache.client.sessions import SessionMemory, parse_token
+
         return AsyncCacheSession(self, SessionMemory() if token is None else parse_token(token))
 
 
@@ -312,8 +324,10 @@ class AsyncCacheSession(AsyncOperations):
 
     __slots__ = ("_client", "_memory", "requests")
 
-    def __init__(self, client: AsyncOperations, memory: SessionMemory) -> None:
+    def __init__(self, client: AsyncOperations, memory: "SessionMemory") -> None:
         """Use the client's ``session`` method instead of calling this."""
+        from dynacache.client.sessions import requests_of_session
+
         self._client = client
         self._memory = memory
         self.requests = requests_of_session(client.requests)

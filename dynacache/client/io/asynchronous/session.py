@@ -23,8 +23,7 @@ from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.monitor import Monitor
 from dynacache.client.io.session import Session
 from dynacache.client.io.simulated import Route
-from dynacache.client.patterns.transactions.tracking import UNSETTLED
-from dynacache.client.patterns.transactions.writes import note_writes
+from dynacache.client.patterns.transactions.unsettled import UNSETTLED
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.routing.router import Router
 from dynacache.client.settings import Settings
@@ -179,7 +178,7 @@ class AsyncSession(Session):
             with observer(calls):
                 await self._run_unobserved(calls)
         if UNSETTLED:
-            note_writes(self, calls)
+            self._note_writes(calls)
 
     async def _run_unobserved(self, calls: Sequence[Call[Any]]) -> None:
         pool = self._pool_here() or _InThreads(self.blocking.pool)

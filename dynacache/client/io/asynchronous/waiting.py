@@ -14,7 +14,8 @@ from typing import Any, Protocol
 
 import anyio
 import attrs
-import trio
+
+from dynacache.client.io.asynchronous.loops import in_trio_run, trio_lowlevel
 
 
 class Waiter(Protocol):
@@ -36,24 +37,24 @@ class TrioWaiter:
     """For tasks of Trio."""
 
     waiting: int
-    _task: trio.lowlevel.Task | None = attrs.field(default=None, init=False)
+    _task: Any = attrs.field(default=None, init=False)
 
     def done_one(self) -> None:
         """One call has ended."""
         self.waiting -= 1
         if not self.waiting and self._task is not None:
-            trio.lowlevel.reschedule(self._task)
+            trio_lowlevel().reschedule(self._task)
             self._task = None
 
     async def wait(self) -> None:
         """Return when all calls have ended."""
         if self.waiting:
-            self._task = trio.lowlevel.current_task()
-            await trio.lowlevel.wait_task_rescheduled(self._abort)
+            self._task = trio_lowlevel().current_task()
+            await trio_lowlevel().wait_task_rescheduled(self._abort)
 
-    def _abort(self, _: object) -> trio.lowlevel.Abort:
+    def _abort(self, _: object) -> Any:
         self._task = None
-        return trio.lowlevel.Abort.SUCCEEDED
+        return trio_lowlevel().Abort.SUCCEEDED
 
 
 @attrs.define(eq=False)
@@ -78,7 +79,7 @@ class EventWaiter:
 
 def waiter_type() -> type[TrioWaiter] | type[EventWaiter]:
     """Return the waiter class for the current event loop."""
-    return TrioWaiter if trio.lowlevel.in_trio_run() else EventWaiter
+    return TrioWaiter if in_trio_run() else EventWaiter
 
 
 async def whenever_readable(sock: socket.socket, callback: Callable[[], None]) -> None:
@@ -86,7 +87,7 @@ async def whenever_readable(sock: socket.socket, callback: Callable[[], None]) -
 
     Asyncio calls it from the loop itself if it can, which saves two system calls and a pass for each reply.
     """
-    if not trio.lowlevel.in_trio_run():
+    if not in_trio_run():
         loop = asyncio.get_running_loop()
         with contextlib.suppress(NotImplementedError):  # the default loop on Windows
             loop.add_reader(sock, callback)

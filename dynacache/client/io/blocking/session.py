@@ -13,8 +13,7 @@ from dynacache.client.io.blocking.pool import BlockingPool, Lease
 from dynacache.client.io.monitor import Monitor
 from dynacache.client.io.session import Session
 from dynacache.client.io.simulated import Route
-from dynacache.client.patterns.transactions.tracking import UNSETTLED
-from dynacache.client.patterns.transactions.writes import note_writes
+from dynacache.client.patterns.transactions.unsettled import UNSETTLED
 from dynacache.client.settings import Settings
 
 
@@ -77,7 +76,7 @@ class BlockingSession(Session):
             with observer(calls):
                 self._run_unobserved(calls)
         if UNSETTLED:
-            note_writes(self, calls)
+            self._note_writes(calls)
 
     def _run_unobserved(self, calls: Sequence[Call[Any]]) -> None:
         pool, shortcuts = self.pool, self.shortcuts

@@ -18,7 +18,6 @@ from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.forks import is_uwsgi_parent
 from dynacache.client.io.host import Event, Host, host_of
 from dynacache.client.io.link import Link
-from dynacache.client.io.patterns.threads import BlockingRuntime
 from dynacache.client.io.pool import CLOSED
 from dynacache.client.io.session import after_fork
 from dynacache.client.io.subscription import BaseSubscription, feed_near_cache
@@ -71,6 +70,8 @@ class Subscription(BaseSubscription[AtOnce, ItemT]):
     _session: BlockingSession
 
     def _open(self) -> None:
+        from dynacache.client.io.patterns.threads import BlockingRuntime
+
         self._pool, self._links = self._session.pool, BlockingRuntime.of(self._session).subscription_pool
         self._lines: dict[Conversation[ItemT], _Line] = {}
         self._looked_s = -LOOK_S

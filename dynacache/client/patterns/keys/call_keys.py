@@ -31,7 +31,7 @@ from dynacache.client.patterns.keys.wrappers import ShiftCheck, may_shift_argume
 from dynacache.client.patterns.loading.lifecycle import is_cancellation
 from dynacache.client.patterns.results.entries import method_tag
 from dynacache.errors import InvalidRequest
-from dynacache.versioning.attachments import TAGS_LIMIT
+from dynacache.types import TAGS_LIMIT
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 
 KeySpec = str | Callable[..., Key] | None

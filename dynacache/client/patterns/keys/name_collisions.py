@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache.client.functions import Functions
 from dynacache.client.patterns.annotations import cells_of
 from dynacache.client.patterns.bytecode import assigned_cells, contents_of
 from dynacache.client.patterns.keys.descriptions import PLAIN, SCRIPT_MODULES, describe, name_of
@@ -52,47 +53,33 @@ class _Snapshot:
         return None
 
 
-@attrs.define(eq=False)
-class Functions:
-    """The functions with default keys that one client has decorated.
+def claim(functions: Functions, namespace: str, function: Any, ignored: Iterable[str]) -> "ClassNames":
+    """Note a function, and return the classes seen in its keys. Raises InvalidRequest if another has those keys.
 
-    Clients with an address in common share their keys, so they see each other's functions until they are closed.
+    A definition in a reloaded module, in a later cell of a notebook or at the prompt replaces the earlier one.
+    Functions with another `script_digest` keep their results apart, so they may share keys.
     """
-
-    addresses: frozenset[object] = frozenset()
-    _known: dict[Any, tuple[_Snapshot, object, "ClassNames"]] = attrs.field(factory=dict)
-    """By name: the first function's traits, its module, and the classes of the arguments."""
-
-    def claim(self, namespace: str, function: Any, ignored: Iterable[str]) -> "ClassNames":
-        """Note a function, and return the classes seen in its keys. Raises InvalidRequest if another has those keys.
-
-        A definition in a reloaded module, in a later cell of a notebook or at the prompt replaces the earlier one.
-        Functions with another `script_digest` keep their results apart, so they may share keys.
-        """
-        inner = function
-        while hasattr(inner, "__wrapped__"):
-            inner = inner.__wrapped__
-        file = getattr(getattr(inner, "__code__", None), "co_filename", "")
-        module = getattr(inner, "__globals__", {}).get("__spec__")
-        traits = [("ignore=", sorted(ignored), None), *_traits(function, "", inner, 0)]
-        name = namespace, name_of(function), file, script_digest(function, ignored)
-        others = [each for alive in _in_use.keyrefs() if (each := alive()) and each.addresses & self.addresses]
-        earlier = [each._known[name] for each in (self, *others) if name in each._known and file != "<stdin>"]
-        earlier = [each for each in earlier if each[1] is module]
-        for snapshot, _, _ in earlier:
-            if path := snapshot.difference(traits):
-                raise InvalidRequest(
-                    f"cached: another function is also named {name[1]} but differs in {path}, so they would return "
-                    "each other's results; give each its own name or key= template, and use functools.wraps in "
-                    "decorators"
-                )
-        _in_use[self] = None
-        self._known[name] = entry = earlier[0] if earlier else (_Snapshot.of(traits), module, ClassNames())
-        return entry[2]
-
-    def close(self) -> None:
-        """Stop comparing with other clients."""
-        self.addresses = frozenset()
+    inner = function
+    while hasattr(inner, "__wrapped__"):
+        inner = inner.__wrapped__
+    file = getattr(getattr(inner, "__code__", None), "co_filename", "")
+    module = getattr(inner, "__globals__", {}).get("__spec__")
+    traits = [("ignore=", sorted(ignored), None), *_traits(function, "", inner, 0)]
+    name = namespace, name_of(function), file, script_digest(function, ignored)
+    others = [each for alive in _in_use.keyrefs() if (each := alive()) and each.addresses & functions.addresses]
+    earlier = [each.known[name] for each in (functions, *others) if name in each.known and file != "<stdin>"]
+    earlier = [each for each in earlier if each[1] is module]
+    for snapshot, _, _ in earlier:
+        if path := snapshot.difference(traits):
+            raise InvalidRequest(
+                f"cached: another function is also named {name[1]} but differs in {path}, so they would return "
+                "each other's results; give each its own name or key= template, and use functools.wraps in "
+                "decorators"
+            )
+    _in_use[functions] = None
+    functions.known[name] = entry = earlier[0] if earlier else (_Snapshot.of(traits), module, ClassNames())
+    classes: ClassNames = entry[2]
+    return classes
 
 
 _in_use: Final["weakref.WeakKeyDictionary[Functions, None]"] = weakref.WeakKeyDictionary()

@@ -53,8 +53,8 @@ from dynacache.client.patterns.transactions.tracking import UNSETTLED, leave_all
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Runtime, Steps
 from dynacache.errors import InvalidRequest, ProtocolError
-from dynacache.versioning.attachments import TAGS_LIMIT
-from dynacache.versioning.records.fill_tokens import backdated
+from dynacache.types import TAGS_LIMIT
+from dynacache.versioning.fill_times import backdated
 from dynacache.wire.leases import CLAIM_IF_MISSING, PAUSE, SHARE
 from dynacache.wire.requests import field_of
 

@@ -12,7 +12,6 @@ from dynacache.client.results import Reply
 from dynacache.datatypes.register import number_of
 from dynacache.types import Level
 from dynacache.versioning import kernel
-from dynacache.versioning.layout import decode
 from dynacache.wire.messages import FLAG_RECORD, GET, RESULT
 from dynacache.wire.requests import RESULT_AT, build
 
@@ -29,6 +28,8 @@ def incremented(client: Any, starts: Mapping[bytes, float]) -> Rounds[set[bytes]
 
 def _read_start(reply: Reply, _: object, __: int) -> float | None:
     """The number to which a record's increments add, or None if it has no increments."""
+    from dynacache.versioning.layout import decode  # it loads a compiled module
+
     if reply[0] != RESULT or reply[RESULT_AT] is None:
         return None
     versions = decode(reply[RESULT_AT]).dots

@@ -22,11 +22,10 @@ from dynacache.client.patterns.transactions.changes import Changes, Undone, tick
 from dynacache.client.patterns.transactions.failures import FAILURES
 from dynacache.client.patterns.transactions.held import HeldResult, HeldResults, Reason
 from dynacache.client.patterns.transactions.statements import Control, Statement
+from dynacache.client.patterns.transactions.unsettled import UNSETTLED as UNSETTLED
 
 INTEGRATIONS: Final[set[str]] = set()
 """The libraries whose transactions are followed."""
-UNSETTLED: Final["set[weakref.ref[Transaction]]"] = set()
-"""The transactions of this process with invalidations or held results. Without any, hits and writes need no check."""
 
 FINDERS: Final[list[Callable[[Sequence[Any]], Iterable["Transaction"]]]] = []
 """Each returns the transactions of the sessions among a call's arguments, which may have begun in another thread."""

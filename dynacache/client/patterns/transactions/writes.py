@@ -5,14 +5,14 @@ transaction. Until the commit, another process can still read the old row and ca
 recorded here, and repeated after the commit (``repeats.py``). Sets and increments are recorded too, so that the commit
 can tell the transaction's own value from such a stale one.
 
-The client reports an invalidation when it builds the request (`listener_of`), and a write when the call has finished
-(`note_writes`). The *caller* is the current thread or task. ``tracking.py`` finds its transactions, and ``changes.py``
-holds what is recorded for each.
+The client reports an invalidation when it builds the request (`note_invalidation`), and a write when the call has
+finished (`note_writes`). The *caller* is the current thread or task. ``tracking.py`` finds its transactions, and
+``changes.py`` holds what is recorded for each.
 """
 
 import contextlib
 import weakref
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
 from typing import Any, Final
 
@@ -30,13 +30,8 @@ They also record the writes that follow the invalidation.
 _is_reporting: Final = ContextVar("dynacache.is_reporting", default=True)
 
 
-def listener_of(client: object) -> Callable[[Call[Any]], None]:
-    """Return the callback that records each invalidation of a client. It does not keep the client alive."""
-    ref = weakref.ref(client)
-    return lambda call: _note_invalidation(ref(), call)
-
-
-def _note_invalidation(client: object, call: Call[Any]) -> None:
+def note_invalidation(client: object, call: Call[Any]) -> None:
+    """Record an invalidation in the caller's open transactions."""
     if ADOPTERS:
         _adopted.set(tuple(weakref.ref(each) for adopters in ADOPTERS for each in adopters()))
     for each in _recipients():

@@ -11,8 +11,9 @@ from dynacache.client.calls import call_of
 from dynacache.client.encoding.values import encode_key
 from dynacache.client.patterns.loading.lookups import Lookup
 from dynacache.client.patterns.transactions.enclosing import PlainValue
+from dynacache.versioning.fill_times import dated
 from dynacache.versioning.hybrid_clock import milliseconds
-from dynacache.versioning.records.fill_tokens import PROBE_TIME, dated
+from dynacache.versioning.records.fill_tokens import PROBE_TIME
 from dynacache.wire.messages import PAYLOAD_RAW, SET
 from dynacache.wire.metadata import META_LAST_CHANGE
 from dynacache.wire.requests import build
