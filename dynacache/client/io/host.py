@@ -4,6 +4,7 @@
 `dynacache.client.io` must therefore go through the host, or a simulated run would not repeat.
 """
 
+import contextlib
 import errno
 import os
 import random
@@ -113,7 +114,9 @@ class Host:
 
     def start_thread(self, work: Callable[[], object], name: str) -> Thread:
         """Run a function in a daemon thread. Raises RuntimeError if none can be started."""
-        thread = threading.Thread(target=work, name=name, daemon=True)
+        thread = threading.Thread(target=work, name=name)
+        with contextlib.suppress(RuntimeError):  # an isolated subinterpreter allows only threads that it waits for
+            thread.daemon = True
         thread.start()
         return thread
 
