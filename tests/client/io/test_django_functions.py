@@ -227,14 +227,16 @@ def test_a_manager_has_the_cached_methods_of_its_query_set(backend):
             return prices[name]
 
     for manager in (Products.as_manager(), Manager.from_queryset(Products)()):
-        for invalidate in (lambda m: m.price.invalidate(name="tea"), lambda m: m.all().price.invalidate("tea")):
+        for invalidate in (
+            lambda m: m.price.invalidate(name="tea"),
+            lambda m: m.price.invalidate("tea"),
+            lambda m: m.all().price.invalidate("tea"),
+        ):
             old = manager.price("tea")
             prices["tea"] += 1
             assert manager.price("tea") == old
             invalidate(manager)
             assert manager.price("tea") == prices["tea"]
-        with pytest.raises(TypeError, match="pass it as name="):
-            manager.price.invalidate("tea")
 
 
 def test_a_trusted_key_function_can_follow_a_context_variable(backend):
