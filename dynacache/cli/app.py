@@ -4,7 +4,6 @@ Command groups are registered by import path and loaded only when they run. Modu
 loaded, so they import the client, the node and Trio only inside functions.
 """
 
-import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -12,7 +11,7 @@ from cyclopts import App, CycloptsError, Group
 
 from dynacache.cli.command_line import normalized
 from dynacache.cli.commands import atomic, channels, diagnostics, explain, invalidate, keys, scan, serve
-from dynacache.cli.output import escape_controls, print_error
+from dynacache.cli.output import print_error, print_message
 from dynacache.cli.usage import check_global_flags, check_integers, describe_error
 from dynacache.errors import DynacacheError
 
@@ -120,7 +119,7 @@ def run(arguments: Sequence[str]) -> int:
         check_global_flags(app, arguments)
         code = app(list(arguments), exit_on_error=False, print_error=False, result_action="return_value")
     except CycloptsError as error:
-        print(f"dynacache: {escape_controls(describe_error(app, error, arguments))} (see --help)", file=sys.stderr)
+        print_message(f"dynacache: {describe_error(app, error, arguments)} (see --help)")
         return _EXIT_USAGE
     except BrokenPipeError:
         return 1

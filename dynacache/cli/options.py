@@ -5,6 +5,7 @@
 
 import contextlib
 import json
+import math
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any, Final, Literal
 
@@ -15,12 +16,26 @@ from dynacache.cli.output import Output
 from dynacache.errors import InvalidOption, InvalidRequest
 from dynacache.parsing import parse_duration, parse_level, parse_size
 
+_TTL_LIMIT_S: Final = 2.0**30
+
 
 def _parameter(parse: Callable[[str, str], object], name: str) -> Parameter:
     def convert(_: Any, tokens: Sequence[Token]) -> object:
         return parse(tokens[0].value, tokens[0].keyword or name)
 
     return Parameter(converter=convert, metavar=name.upper())
+
+
+def parse_ttl(text: str, option: str) -> float:
+    """Return the seconds of a TTL, which may be infinite. Raises InvalidOption."""
+    seconds = parse_duration(text, option)
+    if seconds <= 0:
+        raise InvalidOption(
+            f"{option}: got {text:.80}, expected a duration above 0, such as 60 or 10m, or inf for none"
+        )
+    if _TTL_LIMIT_S < seconds < math.inf:
+        raise InvalidOption(f"{option}: got {text:.80}, expected a duration of up to 34 years, not a timestamp")
+    return seconds
 
 
 def _level(kind: Any, tokens: Sequence[Token]) -> Any:
@@ -33,6 +48,7 @@ def _level(kind: Any, tokens: Sequence[Token]) -> Any:
 
 DURATION: Final = _parameter(parse_duration, "duration")
 SIZE: Final = _parameter(parse_size, "size")
+TTL: Final = _parameter(parse_ttl, "duration")
 LEVEL: Final = Parameter(converter=_level)
 
 
@@ -46,7 +62,7 @@ LevelOption = Annotated[
 ]
 TtlOption = Annotated[
     float | None,
-    DURATION,
+    TTL,
     Parameter(help="TTL in seconds or as a duration such as 10m; inf for none. Default: the namespace's TTL."),
 ]
 TagOption = Annotated[Repeated, Parameter(help="Tag the value for `invalidate tag`; repeatable.")]

@@ -10,6 +10,7 @@ goes to a pipe or file is left as it is, because scripts read values from there.
 import base64
 import json
 import math
+import os
 import re
 import sys
 from collections.abc import Mapping, Sequence
@@ -18,23 +19,17 @@ from typing import Any, Literal, TextIO
 
 import attrs
 
+from dynacache.cli.tables import Table as Table
 from dynacache.errors import DynacacheError
 
 Output = Literal["table", "json"]
 
 EXIT_NOT_FOUND = 3
+_DEFAULT_WIDTH = 80
+_PIPED_WIDTH = 200
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 _CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 """Control characters other than tab and newline, those that reorder text, and bytes that were not UTF-8."""
-
-
-@attrs.frozen
-class Table:
-    """A table with an optional title."""
-
-    title: str
-    columns: tuple[str, ...]
-    rows: tuple[tuple[object, ...], ...]
 
 
 @attrs.frozen
@@ -127,13 +122,50 @@ def show(result: Result, output: Output, stream: TextIO | None = None, errors: T
             stream.buffer.write(result.content)
         elif result.text:
             print(escape_controls(result.text) if stream.isatty() else result.text, file=stream)
-        for table in result.tables:
-            _print_table(table, stream)
-        for note in result.notes:
-            print(escape_controls(note), file=stream)
+        if stream.isatty():
+            _print_fitted(result, stream)
+        else:
+            for table in result.tables:
+                _print_table(table, stream)
+            for note in result.notes:
+                print(escape_controls(note), file=stream)
     if result.error:
-        print(escape_controls(result.error), file=errors or sys.stderr)
+        print_message(result.error, errors)
     return result.exit_code
+
+
+def _print_fitted(result: Result, terminal: TextIO) -> None:
+    """Print the tables and the notes so that they fit the terminal."""
+    if not (result.tables or result.notes):
+        return
+    from dynacache.cli.layout import fits, lay_out, wrap_prose
+
+    width = _width_of(terminal)
+
+    def prose(*texts: str) -> list[str]:
+        return [line for text in texts if text for line in wrap_prose(escape_controls(text), width)]
+
+    blocks = []
+    for full in result.tables:
+        for table in full.narrow if full.narrow and not fits(_printable(full), width) else (full,):
+            blocks += [prose(table.title), lay_out(_printable(table), width), prose(*table.notes)]
+    blocks.append(prose(*result.notes))
+    print("\n\n".join("\n".join(lines) for lines in blocks if lines), file=terminal)
+
+
+def _width_of(terminal: TextIO) -> int:
+    try:
+        return os.get_terminal_size(terminal.fileno()).columns or _DEFAULT_WIDTH
+    except OSError:
+        return _DEFAULT_WIDTH
+
+
+def _printable(table: Table) -> Table:
+    def text(cell: object) -> str:
+        return escape_controls(str(cell)).expandtabs()
+
+    rows = tuple(tuple(map(text, row)) for row in table.rows)
+    return attrs.evolve(table, columns=tuple(map(text, table.columns)), rows=rows)
 
 
 def _print_table(rows: Table, stream: TextIO) -> None:
@@ -149,15 +181,25 @@ def _print_table(rows: Table, stream: TextIO) -> None:
         table.add_column(Text(escape_controls(column)), overflow="fold")
     for row in rows.rows:
         table.add_row(*(Text(escape_controls(str(cell))) for cell in row))
-    # Without a terminal, rich would wrap at 80 columns.
-    Console(file=stream, width=None if stream.isatty() else 200, highlight=False).print(table)
+    Console(file=stream, width=_PIPED_WIDTH, highlight=False).print(table)
 
 
 def print_error(error: DynacacheError | OSError | ValueError, errors: TextIO | None = None) -> int:
     """Print an error on one line and return its exit code."""
     sentence = " ".join(str(error).split()) or type(error).__name__
-    print(f"dynacache: {escape_controls(sentence)}", file=errors or sys.stderr)
+    print_message(f"dynacache: {sentence}", errors)
     return error.exit_code if isinstance(error, DynacacheError) else 1
+
+
+def print_message(text: str, errors: TextIO | None = None) -> None:
+    """Print to standard error. In a terminal, wrap at spaces."""
+    errors = errors or sys.stderr
+    text = escape_controls(text)
+    if errors.isatty():
+        from dynacache.cli.layout import wrap_prose
+
+        text = "\n".join(wrap_prose(text, _width_of(errors)))
+    print(text, file=errors)
 
 
 def escape_controls(text: str) -> str:

@@ -3,7 +3,8 @@
 They are not aliases, because the arguments differ: Redis ranges include their stop index, for example.
 """
 
-from collections.abc import Mapping
+import re
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 EQUIVALENTS: Final[Mapping[str, str]] = {
@@ -103,3 +104,31 @@ DIFFERENCES: Final[Mapping[str, str]] = {
     "zrevrange": _STOP.format("member", "set"),
 }
 """Where the arguments of Redis could be accepted with another meaning."""
+
+_SET_FLAGS: Final[Mapping[str, str]] = {"nx": "--if-absent", "xx": "--if-present", "get": "--previous"}
+_TTL_UNITS: Final[Mapping[str, str]] = {"ex": "", "px": "ms"}
+_NEEDS_DURATION: Final = ("exat", "pxat", "keepttl")
+_ADDRESS_OPTION: Final = re.compile(r"(-p|--port|--host|-u)(?:=(.*)|(\d+))?")
+
+
+def set_advice(words: Sequence[str]) -> str:
+    """Return a sentence that translates the options of Redis's SET, or nothing if there are none."""
+    options = []
+    for word, following in zip(map(str.lower, words), [*words[1:], ""], strict=True):
+        if word in _SET_FLAGS:
+            options.append(_SET_FLAGS[word])
+        elif word in _TTL_UNITS and following.isdigit():
+            options.append(f"--ttl {following}{_TTL_UNITS[word]}")
+        elif word in _TTL_UNITS or word in _NEEDS_DURATION:
+            options.append("--ttl DURATION")
+    return f". Use `{' '.join(options)}` instead" if options else ""
+
+
+def option_advice(words: Sequence[str]) -> str:
+    """Return a sentence if the first word is one of redis-cli's options for the address, or else nothing."""
+    found = _ADDRESS_OPTION.fullmatch(words[0]) if words else None
+    if found is None:
+        return ""
+    value = found[2] or found[3] or "".join(words[1:2])
+    address = f"127.0.0.1:{value}" if value.isdigit() else "HOST:PORT"
+    return f"there is no option {found[1]}. Use `--server {address}` instead"

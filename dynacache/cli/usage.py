@@ -7,6 +7,7 @@ argument, are reworded.
 import difflib
 import re
 from collections.abc import Sequence
+from itertools import dropwhile
 from typing import get_args
 
 from cyclopts import (
@@ -19,7 +20,7 @@ from cyclopts import (
     UnusedCliTokensError,
 )
 
-from dynacache.cli.redis_commands import DIFFERENCES, EQUIVALENTS
+from dynacache.cli.redis_commands import DIFFERENCES, EQUIVALENTS, option_advice, set_advice
 from dynacache.errors import InvalidOption
 from dynacache.parsing import redact
 
@@ -121,12 +122,24 @@ def _unknown_command(app: App, word: str) -> str:
     return f'Unknown command "{word}".{suggestion}'
 
 
+def _server_advice(error: UnknownOptionError, arguments: Sequence[str]) -> str:
+    """Name ``--server`` if the command has it, and the unknown option was meant to do its job."""
+    if not any("--server" in argument.names for argument in error.argument_collection):
+        return ""
+    option = error.token.keyword or error.token.value
+    return option_advice(list(dropwhile(lambda word: word.partition("=")[0] != option, arguments)))
+
+
 def _reworded(app: App, error: CycloptsError, arguments: Sequence[str]) -> str:
+    if isinstance(error, UnknownOptionError) and (advice := _server_advice(error, arguments)):
+        return advice
     if isinstance(error, UnknownCommandError) and not error.command_chain:
-        return _unknown_command(app, arguments[0])
+        return option_advice(arguments) or _unknown_command(app, arguments[0])
     message = " ".join(str(error).split())
     if isinstance(error, UnusedCliTokensError):
-        return f"unexpected arguments: {' '.join(error.unused_tokens or ())}"
+        unused = error.unused_tokens or ()
+        advice = set_advice(unused) if arguments[0] == "set" else ""
+        return f"unexpected arguments: {' '.join(unused)}{advice}"
     if isinstance(error, MissingArgumentError) and error.argument is not None and error.argument.index is not None:
         return _MISSING.sub(lambda found: f"needs {found[1].upper()}", message)
     if isinstance(error, UnknownOptionError) and not any(word.startswith("--") for word in arguments):

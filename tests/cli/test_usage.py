@@ -19,6 +19,13 @@ import pytest
         ("lrange k 0 -1", "lrange is a Redis command; use `dynacache list range`. STOP is excluded, so `0 -1` misses"),
         ("clutser status", 'Unknown command "clutser". Did you mean `dynacache cluster`?'),
         ("-s a:1 hash gte k", 'Unknown command "gte".'),
+        ("set k v EX 60", "unexpected arguments: EX 60. Use `--ttl 60` instead"),
+        ("SET k v px 500 NX", "unexpected arguments: px 500 NX. Use `--ttl 500ms --if-absent` instead"),
+        ("-p 7401 get k", "there is no option -p. Use `--server 127.0.0.1:7401` instead"),
+        ("get k -p7401", "there is no option -p. Use `--server 127.0.0.1:7401` instead"),
+        ("cluster status --port=7401", "there is no option --port. Use `--server 127.0.0.1:7401` instead"),
+        ("get k -u redis://:hidden@a", "there is no option -u. Use `--server HOST:PORT` instead"),
+        ("demo up -p 7401", "Unknown option: -p."),
         ("--ttl 5 set k v", "expected a command, got --ttl."),
         ("--server", "expected a command, got --server."),
     ],
@@ -28,6 +35,15 @@ def test_a_mistake_is_one_sentence(command, line: str, told: str):
     assert (ran.code, ran.out) == (2, "")
     assert ran.err.startswith(f"dynacache: {told}")
     assert ran.err.endswith(" (see --help)\n")
+
+
+@pytest.mark.parametrize("line", ["set k v --ttl 0", "increment k --ttl=-1", "hash set k f v --ttl 1800000000"])
+def test_a_ttl_out_of_range_names_the_flag_and_no_python_value(command, opened, fake_client, line):
+    ran = command(line)
+    assert (ran.code, opened) == (2, [])
+    assert ran.err.startswith("dynacache: --ttl: got ")
+    assert "math.inf" not in ran.err
+    assert "None" not in ran.err
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
+import attrs
 from cyclopts import App
 
 from dynacache.cli.command import Context, cluster_command, key_command
@@ -59,7 +60,9 @@ def members(context: Context) -> Result:
     rows = tuple(tuple(format_cell(entry[column]) for column in _MEMBER_COLUMNS) for entry in entries)
     title = f"cluster {table.cluster_id.hex()}, member table of {report.get('node', '-')}, digest {table.digest:x}"
     record = {"node": report.get("node"), "cluster": table.cluster_id.hex(), "digest": f"{table.digest:x}"}
-    return Result({**record, "members": entries}, tables=(Table(title, status.headers(_MEMBER_COLUMNS), rows),))
+    full = Table(title, status.headers(_MEMBER_COLUMNS), rows)
+    narrow = full.without_usual({"weight": 1, "removal": "no"})
+    return Result({**record, "members": entries}, tables=(attrs.evolve(full, narrow=(narrow,)),))
 
 
 @app.command

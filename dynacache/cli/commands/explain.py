@@ -1,5 +1,7 @@
 """`dynacache explain`: combine what every node knows about one key."""
 
+import attrs
+
 from dynacache.cli.command import Context, key_command
 from dynacache.cli.members import report_from_all
 from dynacache.cli.options import encode_key
@@ -35,10 +37,19 @@ def explain(context: Context, key: str) -> Result:
     }
     title = f"{key}: partition {found.partition}, preference list {', '.join([*found.owners, *found.fallbacks])}"
     available = any(node in replies.reports for node in found.owners)
+    full = Table(title, tuple(COLUMNS.values()), found.rows)
     return Result(
         record,
-        tables=(Table(title, tuple(COLUMNS.values()), found.rows),),
+        tables=(attrs.evolve(full, narrow=_narrow(full)),),
         notes=(*found.notes, found.verdict, found.miss_note),
         error="" if available else "no replica responded",
         exit_code=0 if available else UnavailableError.exit_code,
     )
+
+
+def _narrow(table: Table) -> tuple[Table, ...]:
+    """Return a table about the nodes and one about what they store."""
+    about_key = ("stored", "version vector", "written (UTC)", "expires")
+    nodes = table.without(about_key)
+    key = attrs.evolve(table.without(nodes.columns[1:]), title="")
+    return nodes.without_usual({}), key.without_usual({"expires": "never"})

@@ -8,8 +8,8 @@ from cyclopts import Parameter
 
 from dynacache.cli.command import Context, key_command
 from dynacache.cli.options import (
-    DURATION,
     FILE_OR_STREAM,
+    TTL,
     Flag,
     LevelOption,
     TagOption,
@@ -329,7 +329,7 @@ def ttl(context: Context, key: str, *, level: LevelOption = None) -> Result:
 
 
 @key_command
-def touch(context: Context, key: str, seconds: Annotated[float, DURATION], *, level: LevelOption = None) -> Result:
+def touch(context: Context, key: str, seconds: Annotated[float, TTL], *, level: LevelOption = None) -> Result:
     """Set a key's TTL.
 
     Exits with 3 if the key does not exist.

@@ -3,6 +3,7 @@
 from collections import Counter
 from typing import Annotated
 
+import attrs
 from cyclopts import App, Parameter
 
 from dynacache.cli.command import Context, cluster_command
@@ -92,7 +93,9 @@ def repair_status(context: Context) -> Result:
         if report.get("departing_partitions"):
             notes.append(f"{node}: {plural(report['departing_partitions'], 'partition')} to hand off")
     columns = ("node", "peer", "shared partitions", "changed", "settled leaves", "requested", "running", "last", "next")
-    table = Table("anti-entropy", columns, tuple(rows))
+    table = Table("anti-entropy", columns, tuple(rows), key_columns=2)
+    narrow = table.without_usual({"settled leaves": 0, "requested": 0, "running": "no"})
+    table = attrs.evolve(table, narrow=(narrow,))
     return Result({"nodes": replies.to_json()}, tables=(table,), notes=(*notes, *replies.error_notes()))
 
 
@@ -112,7 +115,14 @@ def hints_list(context: Context) -> Result:
     totals = "finished: " + ", ".join(f"{count} {reason}" for reason, count in ended.items())
     return Result(
         {"nodes": replies.to_json(), "ended": ended},
-        tables=(Table("pending hints", ("node", "target", "hints", "size", "oldest", "next replay"), tuple(rows)),),
+        tables=(
+            Table(
+                "pending hints",
+                ("node", "target", "hints", "size", "oldest", "next replay"),
+                tuple(rows),
+                key_columns=2,
+            ),
+        ),
         notes=(totals, *replies.error_notes()),
     )
 

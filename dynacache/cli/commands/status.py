@@ -3,6 +3,8 @@
 from collections import Counter
 from typing import Any
 
+import attrs
+
 from dynacache.cli.command import Context, cluster_command
 from dynacache.cli.commands import ring
 from dynacache.cli.members import ClusterView, Replies, Report, cluster_view, report_from_all
@@ -17,6 +19,7 @@ _DETAILS = (
 )
 _SUMMED = ("weight", "partitions", "warming", "stale", "hints", "used_bytes", "limit_bytes")
 _TALLIED = ("state", "place", "linked", "disk", "release")
+_USUAL = {"ring": "normal", "weight": 1, "warming": 0, "stale": 0, "linked": "yes", "hints": 0, "disk": "none"}
 
 
 @cluster_command
@@ -44,6 +47,7 @@ def status(context: Context, *, workers: Flag = False) -> Result:
             rows = [_machine_row(machine) for machine in machines]
     rows = [{**row, "memory": _memory(row)} for row in rows]
     cells = tuple(tuple(format_cell(row.get(column)) for column in columns) for row in rows)
+    table = Table(_title(view.report, size) + _builds(replies), headers(columns), cells)
     return Result(
         {
             **view.report,
@@ -52,7 +56,7 @@ def status(context: Context, *, workers: Flag = False) -> Result:
             "conditions": conditions,
             "broken_links": links,
         },
-        tables=(Table(_title(view.report, size) + _builds(replies), headers(columns), cells),),
+        tables=(attrs.evolve(table, narrow=(_narrow(table),)),),
         notes=(
             *(f"broken link between {one} and {other}" for one, other in links),
             *_status_notes(view, replies, diverged),
@@ -63,6 +67,16 @@ def status(context: Context, *, workers: Flag = False) -> Result:
 def headers(fields: tuple[str, ...]) -> tuple[str, ...]:
     """Return the column headings of a member's fields."""
     return tuple("ring" if field == "place" else field for field in fields)
+
+
+def _narrow(table: Table) -> Table:
+    """Leave out the columns that say nothing. A common release moves to the title, and the notes below the table."""
+    named_notes = zip(table.cells(table.columns[0]), table.cells("note"), strict=True)
+    notes = tuple(f"{name}: {note}" for name, note in named_notes if note != "-")
+    releases = set(table.cells("release")) - {"-"}
+    if len(releases) == 1:
+        table = attrs.evolve(table.without(["release"]), title=f"{table.title}, release {releases.pop()}")
+    return attrs.evolve(table.without(["note"]).without_usual(_USUAL), notes=notes)
 
 
 def _title(report: Report, size: str) -> str:
