@@ -1,13 +1,19 @@
 """The light load of `dynacache demo up --load`. As a program, it takes the nodes' addresses and runs until killed.
 
 It checks nothing and remembers nothing, so it can run for any time. `dynacache demo` has the load that is checked.
+Writes have their own threads, so that the reads keep their rate while writes wait or fail.
 """
 
+import contextlib
+import queue
 import random
 import sys
+import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator
 from typing import Final
+
+import attrs
 
 from dynacache.client.io.blocking.client import Client
 from dynacache.errors import DynacacheError
@@ -19,33 +25,55 @@ _ZIPF_EXPONENT: Final = 0.99
 _WRITE_SHARE: Final = 0.1
 _VALUE: Final = "x" * 1000
 _TTL_S: Final = 60
-_RETRY_S: Final = 1.0
+_WRITERS: Final = 4
+_BACKLOG_LIMIT: Final = 16
+"""Further writes are dropped."""
 
 
-def run(addresses: Sequence[str]) -> None:
-    """Keep sending requests. Each failure is followed by a new client, because the nodes may form a new cluster."""
-    last_failure = ""
-    while True:
+@attrs.define(eq=False)
+class Load:
+    """Reads keys at a fixed rate, and writes those that miss and a few others."""
+
+    client: Client
+    _writes: queue.Queue[str] = attrs.field(factory=lambda: queue.Queue(_BACKLOG_LIMIT), init=False)
+    _logged: set[type[DynacacheError]] = attrs.field(factory=set, init=False)
+
+    def run(self) -> None:
+        """Keep sending requests."""
+        for _ in range(_WRITERS):
+            threading.Thread(target=self._keep_writing, daemon=True).start()
+        source = random.Random()
+        sampler = KeySampler(_KEY_COUNT, _ZIPF_EXPONENT)
+        due_s = time.monotonic()
+        while True:
+            for position in sampler.draw(source, _KEY_COUNT):
+                self.request(f"demo:load:{position}", is_write=source.random() < _WRITE_SHARE)
+                now_s = time.monotonic()
+                due_s = max(due_s + _INTERVAL_S, now_s)
+                time.sleep(due_s - now_s)
+
+    def request(self, key: str, *, is_write: bool) -> None:
+        """Read a key or queue its write. This never waits for a write."""
+        with self._tolerating_failure(), contextlib.suppress(queue.Full):
+            if is_write or self.client.get(key) is None:
+                self._writes.put_nowait(key)
+
+    def _keep_writing(self) -> None:
+        while True:
+            key = self._writes.get()
+            with self._tolerating_failure():
+                self.client.set(key, _VALUE, ttl=_TTL_S)
+
+    @contextlib.contextmanager
+    def _tolerating_failure(self) -> Iterator[None]:
+        """Log the first failure of each kind."""
         try:
-            with Client(addresses) as client:
-                _send_requests(client)
+            yield
         except DynacacheError as error:
-            if (failure := type(error).__name__) != last_failure:
-                print(f"{failure}: {error}", flush=True)
-            last_failure = failure
-            time.sleep(_RETRY_S)
-
-
-def _send_requests(client: Client) -> None:
-    source = random.Random()
-    sampler = KeySampler(_KEY_COUNT, _ZIPF_EXPONENT)
-    while True:
-        for position in sampler.draw(source, _KEY_COUNT):
-            key = f"demo:load:{position}"
-            if source.random() < _WRITE_SHARE or client.get(key) is None:
-                client.set(key, _VALUE, ttl=_TTL_S)
-            time.sleep(_INTERVAL_S)
+            if type(error) not in self._logged:
+                self._logged.add(type(error))
+                print(f"{type(error).__name__}: {error}", flush=True)
 
 
 if __name__ == "__main__":
-    run(sys.argv[1:])
+    Load(Client(sys.argv[1:], lazy=True, fail_fast=True)).run()
