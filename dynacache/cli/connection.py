@@ -166,10 +166,11 @@ def environment_secret() -> str:
 
 def open_client(connection: Connection) -> "Client":
     """Connect to the cluster. The client is imported here to keep ``--help`` fast."""
-    from dynacache.client.io.blocking.client import Client
+    from dynacache.cli.demo.side_client import SideClient
 
     timeout = _DEFAULT_TIMEOUT_S if connection.timeout is None else connection.timeout
-    return Client(connection.addresses, secret=connection.secret or None, tls=connection.tls_context(), timeout=timeout)
+    secret = connection.secret or None
+    return SideClient(connection.addresses, secret=secret, tls=connection.tls_context(), timeout=timeout)
 
 
 @contextlib.contextmanager

@@ -6,12 +6,15 @@ from collections.abc import Callable
 from functools import partial
 
 from dynacache.config import Config
-from dynacache.server.server import Server, Service, run
+from dynacache.server.egress import Egress
+from dynacache.server.server import EGRESS, Server, Service, run
 from dynacache.server.systemd import Reporter, Send
 from dynacache.server.workers.lifeline import work
 
 
-def run_node(config: Config, *services: Callable[[Server], Service], systemd: Send | None = None) -> int:
+def run_node(
+    config: Config, *services: Callable[[Server], Service], systemd: Send | None = None, egress: Egress = EGRESS
+) -> int:
     """Be a node until it is stopped, and return the exit code."""
     if config.resp.port is not None or config.resp.cluster_port is not None:
         from dynacache.gateway.resp.service import RespService
@@ -23,7 +26,7 @@ def run_node(config: Config, *services: Callable[[Server], Service], systemd: Se
         services += (HttpService,)
     if systemd is not None:
         services += (partial(Reporter.of_server, systemd),)
-    return run(config, services=services)
+    return run(config, services=services, egress=egress)
 
 
 def _channel_to_supervisor() -> Send | None:

@@ -33,7 +33,8 @@ def local_client(server: Server) -> AsyncClient:
     client = connect(
         format_address(*server.address), secret=access.secret, tls=access.outbound, lazy=True, retries=retries
     )
-    client.config = attrs.evolve(client.config, aliases={client.config.addresses[0]: listener.local_address})
+    aliases = {client.config.addresses[0]: listener.local_address}
+    client.config = attrs.evolve(client.config, aliases=aliases, host=server.egress.client_host)
 
     def follow() -> None:
         if (client.config.secret, client.config.tls) != (access.secret, access.outbound):

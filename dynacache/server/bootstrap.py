@@ -33,6 +33,7 @@ from dynacache.events import (
 )
 from dynacache.parsing import format_address
 from dynacache.server.discovery import Discovery
+from dynacache.server.exchange import Dial, dial
 from dynacache.types import Instant, Role
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import BIRTH, ERROR
@@ -95,6 +96,7 @@ class BootstrapDriver:
     """Creates a handshake with a fresh nonce and the current cluster id."""
     note: Callable[[Note], None]
     tls: Callable[[], ssl.SSLContext | None] = lambda: None
+    dial: Dial = dial
     _news: trio.Event = attrs.field(factory=trio.Event, init=False)
     _refused: dict[Address, DynacacheError] = attrs.field(factory=dict, init=False)
     _answered: bool = attrs.field(default=False, init=False)
@@ -102,7 +104,7 @@ class BootstrapDriver:
     _discovery: Discovery = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._discovery = Discovery(self.bootstrap, self.initiator, self.tls)
+        self._discovery = Discovery(self.bootstrap, self.initiator, self.tls, self.dial)
 
     def changed(self) -> None:
         """Wake the driver."""

@@ -20,7 +20,7 @@ from dynacache.cluster.bootstrap.pacing import ASK_TIMEOUT_S
 from dynacache.errors import ConnectionLost, DynacacheError
 from dynacache.events import Address
 from dynacache.parsing import format_address
-from dynacache.server.exchange import ask
+from dynacache.server.exchange import Dial, ask, dial
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import BIRTH
 from dynacache.wire.peers import Birth
@@ -36,6 +36,7 @@ class Discovery:
     bootstrap: Bootstrap
     initiator: Callable[[], Initiator]
     tls: Callable[[], ssl.SSLContext | None]
+    dial: Dial = dial
     _heard: dict[Address, dict[str, object]] = attrs.field(factory=dict)
     """By seed, the addresses that have answered, least recently asked first, each with a reply not yet passed on."""
 
@@ -68,7 +69,8 @@ class Discovery:
         hello = self.initiator()
         if question.is_anonymous:
             hello.cluster_id = b""
-        reply = await ask((host, port), hello, build(Birth, content=question.message), BIRTH, self.tls(), name)
+        message = build(Birth, content=question.message)
+        reply = await ask((host, port), hello, message, BIRTH, self.tls(), name, self.dial)
         return reply[1] if len(reply) > 1 else None
 
     async def _ask_hosts(

@@ -2,6 +2,7 @@
 
 import os
 import ssl
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import trio
@@ -18,6 +19,8 @@ from dynacache.wire.messages import ERROR
 from dynacache.wire.positions import ERROR_CODE_AT, ERROR_TEXT_AT
 
 _RECEIVE_BYTES: Final = 65_536
+
+Dial = Callable[[Address], Awaitable[trio.SocketStream]]
 
 
 async def dial(address: Address) -> trio.SocketStream:
@@ -36,6 +39,7 @@ async def ask(
     answer_kind: int,
     tls: ssl.SSLContext | None = None,
     name: str = "",
+    dial: Dial = dial,
 ) -> Message:
     """Send ``question``, and return the first reply of ``answer_kind``.
 

@@ -29,7 +29,7 @@ from dynacache.security.tls.session import TlsSession
 from dynacache.server.access import secret_grant
 from dynacache.server.connections import Connection
 from dynacache.server.data_loop import DataLoop
-from dynacache.server.exchange import dial
+from dynacache.server.exchange import Dial, dial
 from dynacache.server.listener import prepare_stream
 from dynacache.types import NodeId, Role
 from dynacache.wire.handshake import Initiator
@@ -103,6 +103,7 @@ class PeerLinks:
     random_source: random.Random
     expects_loss: Callable[[NodeId], bool] = lambda _: False
     """Whether a failure to reach this peer needs no warning."""
+    dial: Dial = dial
     _links: dict[NodeId, list[_Link]] = attrs.field(factory=dict, init=False)
     _turns: trio.StrictFIFOLock = attrs.field(factory=trio.StrictFIFOLock, init=False)
     _next_turn_s: float = attrs.field(default=0.0, init=False)
@@ -234,7 +235,7 @@ class PeerLinks:
     async def _dial(self, link: _Link) -> socket.socket:
         try:
             with trio.fail_after(CONNECT_TIMEOUT_S):
-                stream = await dial(link.address)
+                stream = await self.dial(link.address)
         except trio.TooSlowError:
             link.is_unreachable = True
             raise ConnectionLost(f"no connection within {CONNECT_TIMEOUT_S:g} s") from None

@@ -66,6 +66,7 @@ from dynacache.server.collector import FullCollections, calm
 from dynacache.server.cpu_wait import CpuWait
 from dynacache.server.data_loop import DataLoop, Other
 from dynacache.server.disk import Disk
+from dynacache.server.egress import Egress
 from dynacache.server.listener import bind
 from dynacache.server.logs import LogWriter
 from dynacache.server.memory import (
@@ -90,6 +91,7 @@ LINGER_S: Final = 0.005
 FINISH_GRACE_S: Final = 1.0
 """How long output may take to drain after the node has stopped or timed out."""
 SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+EGRESS: Final = Egress()
 _WILDCARDS: Final = frozenset({"0.0.0.0", "::", ""})
 _HALTS: Final = (AddressInUse, AuthenticationFailed, ClusterMismatch, VersionMismatch)
 
@@ -104,11 +106,16 @@ class Service(Protocol):
         """Finish the work in flight, within a bounded time. The node stops afterwards."""
 
 
-def run(config: Config, log_level: str = "info", services: Sequence[Callable[["Server"], Service]] = ()) -> int:
+def run(
+    config: Config,
+    log_level: str = "info",
+    services: Sequence[Callable[["Server"], Service]] = (),
+    egress: Egress = EGRESS,
+) -> int:
     """Run a node until SIGTERM or SIGINT, and return 0. Raises a DynacacheError if it cannot start."""
     log = LogWriter(level=log_level)
     try:
-        trio.run(partial(serve, config, log, owns_process=True, services=services))
+        trio.run(partial(serve, config, log, owns_process=True, services=services, egress=egress))
     finally:
         log.close()
     return 0
@@ -120,6 +127,7 @@ async def serve(
     *,
     owns_process: bool = False,
     services: Sequence[Callable[["Server"], Service]] = (),
+    egress: Egress = EGRESS,
     task_status: "trio.TaskStatus[Server]" = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run one node until it is stopped. Raises a DynacacheError, not a group, if it cannot start or continue.
@@ -131,7 +139,7 @@ async def serve(
     has_signals = owns_process and threading.current_thread() is threading.main_thread()
     # Signals are caught before a port opens, because a supervisor may send one as soon as it sees that.
     with trio.open_signal_receiver(*SIGNALS) if has_signals else nullcontext() as signals:
-        server = Server.bound(config, log, owns_process=owns_process)
+        server = Server.bound(config, log, owns_process=owns_process, egress=egress)
         server.services += [service(server) for service in services]
         task_status.started(server)
         await server.run(signals)
@@ -149,6 +157,7 @@ class Server:
     address: Address
     """Where others reach this node."""
     owns_process: bool = False
+    egress: Egress = EGRESS
     ready: trio.Event = attrs.field(factory=trio.Event, init=False)
     """Set once the member table is known and clients are served."""
     node: Node | None = attrs.field(default=None, init=False)
@@ -170,7 +179,7 @@ class Server:
         return f"Server({self.address!r}, {self.config!r})"
 
     @classmethod
-    def bound(cls, config: Config, log: LogWriter, *, owns_process: bool = False) -> "Server":
+    def bound(cls, config: Config, log: LogWriter, *, owns_process: bool = False, egress: Egress = EGRESS) -> "Server":
         """Bind the sockets and prepare bootstrap. Raises AddressInUse or InvalidOption."""
         network = config.network
         if network.host in _WILDCARDS and not network.advertise_host:
@@ -199,7 +208,7 @@ class Server:
                 raise InvalidOption(str(error)) from error
             raise
         hello = _Hello(bootstrap, access)
-        driver = BootstrapDriver(bootstrap, hello.initiator, log.write, lambda: access.outbound)
+        driver = BootstrapDriver(bootstrap, hello.initiator, log.write, lambda: access.outbound, egress.dial)
         transport = Transport(
             network,
             lambda: NodeAcceptor(bootstrap, access.secret, draw_nonce(), driver.changed),
@@ -218,12 +227,12 @@ class Server:
             transport,
             _ignore,
             listener,
-            gossip,
+            egress.gossip(gossip),
             linger_s,
             buffer_budget(config),
             accepts_at_once=disk is None,
         )
-        server = cls(config, log, loop, bootstrap, address, owns_process)
+        server = cls(config, log, loop, bootstrap, address, owns_process, egress)
         server.monitor = Monitor(config, bootstrap.node_id, loop, log.write)
         server._driver = driver
         server._reloader = reloader
@@ -364,7 +373,9 @@ class Server:
         self.access.node = node
         self.access.apply()
         hello = _Hello(self.bootstrap, self.access)
-        self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random(), self._expects_loss)
+        self._links = PeerLinks(
+            self.loop, nursery, hello.initiator, self.log.write, draw_random(), self._expects_loss, self.egress.dial
+        )
         self.access.changed.append(self._links.follow_credentials)
         self.loop.replace_core(disk or node)
         self.monitor.watch(node)

@@ -249,11 +249,10 @@ async def test_dead_peers_share_one_budget_until_one_returns(monkeypatch, autoju
         adopted.append(connected)
         return SimpleNamespace(node_id=None)
 
-    monkeypatch.setattr("dynacache.server.peer_links.dial", dial)
     transport = SimpleNamespace(access=Access(lambda _: None), adopt=adopt)
     loop = SimpleNamespace(transport=transport, add_input=lambda _: None)
     async with trio.open_nursery() as nursery:
-        links = PeerLinks(loop, nursery, lambda _: None, lambda _: None, random.Random(1))
+        links = PeerLinks(loop, nursery, lambda _: None, lambda _: None, random.Random(1), dial=dial)
         for port in range(30):
             links.connect(f"n{port}", ("dead", port))
         await trio.sleep(5)

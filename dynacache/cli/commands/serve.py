@@ -4,6 +4,7 @@ import os
 import re
 from collections.abc import Sequence
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
@@ -77,6 +78,8 @@ class ServeOptions:
     """TOML configuration file."""
     setting: Annotated[Repeated, Parameter(name="--set")] = attrs.field(default=(), repr=False)
     """Set any configuration option, as section.option=value; repeatable."""
+    demo_folder: Annotated[Path | None, Parameter(show=False)] = None
+    """Obey the network partitions of the demo cluster in this folder."""
 
     def overrides(self) -> dict[str, object]:
         """Return the values by ``section.option``. A named flag takes precedence over ``--set``."""
@@ -155,7 +158,7 @@ def serve(*, options: ServeOptions = _DEFAULTS) -> int:
         raise NoSeedNorFounders(NO_CLUSTER)  # once, and not by every worker
     _log(check_directory(config))
     try:
-        return _run(config)
+        return _run(config) if options.demo_folder is None else _run_in_demo(config, options.demo_folder)
     except AddressInUse as error:
         from dynacache.cli.demo.cluster import demo_node_on
 
@@ -177,6 +180,14 @@ def _run(config: "Config") -> int:
         from dynacache.cli.node import run_node
 
         return run_node(config, systemd=systemd)
+
+
+def _run_in_demo(config: "Config", folder: Path) -> int:
+    from dynacache.cli.demo.side_node import LinkBreaker, SideEgress
+    from dynacache.cli.node import run_node
+
+    egress = SideEgress(folder, config.network.port)
+    return run_node(config, partial(LinkBreaker, egress), egress=egress)
 
 
 def _log(notes: Sequence["Note"]) -> None:

@@ -13,6 +13,7 @@ import attrs
 
 from dynacache.cli.demo.node import DemoNode
 from dynacache.cli.demo.process import DemoProcess
+from dynacache.cli.demo.sides import SIDES_FILE, read_sides
 from dynacache.cli.demo.state import state_path
 from dynacache.errors import InvalidOption
 from dynacache.harness.local_cluster import agreed
@@ -24,6 +25,8 @@ _LOAD: Final = "load"
 _PORT_ATTEMPTS: Final = 50
 _START_TIMEOUT_S: Final = 120.0
 _STOP_TIMEOUT_S: Final = 60.0
+_WAIT_FOR_SEEDS: Final = ("--set", "cluster.join_timeout_s=86400")
+_HEAL_FIRST: Final = "first run `dynacache demo heal`"
 
 
 @attrs.define
@@ -53,9 +56,23 @@ class DemoCluster:
         return [self.node(index) for index in range(self.count)]
 
     @property
+    def active_nodes(self) -> list[DemoNode]:
+        """The nodes that are neither down nor paused."""
+        return [node for node in self.nodes if node.pid() and not node.is_paused()]
+
+    @property
     def load(self) -> DemoProcess:
         """The process of ``--load``, running or not."""
         return DemoProcess(_LOAD, self.folder)
+
+    @property
+    def sides(self) -> list[list[DemoNode]]:
+        """The nodes on each side of the network partition. Without one, there are no sides."""
+        return [[node for node in self.nodes if node.port in ports] for ports in read_sides(self.folder)]
+
+    def side_of(self, node: DemoNode) -> list[DemoNode]:
+        """Return the nodes that the network lets a node reach, including itself."""
+        return next((side for side in self.sides if node in side), self.nodes)
 
     def node(self, index: int) -> DemoNode:
         """Return a node by its position, which may be that of one to be added."""
@@ -90,9 +107,13 @@ class DemoCluster:
             remove_cluster(self.folder)
             raise
 
-    def start(self, nodes: Sequence[DemoNode]) -> None:
-        """Start nodes that are down, and wait until they serve. If all are down, these found a new cluster."""
+    def start(self, nodes: Sequence[DemoNode]) -> list[DemoNode]:
+        """Start nodes that are down, and wait until they serve. If all are down, these found a new cluster.
+
+        Return those that cannot serve yet, because the network partition keeps them from every node that does.
+        """
         running = self._seeds_for(nodes)
+        stranded = [node for node in nodes if self._is_stranded(node, running or nodes, are_founders=not running)]
         for node in nodes:
             if port := node.busy_port():
                 raise StartFailed(
@@ -102,22 +123,33 @@ class DemoCluster:
         with _killed_on_failure(nodes):
             for node in nodes:
                 seeds = [f"--seed={seed.address}" for seed in running or nodes if seed != node]
-                node.launch(node.command(["--memory", self.memory, *role, *seeds]))
-            wait_until(lambda: _all_serve(nodes), f"{names_of(nodes)} did not become ready", _START_TIMEOUT_S, 0.25)
+                patience = _WAIT_FOR_SEEDS if node in stranded else ()
+                node.launch(node.command(["--memory", self.memory, *role, *seeds, *patience]))
+            failure = f"{names_of(nodes)} did not become ready"
+            wait_until(lambda: _have_started(nodes, stranded), failure, _START_TIMEOUT_S, 0.25)
+        return stranded
 
-    def restart(self, nodes: Sequence[DemoNode]) -> None:
-        """Stop and start one node at a time. Each gets its data back before the next one stops."""
+    def restart(self, nodes: Sequence[DemoNode]) -> list[DemoNode]:
+        """Stop and start one node at a time. Each gets its data back before the next one stops. Return as `start`."""
+        if len(nodes) > 1 and self.sides:
+            raise StartFailed(
+                f"in a network partition, a node may not get its data back; restart one, or {_HEAL_FIRST}"
+            )
+        stranded = []
         for node in nodes:
             self._seeds_for([node])
             end_nodes([node], signal.SIGTERM)
-            self.start([node])
+            stranded += self.start([node])
             if node != nodes[-1]:
                 _await_data(node)
+        return stranded
 
     def add(self) -> DemoNode:
         """Start one more node, which joins the ring by itself."""
         if self.count == NODES_LIMIT:
             raise StartFailed(f"a demo cluster has at most {NODES_LIMIT} nodes")
+        if self.sides:
+            raise StartFailed(f"a new node would be on no side of the network partition; {_HEAL_FIRST}")
         self.count += 1
         self.start(self.nodes[-1:])
         self._save()
@@ -129,6 +161,13 @@ class DemoCluster:
         if running and all(node.is_paused() for node in running):
             raise StartFailed(f"all running nodes are paused; first run `dynacache demo resume {running[0].name}`")
         return running
+
+    def _is_stranded(self, node: DemoNode, seeds: Sequence[DemoNode], *, are_founders: bool) -> bool:
+        """Founders must all meet. Any other node needs one seed that serves."""
+        if not self.sides:
+            return False
+        reachable = [seed for seed in seeds if seed in self.side_of(node)]
+        return len(reachable) < len(seeds) if are_founders else not any(seed.serves() for seed in reachable)
 
     def _is_agreed(self) -> bool:
         return agreed([node.report("status") for node in self.nodes], self.count)
@@ -175,7 +214,7 @@ def remove_cluster(folder: Path) -> list[DemoProcess]:
     """Kill the load and all nodes, and delete their files. Return the nodes that were running."""
     running = [node for node in _recorded_nodes(folder) if node.pid()]
     end_nodes([DemoProcess(_LOAD, folder), *running], signal.SIGKILL)
-    for pattern in (_FILE, "n*.pid", "n*.log", f"{_LOAD}.pid", f"{_LOAD}.log"):
+    for pattern in (_FILE, SIDES_FILE, "n*.pid", "n*.log", f"{_LOAD}.pid", f"{_LOAD}.log"):
         for path in folder.glob(pattern):
             path.unlink()
     return running
@@ -191,10 +230,10 @@ def _await_data(node: DemoNode) -> None:
     wait_until(lambda: node.state() == "up", failure, _START_TIMEOUT_S, 0.25)
 
 
-def _all_serve(nodes: Sequence[DemoNode]) -> bool:
+def _have_started(nodes: Sequence[DemoNode], stranded: Sequence[DemoNode]) -> bool:
     for node in nodes:
         node.check_running()
-    return all(node.serves() for node in nodes)
+    return all(node.listens() if node in stranded else node.serves() for node in nodes)
 
 
 @contextlib.contextmanager

@@ -11,18 +11,20 @@ import attrs
 from cyclopts import App, Parameter
 
 from dynacache.cli.demo.cluster import NODES_LIMIT, DemoCluster, end_nodes, names_of, remove_cluster
-from dynacache.cli.demo.listing import describe, describe_cluster, introduce
+from dynacache.cli.demo.listing import describe, describe_cluster, describe_partition, introduce, server_advice
 from dynacache.cli.demo.node import REDIS_OFFSET, DemoNode
+from dynacache.cli.demo.partition import parse_sides, rejoin, split
 from dynacache.cli.demo.run import demo
 from dynacache.cli.demo.state import locked, state_folder
 from dynacache.cli.options import Flag, OutputOption, check_minimum, check_ranges
-from dynacache.cli.output import escape_controls, show
+from dynacache.cli.output import Result, escape_controls, print_message, show
 from dynacache.extensions.loading import slow_build_warning
 from dynacache.harness.processes import StartFailed, terminate_as_exit, wait_until
 from dynacache.parsing import parse_size
 
 _Arguments = ParamSpec("_Arguments")
 _Name = Annotated[str, Parameter(help="Names of nodes, such as n2.")]
+_Side = Annotated[str, Parameter(help="The nodes of each side, such as n1,n2.")]
 _PAUSE_TIMEOUT_S: Final = 10.0
 
 app = App(name="demo")
@@ -58,7 +60,7 @@ def _command(function: Callable[_Arguments, None]) -> Callable[_Arguments, int]:
             with terminate_as_exit():
                 function(*arguments, **options)
         except StartFailed as error:
-            print(f"dynacache demo: {escape_controls(str(error))}", file=sys.stderr)
+            print_message(f"dynacache demo: {error}")
             return 1
         return 0
 
@@ -79,7 +81,7 @@ def up(*, options: UpOptions = _UP_DEFAULTS, output: OutputOption = "table") -> 
 
 @_command
 def status(*, output: OutputOption = "table") -> None:
-    """Show the state and the addresses of each node."""
+    """Show the state and the addresses of each node, and the sides of a network partition."""
     show(describe_cluster(_cluster()), output)
 
 
@@ -88,7 +90,7 @@ def kill(*nodes: _Name) -> None:
     """Crash nodes with SIGKILL."""
     with _running(nodes) as chosen:
         end_nodes(chosen, signal.SIGKILL)
-    print(f"killed {names_of(chosen)}")
+    _report_loss("killed", chosen)
 
 
 @_command
@@ -99,7 +101,7 @@ def stop(*nodes: _Name) -> None:
     """
     with _running(nodes) as chosen:
         end_nodes(chosen, signal.SIGTERM)
-    print(f"stopped {names_of(chosen)}")
+    _report_loss("stopped", chosen)
 
 
 @_command
@@ -114,9 +116,9 @@ def start(*nodes: _Name) -> None:
             chosen = _eligible(cluster.named(nodes), _why_not_down)
         else:
             chosen = [node for node in cluster.nodes if not node.pid()]
-        if chosen:
-            cluster.start(chosen)
+        stranded = cluster.start(chosen) if chosen else []
     print(f"started {names_of(chosen)}" if chosen else "no node is down")
+    _report_stranded(stranded)
 
 
 @_command
@@ -125,8 +127,9 @@ def restart(*nodes: _Name) -> None:
     with locked(state_folder()):
         cluster = _cluster()
         chosen = cluster.named(nodes)
-        cluster.restart(chosen)
+        stranded = cluster.restart(chosen)
     print(f"restarted {names_of(chosen)}")
+    _report_stranded(stranded)
 
 
 @_command
@@ -136,7 +139,7 @@ def pause(*nodes: _Name) -> None:
         for node in chosen:
             node.send(signal.SIGSTOP)
             wait_until(node.is_paused, f"{node.name} did not pause", _PAUSE_TIMEOUT_S)
-    print(f"paused {names_of(chosen)}")
+    _report_loss("paused", chosen)
 
 
 @_command
@@ -149,6 +152,30 @@ def resume(*nodes: _Name) -> None:
         for node in paused:
             node.send(signal.SIGCONT)
     print(f"resumed {names_of(paused)}" if paused else f"not paused: {names_of(chosen)}")
+
+
+@_command
+def partition(*sides: _Side) -> None:
+    """Partition the network, so that nodes on different sides cannot reach each other.
+
+    In `dynacache demo partition n1,n2 n3,n4`, each list is one side. The nodes in no list form one more side. A
+    command stays on the side of its --server. The partition replaces an earlier one, and lasts until `demo heal`.
+    """
+    with locked(state_folder()):
+        cluster = _cluster()
+        split(cluster, parse_sides(cluster, sides))
+    show(describe_partition(cluster), "table")
+
+
+@_command
+def heal() -> None:
+    """End the network partition, and wait until the nodes have reconnected and delivered their hints."""
+    with locked(state_folder()):
+        cluster = _cluster()
+        was_partitioned = bool(cluster.sides)
+        if was_partitioned:
+            rejoin(cluster)
+    print("healed the network partition" if was_partitioned else "there is no network partition")
 
 
 @_command
@@ -188,6 +215,15 @@ def _cluster() -> DemoCluster:
     if cluster is None:
         raise StartFailed("there is no demo cluster; start one with `dynacache demo up`")
     return cluster
+
+
+def _report_loss(verb: str, nodes: Sequence[DemoNode]) -> None:
+    show(Result({}, text=f"{verb} {names_of(nodes)}", notes=server_advice(_cluster())), "table")
+
+
+def _report_stranded(nodes: Sequence[DemoNode]) -> None:
+    if nodes:
+        print(f"{names_of(nodes)} can reach no cluster, and will serve after `dynacache demo heal`")
 
 
 @contextlib.contextmanager

@@ -1,10 +1,11 @@
 """What the demo commands print about a cluster that is up."""
 
+import os
 from collections.abc import Sequence
 
 import attrs
 
-from dynacache.cli.demo.cluster import DemoCluster
+from dynacache.cli.demo.cluster import DemoCluster, names_of
 from dynacache.cli.demo.node import HOST, DemoNode
 from dynacache.cli.output import Result, Table, format_cell
 
@@ -16,7 +17,7 @@ def describe(nodes: Sequence[DemoNode]) -> Result:
             "node": node.name,
             "state": node.state(),
             "address": node.address,
-            "http": f"http://{HOST}:{node.http_port}/",
+            "http": _dashboard(node),
             "redis": f"redis://{HOST}:{node.redis_port}",
             "pid": node.pid(),
         }
@@ -24,15 +25,57 @@ def describe(nodes: Sequence[DemoNode]) -> Result:
     ]
     columns = ("node", "state", "address", "HTTP and dashboard", "Redis", "pid")
     rows = tuple(tuple(map(format_cell, record.values())) for record in records)
-    return Result({"nodes": records}, tables=(Table("", columns, rows),))
+    table = Table("", columns, rows)
+    narrow_rows = tuple((*row[:4], node.redis_port, row[5]) for node, row in zip(nodes, rows, strict=True))
+    narrow = Table("", (*columns[:4], "Redis port", "pid"), narrow_rows)
+    return Result({"nodes": records}, tables=(attrs.evolve(table, narrow=(narrow,)),))
 
 
 def describe_cluster(cluster: DemoCluster) -> Result:
-    """List all nodes, and the load if there is one."""
+    """List all nodes, and the load and the network partition if there are any."""
     listed = describe(cluster.nodes)
     load_pid = cluster.load.pid()
     notes = (f"A light load is running, as process {load_pid}.",) if load_pid else ()
-    return attrs.evolve(listed, record={**listed.record, "load_pid": load_pid}, notes=notes)
+    sides = [[node.name for node in side] for side in cluster.sides]
+    record = {**listed.record, "load_pid": load_pid, "sides": sides}
+    return attrs.evolve(listed, record=record, notes=(*notes, *_side_notes(cluster)))
+
+
+def describe_partition(cluster: DemoCluster) -> Result:
+    """List the sides, and say how clients behave."""
+    clients = (
+        "Commands, Redis clients and HTTP clients stay on their node's side. A Python client, such as that of --load,"
+        " reaches all sides, and sends each key to one of its owners."
+    )
+    return Result({}, notes=(*_side_notes(cluster), clients))
+
+
+def server_advice(cluster: DemoCluster) -> tuple[str, ...]:
+    """Say how commands can do without a node that is down, unless they already have all addresses."""
+    if not cluster.active_nodes:
+        return ()
+    if cluster.sides:
+        return _side_notes(cluster)
+    given = os.environ.get("DYNACACHE_SERVER", "")
+    if all(node.address in given for node in cluster.nodes):
+        return ()
+    return "To let commands use any node that is up:", _export(cluster.nodes)
+
+
+def _side_notes(cluster: DemoCluster) -> tuple[str, ...]:
+    notes = ["The network is partitioned until `dynacache demo heal`."] if cluster.sides else []
+    for number, side in enumerate(cluster.sides, 1):
+        shown = next((node for node in side if node in cluster.active_nodes), side[0])
+        notes += [f"Side {number}: {names_of(side)}, with a dashboard at {_dashboard(shown)}", _export(side)]
+    return tuple(notes)
+
+
+def _export(nodes: Sequence[DemoNode]) -> str:
+    return f"  export DYNACACHE_SERVER={','.join(node.address for node in nodes)}"
+
+
+def _dashboard(node: DemoNode) -> str:
+    return f"http://{HOST}:{node.http_port}/"
 
 
 def introduce(cluster: DemoCluster) -> Result:
@@ -41,7 +84,7 @@ def introduce(cluster: DemoCluster) -> Result:
     notes = (
         *listed.notes,
         "Try:",
-        f"  export DYNACACHE_SERVER={','.join(node.address for node in cluster.nodes)}",
+        _export(cluster.nodes),
         "  dynacache set greeting hello",
         *(["  dynacache demo kill n2"] if cluster.count >= 3 else []),
         "  dynacache get greeting",

@@ -53,7 +53,8 @@ class DemoNode(DemoProcess):
     def command(self, options: Sequence[str]) -> list[str]:
         """Return its command line, with further options for `serve`."""
         command = dynacache_command("serve", "--name", self.name, "--host", HOST, "--port", str(self.port))
-        return [*command, "--http-port", str(self.http_port), "--resp-port", str(self.redis_port), *options]
+        command += ["--http-port", str(self.http_port), "--resp-port", str(self.redis_port)]
+        return [*command, "--demo-folder", str(self.folder), *options]
 
     def report(self, topic: str) -> Mapping[str, Any]:
         """Return one of its reports, which is empty if it does not answer."""
@@ -63,6 +64,10 @@ class DemoNode(DemoProcess):
         except (DynacacheError, OSError):
             return {}
         return report
+
+    def listens(self) -> bool:
+        """Return whether it accepts connections on its own port."""
+        return _listens(self.port)
 
     def serves(self) -> bool:
         """Return whether it is ready, and listens on all its ports."""

@@ -10,6 +10,10 @@ import pytest
 from dynacache.cli.demo.cluster import DemoCluster, remove_cluster
 from dynacache.cli.demo.state import state_folder
 
+ADVICE = """To let commands use any node that is up:
+  export DYNACACHE_SERVER=127.0.0.1:7400,127.0.0.1:7401,127.0.0.1:7402
+"""
+
 
 @pytest.fixture(autouse=True)
 def folder(tmp_path, monkeypatch):
@@ -22,7 +26,9 @@ def before_reboot(folder):
     (folder / "cluster.json").write_text(json.dumps({"first_port": 7400, "count": 3, "memory": "256MiB"}))
 
 
-@pytest.mark.parametrize("words", ["status", "kill n1", "start n1", "restart n1", "add", "logs"])
+@pytest.mark.parametrize(
+    "words", ["status", "kill n1", "start n1", "restart n1", "add", "logs", "partition n1", "heal"]
+)
 def test_without_a_cluster_the_error_names_up(command, words):
     ran = command(f"demo {words}")
     assert ran.code == 1
@@ -40,11 +46,51 @@ def test_a_process_that_has_reused_a_nodes_id_is_not_signaled(command, folder, b
     assert not list(folder.iterdir())
 
 
-@pytest.mark.parametrize("words", ["kill", "kill n4", "restart", "logs ../n1"])
+@pytest.mark.parametrize("words", ["kill", "kill n4", "restart", "logs ../n1", "partition n1,n4"])
 def test_an_unknown_node_gets_the_valid_names(command, before_reboot, words):
     ran = command(f"demo {words}")
     assert ran.code == 2
     assert "n1, n2, n3" in ran.err
+
+
+@pytest.mark.parametrize(
+    ("words", "sides"),
+    [
+        ("n2", [["n2"], ["n1", "n3"]]),
+        ("n1,n2 n3", [["n1", "n2"], ["n3"]]),
+        ("N1, n2 / n3", [["n1", "n2"], ["n3"]]),
+        ("n3 n1", [["n3"], ["n1"], ["n2"]]),
+    ],
+)
+def test_each_list_is_a_side_and_the_rest_is_one_more(command, folder, before_reboot, words, sides):
+    def shown():
+        return json.loads(command("demo status --output json").out)["sides"]
+
+    assert command(f"demo partition {words}").out.count("export DYNACACHE_SERVER=") == len(sides)
+    assert shown() == sides
+    assert command("demo heal").out == "healed the network partition\n"
+    assert shown() == []
+    command(f"demo partition {words}")
+    command("demo down")
+    assert not list(folder.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("words", "said"), [("", "two sides"), ("n1,n2,n3", "two sides"), ("n1 n1,n2", "n1 on several")]
+)
+def test_bad_sides_change_nothing(command, folder, before_reboot, words, said):
+    ran = command(f"demo partition {words}")
+    assert ran.code == 2
+    assert said in ran.err
+    assert DemoCluster.find(folder).sides == []
+
+
+@pytest.mark.parametrize("words", ["add", "restart n1 n2"])
+def test_what_needs_the_whole_cluster_is_refused_in_a_partition(command, before_reboot, words):
+    command("demo partition n1")
+    ran = command(f"demo {words}")
+    assert ran.code == 1
+    assert "demo heal" in ran.err
 
 
 def test_a_busy_port_leaves_nothing_behind(command, folder):
@@ -76,6 +122,7 @@ def test_logs_do_not_control_the_terminal(command, folder, before_reboot):
 
 def test_a_command_acts_on_the_nodes_that_it_applies_to(command, folder, before_reboot, monkeypatch):
     processes = []
+    monkeypatch.delenv("DYNACACHE_SERVER", raising=False)
     monkeypatch.setattr(
         DemoCluster, "start", lambda _, nodes: processes.extend(n.spawn(["sleep", "600"]) for n in nodes)
     )
@@ -84,9 +131,9 @@ def test_a_command_acts_on_the_nodes_that_it_applies_to(command, folder, before_
             ("start n1", 0, "started n1\n"),
             ("start n1", 1, "dynacache demo: n1 is already running\n"),
             ("start n1 n2", 0, "dynacache demo: n1 is already running\nstarted n2\n"),
-            ("kill n2 n3", 0, "dynacache demo: n3 is down; `dynacache demo start n3` starts it\nkilled n2\n"),
+            ("kill n2 n3", 0, f"dynacache demo: n3 is down; `dynacache demo start n3` starts it\nkilled n2\n{ADVICE}"),
             ("start", 0, "started n2, n3\n"),
-            ("pause n2", 0, "paused n2\n"),
+            ("pause n2", 0, f"paused n2\n{ADVICE}"),
             ("start", 0, "no node is down\n"),
             ("resume n1", 0, "not paused: n1\n"),
             ("resume", 0, "resumed n2\n"),
