@@ -183,11 +183,14 @@ def _run(config: "Config") -> int:
 
 
 def _run_in_demo(config: "Config", folder: Path) -> int:
-    from dynacache.cli.demo.side_node import LinkBreaker, SideEgress
+    from dynacache.cli.demo.sides import Position, SideHost
     from dynacache.cli.node import run_node
+    from dynacache.server.firewall import Firewall, LinkBreaker
 
-    egress = SideEgress(folder, config.network.port)
-    return run_node(config, partial(LinkBreaker, egress), egress=egress)
+    position = Position(folder, (config.network.port,))
+    host = SideHost(position)
+    firewall = Firewall(position.blocked_ports, host, host.disconnect)
+    return run_node(config, partial(LinkBreaker, firewall), egress=firewall)
 
 
 def _log(notes: Sequence["Note"]) -> None:

@@ -5,9 +5,7 @@ the other sides.
 """
 
 import contextlib
-import errno
 import json
-import os
 import socket
 import threading
 import time
@@ -21,8 +19,7 @@ import attrs
 from dynacache.client.io.host import Host
 
 SIDES_FILE: Final = "partition.json"
-POLL_S: Final = 0.05
-UNREACHABLE: Final = os.strerror(errno.ENETUNREACH)
+_POLL_S: Final = 0.05
 
 
 def read_sides(folder: Path) -> list[list[int]]:
@@ -65,7 +62,7 @@ class SideHost(Host):
         """Refuse the other sides, and remember where each socket leads."""
         port = address[1]
         if port in self._position.blocked_ports():
-            raise OSError(f"{UNREACHABLE}, until `dynacache demo heal`")
+            raise OSError("unreachable until `dynacache demo heal`")
         sock = super().dial(family, address)
         with self._lock:
             self._ports[sock] = port
@@ -82,5 +79,5 @@ class SideHost(Host):
     def follow_partitions(self) -> None:
         """Keep breaking the connections that a later partition crosses. This never returns."""
         while True:
-            time.sleep(POLL_S)
+            time.sleep(_POLL_S)
             self.disconnect(self._position.blocked_ports())
