@@ -10,7 +10,7 @@ from dynacache.cli.commands import ring
 from dynacache.cli.members import ClusterView, Replies, Report, cluster_view, report_from_all
 from dynacache.cli.options import Flag
 from dynacache.cli.output import Result, Table, format_bytes, format_cell, plural
-from dynacache.observability.conditions import Conditions, broken_links, merge_conditions
+from dynacache.observability.conditions import Conditions, broken_links, merge_conditions, refusal_notes
 from dynacache.observability.machines import Machine, machines_of
 
 _DETAILS = (
@@ -60,6 +60,7 @@ def status(context: Context, *, workers: Flag = False) -> Result:
         notes=(
             *(f"broken link between {one} and {other}" for one, other in links),
             *_status_notes(view, replies, diverged),
+            *refusal_notes(replies.reports),
         ),
     )
 

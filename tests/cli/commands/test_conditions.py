@@ -60,3 +60,13 @@ def test_peers_report_the_conditions_of_a_node_of_an_older_release(cores):
         view.links.link("n3").health.set_reachable(is_reachable)
     merged = merge_conditions({"n1": {"conditions": observed_conditions(view)}, "n2": {}, "n3": {}})
     assert merged == {"n1": {"lagging": ["n1"]}, "n2": {"slow": ["n1"]}, "n3": {"standby": ["n1"]}}
+
+
+def test_status_names_a_database_that_needs_colocation(command, cores):
+    for name in ("n1", "n2"):
+        cores.cluster.nodes[name].namespace_admin.refusals.add("")
+    (note,) = command("cluster status").result.notes
+    assert note.startswith("Redis database 0 refuses")
+    assert note.endswith("(2 so far); empty it and run `dynacache namespaces set 0 --colocated`")
+    command("namespaces set 0 --colocated")
+    assert command("cluster status").result.notes == ()
