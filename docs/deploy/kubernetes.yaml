@@ -163,7 +163,6 @@ spec:
               memory: 2Gi
             requests:
               cpu: "1"
-              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -5,9 +5,9 @@ imagePullSecrets: []
 # Three or more, or 0 to stop the cluster. Lower it by one at a time, and then run `dynacache cluster remove`.
 replicas: 3
 
-# A node uses one core, and 85% of its memory limit.
+# A node uses one core, and 85% of its memory limit. Kubernetes reserves the whole limit.
 resources:
-  requests: {cpu: "1", memory: 2Gi}
+  requests: {cpu: "1"}
   limits: {memory: 2Gi}
 
 # Kubernetes does not allow changing these after the installation.
