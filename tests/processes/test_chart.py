@@ -3,6 +3,7 @@
 import base64
 import shutil
 import subprocess
+from ipaddress import ip_address
 
 import pytest
 import yaml
@@ -75,6 +76,7 @@ def test_the_generated_credentials_fit_the_nodes_and_the_service_monitor(helm, t
     certificate.verify_directly_issued_by(x509.load_pem_x509_certificate(base64.b64decode(files["ca.crt"])))
     names = {each.value for each in certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value}
     assert {"shop-dynacache", "shop-dynacache.web.svc", "*.shop-dynacache-nodes.web.svc"} <= names
+    assert ip_address("127.0.0.1") in names, "for commands in `kubectl exec`"
 
     monitor = objects["ServiceMonitor", "shop-dynacache"]["spec"]
     (endpoint,) = monitor["endpoints"]

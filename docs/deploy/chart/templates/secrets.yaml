@@ -28,7 +28,7 @@ data:
 {{- $nodes := printf "%s-nodes.%s.svc" $name $namespace }}
 {{- $hosts := list $name (print $name "." $namespace) $service (print $service ".cluster.local") }}
 {{- $hosts = concat $hosts (list $nodes (print $nodes ".cluster.local") (print "*." $nodes) "localhost") }}
-{{- $issued := genSignedCertWithKey $name nil $hosts 365 $authority (genPrivateKey "ecdsa") }}
+{{- $issued := genSignedCertWithKey $name (list "127.0.0.1" "::1") $hosts 365 $authority (genPrivateKey "ecdsa") }}
 ---
 {{ include "dynacache.secretHeader" (dict "root" . "name" $tlsName) }}
 type: kubernetes.io/tls
