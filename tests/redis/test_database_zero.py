@@ -2,13 +2,16 @@
 
 import pytest
 
-from dynacache.errors import PermissionDenied
+from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
+from dynacache.errors import PermissionDenied, VersionMismatch
 from dynacache.events import Note
 from dynacache.namespaces.names import qualify
 from dynacache.namespaces.notifications import subject_of
 from dynacache.node.admin import refusals
 from dynacache.security.grants import Grant, TokenRole
 from dynacache.security.rules import authorize
+from dynacache.types import Role
+from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import COMMAND, DELETE, GET, MISS, PAYLOAD_RAW, SET, VALUE
 from tests.redis.local import Local
 
@@ -97,6 +100,20 @@ def test_a_starting_node_does_not_guess_the_namespace(local):
     local.node.namespaces.is_known = True
     assert local.ask(session, "SET j 1") == b"+OK\r\n"
     assert (holders(local, b"k"), holders(local, b"j")) == ([], ["0"])
+
+
+def test_an_older_node_is_refused_once_database_0_has_moved(local):
+    def greet(role, name):
+        acceptor = NodeAcceptor(local.node.members.bootstrap, None, b"1" * 32, lambda: None)
+        acceptor.receive(Initiator(role, b"", name, None, b"2" * 32, version_max=9).first())
+        return acceptor.version
+
+    configure(local, {"colocated": True})
+    assert greet(Role.PEER, "old") == 9
+    configure(local, POINTED)
+    assert greet(Role.CLIENT, "") == 9
+    with pytest.raises(VersionMismatch, match="database 0"):
+        greet(Role.PEER, "old")
 
 
 def test_flushall_spares_the_default_namespace(local):
