@@ -14,7 +14,7 @@ from dynacache.node import Node
 from dynacache.runtime.counters import Counters
 from dynacache.storage.eviction.ghosts import GHOST_BYTES
 
-from ..faults.requests import inject
+from ..faults.requests import inject, nodes_of
 from ..faults.values import Mistake
 from ..faults.wording import seconds
 from ..hosting.client import HostedClient
@@ -151,11 +151,17 @@ class _Stage:
 
     def _delayed_stops(self) -> list[str]:
         return [
-            f"{node} put off its stop at {seconds(round(at_s - self._start_s, 3))} to keep its data available for"
-            f" {', '.join(fields['needed_by'])}, so that fault began and ended later than shown."
+            f"{node} put off its stop at {seconds(self._stop_s(node, at_s - self._start_s))} to keep its data"
+            f" available for {', '.join(fields['needed_by'])}, so that fault began and ended later than shown."
             for at_s, node, event, fields in self._world.recorder.notes
             if event == "node.stop_delayed"
         ]
+
+    def _stop_s(self, node: str, delayed_s: float) -> float:
+        """Return when a delayed stop was due. The node reports the delay only after it has asked its co-owners."""
+        stops = (event for event in self._scenario.events if event.kind == "stop")
+        due_s = [event.begin_s for event in stops if any(node in nodes_of(fault) for fault in event.faults)]
+        return max((each for each in due_s if each <= delayed_s + _TIE_S), default=round(delayed_s, 3))
 
     def _low_limits(self) -> list[str]:
         return [
