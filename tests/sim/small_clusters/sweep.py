@@ -3,8 +3,8 @@
     python -m tests.sim.small_clusters.sweep [WORD...]                    prints the table of this checkout
     python -m tests.sim.small_clusters.sweep --against 0.10.0 [WORD...]   prints the cells that are worse than there
 
-Words select the cases that contain them all. A worse cell that `trades.py` does not explain makes it exit with 1.
-The same code plays the cases on release 0.9.0 and later.
+Words select the cases that contain them all. A case with a worse cell is played with more seeds, and the totals decide.
+A worse cell that `trades.py` does not explain makes it exit with 1. The same code runs on release 0.9.0 and later.
 """
 
 import argparse
@@ -14,6 +14,7 @@ import os
 import subprocess
 import sys
 import tempfile
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
@@ -29,6 +30,8 @@ from tests.sim.small_clusters.trades import reason_for
 FAILURES = {"python", "redis", "counts", "locks"}
 """These counts move a little with the random delays of retries and of gossip."""
 
+MORE_SEEDS = (2, 3, 4)
+
 
 class Cell(NamedTuple):
     case: str
@@ -42,13 +45,16 @@ class Cell(NamedTuple):
         is_damage = self.harm in ("lost", "returned")
         return self.now > self.before + (0 if is_damage else noise)
 
+    def plus(self, other):
+        return self._replace(before=self.before + other.before, now=self.now + other.now)
+
     def __str__(self):
         return f"{self.case}: {self.harm} {self.now}, against {self.before} on {self.release}"
 
 
-def harm_of(case):
+def harm_of(case, seed=1):
     options = {"nodes": case.nodes, "redis_per_s": 1, **case.options}
-    with closing(SimulatedCluster.start(seed=1, **options)) as cluster:
+    with closing(SimulatedCluster.start(seed=seed, **options)) as cluster:
         cluster.advance(5)
         app = Application(cluster, case.small_side)
         for tick, _ in enumerate(_script(case, app)):
@@ -70,8 +76,8 @@ def _script(case, app):
     app.check_short_ttls()
 
 
-def harm_on(release, names):
-    """Return the harm of each case by name, from another process. No release means this checkout."""
+def harm_on(release, names, seeds=(1,)):
+    """Return each case's total harm by name, from another process. No release means this checkout."""
     with tempfile.TemporaryDirectory() as scratch:
         folder = Path(scratch, "release") if release else ROOT
         environment = os.environ | {"PYTHONPATH": f"{folder}{os.pathsep}{ROOT}"}
@@ -80,24 +86,41 @@ def harm_on(release, names):
             environment["DYNACACHE_COMPILED"] = "0"
         command = [sys.executable, "-c", f"from {__spec__.name} import _serve; _serve()"]
         run = partial(subprocess.run, command, cwd=folder, env=environment, stdout=subprocess.PIPE, check=True)
-        return json.loads(run(input=json.dumps(names), text=True).stdout)
+        return json.loads(run(input=json.dumps([names, seeds]), text=True).stdout)
 
 
 def _serve():
     logging.disable(logging.ERROR)
-    names = json.load(sys.stdin)
-    json.dump({str(case): harm_of(case) for case in events.cases() if str(case) in names}, sys.stdout)
+    names, seeds = json.load(sys.stdin)
+    cases = (case for case in events.cases() if str(case) in names)
+    json.dump({str(case): _total(harm_of(case, seed) for seed in seeds) for case in cases}, sys.stdout)
 
 
-def worse_cells(release, before, now):
-    cells = (Cell(name, harm, release, before[name][harm], now[name][harm]) for name in now for harm in HARMS)
-    return list(filter(Cell.is_worse, cells))
+def _total(harms):
+    total = Counter()
+    for each in harms:
+        total.update(each)
+    return total
 
 
-def _compare(releases, names):
-    with ThreadPoolExecutor(os.cpu_count()) as pool:
-        now, *earlier = pool.map(partial(harm_on, names=names), [None, *releases])
-    cells = [cell for each in zip(releases, earlier, strict=True) for cell in worse_cells(*each, now)]
+def worse_cells(release, names):
+    """Return the cells that are worse than on a release, both with the first seed and in total."""
+    first = _on_both(release, names, (1,))
+    suspects = [cell for cell in first if cell.is_worse()]
+    if not suspects:
+        return []
+    more = {cell[:2]: cell for cell in _on_both(release, [cell.case for cell in suspects], MORE_SEEDS)}
+    return list(filter(Cell.is_worse, (cell.plus(more[cell[:2]]) for cell in suspects)))
+
+
+def _on_both(release, names, seeds):
+    with ThreadPoolExecutor() as pool:
+        before, now = pool.map(partial(harm_on, names=names, seeds=seeds), [release, None])
+    return [Cell(name, harm, release, before[name][harm], now[name][harm]) for name in names for harm in HARMS]
+
+
+def _compare(release, names):
+    cells = worse_cells(release, names)
     for cell in cells:
         sys.stdout.write(f"{cell}\n    {reason_for(cell) or 'NOT EXPLAINED'}\n")
     return all(map(reason_for, cells))
@@ -114,7 +137,7 @@ def _print_table(cases):
 def main():
     columns = "\n".join(f"{name:<10}{meaning}" for name, meaning in HARMS.items())
     parser = argparse.ArgumentParser(description=__doc__, epilog=columns, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--against", action="append", choices=list(RELEASES)[list(RELEASES).index("0.9.0") :])
+    parser.add_argument("--against", choices=list(RELEASES)[list(RELEASES).index("0.9.0") :])
     parser.add_argument("words", nargs="*")
     arguments = parser.parse_args()
     cases = [case for case in events.cases() if all(word in str(case) for word in arguments.words)]

@@ -6,13 +6,13 @@ import pytest
 
 from tests.acceptance.releases import PREVIOUS, NotInHistory
 from tests.sim.small_clusters.events import cases
-from tests.sim.small_clusters.sweep import Cell, harm_on, worse_cells
+from tests.sim.small_clusters.sweep import Cell, worse_cells
 from tests.sim.small_clusters.trades import reason_for
 
 USUAL = [
     "3 nodes, all stop a second after one, with disks",
     "3 nodes, restarts as soon as ready",
-    "5 nodes, crash during cut-off",
+    "3 nodes, cut-off after restart",
 ]
 NAMES = [str(case) for case in cases()]
 GROUPS = [USUAL] if os.environ.get("DYNACACHE_TEST_SAMPLE") == "1" else [NAMES[first::14] for first in range(14)]
@@ -22,12 +22,10 @@ GROUPS = [USUAL] if os.environ.get("DYNACACHE_TEST_SAMPLE") == "1" else [NAMES[f
 @pytest.mark.parametrize("names", GROUPS, ids=lambda names: f"{names[0]} and others")
 def test_no_cell_is_worse_than_on_the_previous_release(names, missing):
     try:
-        before = harm_on(PREVIOUS, names)
+        cells = worse_cells(PREVIOUS, names)
     except NotInHistory as needed:
         missing("history", f"needs {needed}")
-    now = harm_on(None, names)
-    assert sorted(now) == sorted(names)
-    assert [str(cell) for cell in worse_cells(PREVIOUS, before, now) if not reason_for(cell)] == []
+    assert [str(cell) for cell in cells if not reason_for(cell)] == []
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,32 @@ class Trade(NamedTuple):
     reason: str
 
 
-TRADES = ()
+TRADES = (
+    Trade(
+        "0.10.0",
+        "(pause|cut-off) after crash, with disks|crash during cut-off|restarts beside a dead node$",
+        "python redis counts",
+        "A warming owner completes a majority only once gossip calls the missing one dead, or keys get two winners.",
+    ),
+    Trade(
+        "0.10.0",
+        "2 nodes, quick restarts$",
+        "python",
+        "The second stop begins sooner, while roles are revoked. Two nodes serve no strict call during any restart.",
+    ),
+    Trade(
+        "0.9.0",
+        "2 nodes, quick restarts",
+        "redis counts",
+        "The nodes are down in turn, which takes longer than together, but keeps the keys if no disk does.",
+    ),
+    Trade(
+        "0.9.0",
+        "all stop a second",
+        "old",
+        "Until the last signal it looks like a restart, so the others accept writes that the first to stop lacks.",
+    ),
+)
 
 
 def reason_for(cell):
