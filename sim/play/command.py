@@ -31,6 +31,7 @@ from .results import Result, Series
 from .scenario import Levels, Scenario
 from .timeline import timeline as timeline_of
 from .timeline import timeline_text
+from .wrapping import wrapped
 
 _COMPARED: Final = (Level.ONE, Level.QUORUM, Level.STRICT_QUORUM)
 _PLOT_SUFFIXES: Final = (".png", ".svg", ".pdf", ".jpg", ".jpeg")
@@ -88,8 +89,9 @@ def play(
         sys.stdout.write(f"{json.dumps(document)}\n")
     else:
         story = "" if timeline is None else f"\n{timeline_text(runs[own], timeline)}\n"
-        sys.stdout.write(f"{report(columns, columns[own])}\n{story}")
-        sys.stdout.writelines(f"\nWARNING: {warning}\n" for warning in columns[own].warnings)
+        warnings = "".join(f"\nWARNING: {warning}\n" for warning in columns[own].warnings)
+        text = f"{report(columns, columns[own])}\n{story}{warnings}"
+        sys.stdout.write(wrapped(text, Console().width) if sys.stdout.isatty() else text)
     if plot is not None:
         _save_plot(runs, plot)
     return 0 if has_passed else 1
