@@ -43,8 +43,8 @@ class EqualLeaves:
             BitMap(leaf for leaf, digest in ours if digest == reduce(xor, theirs[leaf * width : (leaf + 1) * width])),
         )
 
-    def __contains__(self, fingerprint: int) -> bool:
-        return fingerprint >> 64 - self.level in self.leaves
+    def __contains__(self, fingerprint: object) -> bool:
+        return isinstance(fingerprint, int) and fingerprint >> 64 - self.level in self.leaves
 
     def others(self, store: Engine, partition: int) -> Snapshot:
         """Return a snapshot of the leaves that differ."""
