@@ -13,6 +13,7 @@ import attrs
 from dynacache.storage.changes import Cause
 from dynacache.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT, Ghost
 from dynacache.storage.fingerprints import Fingerprints
+from dynacache.storage.formats import ENTRY_KEY_AT
 from dynacache.storage.store import Store
 from dynacache.storage.walks import advance
 
@@ -115,7 +116,7 @@ class Purges:
             count = len(purges)  # Those that start later need another pass.
             for table in (store.live, store.tombstones):
                 for entries in table.batches(shard, 32):
-                    yield self._check_all(shard, [entry[3] for entry in entries], [])
+                    yield self._check_all(shard, [entry[ENTRY_KEY_AT] for entry in entries], [])
             for ghosts in store.ghosts.batches(shard):
                 yield self._check_all(shard, [], ghosts)
             if any(purge.is_clear for purge in purges[:count]):

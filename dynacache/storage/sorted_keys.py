@@ -16,6 +16,7 @@ from typing import Final
 import attrs
 import msgpack
 
+from dynacache.storage.formats import ENTRY_KEY_AT
 from dynacache.storage.heap_memory import HeapMemory
 from dynacache.storage.segments import Entry, Log, Memory
 from dynacache.storage.tables import BATCH_COUNT, Table
@@ -103,7 +104,7 @@ class _Order:
 
     def build(self) -> None:
         """Add some more of the partition's keys."""
-        steps = (sum([self.add(entry[3]) for entry in entries]) for entries in self.unread or ())
+        steps = (sum([self.add(entry[ENTRY_KEY_AT]) for entry in entries]) for entries in self.unread or ())
         if advance(steps, RUN_COUNT >> 1) < RUN_COUNT >> 1:
             self.unread = None
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.storage.formats import HEADER_BYTES
+from dynacache.storage.formats import ENTRY_KEY_AT, HEADER_BYTES
 from dynacache.storage.segments import WORK_BYTES_LOG, Entry
 from dynacache.storage.tables import Table
 from dynacache.versioning import layout
@@ -127,7 +127,7 @@ class SweepFilter:
             entries, searched = self._select(table, slots)
             first = end
             step_count = max(count, min(_WIDE_COUNT, count * len(slots) // (1 + len(entries))))
-            later = [entry[3] for entry in entries[2 * count :]]  # Entries may move between two steps.
+            later = [entry[ENTRY_KEY_AT] for entry in entries[2 * count :]]  # Entries may move between two steps.
             yield entries[: 2 * count], len(slots) - len(entries) + searched
             for at in range(0, len(later), count):
                 yield [entry for key in later[at : at + count] if (entry := table.find(shard, key))], 0

@@ -21,6 +21,7 @@ from dynacache.namespaces.settings import GROUPS_LIMIT
 from dynacache.storage.eviction.policy import READS_LIMIT, EvictionPolicy
 from dynacache.storage.eviction.s3fifo import LFU, S3FIFO, S3Fifo
 from dynacache.storage.eviction.sampling import Drawn, LeastRecentlyUsed, SoonestExpiry
+from dynacache.storage.formats import ENTRY_KEY_AT, ENTRY_LENGTH_AT, ENTRY_SEGMENT_AT
 from dynacache.storage.memory.accounting import ENTRY_BYTES
 from dynacache.storage.primitives import key_hash
 from dynacache.storage.segments import WORK_BYTES_LOG, Entry
@@ -176,11 +177,11 @@ class Groups:
             for key in live.walk(shard):
                 policy = self.policy_of(key)
                 entry = live.find(shard, key)
-                if entry is None or entry[0].queue in (policy.main, policy.small):
+                if entry is None or entry[ENTRY_SEGMENT_AT].queue in (policy.main, policy.small):
                     yield 1
                 else:
-                    live.move(entry, policy.admit(key_hash(key), len(key) + entry[4] + ENTRY_BYTES, True))
-                    yield _MOVE_COST + (entry[4] >> WORK_BYTES_LOG)
+                    live.move(entry, policy.admit(key_hash(key), len(key) + entry[ENTRY_LENGTH_AT] + ENTRY_BYTES, True))
+                    yield _MOVE_COST + (entry[ENTRY_LENGTH_AT] >> WORK_BYTES_LOG)
 
     # Which group gives a victim.
 
@@ -201,7 +202,7 @@ class Groups:
         for excess, group in self._by_excess():
             policy = group.policy
             if policy.count and (excess > 1 or writer is None or writer.evicts) and (entry := policy.victim(spared)):
-                policy.count_turnover(len(entry[3]) + entry[4] + ENTRY_BYTES)
+                policy.count_turnover(len(entry[ENTRY_KEY_AT]) + entry[ENTRY_LENGTH_AT] + ENTRY_BYTES)
                 return entry
         return None
 
@@ -269,7 +270,7 @@ class Groups:
         policy = self.policy_of(key)
         entry = self.live.find(shard, key)
         hashed = key_hash(key)
-        if entry is not None and entry[0].queue is policy.small:
+        if entry is not None and entry[ENTRY_SEGMENT_AT].queue is policy.small:
             self.live.move(entry, policy.main)
         policy.touch([hashed] * _READMITTED_USES)
 

@@ -16,6 +16,7 @@ from random import Random
 from typing import Final
 
 from dynacache.storage.eviction.policy import EvictionPolicy
+from dynacache.storage.formats import ENTRY_KEY_AT, ENTRY_SEGMENT_AT, ENTRY_SHARD_AT
 from dynacache.storage.primitives import key_hash, read_expiry
 from dynacache.storage.segments import Entry, Queue, Segment
 from dynacache.storage.tables import Table
@@ -68,7 +69,7 @@ class Drawn(EvictionPolicy):
         entry = self._choose(spared)
         self._drawn_count += 1
         if entry is not None and self._drawn_count > _SCATTERED_COUNT:
-            self._segment = entry[0]
+            self._segment = entry[ENTRY_SEGMENT_AT]
             self._highest_rank = self._rank(entry)
         return entry
 
@@ -77,7 +78,7 @@ class Drawn(EvictionPolicy):
             return None
         for _ in range(DRAW_COUNT):
             entry: Entry = segment.next_entry()
-            if self._rank(entry) <= self._highest_rank and entry[3] != spared:
+            if self._rank(entry) <= self._highest_rank and entry[ENTRY_KEY_AT] != spared:
                 return entry
         return None
 
@@ -90,7 +91,7 @@ class Drawn(EvictionPolicy):
             return None
         entry = self._draw()
         for _ in range(2):
-            if entry[3] != spared:
+            if entry[ENTRY_KEY_AT] != spared:
                 return entry
             self.table.move(entry, self.main)
             entry = self.main.segments[0].first()
@@ -124,13 +125,14 @@ class SoonestExpiry(Drawn):
         for _ in range(max(DRAW_COUNT, POOL_COUNT - len(pool)) if self.main.count else 0):
             entry = self._draw()
             rank = self._rank(entry)
-            if (len(pool) < POOL_COUNT or rank < pool[-1][0]) and (rank, entry[2], entry[3]) not in pool:
-                insort(pool, (rank, entry[2], entry[3]), key=_rank_of)
+            candidate = rank, entry[ENTRY_SHARD_AT], entry[ENTRY_KEY_AT]
+            if (len(pool) < POOL_COUNT or rank < pool[-1][0]) and candidate not in pool:
+                insort(pool, candidate, key=_rank_of)
                 del pool[POOL_COUNT:]
         while pool:
             rank, shard, key = pool.pop(0)
             found = None if key == spared else self.table.find(shard, key)
-            if found and found[0].queue is self.main and self._rank(found) <= rank:
+            if found and found[ENTRY_SEGMENT_AT].queue is self.main and self._rank(found) <= rank:
                 return found
         return super()._choose(spared)
 
@@ -171,4 +173,4 @@ class LeastRecentlyUsed(SoonestExpiry):
         return _RECENT[start:] + _RECENT[:start]
 
     def _rank(self, entry: Entry) -> int:
-        return self._ticks - (self._ticks - self.cells[key_hash(entry[3]) & self.mask] & _TICK_MASK)
+        return self._ticks - (self._ticks - self.cells[key_hash(entry[ENTRY_KEY_AT]) & self.mask] & _TICK_MASK)

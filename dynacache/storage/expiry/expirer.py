@@ -10,6 +10,7 @@ import attrs
 
 from dynacache.storage.changes import Cause
 from dynacache.storage.expiry.tombstones import TombstoneCollector
+from dynacache.storage.formats import ENTRY_KEY_AT, ENTRY_SHARD_AT
 from dynacache.storage.merkle.contributions import PLAIN_HEADS
 from dynacache.storage.records import due_of, is_tombstone
 from dynacache.storage.store import Store
@@ -63,16 +64,16 @@ class Expirer:
         pending = store.index.pending
         for entry in entries:
             record = store.live.record(entry)
-            if record[KIND_AT:HEAD_END] in PLAIN_HEADS and entry[3] not in pending:
+            if record[KIND_AT:HEAD_END] in PLAIN_HEADS and entry[ENTRY_KEY_AT] not in pending:
                 plain.append(entry)
                 records.append(record)
             else:
-                left = self.expire(entry[2], entry[3], record, now_ms)
+                left = self.expire(entry[ENTRY_SHARD_AT], entry[ENTRY_KEY_AT], record, now_ms)
                 assert left is not record, "a timer is due only when its record has expired"
         if watched := self.watched:
             for entry, record in zip(plain, records, strict=True):
-                if entry[3] in watched:
-                    watched[entry[3]] = make_context(record, 0, False)
+                if entry[ENTRY_KEY_AT] in watched:
+                    watched[entry[ENTRY_KEY_AT]] = make_context(record, 0, False)
         if plain:
             store.remove_plain(plain, records, Cause.EXPIRE, MissReason.EXPIRED)
             self.expired += len(plain)

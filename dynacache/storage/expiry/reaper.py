@@ -15,6 +15,7 @@ from typing import Final
 import attrs
 from pyroaring import BitMap
 
+from dynacache.storage.formats import ENTRY_KEY_AT
 from dynacache.storage.records import deleted_ms, deleted_s
 from dynacache.storage.segments import Entry
 from dynacache.storage.tables import Table
@@ -167,8 +168,8 @@ class Reaper:
                 look_ms = min(departure_s * 1000, deleted_ms(record) + self.grace_min_ms)
                 if look_ms <= now_ms:
                     is_late = departure_s <= now_s
-                    if not is_held and (is_late or confirmed(shard, entry[3])):
-                        dropped.append((shard, entry[3], not is_late))
+                    if not is_held and (is_late or confirmed(shard, entry[ENTRY_KEY_AT])):
+                        dropped.append((shard, entry[ENTRY_KEY_AT], not is_late))
                         continue
                     look_ms = retry_ms if is_late else min(retry_ms, departure_s * 1000)
                 self._plan(shard, look_ms, departure_s)

@@ -8,6 +8,7 @@ from pyroaring import BitMap
 
 from dynacache.storage.absence import Absence
 from dynacache.storage.changes import Cause
+from dynacache.storage.formats import ENTRY_KEY_AT
 from dynacache.storage.records import deleted_ms, deleted_s
 from dynacache.storage.store import Store
 
@@ -65,7 +66,7 @@ class TombstoneCollector:
         entries = store.tombstones.entries(shard, first, end)
         for entry in entries:
             if deleted_s(store.tombstones.record(entry)) + store.reaper.grace_s <= store.now_ms // 1000:
-                self._reap_one(shard, entry[3], False)
+                self._reap_one(shard, entry[ENTRY_KEY_AT], False)
         return _LOOK_COST * len(entries)
 
     def _is_due(self, shard: int) -> bool:
