@@ -17,6 +17,7 @@ def test_a_rate_is_read_between_the_points_or_beyond_the_last_two():
     assert rate_at(THREE, 0.6) == pytest.approx(5_000)
     assert rate_at(THREE[:2], 0.65) == pytest.approx(4_000)
     assert rate_at([Point(100, 0.3), Point(200, 0.2)], 0.6) == pytest.approx(600)
+    assert rate_at([Point(100, 0.2999), Point(200, 0.3)], 0.6) == pytest.approx(800)
 
 
 def test_a_large_cluster_follows_the_curve_of_three_nodes():

@@ -27,6 +27,8 @@ _FIRST_RATE = 125.0
 _STEP_FACTOR = 1.8
 _STEPS_LIMIT = 12
 _LEAST_PART = 0.2
+_LEAST_MARGINAL_SHARE = 1 / 3
+"""A further request costs at least this share of the mean. A flatter line is noise, and would promise any rate."""
 _RATES = (100_000.0, 1_000_000.0)
 _CORE_SHARE = 0.6
 """The share of its core that the busiest node may use."""
@@ -52,7 +54,9 @@ def rate_at(curve: Sequence[Point], core_share: float) -> float:
     low, high = next(((low, high) for low, high in pairs if high.core_share >= core_share), pairs[-1])
     if high.core_share <= low.core_share or high.rate <= low.rate or core_share <= low.core_share:
         return high.rate * core_share / high.core_share
-    return low.rate + (core_share - low.core_share) * (high.rate - low.rate) / (high.core_share - low.core_share)
+    slope = (high.core_share - low.core_share) / (high.rate - low.rate)
+    least_slope = _LEAST_MARGINAL_SHARE * high.core_share / high.rate
+    return high.rate + (core_share - high.core_share) / max(slope, least_slope)
 
 
 def scaled_rate(curve: Sequence[Point], of_three: Sequence[Point]) -> float:
@@ -117,6 +121,8 @@ def measure_capacity(options: BenchOptions) -> Result:
     of_three = _costs(attrs.evolve(options, nodes=_REPLICAS), share) if options.nodes > _REPLICAS else found
     rows = []
     for load, costs in found.items():
+        if max(curve[-1].core_share for curve in of_three[load].curves) < _CORE_SHARE / 3:
+            log(f"{load}: the node never got busy, so the result is unreliable; use an idle machine")
         scaled = list(map(scaled_rate, costs.curves, of_three[load].curves))
         extended = [rate_at(curve, _CORE_SHARE) for curve in costs.curves]
         mix_us, extended_us = (1e6 * _CORE_SHARE / statistics.median(rates) for rates in (scaled, extended))
