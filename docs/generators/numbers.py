@@ -11,7 +11,7 @@ from dynacache import errors, types
 from dynacache.cluster.placement.table import MemberState
 from dynacache.cluster.swim.state import Liveness
 from dynacache.config import Config
-from dynacache.datatypes import sorted_sets
+from dynacache.datatypes import codes
 from dynacache.datatypes.arguments import ITEMS_LIMIT, REQUIRED
 from dynacache.datatypes.operations import OPERATIONS, TYPE_NAMES
 from dynacache.wire import messages, metadata
@@ -51,6 +51,7 @@ def _flags(module: ModuleType, pattern: str) -> Iterator[str]:
         if re.match(pattern, name):
             meaning = re.sub(r"`(META_\w+)`", lambda found: f"the metadata `{getattr(metadata, found[1])}`", text)
             rows.append([f"`{name}`", str(getattr(module, name)), meaning])
+    assert rows, f"{module.__name__} declares no such flags"
     yield from table(["Flag", "Value", "Meaning"], rows)
 
 
@@ -94,7 +95,7 @@ def calls() -> Iterator[str]:
         rows.append([str(number), f"`{operation.name}`", f"`[{arguments}]`", writes, effect])
     yield from table(["Call", "Name", "Arguments", "Writes", "Effect"], rows)
     yield "Sorted sets have these flags:"
-    yield from _flags(sorted_sets, "ONLY_|COUNT_|ABOVE_|BELOW_")
+    yield from _flags(codes, "ONLY_|COUNT_|ABOVE_|BELOW_")
 
 
 def _outcome(error: type[errors.DynacacheError]) -> str:
