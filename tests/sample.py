@@ -48,6 +48,7 @@ BEFORE_A_RELEASE = (
     "tests/processes/security/test_cluster.py::test_a_running_cluster_moves_to_tls_",
     "tests/processes/test_demo.py",
     "tests/processes/test_demo_cluster.py",
+    "tests/processes/test_demo_partition.py",
     "tests/processes/test_deployment.py",
     "tests/processes/test_network_namespaces.py",
     "tests/processes/test_refused_memory.py",

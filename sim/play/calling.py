@@ -1,6 +1,5 @@
 """Makes a scenario's calls with the ordinary client, on simulated nodes or on real ones."""
 
-import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
@@ -31,8 +30,8 @@ class Caller:
     """Numbers the values of all clients of a run."""
 
     load: Load
-    _clock: Callable[[], float] = time.monotonic
-    _sleep: Callable[[float], None] = time.sleep
+    _clock: Callable[[], float]
+    _sleep: Callable[[float], None]
     _functions: dict[Client, Callable[[str, str, Call], bytes]] = attrs.field(factory=dict)
     """The cached function of each client."""
     _numbers: dict[str, Iterator[int]] = attrs.field(factory=lambda: defaultdict(partial(count, 1)))

@@ -22,7 +22,7 @@ from tests.processes.nodes import until
 from tests.processes.partitioned import NODES, SECRET, START_LIMIT_S, Cluster
 
 SCENARIO = load("split-brain")
-CALLER = Caller(SCENARIO.load)
+CALLER = Caller(SCENARIO.load, time.monotonic, time.sleep)
 THREADS = 100
 MACHINES = {node: node for node in NODES} | {name: f"client-{name}" for name in SCENARIO.clients}
 """`ip` would read an interface named "a" as the word "address"."""
