@@ -13,6 +13,7 @@ from dynacache.wire.replies import Error
 from dynacache.wire.requests import ACCUMULATING, only_reads
 from dynacache.wire.rows import build, position
 
+_CODE_AT: Final = position(Error, "code")
 _OWNERS_LOST_AT: Final = position(Error, "are_owners_lost")
 _WORKS_AT_ONE_AT: Final = position(Error, "works_at_one")
 
@@ -21,13 +22,18 @@ MERGING: Final = ACCUMULATING | {TOUCH}
 _DEPENDENT: Final = MERGING | {BATCH, TRANSACT}
 
 
-def refusal(consequence: str, working_level: int = 0, *, works_at_one: bool = False) -> NotEnoughReplicas:
-    """Return the error. ``working_level`` is the highest level at which the request would run, or 0."""
+def refusal(
+    consequence: str, working_level: int = 0, *, works_at_one: bool = False, is_final: bool = True
+) -> NotEnoughReplicas:
+    """Return the error. ``working_level`` is the highest level at which the request would run, or 0.
+
+    Unless it ``is_final``, the owners may be back in a moment, and it is an ordinary error that clients retry.
+    """
     text = f"most owners of the key are unreachable, so {consequence}"
     if working_level:
         text += f"; level {Level(working_level).name.lower()} would work"
     error = NotEnoughReplicas(text)
-    error.are_owners_lost = True
+    error.are_owners_lost = is_final
     error.works_at_one = works_at_one
     return error
 
@@ -40,9 +46,14 @@ def may_depend_on_refused(request: Sequence[Any]) -> bool:
     return request[0] in _DEPENDENT and not only_reads(request)
 
 
-def refusal_of_dependent() -> NotEnoughReplicas:
-    """Return the error of a request for which `may_depend_on_refused` is true."""
-    return refusal("an earlier request on it was refused, and this one may depend on that")
+def refusal_of_dependent(*, is_final: bool = True) -> NotEnoughReplicas:
+    """Return the error of a request for which `may_depend_on_refused` is true. It is retried if the earlier one is."""
+    return refusal("an earlier request on it was refused, and this one may depend on that", is_final=is_final)
+
+
+def lacks_replicas(reply: Sequence[Any]) -> bool:
+    """Return whether an unchecked reply is a `refusal`, final or not."""
+    return reply[0] == ERROR and len(reply) > _CODE_AT and reply[_CODE_AT] == NotEnoughReplicas.code
 
 
 def reply_for(rid: int, error: NotEnoughReplicas) -> tuple[Any, ...]:
@@ -51,7 +62,7 @@ def reply_for(rid: int, error: NotEnoughReplicas) -> tuple[Any, ...]:
 
 
 def is_refusal(reply: Sequence[Any]) -> bool:
-    """Return whether an unchecked reply is a `refusal`."""
+    """Return whether an unchecked reply is a final `refusal`."""
     if reply[0] != ERROR or len(reply) <= _WORKS_AT_ONE_AT:
         return False
     _, _, code, *_ = reply

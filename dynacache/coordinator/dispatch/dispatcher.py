@@ -253,8 +253,8 @@ class Dispatcher:
     def _serve_queued(self, connection: ConnectionId, queued: Queued, follows: bool) -> None:
         """Serve a request that has waited for earlier ones on its key."""
         try:
-            if queued.follows_refusal:
-                raise lost_owners.refusal_of_dependent()
+            if queued.earlier_refusal is not None:
+                raise lost_owners.refusal_of_dependent(is_final=lost_owners.is_refusal(queued.earlier_refusal))
             self.key_order.origin = self.lateness.check_queued(queued)
             if follows or not self._try_fast_path(connection, queued.message, queued.hops):
                 self._serve_general(connection, queued.message, queued.hops, follows)

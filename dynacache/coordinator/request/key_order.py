@@ -73,8 +73,8 @@ class Queued:
     origin: Origin
     met_locks: bool
     """It arrived while some keys were locked, or has waited for one."""
-    follows_refusal: bool = attrs.field(default=False, kw_only=True)
-    """An earlier request on its key was refused, and it may depend on that one."""
+    earlier_refusal: Message | None = attrs.field(default=None, kw_only=True)
+    """The reply to an earlier request on its key, on which it may depend, and which lacked replicas."""
 
     @property
     def rid(self) -> int:
@@ -276,10 +276,11 @@ class KeyOrder:
         return started
 
     def _note_error(self, connection: ConnectionId, reply: Message) -> None:
-        if lost_owners.is_refusal(reply):
+        if lost_owners.lacks_replicas(reply):
             for lane in self._lanes_of(connection, reply[RID_AT]):
                 for queued in lane.queue or ():
-                    queued.follows_refusal = lost_owners.may_depend_on_refused(queued.message)
+                    if lost_owners.may_depend_on_refused(queued.message):
+                        queued.earlier_refusal = reply
 
     def note_read(self, connection: ConnectionId, rid: int, level: int) -> None:
         """Record that the quorum read of a running write has succeeded."""

@@ -1,12 +1,14 @@
 """What one side of a network partition decides alone must stay right when the network heals."""
 
+import socket
 from contextlib import suppress
+from functools import partial
 from itertools import count, islice
 
 import pytest
 
 import dynacache
-from tests.sim.small_clusters.redis_client import RedisClient
+from tests.sim.small_clusters.redis_client import PORT, RedisClient
 
 pytestmark = pytest.mark.slow
 
@@ -42,6 +44,31 @@ def test_a_redis_counter_with_one_owner_works_after_two_seconds(start):
         run(cluster, redis, 0.25)
     run(cluster, redis, 5)
     assert {replies[key] for key in keys[8:]} == {b":1\r\n"}
+
+
+def test_no_rate_limiter_is_left_without_a_ttl_by_a_short_partition(start):
+    cluster = start(5, redis_per_s=1)
+    cache = cluster.client()
+    redis = RedisClient(cache.host)
+    keys = keys_where(cache, lambda owners: {"n1", "n2"} <= {*owners}, 24)
+    connections = [cache.host.dial(socket.AF_INET, ("n5", PORT)) for _ in keys[::2]]
+    cluster.advance(1)
+    cluster.partition(["n1", "n2"], [*LARGE_SIDE, cache], duration=5)
+    run(cluster, redis, 1.5)
+
+    def expire(key, reply):
+        if reply == b":1\r\n":
+            redis.send("n5", ["EXPIRE", key, "600"], lambda _: None)
+
+    for key, pipelined, connection in zip(keys[::2], keys[1::2], connections, strict=True):
+        redis.send("n5", ["INCR", key], partial(expire, key))
+        connection.send(f"SET {pipelined} 0 NX EX 600\r\nINCR {pipelined}\r\n".encode())
+        run(cluster, redis, 0.25)
+    run(cluster, redis, 5)
+    cluster.settle()
+    found = [cache.fetch(key, level="all") for key in keys]
+    assert all(each.found for each in found[12::2])  # an idle node takes a while to notice the partition
+    assert [each for each in found if each.found and each.ttl is None] == []
 
 
 def test_a_node_that_returns_beside_a_restarted_one_gives_one_winner(start):

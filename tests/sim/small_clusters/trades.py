@@ -26,6 +26,12 @@ TRADES = (
         "The second stop begins sooner, while roles are revoked. Two nodes serve no strict call during any restart.",
     ),
     Trade(
+        "0.9.0 0.10.0",
+        "cut-off for longer than hints last",
+        "winners",
+        "Calls at the very instant of healing can meet two coordinators. Other cases show that on those releases too.",
+    ),
+    Trade(
         "0.9.0",
         "2 nodes, quick restarts",
         "redis counts",
