@@ -239,6 +239,7 @@ class Reports:
         """Return the members that are down, if they are a minority and this node waits only for them.
 
         It then has all that the live owners have, and lacks only what the absent members alone may have stored.
+        Each partition needs a live owner or the disk as a source, or a rollout would go on to lose more keys.
         """
         ring = self.members.table.voters
         down = [name for name in ring if self.members.liveness(name) in ("dead", "stopped")]
@@ -250,7 +251,10 @@ class Reports:
         warming = self._warming_partitions()
         sources = [source for name, source in self.transfer.sources.items() if name not in down]
         awaits_live_source = any((warming & source.owned) - source.merged for source in sources)
-        return [] if awaits_live_source else down
+        without_source = warming - self.transfer.plan.loaded
+        for source in sources:
+            without_source -= source.owned
+        return [] if awaits_live_source or without_source else down
 
     def own_state(self) -> dict[str, Any]:
         """Return the state that only this node knows: its partitions, clock, memory, drain and ring change."""

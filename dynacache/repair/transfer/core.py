@@ -188,8 +188,10 @@ class Transfer:
         """Return whether a replica is neither warming nor stale."""
         return partition not in self.store.warming and partition not in self.store.stale
 
-    def is_refilling(self) -> bool:
-        """Return whether data is still to come from a reachable node. Waiting for a dead one is no refill."""
+    def has_nothing_yet(self) -> bool:
+        """Return whether every partition is warming, and data is still to come from a node that is not dead."""
+        if self.port.placement.owned_by(self.port.node_id) - self.store.warming:
+            return False
         reachable = (source for source in self.sources.values() if source.is_up)
         return any((self.store.warming & source.owned) - source.merged for source in reachable)
 

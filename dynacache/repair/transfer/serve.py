@@ -60,6 +60,8 @@ class Server:
     bytes_out: int = 0
     refused: int = 0
     snapshots_lost: int = 0
+    pulled_s: dict[NodeId, float] = attrs.field(factory=dict)
+    """When each node last asked for a page or for this node's state."""
     _open: dict[NodeId, _Open] = attrs.field(factory=dict)
     _owned: BitMap = attrs.field(init=False)
     _number: int = attrs.field(init=False)
@@ -84,6 +86,7 @@ class Server:
         unowned = [each.partition for each in pull.wanted if each.partition not in self._owned]
         if unowned:
             raise ValueError(f"PULL of partition {unowned[0]}, which this node does not own")
+        self.pulled_s[node_id] = self.port.now_s
         with self.meter.working():
             parts = self._parts(node_id, pull)
         size_bytes = sum(map(part_bytes, parts))

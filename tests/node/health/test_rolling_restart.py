@@ -116,6 +116,18 @@ def test_empty_nodes_recover_in_turn_while_an_owner_is_down_and_lose_nothing():
     assert found == values
 
 
+@pytest.mark.slow
+def test_an_empty_node_whose_other_owners_are_all_down_halts_a_rollout():
+    cluster = SimulatedCluster.start(seed=1, nodes=3, replication_factor=2)
+    cluster.world.machines["n3"].crash()
+    cluster.world.machines["n1"].crash()
+    cluster.world.machines["n1"].start()
+    cluster.advance(40)
+    reason = why_waiting(cluster, "n1", excuses_absent=True)
+    cluster.close()
+    assert "warming" in reason
+
+
 def test_the_gate_names_the_other_end_of_a_broken_link():
     cluster = FakeCluster()
     cluster.block("n1", "n2")

@@ -179,6 +179,54 @@ def test_a_pause_of_the_refilling_node_does_not_end_the_wait(start):
     assert not node_of(cluster, "n1").engine.warming
 
 
+def test_a_refilling_node_that_has_stalled_before_the_request_is_waited_for(start):
+    cluster = start(2)
+    cluster.client().set_many(VALUES)
+    restart(cluster, "n1")
+    cluster.advance(4)
+    cluster.fault("pause", node="n1", duration_s=7)
+    cluster.advance(0.2)
+    restart(cluster, "n2")
+    cluster.settle()
+    assert cluster.client().get_many(VALUES) == VALUES
+
+
+def test_a_stalled_node_that_has_long_been_complete_is_awaited_only_briefly(start):
+    cluster = start()
+    restart(cluster, "n1")
+    cluster.advance(20)
+    cluster.fault("pause", node="n1")
+    assert stop(cluster, "n2") < 8
+
+
+def test_the_last_holder_waits_for_a_refilling_node_that_restarts_again(start):
+    cluster = start()
+    cluster.client().set_many(VALUES, level="all")
+    cluster.fault("crash", node="n3")
+    restart(cluster, "n1")
+    cluster.advance(3)
+    cluster.fault("stop", node="n2", down_s=0)
+    cluster.advance(1)
+    restart(cluster, "n1")
+    assert cluster.wait_until(lambda: "n2" not in cluster.running)
+    cluster.settle()
+    assert cluster.client().get_many(VALUES) == VALUES
+
+
+def test_quick_restarts_during_a_leave_lose_nothing(start):
+    cluster = start(replication_factor=2)
+    values = dict.fromkeys(VALUES, bytes(500))
+    cluster.client().set_many(values, level="all")
+    for name in cluster.nodes:
+        node_of(cluster, name).transfer.set_limit(4_000)
+    cluster.fault("leave", node="n3")
+    cluster.advance(2)
+    for name in ("n1", "n2"):
+        restart(cluster, name)
+    cluster.advance(40)
+    assert cluster.client().get_many(VALUES, level="quorum") == values
+
+
 def test_a_node_that_started_slowly_gives_its_peers_longer(start):
     cluster = start()
     node_of(cluster, "n2").stop_wait.own_start_s = 4
