@@ -27,6 +27,7 @@ LEFT_OUT = (
     "tests/acceptance/",
     "tests/processes/",
     # They need an optional package through the code under test.
+    "tests/backup/test_buckets.py",
     "tests/backup/test_targets.py",
     "tests/bench/test_aged.py",
     "tests/client/patterns/results/test_annotation_outlines.py",
