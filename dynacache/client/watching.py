@@ -10,6 +10,7 @@ subscribing again after a lost reply does not take a second slot.
 
 import math
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 from typing import Any, Final, Generic, TypeVar
 
@@ -295,13 +296,11 @@ class Conversations(Generic[ItemT]):
     _open: dict[Endpoint, Conversation[ItemT]] = attrs.field(factory=dict)
     _begun: bool = False
 
-    def _new_number(self) -> int:
-        return self.random.getrandbits(62)
-
     def follow(self, nodes: Sequence[Endpoint]) -> tuple[list[Conversation[ItemT]], list[Conversation[ItemT]]]:
         """Take the present members; return the conversations that begin now, and those that end."""
+        new_number = partial(self.random.getrandbits, 62)
         begun = [
-            Conversation(self.wanted, endpoint, self._new_number(), self._begun, self.spare_attempts, self._new_number)
+            Conversation(self.wanted, endpoint, new_number(), self._begun, self.spare_attempts, new_number)
             for endpoint in nodes
             if endpoint not in self._open
         ]

@@ -1,9 +1,11 @@
 """What a client of either I/O style holds: its request builder, and its shortcuts with their clock and lock."""
 
+import itertools
+import os
 import sys
 import threading
 import weakref
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cache, partial
 from types import ModuleType
 from typing import Any, Self
@@ -29,6 +31,21 @@ _TRACKING = "dynacache.client.patterns.transactions.tracking"
 _all: "weakref.WeakSet[Shortcuts]" = weakref.WeakSet()
 
 
+class _MessageIds:
+    """Names a publisher, and numbers its messages. It is named at its first message, and again after a fork."""
+
+    def __init__(self, new_id: Callable[[], bytes]) -> None:
+        self._new_id = new_id
+        self._publishers: dict[int, bytes] = {}
+        """By process id."""
+        self._numbers = itertools.count()
+
+    def __call__(self) -> bytes:
+        process = os.getpid()
+        publisher = self._publishers.get(process) or self._publishers.setdefault(process, self._new_id()[:8])
+        return publisher + next(self._numbers).to_bytes(8, "big")
+
+
 class Session:
     """The connections of one client."""
 
@@ -44,6 +61,7 @@ class Session:
             router.compressions,
             settings.codec,
             router.strong,
+            next_message_id=_MessageIds(host.new_id),
             near_store=self.shortcuts.near,
             on_invalidation=partial(_note_invalidation, weakref.ref(self)),
             client=weakref.ref(self),

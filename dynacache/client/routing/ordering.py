@@ -106,5 +106,5 @@ def _repeat_as_new(call: Call[object]) -> None:
     position = OPERATION_ID_AT.get(call.message[0])
     if position is not None and call.repeatable:
         old = call.message[position]
-        # An id begins with 8 bytes of client id and an 8-byte counter, whose top byte is otherwise unused.
+        # An id is random, or has a counter whose top byte is this one.
         call.message[position] = old[:8] + bytes([(old[8] + 1) % 256]) + old[9:]
