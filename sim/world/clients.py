@@ -30,8 +30,8 @@ from dynacache.errors import (
 )
 from dynacache.types import MEMBER_ISOLATED, Role
 from dynacache.wire.handshake import NONCE_BYTES, Initiator
-from dynacache.wire.messages import ERROR, GET, MISS, PING
-from dynacache.wire.requests import build
+from dynacache.wire.messages import ERROR, FLAG_UNCOUNTED, GET, MISS, PING
+from dynacache.wire.requests import build, field_of
 
 from ..recording.history import OperationKind, OperationRecord, Outcome
 from ..scenario.draws import Draws
@@ -306,7 +306,7 @@ class SimClient:
             if running is link:
                 link.is_pinged = False
                 continue
-            if reply[0] == MISS:
+            if reply[0] == MISS and not _is_uncounted(running.call.message):
                 self.recorder.misses_heard[reply[2]] += 1
             running.call.reply = reply if running.many is None else out_of_bulk(reply)
             self._ended(running, None)
@@ -411,3 +411,8 @@ class SimClient:
         definite = type(failure) if isinstance(failure, ProtocolError) else UnavailableError
         for running in unsent:
             self._ended(running, definite(str(failure)))
+
+
+def _is_uncounted(request: list[Any]) -> bool:
+    """Return whether a get asks not to be counted, as the polls of a caller that waits for a load do."""
+    return request[0] == GET and bool((field_of(request, "flags") or 0) & FLAG_UNCOUNTED)
