@@ -254,7 +254,7 @@ class Dispatcher:
         """Serve a request that has waited for earlier ones on its key."""
         try:
             if queued.earlier_refusal is not None:
-                raise lost_owners.refusal_of_dependent(is_final=lost_owners.is_refusal(queued.earlier_refusal))
+                self._refuse_dependent(queued.earlier_refusal)
             self.key_order.origin = self.lateness.check_queued(queued)
             if follows or not self._try_fast_path(connection, queued.message, queued.hops):
                 self._serve_general(connection, queued.message, queued.hops, follows)
@@ -262,6 +262,12 @@ class Dispatcher:
             self.turn.fail_after(error, connection, queued.rid, kind=str(queued.message[0]))
         finally:
             self.key_order.origin = None
+
+    def _refuse_dependent(self, earlier_refusal: Message) -> None:
+        """Raise if an owner might decide a request alone, although the one before it could not run."""
+        is_final = lost_owners.is_refusal(earlier_refusal)
+        if is_final or any(link.is_lost() for link in self.cluster.links.by_node.values()):
+            raise lost_owners.refusal_of_dependent(is_final=is_final)
 
     def _try_fast_path(self, connection: ConnectionId, message: Message, hops: int) -> bool:
         """Serve one request if it is a plain get or set, and return whether it was."""

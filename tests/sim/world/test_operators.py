@@ -32,6 +32,8 @@ def test_a_command_reaches_only_a_running_unpaused_node(world: World) -> None:
     assert not command(world.machines["j1"], lambda node: asked.append(node.node_id))
     assert not command(machine, _refuse)
     machine.stop(5.0)
+    while not machine.process.stopping:  # it first asks the other owners
+        world.advance(0.01)
     world.advance(0.01)
     assert not command(machine, lambda node: asked.append(node.node_id)), "it is stopping"
     assert asked == ["n1"]

@@ -57,7 +57,7 @@ def test_every_founder_is_upgraded_once_within_the_workload():
 
 
 def test_some_seeds_begin_with_each_older_version():
-    drawn = list(map(draw, range(300)))
+    drawn = list(map(draw, range(900)))
     assert {options.first_version for options in drawn} == {0, *OLDER}
     assert all(options.redis_per_s for options in drawn if options.first_version)
 
