@@ -6,7 +6,7 @@ import re
 import pytest
 
 from docs.measure.headline import SPEEDS, derived_blocks
-from docs.measure.tables import compared, quotient, read_block, read_rows, value_of
+from docs.measure.tables import compared, read_block, read_rows, value_of
 from dynacache.bench.application import TARGETS
 
 
@@ -18,7 +18,7 @@ def before_rounding(cell):
     return value - last_place / 2, value + last_place / 2
 
 
-@pytest.mark.parametrize("table", ["speed", "application", "batches", "replay", "throughput", "latency", "resp"])
+@pytest.mark.parametrize("table", ["speed", "application", "batches", "latency", "resp"])
 def test_a_ratio_is_the_quotient_of_its_columns(table):
     for row in read_rows(table):
         *_, (title, cell) = row.items()
@@ -29,7 +29,7 @@ def test_a_ratio_is_the_quotient_of_its_columns(table):
         assert our_high / their_low >= low, row
 
 
-@pytest.mark.parametrize("table", ["application", "batches", "replay", "throughput", "latency", "resp"])
+@pytest.mark.parametrize("table", ["application", "batches", "latency", "resp"])
 def test_a_ratio_lies_within_its_range(table):
     for row in read_rows(table):
         *_, cell = row.values()
@@ -49,11 +49,6 @@ def test_every_speed_of_the_readme_has_a_benchmark():
         "resp": [row["Requests per second"] for row in read_rows("resp")],
     }
     assert [case for table, case in SPEEDS.values() if case not in cases[table]] == []
-
-
-def test_the_cost_of_a_larger_cluster_is_the_quotient_of_its_columns():
-    for row in read_rows("cpu"):
-        assert row["Ratio"] == quotient(row["µs on 16 nodes"], row["µs on 3 nodes"])
 
 
 def test_the_ratio_divides_the_medians_and_the_range_pairs_the_rounds():

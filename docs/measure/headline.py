@@ -5,13 +5,11 @@ Nothing is measured here, so the pages cannot disagree.
 
 import math
 
-from docs.measure.tables import Row, markdown, number, quotient, read_rows, value_of
+from docs.measure.tables import Row, markdown, quotient, read_rows, value_of
 from dynacache.bench.aged.run import ROOMY
 from dynacache.bench.application_calls import CACHED_MIX
 from dynacache.bench.capacity.run import nodes_for, rate_per_node
 
-USUAL_LOAD = "16 connections per node"
-"""The load on which the recommendation rests."""
 _EXAMPLE_RATE = 10_000
 _EXAMPLE_NODES_FOR_MEMORY = 5
 _EXAMPLE_MACHINES = 3
@@ -27,13 +25,6 @@ SPEEDS = {
     "Redis protocol `HSET`, pipelines of 16": ("resp", "HSET, depth 16"),
 }
 """The table and row behind each row of the README. They include the best and the worst ratio of a network call."""
-_PROTOCOLS = {
-    "Native": ("Native `get`", "Native `set`"),
-    "Redis Cluster": ("Redis Cluster `GET`", "Redis Cluster `SET`"),
-    "Redis, behind a balancer": ("Redis `GET`", "Redis `SET`"),
-}
-"""The rows of each protocol's read and write in the table of protocols."""
-_READ_SHARES = {"80% reads": 0.8, "Only reads": 1.0}
 _FAULTS = {
     "kill": "Host killed",
     "pause": "Host paused",
@@ -55,10 +46,8 @@ def derived_blocks() -> dict[str, str]:
         "speed": _speed(),
         "speed-summary": _latency(),
         "failures": _failures(),
-        "recommended": f"{_cores()}\n\n{_example()}",
-        "nodes": _nodes(),
+        "recommended": _example(),
         "production-rate": _production_rate(),
-        "protocol-factors": _protocol_factors(),
     }
 
 
@@ -94,12 +83,8 @@ def _full_factor() -> str:
     return quotient(cost_us["dynacache"], cost_us[ROOMY])
 
 
-def _http_us(load: str, nodes: int) -> float:
-    return value_of(_row("balanced-http", f"{nodes} nodes, {load}")["CPU, µs"])
-
-
-def _native_us(load: str, nodes: int) -> float:
-    return value_of(_row("cpu", load)[f"µs on {nodes} nodes"])
+def _cost_us(protocol: str) -> float:
+    return value_of(_row("cpu", protocol)["CPU per request, µs"])
 
 
 def _rate_per_core(cost_us: float) -> int:
@@ -108,60 +93,31 @@ def _rate_per_core(cost_us: float) -> int:
     return step * math.floor(rate / step)
 
 
-def _cores() -> str:
-    http_small, http_large = (_rate_per_core(_http_us(USUAL_LOAD, nodes)) for nodes in (3, 12))
-    small, large = (_rate_per_core(_native_us(USUAL_LOAD, nodes)) for nodes in (3, 16))
-    return (
-        f"With the Python client, plan one core for every {small:,} requests per second on three nodes, "
-        f"and for every {large:,} on 16. With HTTP behind a load balancer, plan one for every {http_small:,} "
-        f"on three nodes, and for every {http_large:,} on 12. Both assume {USUAL_LOAD}."
-    )
-
-
 def _example() -> str:
-    nodes = nodes_for(_EXAMPLE_RATE, _native_us(USUAL_LOAD, 16))
-    http_nodes = nodes_for(_EXAMPLE_RATE, _http_us(USUAL_LOAD, 12))
+    costs_us = _cost_us("Native"), _cost_us("HTTP, behind a balancer")
+    rate, http_rate = map(_rate_per_core, costs_us)
+    nodes, http_nodes = (nodes_for(_EXAMPLE_RATE, cost_us) for cost_us in costs_us)
     needed = max(nodes, _EXAMPLE_NODES_FOR_MEMORY)
     workers = math.ceil(needed / _EXAMPLE_MACHINES)
     return (
-        f"To be safe, take the cost in the larger cluster, which is an [upper bound](#cpu). "
-        f"That gives {nodes} nodes, including a spare. HTTP would need up to {http_nodes}. "
-        "This cache holds all its data. For [one that evicts](../benchmarks.md#a-full-cache), "
-        f"multiply the nodes by {_full_factor()}, also in the tables below.\n\n"
+        f"By the [lower estimate](#cpu), plan one node for every {rate:,} requests per second from Python, "
+        f"or {http_rate:,} over HTTP, and add a spare. "
+        f"So {_EXAMPLE_RATE:,} per second need {nodes} nodes, or {http_nodes} over HTTP. "
+        f"Multiply by {_full_factor()} if [the cache evicts](../benchmarks.md#a-full-cache).\n\n"
         f"**Result.** The cluster needs {needed} nodes. Use three machines, so that each holds one replica of every "
         f"key. Each has {workers} cores for the cache and 9 GiB of memory, "
         f"and runs with `--workers {workers} --memory 8GiB`."
     )
 
 
-def _nodes() -> str:
-    rates = (100_000, 1_000_000)
-    costs_us = {f"Native, {row['Load']}": _native_us(row["Load"], 16) for row in read_rows("cpu")}
-    costs_us |= {f"HTTP, {load}": _http_us(load, 12) for load in ("1 connection per node", USUAL_LOAD)}
-    rows = [[load, *(f"{nodes_for(rate, cost_us):,}" for rate in rates)] for load, cost_us in costs_us.items()]
-    return markdown(["Load", *(f"Nodes for {rate:,}/s" for rate in rates)], rows)
-
-
 def _production_rate() -> str:
-    per_node = _rate_per_core(_native_us(USUAL_LOAD, 16))
+    per_node = _rate_per_core(_cost_us("Native"))
     sizes = (_PRODUCTION_NODES, _PRODUCTION_NODES - _LARGEST_ZONE_NODES)
     whole, reduced = (nodes * per_node // 10_000 * 10_000 for nodes in sizes)
     return (
         f"Plan for {whole:,} [native requests per second](../operations/memory.md#cpu), "
         f"or {reduced:,} without one zone."
     )
-
-
-def _protocol_factors() -> str:
-    def cost_us(protocol: str, read_share: float) -> float:
-        read_us, write_us = (value_of(_row("protocols", name)["µs on 12 nodes"]) for name in _PROTOCOLS[protocol])
-        return read_share * read_us + (1 - read_share) * write_us
-
-    rows = [
-        [protocol, *(number(cost_us(protocol, share) / cost_us("Native", share)) for share in _READ_SHARES.values())]
-        for protocol in _PROTOCOLS
-    ]
-    return markdown(["Protocol", *_READ_SHARES], rows)
 
 
 def _failures() -> str:

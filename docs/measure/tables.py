@@ -41,7 +41,7 @@ def markdown(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     return "\n".join([header, "|---" * len(columns) + "|", *lines])
 
 
-def compared(unit: str, found: Mapping[str, Mapping[str, Sequence[float]]], baseline: str = REDIS) -> str:
+def compared(unit: str, found: Mapping[str, Mapping[str, Sequence[float]]]) -> str:
     """Format the rounds of each case and system: the medians, their ratio, and the range of the rounds' ratios.
 
     Nothing is rounded before it is printed, so the ratio lies within its range.
@@ -49,11 +49,11 @@ def compared(unit: str, found: Mapping[str, Mapping[str, Sequence[float]]], base
     rows = []
     for case, sides in found.items():
         medians = {side: number(statistics.median(rounds)) for side, rounds in sides.items()}
-        by_round = list(map(operator.truediv, sides[OURS], sides[baseline]))
-        ratio = number(statistics.median(sides[OURS]) / statistics.median(sides[baseline]))
+        by_round = list(map(operator.truediv, sides[OURS], sides[REDIS]))
+        ratio = number(statistics.median(sides[OURS]) / statistics.median(sides[REDIS]))
         rows.append([case, *medians.values(), f"{ratio} ({number(min(by_round))} to {number(max(by_round))})"])
     systems = [TITLES.get(side, side) for side in next(iter(found.values()))]
-    return markdown([unit, *systems, f"Ratio to {TITLES.get(baseline, baseline)}"], rows)
+    return markdown([unit, *systems, "Ratio to Redis"], rows)
 
 
 def _block(name: str) -> re.Pattern[str]:

@@ -55,7 +55,7 @@ def measure_replay(options: BenchOptions) -> Result:
     return Result({"replay": rows, **settings}, tables=(table(f"{case}; {describe(settings)}", rows),))
 
 
-def run_replay(options: BenchOptions, with_synchronous: bool = True) -> tuple[str, dict[str, list[Record]], str]:
+def run_replay(options: BenchOptions) -> tuple[str, dict[str, list[Record]], str]:
     """Replay the trace once. Return its description, what each part took on each side, and the version of Redis."""
     assert options.replay is not None
     for module in ("cashews", "redis"):
@@ -72,8 +72,7 @@ def run_replay(options: BenchOptions, with_synchronous: bool = True) -> tuple[st
             sides[name] = stack.enter_context(replaying([server.pid for server in servers], *opening))
 
         add(OURS, cluster.children, _ours, cluster.addresses)
-        if with_synchronous:
-            add(f"{OURS}, synchronous", cluster.children, _ours_synchronous, cluster.addresses)
+        add(f"{OURS}, synchronous", cluster.children, _ours_synchronous, cluster.addresses)
         for name, client_side in ((_BASELINE, False), ("cashews, client-side cache", True)):
             redis = start_redis(group, replicas=0)
             add(name, redis.children, _cashews, redis.ports[0], client_side)

@@ -2,7 +2,6 @@
 
 import pytest
 
-from docs.measure.overload import tabulate_spikes
 from dynacache.bench.overload.figures import Call, Spike, figures_of
 from dynacache.bench.overload.senders import is_complete, is_success
 
@@ -37,11 +36,6 @@ def test_failed_reads_count_toward_latency_and_recovery():
 )
 def test_recovery(writes, recovery_s):
     assert figures(writes)["recovery_s"] == recovery_s
-
-
-def test_the_manual_shows_a_round_that_did_not_recover():
-    rows = [{"system": "redis", **figures(calls(first_s, 12))} for first_s in (7, 8, 12)]
-    assert "| Time to recover, s | 2 (1 to not seen) |" in tabulate_spikes(rows)
 
 
 @pytest.mark.parametrize(
