@@ -230,15 +230,26 @@ class Dispatcher:
         """Queue a request if it must wait. Tell a forwarding peer if that may take longer than its timeout."""
         if not self.key_order.enqueue(connection, message, hops, self.turn.now_s):
             return False
-        if self.local.key_locks.has_transactions and self.cluster.version in features.TRANSACTIONS:
-            keep_waiting(self.turn, connection, message[RID_AT])
+        if self.local.key_locks.has_transactions:
+            self._keep_waiting(connection, message[RID_AT])
         return True
+
+    def _meet_locks(self, connection: ConnectionId, queued: Queued) -> None:
+        """Let a queued request wait for a large transaction, unless its sender may already have repeated it."""
+        if not (queued.met_locks or self.lateness.is_late(queued.message, queued.origin)):
+            queued.met_locks = True
+            self._keep_waiting(connection, queued.rid)
+
+    def _keep_waiting(self, connection: ConnectionId, rid: int) -> None:
+        if self.cluster.version in features.TRANSACTIONS:
+            keep_waiting(self.turn, connection, rid)
 
     def advance(self) -> bool:
         """Serve the requests that this turn has unblocked; return whether there were any."""
         forwarder = self.forwarder
         order = self.key_order
-        progressed = bool(order.lanes or order.sets) and order.advance(self.turn.effects.sends, self._serve_queued)
+        is_ordering = bool(order.lanes or order.sets)
+        progressed = is_ordering and order.advance(self.turn.effects.sends, self._serve_queued, self._meet_locks)
         if forwarder.loopback:
             messages = forwarder.loopback.copy()
             forwarder.loopback.clear()

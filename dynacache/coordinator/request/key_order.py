@@ -72,7 +72,7 @@ class Queued:
     turn: int
     origin: Origin
     met_locks: bool
-    """It arrived while some keys were locked, or has waited for one."""
+    """It arrived while a large transaction ran, or met one before it was late. Any forwarder was told to wait."""
     earlier_refusal: Message | None = attrs.field(default=None, kw_only=True)
     """The reply to an earlier request on its key, on which it may depend, and which lacked replicas."""
 
@@ -225,11 +225,15 @@ class KeyOrder:
         return True
 
     def advance(
-        self, replies: dict[ConnectionId, list[Message]], start: Callable[[ConnectionId, Queued, bool], None]
+        self,
+        replies: dict[ConnectionId, list[Message]],
+        start: Callable[[ConnectionId, Queued, bool], None],
+        meet_locks: Callable[[ConnectionId, Queued], None],
     ) -> bool:
         """Release what ``replies`` answer and start the requests that may now run; return whether there were any.
 
-        The last argument of ``start`` says that the request must follow a forwarded one.
+        The last argument of ``start`` says that the request must follow a forwarded one. ``meet_locks`` gets each
+        queued request that now also waits for a large transaction.
         """
         for connection in list(filter(replies.__contains__, self.sets)) if self.sets else ():
             sets = self.sets[connection]
@@ -262,7 +266,7 @@ class KeyOrder:
             if self._is_locked(connection, first.keys, first.is_read):
                 if self.key_locks.has_transactions and not first.met_locks:
                     for each in queue:
-                        each.met_locks = True
+                        meet_locks(connection, each)
                 self._parked[connection, key] = None
                 self._releases = self.key_locks.releases
                 continue

@@ -140,7 +140,7 @@ class Lateness:
                 origin = self.read_stamp(connection, message)
                 in_time = []
                 runs.append((origin, in_time))
-            elif not self._is_late(message, origin):
+            elif not self.is_late(message, origin):
                 in_time.append(message)
             else:
                 refused += 1
@@ -155,7 +155,7 @@ class Lateness:
     def is_forward_late(self, origin: Origin, requests: list[Message]) -> bool:
         """Return whether to refuse the requests of a ``FORWARD``. Refusing them together keeps their order."""
         writes = filter(is_timed_write, requests)
-        return self._is_too_old(origin) or any(self._is_late(each, origin) for each in writes)
+        return self._is_too_old(origin) or any(self.is_late(each, origin) for each in writes)
 
     def check_queued(self, queued: Queued) -> Origin | None:
         """Return the origin with which a queued request starts. Raise an error if it is late.
@@ -166,7 +166,7 @@ class Lateness:
         origin = queued.origin
         if queued.met_locks and not timeout_of_write_ms(message):
             return None
-        if self.turn.now_s - origin.sent_s <= AGE_SLACK_S or not self._is_late(message, origin):
+        if self.turn.now_s - origin.sent_s <= AGE_SLACK_S or not self.is_late(message, origin):
             return origin
         if origin.sender is Sender.PEER and _is_repeated_by_forwarder(message):
             raise NotReady(TOO_LATE)  # if its forwarder still waits, it sends the request again
@@ -174,7 +174,8 @@ class Lateness:
             return origin
         raise Overloaded("the request timed out behind earlier requests on its key and was not run")
 
-    def _is_late(self, message: Message, origin: Origin) -> bool:
+    def is_late(self, message: Message, origin: Origin) -> bool:
+        """Return whether a request may no longer start."""
         return self._is_too_old(origin) or self.turn.now_s > self.deadline_s(message, origin)
 
     def _is_too_old(self, origin: Origin) -> bool:

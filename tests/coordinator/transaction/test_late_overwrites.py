@@ -145,6 +145,24 @@ def assert_a_later_set_stays(cluster, outsider, delete_id, resume=lambda: None):
     assert cluster.ask(outsider, [GET, KEY, Level.QUORUM])[::3] == [VALUE, b"2"]
 
 
+def test_a_large_transaction_does_not_revive_a_late_delete():
+    cluster, (first, *_), outsider = with_empty_first_owner()
+    key_locks = cluster.nodes[first].key_order.key_locks
+    with ExitStack() as locks:
+        locks.enter_context(key_locks.paused())
+        delete_id = forward_until_it_waits(cluster, outsider, first, 0.4)
+
+        def resume():
+            with key_locks.storing([b"another"]):
+                with key_locks.storing([b"a third"]):
+                    pass  # each release lets the node look at its waiting requests again
+                cluster.paused.clear()
+                cluster.run(0.01)
+            locks.close()
+
+        assert_a_later_set_stays(cluster, outsider, delete_id, resume)
+
+
 @pytest.mark.parametrize("stall_s", [0.02, 0.4, 0.7])
 @pytest.mark.parametrize("waits_for", ["a read", "its key"])
 def test_a_forwarded_delete_does_not_run_after_its_repeat(stall_s, waits_for):
