@@ -17,6 +17,8 @@ from collections.abc import Iterator, Mapping
 
 from dynacache.types import Level
 from dynacache.versioning.kernel import COLLECTION, COUNTER, TOMBSTONE
+from dynacache.versioning.layout import decode_clock
+from dynacache.versioning.records.context import make_context
 from dynacache.wire.marker_names import MARKER_PREFIX, parse_marker_name
 
 from ..recording.evidence import Evidence, Violation
@@ -28,6 +30,8 @@ from .case import SETTERS, Case, value_of
 from .exemptions import Exemption, exempt
 from .invalidations import applies, concerns
 from .ordering import is_earlier, named
+
+_CLOCK_AT = len(make_context(None, 0))
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -126,12 +130,20 @@ def _named(case: Case) -> Iterator[Violation]:
         named = operation.kind is OperationKind.INVALIDATE_VERSION and operation.outcome is Outcome.OK
         value = values.get(operation.arguments["version"]) if named and operation.level >= Level.QUORUM else None
         key = operation.key
-        for mint in case.minted_value(key, value) if isinstance(value, bytes) else ():
+        mints = case.minted_value(key, value) if isinstance(value, bytes) else []
+        if len(mints) > 1:  # a retry at another coordinator has stored the value again, as another version
+            mints = [mint for mint in mints if _is_covered(mint, operation.arguments["version"])] or mints
+        for mint in mints:
             if mint.dot in case.surviving.get(key, {}) and not case.ledger.successors(key, mint.dot):
                 text = (
                     f"{mint.dot} is held at the end, which operation {operation.number} had invalidated by its version"
                 )
                 yield Violation("I3", key, text, (mint.event.sequence, operation.return_sequence or 0))
+
+
+def _is_covered(mint: Mint, version: bytes) -> bool:
+    actor, counter = mint.dot
+    return counter <= decode_clock(version[_CLOCK_AT:]).get(actor, 0)
 
 
 # Fills

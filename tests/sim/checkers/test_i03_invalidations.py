@@ -243,6 +243,19 @@ def test_a_surviving_invalidated_version_is_found() -> None:
         assert ["by its version" in violation.text for violation in found] == [True] * (not replaced)
 
 
+@pytest.mark.parametrize("survivor", ["a", "b"])
+def test_of_two_versions_of_a_retried_write_only_the_named_one_must_go(survivor) -> None:
+    story = Story()
+    named = story.mint("a", b"1:")
+    story.mint("b", b"1:")
+    story.call(OperationKind.SET, value=b"1:")
+    seen(story, b"1:", named)
+    story.remove("b" if survivor == "a" else "a")
+    story.call(OperationKind.INVALIDATE_VERSION, result=True, version=named)
+    found = check(story.evidence())
+    assert ["by its version" in violation.text for violation in found] == [True] * (survivor == "a")
+
+
 @pytest.mark.parametrize("kind", [OperationKind.SET, OperationKind.SET_IF_ABSENT])
 @pytest.mark.parametrize("node", ["a", "b"])
 def test_an_acknowledged_write_that_was_invalidated_on_arrival_is_found(kind: OperationKind, node: str) -> None:
