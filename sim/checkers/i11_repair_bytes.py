@@ -1,6 +1,6 @@
 """I11: repair costs bytes in proportion to the differences that it repairs, and sends no records at rest.
 
-In each phase in which no process exits, repair may send a value and ``BYTES_A_DIFFERENCE`` for each difference,
+In each phase after the faults, repair may send a value and ``BYTES_A_DIFFERENCE`` for each difference,
 ``BYTES_A_ROUND`` for each anti-entropy round, and ``FIXED_BYTES`` for tree walks. Measured costs are about 260
 bytes for a difference and 79 for a round between equal replicas.
 
@@ -41,8 +41,7 @@ RECORD_MESSAGES = frozenset({"WRITE", "READ", "RECORDS", "PULL"})
 _NEARLY_FULL_SHARE = 0.75
 _SHORT_WALK_INTERVAL_S = 60.0
 
-_WITHOUT_EXITS = frozenset({"drain", "settle", "rest", "read"})
-"""Phases in which no process exits and takes its counters with it."""
+_AFTER_FAULTS = frozenset({"drain", "settle", "rest", "read"})
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -61,7 +60,7 @@ def _proportion(evidence: Evidence, traffic: Traffic) -> list[Violation]:
     allowed += (BYTES_AT_REST if traffic.phase == "rest" else BYTES_A_ROUND) * exchanges
     allowed += _sent_whole_bytes(evidence, traffic, value_bytes) + _brought_bytes(evidence, traffic)
     allowed += FIXED_BYTES * max(1, len(_completed(evidence, traffic))) if traffic.phase != "rest" else 0
-    if traffic.phase not in _WITHOUT_EXITS or traffic.repair_bytes <= allowed:
+    if traffic.phase not in _AFTER_FAULTS or traffic.repair_bytes <= allowed:
         return []
     for reason, extra_bytes in _extras(evidence, traffic):
         allowed += extra_bytes

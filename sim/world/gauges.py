@@ -24,7 +24,7 @@ from ..recording.evidence import Gauge, NodeSnapshot
 from ..recording.ledger import is_spent
 from .machine import Machine
 
-__all__ = ["gauge", "inside_of", "refused", "repair_spent", "snapshot"]
+__all__ = ["gauge", "inside_of", "refused", "snapshot"]
 
 
 def gauge(machine: Machine, node: Node, at_s: float, *, recount: bool) -> Gauge:
@@ -107,17 +107,6 @@ def _group_limits(node: Node, shares: dict[str, float], statistics: StorageStati
 def _settings(node: Node) -> dict[bytes, tuple[int, bytes]]:
     entries = node.catalogue.entries
     return {name: entry for name, entry in entries.items() if name[:1] == SETTINGS_KIND}
-
-
-def repair_spent(nodes: Iterable[Node]) -> dict[str, int]:
-    """Return what repair has cost and found at these nodes since they began."""
-    counters = [node.anti_entropy.context.counters for node in nodes]
-    return {
-        "repair_bytes": sum(each.bytes_sent for each in counters),
-        "differences": sum(each.differences for each in counters),
-        "forgotten": sum(each.forgotten_differences for each in counters),
-        "exchanges": sum(each.exchanges for each in counters),
-    }
 
 
 def _deleted_bytes(engine: Engine, statistics: StorageStatistics) -> int:

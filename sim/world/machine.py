@@ -52,7 +52,7 @@ from .ports import CLUSTER_PORT, HTTP_PORT, REDIS_PORT, Port
 from .process import Hellos, Process, Settings, bootstrap_of
 from .recorder import Recorder
 from .redis_listener import OpenHost, RedisListener
-from .traffic import send_effects
+from .traffic import repair_spent, send_effects
 
 _LAG_NOTICE_S = 0.05
 _EXIT_S = 0.05
@@ -248,6 +248,8 @@ class Machine:
         self._waiting.clear()
         self._datagrams.clear()
         logged, self._logged = self._logged, None
+        if process.node is not None:
+            self.recorder.ended_repair.update(repair_spent([process.node]))
         detail: dict[str, Any] = {}
         if process.observer is not None and logged is not None:
             is_written = logged.end(is_clean=kind == "stopped")

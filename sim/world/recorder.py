@@ -53,6 +53,8 @@ class Recorder:
     notifications: list[Notification] = attrs.field(factory=list)
     reports: list[NodeReport] = attrs.field(factory=list)
     """Of processes that have ended."""
+    ended_repair: Counter[str] = attrs.field(factory=Counter)
+    """What repair has cost and found in those processes."""
     misses_heard: Counter[int] = attrs.field(factory=Counter)
     reads_unheard: int = 0
     """As in ``Evidence``."""

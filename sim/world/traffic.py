@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from dynacache.events import Effects
+from dynacache.node.core import Node
 from dynacache.wire import messages as wire
 from dynacache.wire.codec import frame_of_messages, frame_of_packed, pack_message
 from dynacache.wire.control import CONTROL
@@ -98,3 +99,14 @@ def send_effects(
         recorder.messages["DATAGRAM"] += 1
         recorder.wire_bytes["datagram"] += len(payload)
         network.datagram(name, address, payload, target)
+
+
+def repair_spent(nodes: Iterable[Node]) -> dict[str, int]:
+    """Return what repair has cost and found at these nodes since they began."""
+    counters = [node.anti_entropy.context.counters for node in nodes]
+    return {
+        "repair_bytes": sum(each.bytes_sent for each in counters),
+        "differences": sum(each.differences for each in counters),
+        "forgotten": sum(each.forgotten_differences for each in counters),
+        "exchanges": sum(each.exchanges for each in counters),
+    }

@@ -38,7 +38,7 @@ from .clocks import WallClock
 from .consensus import Consensus, ConsensusClient
 from .crowds import CrowdClient, CrowdConnection
 from .disks import Disk
-from .gauges import gauge, inside_of, refused, repair_spent, snapshot
+from .gauges import gauge, inside_of, refused, snapshot
 from .heap import START_S, Heap
 from .http_clients import HttpClient
 from .loaders import SimLoader
@@ -58,6 +58,7 @@ from .sessions import SimSessions
 from .slot_pipelines import send_pipeline
 from .subscribers import SimSubscriber
 from .tracking import SimFeed, TrackedClient
+from .traffic import repair_spent
 from .transactions import TransactionClient, Transactions
 
 PORT = 7400
@@ -349,8 +350,8 @@ class World:
     def phase(self, name: str) -> None:
         """Close the current phase's traffic counts and begin another phase."""
         spent = repair_spent([each.node for each in self.machines.values() if each.node is not None])
-        # The counts of a node that exited are lost, so the totals are exact only in phases without restarts.
-        self.recorder.phase(name, {key: max(0, spent[key] - self._repair_spent.get(key, 0)) for key in spent})
+        spent = {key: count + self.recorder.ended_repair[key] for key, count in spent.items()}
+        self.recorder.phase(name, {key: spent[key] - self._repair_spent.get(key, 0) for key in spent})
         self._repair_spent = spent
 
     # State
