@@ -322,7 +322,7 @@ class Caching:
         """As `CachedFunction.invalidate`."""
         may_lack_object = self._may_lack_object(instance, args, kwargs)
         if may_lack_object and self.keys.needs_object:
-            if not (self.keys.prefix or self.keys.own_tag):
+            if not (self.keys.prefix or self.keys.method_tag):
                 raise TypeError(self._advice("invalidate"))
             self.warn_once(_OBJECT_UNKNOWN, self._advice("invalidate"))
             return self._remove_all()
@@ -371,9 +371,10 @@ class Caching:
         return self._remove_all()
 
     def _remove_all(self) -> Any:
-        if tag := self.keys.own_tag:
-            scope = self.keys.scope
-            return self.remove(self.requests.invalidate_tag, [tag if scope is None else scope.name(tag)])
+        if self.keys.method_tag:
+            return self.remove(self.requests.invalidate_tag, [self.keys.method_tag])
+        if self.keys.scope is not None:
+            return self.remove(self.requests.invalidate_tag, [self.keys.scope.name(self.keys.own_tag)])
         escaped = re.sub(r"([*?\[\\])", r"\\\1", self.keys.prefix)
         return self.remove(self.requests.invalidate_pattern, [escaped + "*"])
 

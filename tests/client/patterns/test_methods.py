@@ -197,6 +197,55 @@ def test_an_invalidation_that_lacks_its_object_drops_all_results_and_warns_once(
     assert caplog.text.count("self.sales.invalidate(self, day=...)") == 1
 
 
+@pytest.mark.parametrize("near", [None, dynacache.NearCache()])
+@pytest.mark.parametrize("is_batch", [False, True])
+def test_a_result_that_an_earlier_release_stored_does_not_outlive_an_invalidation(near, is_batch):
+    rows = dict.fromkeys(range(10), "new")
+    with dynacache.Client("memory://?timeout=60s", near_cache=near) as cache:
+        cached = functools.partial(cache.cached, ttl=600)
+        shop = shop_class(cached, by_class_decorator, rows, key="sales:{self.tenant}:{day}")("north")
+        for day in rows:
+            for _ in range(2):  # the second call fills the near cache
+                cache.get_or_load(f"sales:north:{day}", lambda: "old", ttl=600)
+            shop.sales.invalidate(day)
+        items = [(shop, day) for day in rows]
+        for _ in range(2):
+            if is_batch:
+                found = shop.sales.many(items, lambda missing: dict.fromkeys(missing, "new")).values()
+            else:
+                found = map(shop.sales, rows)
+            assert set(found) == {"new"}
+        assert shop.sales.statistics().hits == len(rows)
+        cache.invalidate("sales:north:0")  # as an earlier release does
+        rows[0] = "newer"
+        assert shop.sales(0) == "newer"
+
+
+def test_methods_that_share_a_key_share_its_result_and_each_invalidates_it(cached):
+    loads = []
+
+    class Shop:
+        tenant = "north"
+
+        @passing_on
+        @cached(key="sales:{self.tenant}:{day}")
+        def sales(self, day):
+            loads.append(day)
+
+        @passing_on
+        @cached(key=lambda self, day: f"sales:{self.tenant}:{day}")
+        def turnover(self, day):
+            loads.append(day)
+
+    methods = [Shop().sales, Shop().turnover]
+    for invalidated in methods:
+        loads.clear()
+        for method in 3 * methods:
+            method("monday")
+        assert len(loads) == 2
+        invalidated.invalidate("monday")
+
+
 @pytest.mark.parametrize(
     ("options", "passes_object"),
     [*product(KEYED_BY_OBJECT, [True]), *product(NOT_KEYED_BY_OBJECT, [True, False])],

@@ -109,8 +109,11 @@ class KeyMaker:
             self.prefix = name_of(function) + "("
         self.receiver = Receiver(function, self.signature, self.owner, self.keyed)
         self.depends_on_object = self.receiver.name in self.keyed
-        self.own_tag = self._own_tag()
-        """The tag of all its results, if it needs one to drop them."""
+        self.own_tag = "" if scope is None else self.prefix
+        """The tag of all its results in a scope, which may hash its keys so that no pattern finds them."""
+        may_lose_object = key is not None and self.owner and self.is_method and self.depends_on_object
+        self.method_tag = method_tag(name_of(function)) if may_lose_object else b""
+        """The tag of all results of a method with a chosen key, in any scope. A pattern could match other keys."""
         self._is_simple = key is None and not self.ignored and not self.is_method
         self.classes = ClassNames()
         self.script_digest = script_digest(function, self.ignored)
@@ -120,13 +123,6 @@ class KeyMaker:
         self._owner_class: type | None = None
         self._enums: dict[str, Sequence[type]] = {}
         """The declared enums of each parameter whose annotation has been evaluated."""
-
-    def _own_tag(self) -> Key:
-        """A scope may hash its keys, so that no pattern finds them. A pattern for a chosen key could match others."""
-        if self.prefix:
-            return "" if self.scope is None else self.prefix
-        may_lose_object = self.owner and self.is_method and self.depends_on_object
-        return method_tag(name_of(self._function)) if may_lose_object else ""
 
     @property
     def needs_object(self) -> bool:
@@ -365,6 +361,8 @@ class KeyMaker:
     def tags(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Sequence[Key]:
         """Return the checked tags of a call."""
         shared = [self.own_tag] if self.own_tag else []
+        unscoped = [self.method_tag] if self.method_tag else []
+        room = TAGS_LIMIT - _OWN_TAGS - len(shared) - len(unscoped)
         if callable(self._tags):
             tags = listed("tags", self._tags(*args, **kwargs))
         elif self._tags:
@@ -372,14 +370,13 @@ class KeyMaker:
             tags = [tag.render(arguments) for tag in self._tags]
             if not PLAIN.issuperset(map(type, arguments.values())):
                 spellings = [each for tag in self._tags for each in tag.with_enum_names(arguments) if each not in tags]
-                tags += spellings[: max(0, TAGS_LIMIT - _OWN_TAGS - len(shared) - len(tags))]
+                tags += spellings[: max(0, room - len(tags))]
         else:
             tags = []
         if self.scope is not None:
             own = [self.scope.name(tag) for tag in (*tags, *shared)]
-            tags = own + self.scope.bare_tags(tags)[: max(0, TAGS_LIMIT - _OWN_TAGS - len(own))]
-        else:
-            tags = [*tags, *shared]
+            tags = own + self.scope.bare_tags(tags)[: max(0, room - len(tags))]
+        tags = [*tags, *unscoped]
         if not tags:
             return ()
         return tags_field([shortened(tag) for tag in tags]) or ()

@@ -15,8 +15,20 @@ from dynacache.client.patterns.loading.exchanges import Exchange
 from dynacache.client.patterns.loading.leases import Lease
 from dynacache.client.patterns.loading.lifecycle import SERVED, State
 from dynacache.client.patterns.loading.policy import Policy
-from dynacache.client.patterns.results.codec import OtherShape, decode_result, has_other_shape, shape_tag
-from dynacache.client.patterns.results.entries import PENDING, VARIANT_LIFETIME_S, recorded_freshness, variant_key
+from dynacache.client.patterns.results.codec import (
+    OtherShape,
+    decode_result,
+    has_other_shape,
+    lacks_method_tag,
+    shape_tag,
+)
+from dynacache.client.patterns.results.entries import (
+    METHOD,
+    PENDING,
+    VARIANT_LIFETIME_S,
+    recorded_freshness,
+    variant_key,
+)
 from dynacache.client.patterns.transactions.enclosing import Enclosing
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
@@ -96,7 +108,7 @@ def fresh_result(reply: Reply | None, codec: Codec, loader: object, policy: Poli
     ):  # a lease comes with a fill token
         return MISSING
     tags = metadata.get(META_TAGS, ())
-    if has_other_shape(loader, tags):
+    if has_other_shape(loader, tags) or lacks_method_tag(loader, tags):
         return MISSING
     has_age_limit = policy.refresh_share or (tags and recorded_freshness(tags))
     if has_age_limit:
@@ -143,6 +155,8 @@ class Found:
     """How far the token's timestamp may be ahead of the clock that dated the key's last write."""
     variant: Key | None = None
     """Where to look instead, because the entry has another shape."""
+    method_tags: Sequence[bytes] = ()
+    """Those of the entry. Its replacement keeps them, or methods that share a key would displace each other."""
 
     @property
     def is_served(self) -> bool:
@@ -290,6 +304,9 @@ class Lookup:
             return
         except ProtocolError as error:
             self._report("a cached value cannot be decoded, so it is loaded again", error)
+            return
+        found.method_tags = [tag for tag in tags if tag.startswith(METHOD)]
+        if lacks_method_tag(self.loader, tags):
             return
         if state is State.FALLBACK and metadata.get(META_REFRESH_FAILED):
             state = State.FAILING
