@@ -75,12 +75,18 @@ def options(*, tuning: bool) -> Iterator[str]:
 
 def faults() -> Iterator[str]:
     """Yield the table of the simulator's faults."""
-    rows = []
+    rows, without_duration = [], []
     for name, kind in KINDS.items():
         arguments = {each: f"`{short_name(each)}`" for each in kind.arguments}
         effect = kind.effect.format(**arguments)
-        rows.append([f"`{name}`", ", ".join(arguments.values()), f"{effect[0].upper()}{effect[1:]}."])
-    yield from table(["Kind", "Arguments", "Effect"], rows)
+        required = [each for each in arguments.values() if each != "`duration`"]
+        if re.findall(r"`\w+`", effect) != required:
+            raise ValueError(f"the effect of the fault {name} must name its arguments in order: {required}")
+        if len(required) == len(arguments):
+            without_duration.append(f"`{name}`")
+        rows.append([f"`{name}`", f"{effect[0].upper()}{effect[1:]}."])
+    yield f"Every kind also takes a `duration`, except {', '.join(without_duration[:-1])} and {without_duration[-1]}."
+    yield from table(["Kind", "Arguments and effect"], rows)
 
 
 _LISTS: dict[str, Callable[[], Iterator[str]]] = {

@@ -92,7 +92,6 @@ LIMITS = {
     "Hints for one node": [CONFIG.hints.target_limit_count, CONFIG.hints.target_limit_bytes],
     "All hints": [CONFIG.memory.hints_share, CONFIG.hints.limit_bytes],
     "Age of a hint": [CONFIG.hints.lifetime_ms / 60_000],
-    "Room for received entries": ["storage.memory.admission:ADMIT_SHARE"],
     "Changes not yet written to the log": [CONFIG.persistence.buffer_bytes, 1, 32],
     "Age of an unsynced change under `everysec`": ["persistence.core:WINDOW_S"],
     "One write or sync": ["persistence.core:STALL_S"],

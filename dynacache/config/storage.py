@@ -28,7 +28,7 @@ class StorageSettings:
 
     limit_bytes: int = attrs.field(default=256 * 1024 * 1024, validator=_positive)
     """Size limit of the store, including tombstones and indexes. Used only if ``memory.limit_bytes`` is 0. Hints, the
-    interpreter (about 50 MiB) and space not yet reclaimed (up to 6 %) need memory in addition.
+    interpreter (about 65 MiB) and space not yet reclaimed (up to 6 %) need memory in addition.
     """
 
     eviction: str = attrs.field(default="s3fifo")

@@ -116,7 +116,7 @@ def _lset(client: Caller, key: bytes, index: bytes, value: bytes) -> Ask:
     return each([write]).then(to_reply)
 
 
-@command("LINSERT", 5, WRITE, note="Fails after about 30 nested inserts between the same neighbors.")
+@command("LINSERT", 5, WRITE, note="Fails beyond 16 levels of nested inserts at one position.")
 def _linsert(client: Caller, key: bytes, where: bytes, pivot: bytes, value: bytes) -> Ask:
     def to_reply(lengths: list[int | None]) -> int:
         old_length, new_length = lengths
