@@ -38,8 +38,10 @@ BEFORE_A_RELEASE = (
     "tests/gateway/test_clients.py::test_go",
     "tests/gateway/test_dashboard.py",
     "tests/gateway/test_prometheus.py::test_prometheus_",
+    "tests/gateway/test_service.py::test_schemathesis_",
+    "tests/processes/test_systemd.py",
     "tests/processes/test_web_examples.py",
-    # Whole clusters under load. The soak, the demo and the rolling upgrades stand for them.
+    # Whole clusters under load. The demo and the rolling upgrade stand for them.
     "tests/acceptance/test_colocation.py",
     "tests/acceptance/test_upgrade.py::test_data_directories_",
     "tests/acceptance/test_upgrade.py::test_released_compiled_",
@@ -55,6 +57,8 @@ BEFORE_A_RELEASE = (
     "tests/processes/test_renewed_sessions.py",
     "tests/processes/test_runbook.py",
     "tests/processes/test_trials.py",
+    "tests/server/test_cycles.py",
+    "tests/server/test_overload.py",
 )
 """The sample has none of the slow tests whose ids begin like this."""
 

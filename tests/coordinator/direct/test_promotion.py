@@ -216,12 +216,14 @@ def history_of_turns(fault, seed):
     return list(history(fault, seed, is_direct=False))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [no_fault, *PROMOTIONS])
 def test_a_flight_ends_as_the_writes_of_a_turn_do(fault):
     for seed in SEEDS:
         assert list(history(fault, seed, is_direct=True)) == history_of_turns(fault, seed), seed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [no_fault, *PROMOTIONS])
 def test_a_flight_of_deletes_ends_as_those_of_a_turn_do(fault):
     for seed in (0, 1, 4, 5, 6, 10, 14, 15):
