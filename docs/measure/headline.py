@@ -5,10 +5,8 @@ Nothing is measured here, so the pages cannot disagree.
 
 import math
 
-from docs.measure.tables import Row, markdown, quotient, read_rows, value_of
-from dynacache.bench.aged.run import ROOMY
+from docs.measure.tables import Row, markdown, read_rows, value_of
 from dynacache.bench.application_calls import CACHED_MIX
-from dynacache.bench.capacity.run import nodes_for, rate_per_node
 
 _EXAMPLE_RATE = 10_000
 _EXAMPLE_NODES_FOR_MEMORY = 5
@@ -78,32 +76,24 @@ def _latency() -> str:
     )
 
 
-def _full_factor() -> str:
-    cost_us = _row("aged", "CPU per request, µs")
-    return quotient(cost_us["dynacache"], cost_us[ROOMY])
-
-
-def _cost_us(protocol: str) -> float:
-    return value_of(_row("cpu", protocol)["CPU per request, µs"])
-
-
-def _rate_per_core(cost_us: float) -> int:
-    rate = rate_per_node(cost_us)
+def _planned_rate(protocol: str) -> int:
+    """Return the requests per second to plan for one node, by the higher estimate without its spare."""
+    most_nodes = int(_row("cpu", protocol)["Nodes for 100,000/s"].split()[-1])
+    rate = 100_000 / (most_nodes - 1)
     step = 100 if rate >= 1000 else 10
     return step * math.floor(rate / step)
 
 
 def _example() -> str:
-    costs_us = _cost_us("Native"), _cost_us("HTTP, behind a balancer")
-    rate, http_rate = map(_rate_per_core, costs_us)
-    nodes, http_nodes = (nodes_for(_EXAMPLE_RATE, cost_us) for cost_us in costs_us)
+    rate, http_rate = _planned_rate("Native"), _planned_rate("HTTP, behind a balancer")
+    nodes, http_nodes = (math.ceil(_EXAMPLE_RATE / each) + 1 for each in (rate, http_rate))
     needed = max(nodes, _EXAMPLE_NODES_FOR_MEMORY)
     workers = math.ceil(needed / _EXAMPLE_MACHINES)
     return (
-        f"By the [lower estimate](#cpu), plan one node for every {rate:,} requests per second from Python, "
+        f"By the [higher estimate](#cpu), plan one node for every {rate:,} requests per second from Python, "
         f"or {http_rate:,} over HTTP, and add a spare. "
         f"So {_EXAMPLE_RATE:,} per second need {nodes} nodes, or {http_nodes} over HTTP. "
-        f"Multiply by {_full_factor()} if [the cache evicts](../benchmarks.md#a-full-cache).\n\n"
+        "Leave more room if [the cache evicts](../benchmarks.md#a-full-cache).\n\n"
         f"**Result.** The cluster needs {needed} nodes. Use three machines, so that each holds one replica of every "
         f"key. Each has {workers} cores for the cache and 9 GiB of memory, "
         f"and runs with `--workers {workers} --memory 8GiB`."
@@ -111,7 +101,7 @@ def _example() -> str:
 
 
 def _production_rate() -> str:
-    per_node = _rate_per_core(_cost_us("Native"))
+    per_node = _planned_rate("Native")
     sizes = (_PRODUCTION_NODES, _PRODUCTION_NODES - _LARGEST_ZONE_NODES)
     whole, reduced = (nodes * per_node // 10_000 * 10_000 for nodes in sizes)
     return (

@@ -30,11 +30,6 @@ def value_of(cell: str) -> float:
     return float(cell.split()[0].replace(",", ""))
 
 
-def quotient(dividend: str, divisor: str) -> str:
-    """Divide two printed numbers."""
-    return number(value_of(dividend) / value_of(divisor))
-
-
 def markdown(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     """Format a table."""
     header, *lines = (f"| {' | '.join(map(str, row))} |" for row in (columns, *rows))

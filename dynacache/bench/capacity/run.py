@@ -43,11 +43,6 @@ def nodes_for(requests_per_s: float, cpu_us: float) -> int:
     return max(_REPLICAS, math.ceil(cores * _SKEW / _CORE_SHARE)) + 1
 
 
-def rate_per_node(cpu_us: float) -> float:
-    """Return the requests per second to plan for each node, if a request costs all nodes together ``cpu_us``."""
-    return 1e6 / cpu_us * _CORE_SHARE / _SKEW
-
-
 def rate_at(curve: Sequence[Point], core_share: float) -> float:
     """Return the rate at which a curve of two or more points reaches a share of the core, between or beyond them."""
     pairs = list(itertools.pairwise(curve))
