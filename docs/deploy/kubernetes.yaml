@@ -139,7 +139,7 @@ spec:
             preStop:
               exec: {command: [sleep, "5"]}
           # Holds a rolling update back until the node has all its data and its peers reach it, for up to two hours.
-          # Allow an hour per GiB of memory, which covers small values under heavy load.
+          # Allow half an hour per GiB of memory, which covers small values under heavy load.
           # A pod that reaches under half of the ring, as with a wrong Secret, does not pass.
           # It does not wait for a minority of the pods that is down.
           startupProbe:
