@@ -33,6 +33,18 @@ TRADES = (
     ),
     Trade(
         "0.9.0",
+        "5 nodes, restart during cut-off",
+        "winners",
+        "The key is created at the very instant of healing. Other seeds of this case show that on 0.9.0 too.",
+    ),
+    Trade(
+        "0.9.0",
+        "2 nodes, restarts as soon as ready, with disks",
+        "redis counts",
+        "The two outages no longer run together. Redis writes fail for longer, but no Python call fails any more.",
+    ),
+    Trade(
+        "0.9.0",
         "2 nodes, quick restarts",
         "redis counts",
         "The nodes are down in turn, which takes longer than together, but keeps the keys if no disk does.",
