@@ -15,7 +15,8 @@ from dynacache.client.patterns.operations import LOST, Operations
 
 def as_method(wrapper: Any, operations: Operations, keys: KeyMaker) -> Any:
     """Return a cached function as a method of its class."""
-    method: Any = functools.update_wrapper(_Method(wrapper, operations, keys), wrapper)
+    kind = _AsyncMethod if inspect.iscoroutinefunction(operations.invalidate) else _Method
+    method: Any = functools.update_wrapper(kind(wrapper, operations, keys), wrapper)
     method.__wrapped__ = wrapper.__wrapped__
     if keys.owner and keys.is_method:
         method._prepare_for_wrappers()
@@ -69,6 +70,25 @@ class _Method:
 
     def __repr__(self) -> str:
         return repr(self._function)
+
+
+class _AsyncSlot(property):
+    """A slot of `_Method` that holds a coroutine function, and says so when it is unwrapped."""
+
+    def __init__(self, name: str) -> None:
+        slot = vars(_Method)[name]
+        super().__init__(slot.__get__, slot.__set__, slot.__delete__)
+
+    async def __wrapped__(self) -> None: ...
+
+
+class _AsyncMethod(_Method):
+    """Newer versions of `unittest.mock` look at the class to learn which attributes are awaited."""
+
+    __slots__ = ()
+    invalidate = _AsyncSlot("invalidate")
+    many = _AsyncSlot("many")
+    refresh = _AsyncSlot("refresh")
 
 
 class _BoundMethod:
@@ -125,7 +145,7 @@ class _ClassFinisher:
     def __set_name__(self, owner: type, name: str) -> None:
         type.__delattr__(owner, name)
         for attribute, value in list(vars(owner).items()):
-            if type(value) in (classmethod, staticmethod) and type(value.__func__) is _Method:
+            if type(value) in (classmethod, staticmethod) and isinstance(value.__func__, _Method):
                 type.__setattr__(owner, attribute, _finished(value))
 
 
