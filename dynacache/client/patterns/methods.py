@@ -15,7 +15,7 @@ from dynacache.client.patterns.operations import LOST, Operations
 
 def as_method(wrapper: Any, operations: Operations, keys: KeyMaker) -> Any:
     """Return a cached function as a method of its class."""
-    kind = _AsyncMethod if inspect.iscoroutinefunction(operations.invalidate) else _Method
+    kind = _method_class(operations)
     method: Any = functools.update_wrapper(kind(wrapper, operations, keys), wrapper)
     method.__wrapped__ = wrapper.__wrapped__
     if keys.owner and keys.is_method:
@@ -72,23 +72,19 @@ class _Method:
         return repr(self._function)
 
 
-class _AsyncSlot(property):
-    """A slot of `_Method` that holds a coroutine function, and says so when it is unwrapped."""
+class _OperationSlot(property):
+    """A slot of `_Method` that unwraps to its operation."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, operations: Operations) -> None:
         slot = vars(_Method)[name]
         super().__init__(slot.__get__, slot.__set__, slot.__delete__)
+        self.__wrapped__ = getattr(operations, name)
 
-    async def __wrapped__(self) -> None: ...
 
-
-class _AsyncMethod(_Method):
-    """Newer versions of `unittest.mock` look at the class to learn which attributes are awaited."""
-
-    __slots__ = ()
-    invalidate = _AsyncSlot("invalidate")
-    many = _AsyncSlot("many")
-    refresh = _AsyncSlot("refresh")
+def _method_class(operations: Operations) -> type[_Method]:
+    """Return a class for one method. Newer versions of `unittest.mock` ask the class which attributes are awaited."""
+    slots = {name: _OperationSlot(name, operations) for name in ("invalidate", "many", "refresh")}
+    return type("_Method", (_Method,), {"__slots__": (), **slots})
 
 
 class _BoundMethod:
