@@ -221,6 +221,41 @@ def test_a_result_that_an_earlier_release_stored_does_not_outlive_an_invalidatio
         assert shop.sales(0) == "newer"
 
 
+@pytest.fixture
+def sharing(cached):
+    """A method and a function with one key, and their rows. The function has stored the row, as 0.10.0 would."""
+    rows = {"monday": "old"}
+
+    class Shop:
+        tenant = "north"
+
+        @cached(key="sales:{self.tenant}:{day}", ttl=lambda row: 600 if row else 0)
+        def sales(self, day):
+            return rows.get(day)
+
+    @cached(key="sales:north:{day}", tags=["sales"])
+    def north_sales(day):
+        return rows.get(day)
+
+    assert north_sales("monday") == "old"
+    return Shop().sales, north_sales, rows
+
+
+def test_a_refresh_that_stores_nothing_removes_an_entry_without_the_tag(sharing):
+    method, function, rows = sharing
+    rows.clear()
+    assert method.refresh("monday") is None
+    assert function("monday") is None
+
+
+def test_a_reloaded_entry_keeps_the_tags_of_the_application(sharing, cached):
+    method, function, rows = sharing
+    assert method("monday") == "old"
+    rows["monday"] = "new"
+    cached.func.__self__.invalidate_tag("sales")
+    assert function("monday") == "new"
+
+
 def test_methods_that_share_a_key_share_its_result_and_each_invalidates_it(cached):
     loads = []
 

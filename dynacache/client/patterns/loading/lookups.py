@@ -26,6 +26,7 @@ from dynacache.client.patterns.results.entries import (
     METHOD,
     PENDING,
     VARIANT_LIFETIME_S,
+    application_tags,
     recorded_freshness,
     variant_key,
 )
@@ -155,8 +156,10 @@ class Found:
     """How far the token's timestamp may be ahead of the clock that dated the key's last write."""
     variant: Key | None = None
     """Where to look instead, because the entry has another shape."""
-    method_tags: Sequence[bytes] = ()
-    """Those of the entry. Its replacement keeps them, or methods that share a key would displace each other."""
+    lacks_method_tag: bool = False
+    """The caller may not use the entry, although others that share its key do."""
+    kept_tags: Sequence[bytes] = ()
+    """The entry's tags that its replacement keeps, so that those who share the key still use and invalidate it."""
 
     @property
     def is_served(self) -> bool:
@@ -305,8 +308,10 @@ class Lookup:
         except ProtocolError as error:
             self._report("a cached value cannot be decoded, so it is loaded again", error)
             return
-        found.method_tags = [tag for tag in tags if tag.startswith(METHOD)]
+        found.kept_tags = [tag for tag in tags if tag.startswith(METHOD)]
         if lacks_method_tag(self.loader, tags):
+            found.lacks_method_tag = True
+            found.kept_tags = [*application_tags(tags), *found.kept_tags]
             return
         if state is State.FALLBACK and metadata.get(META_REFRESH_FAILED):
             state = State.FAILING

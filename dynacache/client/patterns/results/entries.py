@@ -38,6 +38,11 @@ def freshness_tag(fresh_s: float, grace_s: float) -> bytes:
     return b"dynacache:fresh:%d+%d" % (1000 * fresh_s, 1000 * grace_s)
 
 
+def application_tags(tags: Sequence[bytes]) -> list[bytes]:
+    """Return an entry's tags without these records."""
+    return [tag for tag in tags if not tag.startswith(b"dynacache:")]
+
+
 def method_tag(name: str) -> bytes:
     """Return the tag of all results of the method with this full name."""
     return METHOD + hashlib.sha256(name.encode(errors="replace")).hexdigest()[:12].encode()
