@@ -322,7 +322,8 @@ class Caching:
         """As `CachedFunction.invalidate`."""
         may_lack_object = self._may_lack_object(instance, args, kwargs)
         if may_lack_object and self.keys.needs_object:
-            if not (self.keys.prefix or self.keys.method_tag):
+            is_wrapped = instance is LOST or self.keys.is_wrapped()
+            if not (self.keys.prefix or (self.keys.method_tag and is_wrapped)):
                 raise TypeError(self._advice("invalidate"))
             self.warn_once(_OBJECT_UNKNOWN, self._advice("invalidate"))
             return self._remove_all()

@@ -18,6 +18,7 @@ def as_method(wrapper: Any, operations: Operations, keys: KeyMaker) -> Any:
     kind = _method_class(operations)
     method: Any = functools.update_wrapper(kind(wrapper, operations, keys), wrapper)
     method.__wrapped__ = wrapper.__wrapped__
+    keys.is_wrapped = method._is_wrapped
     if keys.owner and keys.is_method:
         method._prepare_for_wrappers()
     frame = None if "self" in keys.signature.parameters else inspect.currentframe()
@@ -51,6 +52,20 @@ class _Method:
         copied = SimpleNamespace()
         self._operations.add_to(copied, LOST)
         vars(self).update(vars(copied))
+
+    def _is_wrapped(self) -> bool:
+        """Return whether its class or a subclass has anything else under its name."""
+        owner = self._keys.known_owner()
+        name = self._function.__name__
+        if owner is None or name not in vars(owner):
+            return True
+        kinds = [owner]
+        for kind in kinds:
+            held = vars(kind).get(name, self)
+            if (held.__func__ if type(held) is _ClassMethod else held) is not self:
+                return True
+            kinds += type.__subclasses__(kind)
+        return False
 
     def __set_name__(self, owner: type, name: str) -> None:
         if self._keys.find_owner(owner) is not None:  # so it is a method, whatever its first parameter is called

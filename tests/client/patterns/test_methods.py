@@ -237,6 +237,7 @@ def sharing(cached):
     def north_sales(day):
         return rows.get(day)
 
+    by_class_decorator(Shop)
     assert north_sales("monday") == "old"
     return Shop().sales, north_sales, rows
 
@@ -244,7 +245,7 @@ def sharing(cached):
 def test_a_refresh_that_stores_nothing_removes_an_entry_without_the_tag(sharing):
     method, function, rows = sharing
     rows.clear()
-    assert method.refresh("monday") is None
+    assert method.refresh(method.__self__, "monday") is None
     assert function("monday") is None
 
 
@@ -256,19 +257,72 @@ def test_a_reloaded_entry_keeps_the_tags_of_the_application(sharing, cached):
     assert function("monday") == "new"
 
 
-def test_methods_that_share_a_key_share_its_result_and_each_invalidates_it(cached):
+@pytest.mark.parametrize("near", [None, dynacache.NearCache()])
+def test_a_method_that_nothing_wraps_returns_what_set_has_stored(near, define):
+    source = """
+        class Mall(Shop):
+            @classmethod
+            @cached(key="sales:{cls.tenant}:{day}")
+            def total(cls, day):
+                return "from a lagging replica"
+    """
+    with dynacache.Client("memory://?timeout=60s", near_cache=near) as cache:
+        shops = define(source, functools.partial(cache.cached, ttl=600))
+        shop = shops.Mall()
+        cache.set("sales:north:monday", "written")
+        assert [method("monday") for method in 2 * [shop.sales, shop.total]] == 4 * ["written"]
+        assert shop.sales.many(["monday"], lambda missing: {}) == {"monday": "written"}
+        with pytest.raises(TypeError, match="pass the object"):  # its tag would not reach that entry
+            shops.Shop.sales.invalidate("monday")
+
+
+def test_a_wrapper_in_another_class_invalidates_without_the_object(cached):
+    rows = {"monday": "old"}
+    kind = shop_class(cached, lambda _: None, rows, key="sales:{self.tenant}:{day}")
+    manager = type("Manager", (), {"tenant": "north", "sales": passing_on(kind.sales)})()
+    assert manager.sales("monday") == "old"
+    rows["monday"] = "new"
+    manager.sales.invalidate("monday")
+    assert manager.sales("monday") == "new"
+
+
+def by_decorator_of_subclass(kind):
+    kind.outlet = type("Outlet", (kind,), {})
+    by_class_decorator(kind.outlet)
+
+
+def by_wrapt(kind):
+    import wrapt
+
+    wrapt.wrap_function_wrapper(kind, "sales", lambda call, _, args, kwargs: call(*args))
+
+
+@pytest.mark.parametrize(
+    "wrap", [by_class_decorator, by_decorator_of_subclass, by_proxy, pytest.param(by_wrapt, marks=pytest.mark.slow)]
+)
+def test_a_wrapped_method_invalidates_what_set_has_stored(cache, cached, wrap):
+    kind = shop_class(cached, wrap, {"monday": "new"}, key="sales:{self.tenant}:{day}")
+    shop = getattr(kind, "outlet", kind)("north")
+    cache.set("sales:north:monday", "old")
+    shop.sales.invalidate("monday")
+    assert shop.sales("monday") == "new"
+
+
+@pytest.mark.parametrize("tag_count", [0, 40])
+def test_methods_that_share_a_key_share_its_result_and_each_invalidates_it(cache, cached, tag_count):
     loads = []
+    tags = [f"region:{number}" for number in range(tag_count)]
 
     class Shop:
         tenant = "north"
 
         @passing_on
-        @cached(key="sales:{self.tenant}:{day}")
+        @cached(key="sales:{self.tenant}:{day}", tags=tags)
         def sales(self, day):
             loads.append(day)
 
         @passing_on
-        @cached(key=lambda self, day: f"sales:{self.tenant}:{day}")
+        @cached(key=lambda self, day: f"sales:{self.tenant}:{day}", tags=[*tags, "turnover"])
         def turnover(self, day):
             loads.append(day)
 
@@ -279,6 +333,10 @@ def test_methods_that_share_a_key_share_its_result_and_each_invalidates_it(cache
             method("monday")
         assert len(loads) == 2
         invalidated.invalidate("monday")
+    for method in reversed(methods):
+        method("monday")
+    cache.invalidate_tag("turnover")
+    assert not cache.exists("sales:north:monday")
 
 
 @pytest.mark.parametrize(

@@ -114,6 +114,8 @@ class KeyMaker:
         may_lose_object = key is not None and self.owner and self.is_method and self.depends_on_object
         self.method_tag = method_tag(name_of(function)) if may_lose_object else b""
         """The tag of all results of a method with a chosen key, in any scope. A pattern could match other keys."""
+        self.is_wrapped: Callable[[], bool] = lambda: True
+        """Returns whether a method's class holds a wrapper in its place, so that its operations lack their object."""
         self._is_simple = key is None and not self.ignored and not self.is_method
         self.classes = ClassNames()
         self.script_digest = script_digest(function, self.ignored)
@@ -127,7 +129,7 @@ class KeyMaker:
     @property
     def needs_object(self) -> bool:
         """Whether the keys of a method's call cannot be known without its object."""
-        return self.depends_on_object or (self._ignores_self and self._known_owner() is None)
+        return self.depends_on_object or (self._ignores_self and self.known_owner() is None)
 
     def foreseen_problems(self) -> str:
         """Return a message about the parameters whose annotations show that calls will give no key, if any do."""
@@ -266,7 +268,7 @@ class KeyMaker:
         arguments = self._bind(args, kwargs)
         text = self._described(arguments)
         subclasses = [self._subclass(arguments), None]
-        if self._ignores_self and (owner := self._known_owner()) is not None:
+        if self._ignores_self and (owner := self.known_owner()) is not None:
             subclasses += with_subclasses(owner)[1:]
         return list(dict.fromkeys(self._default_key(text, self._scoped, each) for each in subclasses))
 
@@ -278,7 +280,7 @@ class KeyMaker:
                 return base
         return None
 
-    def _known_owner(self) -> type | None:
+    def known_owner(self) -> type | None:
         """Return the class that defines the method. Under another decorator, it may have to be found by name."""
         if self._owner_class is None:
             found: Any = sys.modules.get(self._function.__module__)

@@ -560,7 +560,8 @@ class Load:
             tags.append(freshness_tag(load_s + ttl_s - grace_s, grace_s))  # an entry is dated by its miss
         if len(tags) < TAGS_LIMIT and shape:
             tags.append(shape)
-        tags += self.found.kept_tags[: max(0, TAGS_LIMIT - len(tags))]
+        kept = [tag for tag in self.found.kept_tags if tag not in tags]
+        tags += kept[: max(0, TAGS_LIMIT - len(tags))]
         if is_variant and (ttl_s is None or ttl_s > VARIANT_LIFETIME_S):
             ttl_s = VARIANT_LIFETIME_S
         return ttl_s, tags

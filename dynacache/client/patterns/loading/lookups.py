@@ -311,7 +311,7 @@ class Lookup:
         found.kept_tags = [tag for tag in tags if tag.startswith(METHOD)]
         if lacks_method_tag(self.loader, tags):
             found.lacks_method_tag = True
-            found.kept_tags = [*application_tags(tags), *found.kept_tags]
+            found.kept_tags += application_tags(tags)
             return
         if state is State.FALLBACK and metadata.get(META_REFRESH_FAILED):
             state = State.FAILING

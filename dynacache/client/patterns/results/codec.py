@@ -99,10 +99,11 @@ def has_other_shape(loader: object, tags: Sequence[bytes]) -> bool:
 
 
 def lacks_method_tag(loader: object, tags: Sequence[bytes]) -> bool:
-    """Return whether a method's invalidation may have missed an entry, such as one that 0.10.0 has stored."""
+    """Return whether a wrapped method's invalidation may have missed an entry, such as one that 0.10.0 has stored."""
     if not isinstance(loader, Invocation) or not loader.keys.method_tag or loader.keys.method_tag in tags:
         return False
-    return not any(tag.startswith(PENDING) for tag in tags)  # a load would replace it by an older value
+    is_pending = any(tag.startswith(PENDING) for tag in tags)  # a load would replace it by an older value
+    return not is_pending and loader.keys.is_wrapped()
 
 
 def encode_result(codec: Codec, loader: object, value: Any) -> Encoded:

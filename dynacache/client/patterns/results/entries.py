@@ -6,7 +6,7 @@ The records are tags, so the value itself stays readable by a plain ``get`` and 
   function in ``__main__`` adds ``@`` and the digest of its code.
 - ``dynacache:fresh:<ms>+<ms>`` says how long after its timestamp the result is fresh, and how much longer it is kept.
 - ``dynacache:method:<digest>`` marks all results of a method whose chosen key depends on its object. An
-  invalidation that lacks the object drops this tag, so the method uses no entry without it.
+  invalidation that lacks the object drops this tag, so a wrapped method uses no entry without it.
 
 During a deploy, two releases of an application may want different shapes under one key. The one that comes second uses
 a *variant key*, named after its own shape and the version of the first one's entry. It reads that entry before each use
