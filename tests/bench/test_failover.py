@@ -1,8 +1,14 @@
-"""The callers of `bench --failover` notice each kind of wrong result."""
+"""`bench --failover` notices each kind of wrong result, and a server that cannot start."""
+
+import socket
 
 import pytest
 
+from dynacache.bench.failover import run
 from dynacache.bench.failover.callers import Caller, figures_of
+from dynacache.bench.failover.hosts import PORT_COUNT
+from dynacache.bench.failover.redis_systems import Sentinel
+from dynacache.harness.processes import StartFailed, free_ports
 
 
 class Correct(dict):
@@ -51,3 +57,10 @@ def test_a_caller_counts_what_went_wrong(cache, noticed):
     caller.read_back()
     figures = figures_of([caller])
     assert {name for name in ("failed", "lost_writes", "doubled_writes", "stale_reads") if figures[name]} == noticed
+
+
+@pytest.mark.slow
+def test_a_server_whose_port_is_taken_is_reported(redis_server_path):
+    ports = free_ports(PORT_COUNT)
+    with socket.create_server(("127.0.0.1", ports[1])), pytest.raises(StartFailed, match=r"host2 .*already in use"):
+        run.run_isolated(run._trial, Sentinel, ports, "slow", 1, 0)

@@ -1,24 +1,27 @@
 """Three hosts that run server programs, on loopback or in network namespaces."""
 
 import signal
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from dynacache.harness.network_lab import Lab
-from dynacache.harness.processes import Child, ProcessGroup, wait_until
+from dynacache.harness.processes import Child, ProcessGroup, StartFailed, wait_until
 
 HOSTS: Final = ("host1", "host2", "host3")
 FAILING: Final = HOSTS[0]
 """The host that faults hit. It starts with Sentinel's primary."""
 HEALTHY: Final = HOSTS[1:]
+PORT_COUNT: Final = 4 * len(HOSTS)
+"""The most ports that one system needs."""
 _PATIENCE_S: Final = 90.0
 
 
 class Hosts:
     """Starts, stops and signals all programs of a host together."""
 
-    def __init__(self, group: ProcessGroup, lab: Lab | None) -> None:
+    def __init__(self, group: ProcessGroup, lab: Lab | None, ports: Iterable[int]) -> None:
         self.folder = group.folder
+        self.ports = iter(ports)
         self._lab = lab
         self._group = group
         self._commands: dict[str, list[Sequence[str]]] = {host: [] for host in HOSTS}
@@ -41,6 +44,13 @@ class Hosts:
     def start(self, host: str) -> None:
         """Start the host's programs."""
         self._children[host] = [self._group.start(host, command) for command in self._commands[host]]
+
+    def check_running(self) -> None:
+        """Raise StartFailed if a program has exited."""
+        for host, children in self._children.items():
+            for child in children:
+                if not child.running:
+                    raise StartFailed(f"a server on {host} has exited: {' '.join(child.said().split())}")
 
     def send(self, host: str, number: signal.Signals) -> None:
         """Send a signal to the host's programs."""

@@ -10,7 +10,7 @@ from dynacache.bench.failover.hosts import FAILING, HEALTHY, HOSTS, Hosts
 from dynacache.client.io.blocking.client import Client
 from dynacache.errors import DynacacheError
 from dynacache.harness.local_cluster import agreed
-from dynacache.harness.processes import dynacache_command, free_ports
+from dynacache.harness.processes import dynacache_command
 from dynacache.parsing import format_address
 
 
@@ -18,7 +18,7 @@ class Dynacache:
     """One node on each host."""
 
     def __init__(self, hosts: Hosts) -> None:
-        ports = iter(free_ports(2 * len(HOSTS)))
+        ports = hosts.ports
         native = {host: (hosts.address(host), next(ports)) for host in HOSTS}
         self._resp = {host: (hosts.address(host), next(ports)) for host in HOSTS}
         self._addresses = [format_address(*each) for each in native.values()]

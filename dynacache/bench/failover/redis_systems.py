@@ -13,7 +13,6 @@ from typing import Any, Final
 import attrs
 
 from dynacache.bench.failover.hosts import FAILING, HEALTHY, HOSTS, Hosts, wait_for
-from dynacache.harness.processes import free_ports
 
 _SERVICE: Final = "cache"
 _SLOTS: Final = 16_384
@@ -81,7 +80,7 @@ class Sentinel:
     """A server and a sentinel on each host."""
 
     def __init__(self, hosts: Hosts) -> None:
-        ports = iter(free_ports(2 * len(HOSTS)))
+        ports = hosts.ports
         primary = _install(hosts, FAILING, next(ports), _GUARDED)
         following = (*_GUARDED, f"replicaof {primary.address} {primary.port}")
         replicas = [_install(hosts, host, next(ports), following) for host in HEALTHY]
@@ -131,7 +130,7 @@ class RedisCluster:
     """Three shards, each with its primary on one host and its replica on the next."""
 
     def __init__(self, hosts: Hosts) -> None:
-        ports = iter(free_ports(4 * len(HOSTS)))
+        ports = hosts.ports
         self._bus_ports: dict[_Server, int] = {}
 
         def install(host: str) -> _Server:

@@ -14,7 +14,7 @@ from typing import Final
 from dynacache.bench.application import require
 from dynacache.bench.failover.callers import Caller, figures_of
 from dynacache.bench.failover.faults import FAULTS, NETWORK_FAULTS, PROCESS_FAULTS
-from dynacache.bench.failover.hosts import HOSTS, Hosts, System, wait_for
+from dynacache.bench.failover.hosts import HOSTS, PORT_COUNT, Hosts, System, wait_for
 from dynacache.bench.failover.our_system import Dynacache
 from dynacache.bench.failover.redis_systems import SETTINGS, RedisCluster, Sentinel
 from dynacache.bench.options import BenchOptions
@@ -22,7 +22,7 @@ from dynacache.bench.report import Record, log, table
 from dynacache.bench.running import run_isolated
 from dynacache.cli.output import Result
 from dynacache.harness.network_lab import NamespacesRefused, enter, lab_of
-from dynacache.harness.processes import ProcessGroup, terminate_as_exit
+from dynacache.harness.processes import ProcessGroup, free_ports, terminate_as_exit
 
 _SYSTEMS: Final = (Dynacache, Sentinel, RedisCluster)
 _THREADS: Final = 4
@@ -40,8 +40,12 @@ def measure_failover(options: BenchOptions, systems: Sequence[Callable[[Hosts], 
     rows = []
     for fault in options.fault or _possible_faults():
         log(f"fault: {fault}")
+        ports = {system: free_ports(PORT_COUNT) for system in systems}  # separate processes could choose the same
         with ThreadPoolExecutor() as pool:
-            trials = [pool.submit(run_isolated, _trial, system, fault, seconds, options.seed) for system in systems]
+            trials = [
+                pool.submit(run_isolated, _trial, system, ports[system], fault, seconds, options.seed)
+                for system in systems
+            ]
         rows += [row for trial in trials for row in trial.result()]
     tables = (
         table(f"One of three hosts fails for {seconds:g} s", rows),
@@ -59,14 +63,13 @@ def _possible_faults() -> list[str]:
         return list(PROCESS_FAULTS)
 
 
-def _trial(install: Callable[[Hosts], System], fault: str, seconds: float, seed: int) -> list[Record]:
+def _trial(install: Callable[[Hosts], System], ports: list[int], fault: str, seconds: float, seed: int) -> list[Record]:
     """Return a row for each client of one system."""
-    with terminate_as_exit(), _hosts_for(fault) as hosts, contextlib.ExitStack() as stack:
+    with terminate_as_exit(), _hosts_for(fault, ports) as hosts, contextlib.ExitStack() as stack:
         system = install(hosts)
         for host in HOSTS:
             hosts.start(host)
-        system.form()
-        wait_for(system.is_whole, "the servers did not form a cluster")
+        _form(hosts, system)
         by_client = {}
         for name, client in system.clients().items():
             stack.callback(client.close)
@@ -82,14 +85,23 @@ def _trial(install: Callable[[Hosts], System], fault: str, seconds: float, seed:
     return [{"fault": fault, "system": name, **figures_of(each)} for name, each in by_client.items()]
 
 
+def _form(hosts: Hosts, system: System) -> None:
+    def is_whole() -> bool:
+        hosts.check_running()
+        return system.is_whole()
+
+    system.form()
+    wait_for(is_whole, f"{type(system).__name__} did not form a cluster")
+
+
 @contextlib.contextmanager
-def _hosts_for(fault: str) -> Iterator[Hosts]:
+def _hosts_for(fault: str, ports: list[int]) -> Iterator[Hosts]:
     with contextlib.ExitStack() as stack:
         lab = None
         if fault in NETWORK_FAULTS:
             lab = stack.enter_context(lab_of((*HOSTS, "client")))
             enter(lab.namespace("client"))
-        yield Hosts(stack.enter_context(ProcessGroup(stop_timeout_s=0.0)), lab)
+        yield Hosts(stack.enter_context(ProcessGroup(stop_timeout_s=0.0)), lab, ports)
 
 
 @contextlib.contextmanager
