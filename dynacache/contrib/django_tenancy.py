@@ -42,6 +42,6 @@ class InEventLoop(Caching):
 
         def steps(_: object) -> Steps[Any]:
             yield Invoke(lambda: self.invalidate(instance, *args, **kwargs))
-            return (yield Invoke(lambda: self.call(*instance, *args, **kwargs)))
+            return (yield Invoke(lambda: self.call(*self.bound_to(instance, args, kwargs), *args, **kwargs)))
 
         return self.driver.load(steps)

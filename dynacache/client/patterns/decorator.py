@@ -20,8 +20,8 @@ from dynacache.client.patterns.loading.load import MISSING, load_steps, refresh_
 from dynacache.client.patterns.loading.near_hits import peek
 from dynacache.client.patterns.loading.policy import LoadOptions, Policy
 from dynacache.client.patterns.loading.statistics import LoadStatistics
-from dynacache.client.patterns.methods import as_method
-from dynacache.client.patterns.operations import LOST, Operations
+from dynacache.client.patterns.methods.cached_methods import as_method
+from dynacache.client.patterns.operations import LOST, Operations, Wrapped
 from dynacache.client.patterns.results.annotation_checks import Expectation
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Runtime, Steps
@@ -275,15 +275,28 @@ class Caching:
 
     def key(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Key:
         """As `CachedFunction.key`. ``instance`` holds what a method is bound to, if it is."""
-        if self._lacks_object(instance, args, kwargs):
+        instance = self.bound_to(instance, args, kwargs)
+        if instance is LOST:
             if self.keys.depends_on_object:
                 raise TypeError(self._advice("key"))
             instance = (None,)
         return self.keys.key_of_some(instance, *args, **kwargs)
 
-    def _lacks_object(self, instance: tuple[Any, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+    def bound_to(self, instance: tuple[Any, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, ...]:
+        """Return what precedes an operation's arguments: nothing if they have the object, and `LOST` if nobody has."""
+        if not isinstance(instance, Wrapped):
+            return instance
         receiver = self.keys.receiver
-        return instance is LOST and receiver.may_be_omitted(args, kwargs) and not receiver.may_be_given(args, kwargs)
+        if not receiver.may_be_omitted(args, kwargs):
+            return ()
+        known = self._known(instance)
+        if receiver.may_be_given(args, kwargs) and (not known or args[0] is known[0]):
+            return ()
+        return known or LOST
+
+    def _known(self, instance: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Return the object of a wrapper, unless it is of another class and only passes calls on."""
+        return tuple(filter(self.keys.receiver.accepts, instance))
 
     def _advice(self, operation: str) -> str:
         receiver, *others = self.keys.signature.parameters
@@ -293,7 +306,8 @@ class Caching:
 
     def refresh(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
         """As `CachedFunction.refresh`."""
-        if self._lacks_object(instance, args, kwargs):
+        instance = self.bound_to(instance, args, kwargs)
+        if instance is LOST:
             raise TypeError(self._advice("refresh"))
         args = (*instance, *args)
         invocation = self._invocation(self.keys.key(args, kwargs), args, kwargs)
@@ -302,11 +316,9 @@ class Caching:
     def many(self, instance: tuple[Any, ...], items: Any, loader: Callable[..., Any], /, **shared: Any) -> Any:
         """As `CachedFunction.many`."""
         items = checked_items("items", items, loader)
+        if isinstance(instance, Wrapped):
+            instance = self._bound_to_items(instance, items, shared)
         arguments = ItemArguments(self.keys.signature, self.keys.keyed, instance, shared)
-        if instance is LOST and self.keys.depends_on_object:
-            for item in items:
-                if not self.keys.receiver.may_be_given(*arguments.of(item)):
-                    raise TypeError("many: a decorator has wrapped the method, so begin each item with the object")
         keys = {item: self.key_of(*arguments.of(item)) for item in items}
         for item, key in keys.items():
             if key is None:  # the function itself is not called, so it cannot report wrong arguments
@@ -318,20 +330,39 @@ class Caching:
         batch = BatchLoad(self.requests, self.policy, keys, functools.partial(loader, **shared), single)
         return self.driver.load(batch.run)
 
+    def _bound_to_items(self, instance: Wrapped, items: Iterable[Any], shared: dict[str, Any]) -> tuple[Any, ...]:
+        """As `bound_to`, for items that may begin with the object."""
+        known = self._known(instance)
+        if self.keys.receiver.name in shared:
+            return ()
+        if not self.keys.depends_on_object:
+            return known
+        unbound = ItemArguments(self.keys.signature, self.keys.keyed, (), shared)
+        calls = list(map(unbound.of, items))
+        have_objects = all(self.keys.receiver.may_be_given(*call) for call in calls)
+        if have_objects and not all(self.bound_to(instance, *call) for call in calls):
+            return ()
+        if calls and not known:
+            raise TypeError("many: a decorator has wrapped the method, so begin each item with the object")
+        return known
+
     def invalidate(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
         """As `CachedFunction.invalidate`."""
         may_lack_object = self._may_lack_object(instance, args, kwargs)
-        if may_lack_object and self.keys.needs_object:
-            is_wrapped = instance is LOST or self.keys.is_wrapped()
-            if not (self.keys.prefix or (self.keys.method_tag and is_wrapped)):
+        known = self._known(instance) if may_lack_object else ()
+        if may_lack_object and not known and self.keys.needs_object:
+            if not self.keys.prefix:  # a pattern could match other keys
                 raise TypeError(self._advice("invalidate"))
             self.warn_once(_OBJECT_UNKNOWN, self._advice("invalidate"))
-            return self._remove_all()
+            return self.invalidate_all()
         keys_for = functools.partial(
             self.keys.keys_to_invalidate, args=args, kwargs=kwargs, warn=functools.partial(self.warn_once, _GUESSES)
         )
         try:
-            keys = self._keys_of_both_forms(keys_for, args, kwargs) if may_lack_object else keys_for(instance)
+            if may_lack_object:
+                keys = self._keys_of_both_forms(keys_for, known or (None,), args, kwargs)
+            else:
+                keys = keys_for(self.bound_to(instance, args, kwargs))
         except InvalidRequest as error:
             if self.keys.prefix:  # the arguments may stand for any of its results
                 self._report(_ALL_INVALIDATED, error)
@@ -342,21 +373,25 @@ class Caching:
 
     def _may_lack_object(self, instance: tuple[Any, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
         keys = self.keys
-        if instance is LOST:
+        if isinstance(instance, Wrapped):
             return keys.receiver.may_be_omitted(args, kwargs)
         is_unbound = not instance and keys.is_method and bool(keys.owner)  # also behind a proxy, such as wrapt's
-        return is_unbound and self._lacks_object(LOST, args, kwargs)
+        return is_unbound and self.bound_to(LOST, args, kwargs) is LOST
 
     def _keys_of_both_forms(
-        self, keys_for: Callable[[tuple[Any, ...]], list[Key]], args: tuple[Any, ...], kwargs: dict[str, Any]
+        self,
+        keys_for: Callable[[tuple[Any, ...]], list[Key]],
+        omitted: tuple[Any, ...],
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
     ) -> list[Key]:
-        """Return the keys for arguments whose first may be an ignored object, or None in its place, or neither."""
+        """Return the keys for arguments whose first may be the object, or None in its place, or neither."""
         may_have_object = bool(args) and (args[0] is None or self.keys.receiver.may_be_given(args, kwargs))
         if not may_have_object:
-            return keys_for((None,))
+            return keys_for(omitted)
         keys: list[Key] = []
         errors = []
-        for instance in ((), (None,)):
+        for instance in ((), omitted):
             try:
                 keys += keys_for(instance)
             except (InvalidRequest, TypeError, AttributeError, LookupError) as error:  # that form was not meant
@@ -369,11 +404,6 @@ class Caching:
         """As `CachedFunction.invalidate_all`."""
         if not self.keys.prefix:
             raise InvalidRequest("invalidate_all: this function has its own key; give it a tag, and invalidate that")
-        return self._remove_all()
-
-    def _remove_all(self) -> Any:
-        if self.keys.method_tag:
-            return self.remove(self.requests.invalidate_tag, [self.keys.method_tag])
         if self.keys.scope is not None:
             return self.remove(self.requests.invalidate_tag, [self.keys.scope.name(self.keys.own_tag)])
         escaped = re.sub(r"([*?\[\\])", r"\\\1", self.keys.prefix)

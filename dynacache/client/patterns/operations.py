@@ -10,12 +10,24 @@ from typing import Any, Final
 import attrs
 
 
-class _Lost(tuple[Any, ...]):
+class Wrapped(tuple[Any, ...]):
+    """The ``instance`` of operations that another decorator has copied to its wrapper. Callers may pass the object."""
+
     __slots__ = ()
 
 
-LOST: Final = _Lost()
-"""The empty ``instance`` of a method's operations once another decorator has copied them to its own wrapper."""
+LOST: Final = Wrapped()
+"""Their ``instance`` until that wrapper is bound."""
+
+
+def lost_operations(wrapper: Any) -> dict[str, Callable[..., Any]]:
+    """Return the copied operations of a function that need its object, by name."""
+    attributes = vars(wrapper)
+    return {
+        name: copied.__func__
+        for name in ("key", "invalidate", "refresh", "many")
+        if type(copied := attributes.get(name)) is MethodType and copied.__self__ is LOST
+    }
 
 
 @attrs.frozen

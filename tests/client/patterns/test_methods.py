@@ -1,12 +1,16 @@
 """A cached method is a function for every caller, and still invalidates once another decorator has wrapped it."""
 
+import dataclasses
 import functools
+import gc
 import inspect
+import pickle
 import sys
 import types
 import uuid
 import warnings
 from itertools import product
+from unittest import mock
 
 import pytest
 
@@ -62,6 +66,47 @@ USES = {
                 result.append(method("text"))
             except beartype.roar.BeartypeException:
                 result.append("refused")
+    """,
+    "decorator above that keeps state": """
+        import pickle
+        def counting(function):
+            @functools.wraps(function)
+            def wrapper(*args):
+                wrapper.calls += 1
+                return function(*args)
+            wrapper.calls, wrapper.key, wrapper.__doc__ = 0, "its own", "Counts."
+            return wrapper
+        class Counted:
+            @counting
+            @cached(ignore="self")
+            def sales(self, day):
+                return day
+        bound = Counted().sales
+        result = [bound(2), bound.calls, passing_on(bound).calls, bound.key, bound.__doc__, bound.__name__]
+        result += [str(inspect.signature(bound)), bound == types.MethodType(Counted.sales, bound.__self__)]
+        result += [pickle.loads(pickle.dumps(Counted.sales)) is Counted.sales, vars(Counted)["sales"].__doc__]
+    """,
+    "copy that takes no place": """
+        class Outlet(Shop):
+            pass
+        class Closed(Shop):
+            def sales(self):
+                return "closed"
+        before = Outlet.sales
+        passing_on(Outlet.sales)
+        result = [Outlet.sales is Shop.sales is before, type("Both", (Outlet, Closed), {})().sales()]
+        Shop.sales = refusing(Shop.sales)
+        result.append(Outlet().sales())
+    """,
+    "metaclass in C": """
+        import ctypes
+        class Point(ctypes.Structure):
+            _fields_ = [("x", ctypes.c_int)]
+            @passing_on
+            @cached(key="{self.x}")
+            def size(self):
+                return self.x
+        result = Point(2).size()
     """,
     "Django migration": """
         from django.db.migrations.serializer import serializer_factory
@@ -151,6 +196,59 @@ def by_class_decorator(kind):
         setattr(kind, name, passing_on(function))
 
 
+def by_beartype(kind):
+    import beartype
+
+    beartype.beartype(kind)
+
+
+def by_loop_over_its_dict(kind):
+    for name, held in vars(kind).items():
+        if isinstance(held, types.FunctionType):
+            setattr(kind, name, passing_on(held))
+
+
+def by_decorator_of_subclass(kind):
+    outlet = type("Outlet", (kind,), {})
+    by_class_decorator(outlet)
+    return outlet
+
+
+def by_several(kind):
+    by_loop_over_its_dict(kind)
+    by_class_decorator(kind)
+    by_loop_over_its_dict(kind)
+    return by_decorator_of_subclass(kind)
+
+
+def after_use_and_a_mock(kind):
+    kind("south").sales("monday")
+    with mock.patch.object(kind, "sales", autospec=True):
+        kind("south").sales("monday")
+    by_loop_over_its_dict(kind)
+    with mock.patch.object(kind, "sales"):
+        kind("south").sales("monday")
+
+
+def before_the_class_is_made_again(kind):
+    by_class_decorator(kind)
+    kind.__annotations__ = {"tenant": str}
+    again = dataclasses.dataclass(slots=True, init=False)(kind)
+    by_loop_over_its_dict(again)
+    return again
+
+
+def by_another_class(kind):
+    """As Django makes a manager from a QuerySet."""
+    return type("Manager", (), {name: passing_on(each) for name, each in inspect.getmembers(kind, inspect.isfunction)})
+
+
+def by_wrapt(kind):
+    import wrapt
+
+    wrapt.wrap_function_wrapper(kind, "sales", lambda call, _, args, kwargs: call(*args))
+
+
 def by_proxy(kind):
     """As tracing agents wrap a method: its attributes come from the unbound one."""
     method = kind.sales
@@ -171,100 +269,143 @@ def shop_class(cached, wrap, rows, **options):
             return self.tenant
 
         @cached(**options)
-        def sales(self, day):
+        def sales(self, day: str):
             return rows[day]
 
-    wrap(Shop)
-    return Shop
+    return wrap(Shop) or Shop
 
 
+WRAPS = [
+    *(by_class_decorator, by_loop_over_its_dict, by_decorator_of_subclass, by_several),
+    *(after_use_and_a_mock, before_the_class_is_made_again, pytest.param(by_beartype, marks=pytest.mark.slow)),
+]
 KEYED_BY_OBJECT = [{}, {"key": "sales:{self.tenant}:{day}"}, {"key": lambda self, day: f"sales:{self.tenant}:{day}"}]
 NOT_KEYED_BY_OBJECT = [{"ignore": "self"}, {"key": "sales:{day}"}, {"ignore": "self", "key": lambda self, day: day}]
 
 
-@pytest.mark.parametrize("wrap", [by_class_decorator, by_proxy])
+@pytest.fixture
+def no_collections():
+    gc.disable()
+    yield
+    gc.enable()
+
+
+@pytest.mark.usefixtures("no_collections")
+@pytest.mark.parametrize("wrap", WRAPS)
 @pytest.mark.parametrize("options", KEYED_BY_OBJECT)
-def test_an_invalidation_that_lacks_its_object_drops_all_results_and_warns_once(cache, cached, wrap, options, caplog):
+def test_the_first_use_of_a_wrapped_method_invalidates_exactly_what_set_has_stored(cache, cached, wrap, options):
+    rows = {"monday": "loaded", "friday": "loaded"}
+    twin = shop_class(cached, wrap, rows, **options)
+    calls = list(product(["north", "east"], rows))
+    keys = [twin.sales.key(twin(tenant), day) for tenant, day in calls]
+    cache.set_many(dict.fromkeys(keys, "set"))
+    kind = shop_class(cached, wrap, rows, **options)
+    kind("north").sales.invalidate("monday")
+    assert list(map(cache.get, keys)) == [None, "set", "set", "set"]
+    assert [kind(tenant).sales(day) for tenant, day in calls] == ["loaded", "set", "set", "set"]
+
+
+@pytest.mark.parametrize("passes_object", [False, True])
+@pytest.mark.parametrize("options", KEYED_BY_OBJECT)
+def test_the_other_operations_of_a_wrapped_method_take_both_forms(cache, cached, options, passes_object):
+    rows = {"monday": "old"}
+    shop = shop_class(cached, by_class_decorator, rows, **options)("north")
+    arguments = (shop, "monday") if passes_object else ("monday",)
+    item = arguments if passes_object else "monday"
+    assert shop.sales.many([item], lambda missing: dict.fromkeys(missing, "batch")) == {item: "batch"}
+    assert shop.sales("monday") == "batch"
+    assert shop.sales.refresh(*arguments) == "old"
+    assert cache.get(shop.sales.key(*arguments)) == "old"
+
+
+@pytest.mark.parametrize("name", ["above", "by_metaclass", "class_method", "class_method_above"])
+def test_a_wrapper_of_any_origin_keeps_its_guard_and_binds_the_operations(cache, cached, define, name):
+    source = """
+        seen = []
+        def guarded(function):
+            return functools.wraps(function)(lambda *args: seen.append(args[1]) or function(*args))
+        class Guarded(type):
+            def __new__(meta, name, bases, body):
+                for key, each in body.items():
+                    if key == "by_metaclass":
+                        body[key] = guarded(each)
+                return super().__new__(meta, name, bases, body)
+        class Mall(metaclass=Guarded):
+            tenant = "north"
+            @guarded
+            @cached(key="{self.tenant}:{day}")
+            def above(self, day): return "loaded"
+            @cached(key="{self.tenant}:{day}")
+            def by_metaclass(self, day): return "loaded"
+            @classmethod
+            @cached(key="{cls.tenant}:{day}")
+            def class_method(cls, day): return "loaded"
+            @classmethod
+            @guarded
+            @cached(key="{cls.tenant}:{day}")
+            def class_method_above(cls, day): return "loaded"
+        Mall.class_method = classmethod(guarded(vars(Mall)["class_method"].__func__))
+        class Outlet(Mall):
+            tenant = "south"
+    """
+    shops = define(source, cached)
+    cache.set_many({"north:monday": "set", "south:monday": "set"})
+    owner = shops.Outlet if name.startswith("class") else shops.Outlet()
+    getattr(owner, name).invalidate("monday")
+    assert (cache.get("north:monday"), cache.get("south:monday")) == ("set", None)
+    assert getattr(owner, name)("monday") == "loaded"
+    assert shops.seen == ["monday"]
+    assert pickle.loads(pickle.dumps(getattr(shops.Outlet(), name)))("monday") == "loaded"
+
+
+WITHOUT_OBJECT = [by_proxy, by_another_class, pytest.param(by_wrapt, marks=pytest.mark.slow)]
+
+
+@pytest.mark.parametrize("wrap", WITHOUT_OBJECT)
+def test_an_invalidation_that_lacks_its_object_drops_all_results_and_warns_once(cached, wrap, caplog):
     rows = {"monday": 1}
-    shop = shop_class(cached, wrap, rows, **options)("north")
-    cache.set("sales:north:cart", "not a result")
+    shop = shop_class(cached, wrap, rows)("north")
     for amount in (2, 3):
         shop.sales("monday")
         rows["monday"] = amount
         shop.sales.invalidate("monday") if amount == 2 else shop.sales.invalidate(day="monday")
         assert shop.sales("monday") == amount
-    assert cache.get("sales:north:cart") == "not a result"
     assert caplog.text.count("self.sales.invalidate(self, day=...)") == 1
 
 
-@pytest.mark.parametrize("near", [None, dynacache.NearCache()])
-@pytest.mark.parametrize("is_batch", [False, True])
-def test_a_result_that_an_earlier_release_stored_does_not_outlive_an_invalidation(near, is_batch):
-    rows = dict.fromkeys(range(10), "new")
-    with dynacache.Client("memory://?timeout=60s", near_cache=near) as cache:
-        cached = functools.partial(cache.cached, ttl=600)
-        shop = shop_class(cached, by_class_decorator, rows, key="sales:{self.tenant}:{day}")("north")
-        for day in rows:
-            for _ in range(2):  # the second call fills the near cache
-                cache.get_or_load(f"sales:north:{day}", lambda: "old", ttl=600)
-            shop.sales.invalidate(day)
-        items = [(shop, day) for day in rows]
-        for _ in range(2):
-            if is_batch:
-                found = shop.sales.many(items, lambda missing: dict.fromkeys(missing, "new")).values()
-            else:
-                found = map(shop.sales, rows)
-            assert set(found) == {"new"}
-        assert shop.sales.statistics().hits == len(rows)
-        cache.invalidate("sales:north:0")  # as an earlier release does
-        rows[0] = "newer"
-        assert shop.sales(0) == "newer"
+@pytest.mark.parametrize("wrap", WITHOUT_OBJECT)
+def test_an_invalidation_that_cannot_know_a_chosen_key_is_refused(cached, wrap):
+    shop = shop_class(cached, wrap, {}, key="sales:{self.tenant}:{day}")("north")
+    with pytest.raises(TypeError, match="pass the object"):
+        shop.sales.invalidate("monday")
 
 
-@pytest.fixture
-def sharing(cached):
-    """A method and a function with one key, and their rows. The function has stored the row, as 0.10.0 would."""
-    rows = {"monday": "old"}
+def test_a_wrapper_that_passes_calls_to_another_object_does_not_use_its_own(cached):
+    kind = shop_class(cached, lambda _: None, {}, key="sales:{self.tenant}:{day}")
 
-    class Shop:
-        tenant = "north"
+    class Front:
+        tenant = "front"
+        sales = functools.wraps(kind.sales)(lambda self, day: kind("north").sales(day))
 
-        @cached(key="sales:{self.tenant}:{day}", ttl=lambda row: 600 if row else 0)
-        def sales(self, day):
-            return rows.get(day)
+        @cached(key="name")
+        def name(self):
+            return "front"
 
-    @cached(key="sales:north:{day}", tags=["sales"])
-    def north_sales(day):
-        return rows.get(day)
-
-    by_class_decorator(Shop)
-    assert north_sales("monday") == "old"
-    return Shop().sales, north_sales, rows
-
-
-def test_a_refresh_that_stores_nothing_removes_an_entry_without_the_tag(sharing):
-    method, function, rows = sharing
-    rows.clear()
-    assert method.refresh(method.__self__, "monday") is None
-    assert function("monday") is None
-
-
-def test_a_reloaded_entry_keeps_the_tags_of_the_application(sharing, cached):
-    method, function, rows = sharing
-    assert method("monday") == "old"
-    rows["monday"] = "new"
-    cached.func.__self__.invalidate_tag("sales")
-    assert function("monday") == "new"
+    with pytest.raises(TypeError, match="pass the object"):
+        Front().sales.invalidate("monday")
 
 
 @pytest.mark.parametrize("near", [None, dynacache.NearCache()])
-def test_a_method_that_nothing_wraps_returns_what_set_has_stored(near, define):
+def test_an_inherited_or_overridden_method_returns_what_set_has_stored(near, define):
     source = """
         class Mall(Shop):
             @classmethod
             @cached(key="sales:{cls.tenant}:{day}")
             def total(cls, day):
                 return "from a lagging replica"
+        class Closed(Shop):
+            def sales(self, day):
+                return 0
     """
     with dynacache.Client("memory://?timeout=60s", near_cache=near) as cache:
         shops = define(source, functools.partial(cache.cached, ttl=600))
@@ -272,40 +413,8 @@ def test_a_method_that_nothing_wraps_returns_what_set_has_stored(near, define):
         cache.set("sales:north:monday", "written")
         assert [method("monday") for method in 2 * [shop.sales, shop.total]] == 4 * ["written"]
         assert shop.sales.many(["monday"], lambda missing: {}) == {"monday": "written"}
-        with pytest.raises(TypeError, match="pass the object"):  # its tag would not reach that entry
+        with pytest.raises(TypeError, match="pass the object"):
             shops.Shop.sales.invalidate("monday")
-
-
-def test_a_wrapper_in_another_class_invalidates_without_the_object(cached):
-    rows = {"monday": "old"}
-    kind = shop_class(cached, lambda _: None, rows, key="sales:{self.tenant}:{day}")
-    manager = type("Manager", (), {"tenant": "north", "sales": passing_on(kind.sales)})()
-    assert manager.sales("monday") == "old"
-    rows["monday"] = "new"
-    manager.sales.invalidate("monday")
-    assert manager.sales("monday") == "new"
-
-
-def by_decorator_of_subclass(kind):
-    kind.outlet = type("Outlet", (kind,), {})
-    by_class_decorator(kind.outlet)
-
-
-def by_wrapt(kind):
-    import wrapt
-
-    wrapt.wrap_function_wrapper(kind, "sales", lambda call, _, args, kwargs: call(*args))
-
-
-@pytest.mark.parametrize(
-    "wrap", [by_class_decorator, by_decorator_of_subclass, by_proxy, pytest.param(by_wrapt, marks=pytest.mark.slow)]
-)
-def test_a_wrapped_method_invalidates_what_set_has_stored(cache, cached, wrap):
-    kind = shop_class(cached, wrap, {"monday": "new"}, key="sales:{self.tenant}:{day}")
-    shop = getattr(kind, "outlet", kind)("north")
-    cache.set("sales:north:monday", "old")
-    shop.sales.invalidate("monday")
-    assert shop.sales("monday") == "new"
 
 
 @pytest.mark.parametrize("tag_count", [0, 40])
@@ -331,10 +440,9 @@ def test_methods_that_share_a_key_share_its_result_and_each_invalidates_it(cache
         loads.clear()
         for method in 3 * methods:
             method("monday")
-        assert len(loads) == 2
+        assert len(loads) == 1
         invalidated.invalidate("monday")
-    for method in reversed(methods):
-        method("monday")
+    methods[1]("monday")
     cache.invalidate_tag("turnover")
     assert not cache.exists("sales:north:monday")
 
@@ -420,8 +528,8 @@ def test_the_other_operations_ask_for_the_object_instead_of_guessing(cached):
         def sales(self, day=1):
             raise AssertionError("called with a day as its object")
 
-    for operation in (Shop().sales.refresh, Shop().sales.key):
+    for operation in (Shop.sales.refresh, Shop.sales.key):
         with pytest.raises(TypeError, match="pass the object"):
             operation(2)
     with pytest.raises(TypeError, match="begin each item with the object"):
-        Shop().sales.many([2, 3], dict.fromkeys)
+        Shop.sales.many([2, 3], dict.fromkeys)

@@ -29,7 +29,6 @@ from dynacache.client.patterns.keys.receivers import Receiver
 from dynacache.client.patterns.keys.templates import Template
 from dynacache.client.patterns.keys.wrappers import ShiftCheck, may_shift_arguments
 from dynacache.client.patterns.loading.lifecycle import is_cancellation
-from dynacache.client.patterns.results.entries import method_tag
 from dynacache.errors import InvalidRequest
 from dynacache.types import TAGS_LIMIT
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
@@ -111,11 +110,6 @@ class KeyMaker:
         self.depends_on_object = self.receiver.name in self.keyed
         self.own_tag = "" if scope is None else self.prefix
         """The tag of all its results in a scope, which may hash its keys so that no pattern finds them."""
-        may_lose_object = key is not None and self.owner and self.is_method and self.depends_on_object
-        self.method_tag = method_tag(name_of(function)) if may_lose_object else b""
-        """The tag of all results of a method with a chosen key, in any scope. A pattern could match other keys."""
-        self.is_wrapped: Callable[[], bool] = lambda: True
-        """Returns whether a method's class holds a wrapper in its place, so that its operations lack their object."""
         self._is_simple = key is None and not self.ignored and not self.is_method
         self.classes = ClassNames()
         self.script_digest = script_digest(function, self.ignored)
@@ -363,8 +357,7 @@ class KeyMaker:
     def tags(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Sequence[Key]:
         """Return the checked tags of a call."""
         shared = [self.own_tag] if self.own_tag else []
-        unscoped = [self.method_tag] if self.method_tag else []
-        room = TAGS_LIMIT - _OWN_TAGS - len(shared) - len(unscoped)
+        room = TAGS_LIMIT - _OWN_TAGS - len(shared)
         if callable(self._tags):
             tags = listed("tags", self._tags(*args, **kwargs))
         elif self._tags:
@@ -378,7 +371,6 @@ class KeyMaker:
         if self.scope is not None:
             own = [self.scope.name(tag) for tag in (*tags, *shared)]
             tags = own + self.scope.bare_tags(tags)[: max(0, room - len(tags))]
-        tags = [*tags, *unscoped]
         if not tags:
             return ()
         return tags_field([shortened(tag) for tag in tags]) or ()

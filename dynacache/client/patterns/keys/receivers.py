@@ -1,7 +1,7 @@
 """Finds out whether the arguments of an operation such as ``invalidate`` begin with the method's object.
 
-A decorator above ``cached`` copies the operations to a real function, where they never learn their object. Callers
-then write either ``shop.sales.invalidate(day)`` or ``shop.sales.invalidate(shop, day)``.
+If another decorator has wrapped the method, callers write either ``shop.sales.invalidate(day)`` or
+``shop.sales.invalidate(shop, day)``.
 """
 
 import contextlib

@@ -9,7 +9,7 @@ from dynacache.client.patterns.loading.exchanges import exchange
 from dynacache.client.patterns.loading.lookups import MISSING
 from dynacache.client.patterns.loading.near_hits import peek
 from dynacache.client.patterns.loading.policy import Policy
-from dynacache.client.patterns.results.codec import decode_result, has_other_shape, lacks_method_tag
+from dynacache.client.patterns.results.codec import decode_result, has_other_shape
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Runtime, Steps
 from dynacache.errors import ProtocolError
@@ -62,7 +62,7 @@ def _take(
             continue
         age_ms, lifetime_ms, tags = description
         results[key] = MISSING
-        if policy.is_due(age_ms, lifetime_ms, tags) or has_other_shape(loader, tags) or lacks_method_tag(loader, tags):
+        if policy.is_due(age_ms, lifetime_ms, tags) or has_other_shape(loader, tags):
             continue
         try:
             results[key] = decode_result(requests.codec, loader, flags, payload)

@@ -438,8 +438,7 @@ class Load:
                 yield from self.give_up(AFTER[found.state, Ending.RAISED].lease_flags)
             raise
         cannot_replace = found.token is None and (self.is_forced or not self.lookup.asks_for_lease)
-        has_old_result = found.result is not MISSING or found.lacks_method_tag
-        if (self._encoded is None or cannot_replace) and has_old_result:
+        if (self._encoded is None or cannot_replace) and found.result is not MISSING:
             # Only that version: a later write may be a row that the database lacks yet.
             removal = self.requests.invalidate_version(self.lookup.key, found.version, timeout=self.lease.timeout_s)
             yield from self._send(self.policy.invalidation(removal))
@@ -560,8 +559,6 @@ class Load:
             tags.append(freshness_tag(load_s + ttl_s - grace_s, grace_s))  # an entry is dated by its miss
         if len(tags) < TAGS_LIMIT and shape:
             tags.append(shape)
-        kept = [tag for tag in self.found.kept_tags if tag not in tags]
-        tags += kept[: max(0, TAGS_LIMIT - len(tags))]
         if is_variant and (ttl_s is None or ttl_s > VARIANT_LIFETIME_S):
             ttl_s = VARIANT_LIFETIME_S
         return ttl_s, tags

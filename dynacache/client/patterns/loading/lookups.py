@@ -15,21 +15,8 @@ from dynacache.client.patterns.loading.exchanges import Exchange
 from dynacache.client.patterns.loading.leases import Lease
 from dynacache.client.patterns.loading.lifecycle import SERVED, State
 from dynacache.client.patterns.loading.policy import Policy
-from dynacache.client.patterns.results.codec import (
-    OtherShape,
-    decode_result,
-    has_other_shape,
-    lacks_method_tag,
-    shape_tag,
-)
-from dynacache.client.patterns.results.entries import (
-    METHOD,
-    PENDING,
-    VARIANT_LIFETIME_S,
-    application_tags,
-    recorded_freshness,
-    variant_key,
-)
+from dynacache.client.patterns.results.codec import OtherShape, decode_result, has_other_shape, shape_tag
+from dynacache.client.patterns.results.entries import PENDING, VARIANT_LIFETIME_S, recorded_freshness, variant_key
 from dynacache.client.patterns.transactions.enclosing import Enclosing
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
@@ -109,7 +96,7 @@ def fresh_result(reply: Reply | None, codec: Codec, loader: object, policy: Poli
     ):  # a lease comes with a fill token
         return MISSING
     tags = metadata.get(META_TAGS, ())
-    if has_other_shape(loader, tags) or lacks_method_tag(loader, tags):
+    if has_other_shape(loader, tags):
         return MISSING
     has_age_limit = policy.refresh_share or (tags and recorded_freshness(tags))
     if has_age_limit:
@@ -156,10 +143,6 @@ class Found:
     """How far the token's timestamp may be ahead of the clock that dated the key's last write."""
     variant: Key | None = None
     """Where to look instead, because the entry has another shape."""
-    lacks_method_tag: bool = False
-    """The caller may not use the entry, although others that share its key do."""
-    kept_tags: Sequence[bytes] = ()
-    """The entry's tags that its replacement keeps, so that those who share the key still use and invalidate it."""
 
     @property
     def is_served(self) -> bool:
@@ -307,11 +290,6 @@ class Lookup:
             return
         except ProtocolError as error:
             self._report("a cached value cannot be decoded, so it is loaded again", error)
-            return
-        found.kept_tags = [tag for tag in tags if tag.startswith(METHOD)]
-        if lacks_method_tag(self.loader, tags):
-            found.lacks_method_tag = True
-            found.kept_tags += application_tags(tags)
             return
         if state is State.FALLBACK and metadata.get(META_REFRESH_FAILED):
             state = State.FAILING

@@ -11,7 +11,6 @@ from dynacache.client.patterns.loading.policy import Policy
 from dynacache.client.patterns.results.codec import (
     decode_result,
     has_other_shape,
-    lacks_method_tag,
 )
 from dynacache.client.patterns.results.entries import recorded_freshness
 from dynacache.client.patterns.transactions.tracking import UNSETTLED, is_awaiting_commit
@@ -33,7 +32,7 @@ def peek(requests: Requests, key: Key, policy: Policy, loader: object) -> Any:
         _, grace_s = recorded_freshness(entry.tags) or (0, 0)
         if grace_s > policy.grace_s:  # it may be past its ttl
             return MISSING
-    if has_other_shape(loader, entry.tags) or lacks_method_tag(loader, entry.tags):
+    if has_other_shape(loader, entry.tags):
         return MISSING
     value = entry.value
     if value is UNDECODED:

@@ -22,7 +22,7 @@ from dynacache.client.patterns.annotations import evaluated, signature_of
 from dynacache.client.patterns.loading.invocations import Invocation
 from dynacache.client.patterns.results.annotation_outlines import result_digest
 from dynacache.client.patterns.results.builtin_types import encode_checked, encode_exact
-from dynacache.client.patterns.results.entries import PENDING, SHAPE
+from dynacache.client.patterns.results.entries import SHAPE
 from dynacache.client.patterns.results.object_encoding import Shape, shape_of
 from dynacache.client.requests import Requests
 from dynacache.client.results import Written
@@ -96,14 +96,6 @@ def has_other_shape(loader: object, tags: Sequence[bytes]) -> bool:
             return bool(own) and tag.partition(b"@")[0] not in (own, SHAPE)
     # Under a script's default key, an entry without a shape may be that of any program.
     return isinstance(loader, Invocation) and bool(loader.keys.script_digest and loader.keys.prefix)
-
-
-def lacks_method_tag(loader: object, tags: Sequence[bytes]) -> bool:
-    """Return whether a wrapped method's invalidation may have missed an entry, such as one that 0.10.0 has stored."""
-    if not isinstance(loader, Invocation) or not loader.keys.method_tag or loader.keys.method_tag in tags:
-        return False
-    is_pending = any(tag.startswith(PENDING) for tag in tags)  # a load would replace it by an older value
-    return not is_pending and loader.keys.is_wrapped()
 
 
 def encode_result(codec: Codec, loader: object, value: Any) -> Encoded:

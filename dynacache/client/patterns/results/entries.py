@@ -5,8 +5,6 @@ The records are tags, so the value itself stays readable by a plain ``get`` and 
 - ``dynacache:shape:<digest>`` identifies the classes and fields of the loader's return annotation. A cached
   function in ``__main__`` adds ``@`` and the digest of its code.
 - ``dynacache:fresh:<ms>+<ms>`` says how long after its timestamp the result is fresh, and how much longer it is kept.
-- ``dynacache:method:<digest>`` marks all results of a method whose chosen key depends on its object. An
-  invalidation that lacks the object drops this tag, so a wrapped method uses no entry without it.
 
 During a deploy, two releases of an application may want different shapes under one key. The one that comes second uses
 a *variant key*, named after its own shape and the version of the first one's entry. It reads that entry before each use
@@ -25,7 +23,6 @@ from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 
 PENDING: Final = b"write-behind:"
 """How the tag of a value from a write-behind queue begins. It is newer than the database's, so it is not refreshed."""
-METHOD: Final = b"dynacache:method:"
 SHAPE: Final = b"dynacache:shape:"
 VARIANT_LIFETIME_S: Final = 600.0
 """An entry of another shape is replaced once it is this old, so variant keys disappear after a deploy."""
@@ -36,16 +33,6 @@ _FRESHNESS: Final = re.compile(rb"dynacache:fresh:(\d+)\+(\d+)")
 def freshness_tag(fresh_s: float, grace_s: float) -> bytes:
     """Return the tag of a result that is kept for ``grace_s`` after it stops being fresh."""
     return b"dynacache:fresh:%d+%d" % (1000 * fresh_s, 1000 * grace_s)
-
-
-def application_tags(tags: Sequence[bytes]) -> list[bytes]:
-    """Return an entry's tags without these records."""
-    return [tag for tag in tags if not tag.startswith(b"dynacache:")]
-
-
-def method_tag(name: str) -> bytes:
-    """Return the tag of all results of the method with this full name."""
-    return METHOD + hashlib.sha256(name.encode(errors="replace")).hexdigest()[:12].encode()
 
 
 def recorded_freshness(tags: Sequence[bytes]) -> tuple[float, float] | None:

@@ -1,0 +1,103 @@
+"""Turns a cached function into a method, and finishes the class that defines it."""
+
+import functools
+import inspect
+from types import SimpleNamespace
+from typing import Any
+
+from dynacache.client.patterns.keys.call_keys import KeyMaker
+from dynacache.client.patterns.methods.stand_ins import BoundMethod, ClassMethod, Function
+from dynacache.client.patterns.methods.wrapping import Attributes, adopt, put
+from dynacache.client.patterns.operations import LOST, Operations
+
+
+def as_method(wrapper: Any, operations: Operations, keys: KeyMaker) -> Any:
+    """Return a cached function as a method of its class."""
+    kind = _method_class(operations)
+    method: Any = functools.update_wrapper(kind(wrapper, operations, keys), wrapper)
+    method.__wrapped__ = wrapper.__wrapped__
+    if keys.owner and keys.is_method:
+        method._prepare_for_wrappers()
+    frame = inspect.currentframe()
+    while frame is not None:
+        if frame.f_code.co_qualname == keys.owner and not frame.f_code.co_flags & inspect.CO_OPTIMIZED:  # a class body
+            frame.f_locals["__dynacache_class_methods__"] = _ClassFinisher()
+            break
+        frame = frame.f_back
+    return method
+
+
+class _Method(Function):
+    """Its own operations are in slots. `functools.wraps` copies the other set, in its ``__dict__``."""
+
+    __slots__ = ("_keys", "_operations", "invalidate", "key", "many", "refresh")
+
+    def __init__(self, function: Any, operations: Operations, keys: KeyMaker) -> None:
+        super().__init__(function)
+        self.__dict__ = Attributes(self)
+        self._operations = operations
+        self._keys = keys
+        operations.add_to(self)
+
+    def _prepare_for_wrappers(self) -> None:
+        copied = SimpleNamespace()
+        self._operations.add_to(copied, LOST)
+        vars(self).update(vars(copied))
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self.__dict__.places.add((owner, name))  # type: ignore[attr-defined]
+        if self._keys.find_owner(owner) is not None:  # so it is a method, whatever its first parameter is called
+            self._prepare_for_wrappers()
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        if instance is None:
+            self._keys.find_owner(owner)
+            self.__dict__.reached_through = owner  # type: ignore[attr-defined]
+            return self
+        return BoundMethod(self, instance)
+
+
+class _OperationSlot(property):
+    """A slot of `_Method` that unwraps to its operation."""
+
+    def __init__(self, name: str, operations: Operations) -> None:
+        slot = vars(_Method)[name]
+        super().__init__(slot.__get__, slot.__set__, slot.__delete__)
+        self.__wrapped__ = getattr(operations, name)
+
+
+def _method_class(operations: Operations) -> type[_Method]:
+    """Return a class for one method. Newer versions of `unittest.mock` ask the class which attributes are awaited."""
+    slots = {name: _OperationSlot(name, operations) for name in ("invalidate", "many", "refresh")}
+    return type("_Method", (_Method,), {"__slots__": (), **slots})
+
+
+class _ClassFinisher:
+    """Adapts a new class to the decorators above its cached methods, which ``cached`` cannot see."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        try:
+            type.__delattr__(owner, name)
+        except TypeError:  # as in `put`
+            delattr(owner, name)
+        for attribute, value in list(vars(owner).items()):
+            if type(value) in (classmethod, staticmethod) and isinstance(value.__func__, _Method):
+                put(owner, attribute, _finished(value, owner, attribute))
+            else:
+                adopt(owner, attribute)
+
+
+def _finished(descriptor: Any, owner: type, name: str) -> Any:
+    method = descriptor.__func__
+    finished: Any
+    if isinstance(descriptor, classmethod):
+        method._prepare_for_wrappers()
+        finished = ClassMethod(method)
+        finished.__set_name__(owner, name)
+    else:  # nothing is bound, so the real function will do
+        for attribute, mark in vars(method).items():
+            setattr(method._function, attribute, mark)
+        finished = staticmethod(method._function)
+    vars(finished).update(vars(descriptor))
+    method._operations.add_to(finished)  # a mock takes its attributes from the descriptor
+    return finished

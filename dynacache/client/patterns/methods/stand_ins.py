@@ -1,0 +1,119 @@
+"""Stand-ins for a function, a bound method and a class method, which pass for them with every caller.
+
+A real function cannot bind its operations: its attributes never learn the object through which it was reached.
+"""
+
+import functools
+from types import FunctionType, MethodType
+from typing import Any
+
+from dynacache.client.patterns.operations import Wrapped, lost_operations
+
+
+class Function:
+    """Passes for a function. Frameworks find routes, tasks and the methods to guard by asking for functions."""
+
+    __slots__ = ("__call__", "__dict__", "__weakref__", "_function")
+    __class__ = FunctionType  # type: ignore[assignment]
+
+    def __init__(self, function: Any) -> None:
+        self.__call__ = self._function = function  # a method here would make Litestar see a callable object
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._function, name)
+
+    def __reduce__(self) -> str | tuple[Any, ...]:
+        return str(self._function.__qualname__)
+
+    def __repr__(self) -> str:
+        return repr(self._function)
+
+
+class _Bound:
+    """Passes for a real bound method, which cannot have its own attributes."""
+
+    __slots__ = ("__call__", "__dict__", "__func__", "__self__", "__weakref__")
+    __class__ = MethodType  # type: ignore[assignment]
+    __func__: Any
+    __self__: object
+
+    def __getattr__(self, name: str) -> Any:
+        if name == "__signature__":
+            raise AttributeError(name)
+        return getattr(self.__func__, name)
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        """Stay bound as an attribute of another class."""
+        return self
+
+    def __eq__(self, other: Any) -> bool:
+        if not isinstance(other, MethodType):
+            return NotImplemented
+        return other.__func__ is self.__func__ and other.__self__ is self.__self__
+
+    def __hash__(self) -> int:
+        return object.__hash__(self.__func__) ^ object.__hash__(self.__self__)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return getattr, (self.__self__, self.__func__.__name__)
+
+    def __repr__(self) -> str:
+        return repr(MethodType(self.__func__, self.__self__))
+
+
+class BoundMethod(_Bound):
+    """A cached method and its object."""
+
+    __slots__ = ()
+
+    def __init__(self, method: Any, instance: object) -> None:
+        self.__func__ = method
+        self.__self__ = instance
+        self.__call__ = functools.partial(method._function, instance)
+        vars(self).update(vars(method).items())  # the name, and marks such as Django's ``alters_data``
+        self.__wrapped__ = method._function.__wrapped__.__get__(instance)
+        vars(self).pop("__signature__", None)  # it would include ``self``
+        method._operations.add_to(self, (instance,))
+
+
+class BoundWrapper(_Bound):
+    """Another decorator's wrapper of a cached method, and its object."""
+
+    __slots__ = ()
+
+    def __init__(self, wrapper: Any, instance: object) -> None:
+        self.__func__ = wrapper
+        self.__self__ = instance
+        self.__call__ = MethodType(wrapper, instance)
+        self.__doc__ = wrapper.__doc__
+        self.__module__ = wrapper.__module__
+        wrapped = Wrapped((instance,))
+        for name, operation in lost_operations(wrapper).items():
+            setattr(self, name, MethodType(operation, wrapped))
+
+    @property
+    def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
+        """For `functools.wraps`. Lookups go to the wrapper, which may change its attributes in each call."""
+        bound = {name: getattr(self, name) for name in lost_operations(self.__func__)}
+        return dict(vars(self.__func__).items()) | bound
+
+    def __dir__(self) -> list[str]:
+        return dir(self.__call__)
+
+
+class ClassMethod(classmethod):  # type: ignore[type-arg]
+    """Since Python 3.13, a ``classmethod`` does not call its function's ``__get__``."""
+
+    __class__ = classmethod  # type: ignore[assignment]
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        return bind(self.__func__, type(instance) if owner is None else owner)
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        attributes: Any = vars(self.__func__)
+        attributes.places.add((owner, name))
+
+
+def bind(function: Any, instance: object) -> Any:
+    """Bind a cached method or its wrapper."""
+    return BoundWrapper(function, instance) if type(function) is FunctionType else function.__get__(instance)
