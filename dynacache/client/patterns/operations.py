@@ -20,14 +20,9 @@ LOST: Final = Wrapped()
 """Their ``instance`` until that wrapper is bound."""
 
 
-def lost_operations(wrapper: Any) -> dict[str, Callable[..., Any]]:
-    """Return the copied operations of a function that need its object, by name."""
-    attributes = vars(wrapper)
-    return {
-        name: copied.__func__
-        for name in ("key", "invalidate", "refresh", "many")
-        if type(copied := attributes.get(name)) is MethodType and copied.__self__ is LOST
-    }
+def is_lost(attribute: object) -> bool:
+    """Return whether a function's attribute is a copied operation that needs its object."""
+    return type(attribute) is MethodType and attribute.__self__ is LOST
 
 
 @attrs.frozen

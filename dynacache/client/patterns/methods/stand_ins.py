@@ -7,7 +7,7 @@ import functools
 from types import FunctionType, MethodType
 from typing import Any
 
-from dynacache.client.patterns.operations import Wrapped, lost_operations
+from dynacache.client.patterns.operations import Wrapped, is_lost
 
 
 class Function:
@@ -77,7 +77,7 @@ class BoundMethod(_Bound):
 
 
 class BoundWrapper(_Bound):
-    """Another decorator's wrapper of a cached method, and its object."""
+    """Another decorator's wrapper of a cached method, and its object. Attributes are read from the wrapper."""
 
     __slots__ = ()
 
@@ -87,15 +87,14 @@ class BoundWrapper(_Bound):
         self.__call__ = MethodType(wrapper, instance)
         self.__doc__ = wrapper.__doc__
         self.__module__ = wrapper.__module__
-        wrapped = Wrapped((instance,))
-        for name, operation in lost_operations(wrapper).items():
-            setattr(self, name, MethodType(operation, wrapped))
+
+    def __getattr__(self, name: str) -> Any:
+        found = super().__getattr__(name)
+        return MethodType(found.__func__, Wrapped((self.__self__,))) if is_lost(found) else found
 
     @property
     def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
-        """For `functools.wraps`. Lookups go to the wrapper, which may change its attributes in each call."""
-        bound = {name: getattr(self, name) for name in lost_operations(self.__func__)}
-        return dict(vars(self.__func__).items()) | bound
+        return {name: getattr(self, name) for name in vars(self.__func__) if name != "__signature__"}
 
     def __dir__(self) -> list[str]:
         return dir(self.__call__)

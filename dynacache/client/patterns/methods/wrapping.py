@@ -16,7 +16,7 @@ from types import FunctionType
 from typing import Any
 
 from dynacache.client.patterns.methods.stand_ins import ClassMethod, Function, bind
-from dynacache.client.patterns.operations import lost_operations
+from dynacache.client.patterns.operations import is_lost
 
 
 class Attributes(dict[str, Any]):
@@ -112,7 +112,7 @@ def adopt(owner: type, name: str) -> None:
     """Make a class attribute bind its operations, if it is a wrapper of a cached method."""
     held = vars(owner).get(name)
     wrapper = held.__func__ if type(held) is classmethod else held
-    if type(wrapper) is not FunctionType or not lost_operations(wrapper):
+    if type(wrapper) is not FunctionType or not any(map(is_lost, vars(wrapper).values())):
         return
     attributes = vars(wrapper)
     if not isinstance(attributes, Attributes) or attributes.function is not wrapper:
