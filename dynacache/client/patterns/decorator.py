@@ -289,14 +289,9 @@ class Caching:
         receiver = self.keys.receiver
         if not receiver.may_be_omitted(args, kwargs):
             return ()
-        known = self._known(instance)
-        if receiver.may_be_given(args, kwargs) and (not known or args[0] is known[0]):
+        if receiver.may_be_given(args, kwargs) and (not instance or args[0] is instance[0]):
             return ()
-        return known or LOST
-
-    def _known(self, instance: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return the object of a wrapper, unless it is of another class and only passes calls on."""
-        return tuple(filter(self.keys.receiver.accepts, instance))
+        return tuple(instance) or LOST
 
     def _advice(self, operation: str) -> str:
         receiver, *others = self.keys.signature.parameters
@@ -332,7 +327,7 @@ class Caching:
 
     def _bound_to_items(self, instance: Wrapped, items: Iterable[Any], shared: dict[str, Any]) -> tuple[Any, ...]:
         """As `bound_to`, for items that may begin with the object."""
-        known = self._known(instance)
+        known = tuple(instance)
         if self.keys.receiver.name in shared:
             return ()
         if not self.keys.depends_on_object:
@@ -349,18 +344,19 @@ class Caching:
     def invalidate(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
         """As `CachedFunction.invalidate`."""
         may_lack_object = self._may_lack_object(instance, args, kwargs)
-        known = self._known(instance) if may_lack_object else ()
-        if may_lack_object and not known and self.keys.needs_object:
-            if not self.keys.prefix:  # a pattern could match other keys
+        if may_lack_object and not instance and self.keys.needs_object:
+            if self.keys.prefix:
+                self.warn_once(_OBJECT_UNKNOWN, self._advice("invalidate"))
+                return self.invalidate_all()
+            if not self.keys.receiver.may_be_given(args, kwargs):  # a pattern could match other keys
                 raise TypeError(self._advice("invalidate"))
-            self.warn_once(_OBJECT_UNKNOWN, self._advice("invalidate"))
-            return self.invalidate_all()
+            may_lack_object = False
         keys_for = functools.partial(
             self.keys.keys_to_invalidate, args=args, kwargs=kwargs, warn=functools.partial(self.warn_once, _GUESSES)
         )
         try:
             if may_lack_object:
-                keys = self._keys_of_both_forms(keys_for, known or (None,), args, kwargs)
+                keys = self._keys_of_both_forms(keys_for, tuple(instance) or (None,), args, kwargs)
             else:
                 keys = keys_for(self.bound_to(instance, args, kwargs))
         except InvalidRequest as error:

@@ -67,8 +67,8 @@ USES = {
             except beartype.roar.BeartypeException:
                 result.append("refused")
     """,
-    "decorator above that keeps state": """
-        import pickle
+    "class decorator that keeps state": """
+        import pickle, typing
         def counting(function):
             @functools.wraps(function)
             def wrapper(*args):
@@ -77,14 +77,15 @@ USES = {
             wrapper.calls, wrapper.key, wrapper.__doc__ = 0, "its own", "Counts."
             return wrapper
         class Counted:
-            @counting
             @cached(ignore="self")
-            def sales(self, day):
+            def sales(self, day: int):
                 return day
+        Counted.sales = counting(Counted.sales)
         bound = Counted().sales
         result = [bound(2), bound.calls, passing_on(bound).calls, bound.key, bound.__doc__, bound.__name__]
         result += [str(inspect.signature(bound)), bound == types.MethodType(Counted.sales, bound.__self__)]
         result += [pickle.loads(pickle.dumps(Counted.sales)) is Counted.sales, vars(Counted)["sales"].__doc__]
+        result.append(typing.get_type_hints(bound))
     """,
     "copy that takes no place": """
         class Outlet(Shop):
@@ -97,15 +98,50 @@ USES = {
         result = [Outlet.sales is Shop.sales is before, type("Both", (Outlet, Closed), {})().sales()]
         Shop.sales = refusing(Shop.sales)
         result.append(Outlet().sales())
+        Outlet.sales = passing_on(vars(Outlet).get("sales", lambda self: super(Outlet, self).sales()))
+        result.append(type("Both", (Outlet, Closed), {})().sales())
+    """,
+    "mock of a subclass": """
+        import gc, unittest.mock
+        class Outlet(Shop):
+            pass
+        unittest.mock.create_autospec(Outlet)
+        result = ["sales" in vars(Outlet)]
+        del Outlet
+        gc.collect()
+        result.append(Shop.__subclasses__())
+    """,
+    "alias in a subclass": """
+        class Outlet(Shop):
+            revenue = Shop.sales
+        for name in vars(Outlet):
+            if inspect.isfunction(getattr(Outlet, name)):
+                setattr(Outlet, name, refusing(getattr(Outlet, name)))
+        result = Outlet().revenue(2), Outlet().sales(2)
+    """,
+    "decorator above": """
+        class Guarded:
+            @passing_on
+            @cached(ignore="self")
+            def sales(self, day):
+                return day
+        result = type(vars(Guarded)["sales"]), type(Guarded().sales)
+    """,
+    "class method rebuilt by its type": """
+        import dataclasses
+        for _ in range(2):
+            held = vars(Shop)["default_id"]
+            Shop.default_id = type(held)(passing_on(held.__func__))
+        result = dataclasses.dataclass(slots=True)(Shop).default_id(2)
     """,
     "metaclass in C": """
         import ctypes
         class Point(ctypes.Structure):
             _fields_ = [("x", ctypes.c_int)]
-            @passing_on
             @cached(key="{self.x}")
             def size(self):
                 return self.x
+        Point.size = passing_on(Point.size)
         result = Point(2).size()
     """,
     "Django migration": """
@@ -318,7 +354,7 @@ def test_the_other_operations_of_a_wrapped_method_take_both_forms(cache, cached,
     assert cache.get(shop.sales.key(*arguments)) == "old"
 
 
-@pytest.mark.parametrize("name", ["above", "by_metaclass", "class_method", "class_method_above"])
+@pytest.mark.parametrize("name", ["by_metaclass", "class_method", "class_method_by_metaclass"])
 def test_a_wrapper_of_any_origin_keeps_its_guard_and_binds_the_operations(cache, cached, define, name):
     source = """
         seen = []
@@ -329,21 +365,19 @@ def test_a_wrapper_of_any_origin_keeps_its_guard_and_binds_the_operations(cache,
                 for key, each in body.items():
                     if key == "by_metaclass":
                         body[key] = guarded(each)
+                    if key == "class_method_by_metaclass":
+                        body[key] = classmethod(guarded(each.__func__))
                 return super().__new__(meta, name, bases, body)
         class Mall(metaclass=Guarded):
             tenant = "north"
-            @guarded
-            @cached(key="{self.tenant}:{day}")
-            def above(self, day): return "loaded"
             @cached(key="{self.tenant}:{day}")
             def by_metaclass(self, day): return "loaded"
             @classmethod
             @cached(key="{cls.tenant}:{day}")
             def class_method(cls, day): return "loaded"
             @classmethod
-            @guarded
             @cached(key="{cls.tenant}:{day}")
-            def class_method_above(cls, day): return "loaded"
+            def class_method_by_metaclass(cls, day): return "loaded"
         Mall.class_method = classmethod(guarded(vars(Mall)["class_method"].__func__))
         class Outlet(Mall):
             tenant = "south"
@@ -380,11 +414,36 @@ def test_an_invalidation_that_cannot_know_a_chosen_key_is_refused(cached, wrap):
         shop.sales.invalidate("monday")
 
 
+def test_a_method_under_a_decorator_takes_any_object_before_optional_arguments(cache, cached):
+    @dataclasses.dataclass
+    class Shop:
+        tenant: str
+
+        @passing_on
+        @cached(key="{self.tenant}:{day}")
+        def sales(self, day, currency=None):
+            return "loaded"
+
+    sales = Shop("north").sales
+    sales.refresh(Shop("south"), "monday")
+    assert cache.get("south:monday") == "loaded"
+    sales.invalidate(Shop("south"), "monday")
+    assert cache.get("south:monday") is None
+
+
+@pytest.mark.parametrize("wrap", WRAPS)
+def test_a_wrapped_method_still_offers_the_bound_method_without_the_cache(cached, wrap):
+    rows = {"monday": "old"}
+    shop = shop_class(cached, wrap, rows)("north")
+    shop.sales("monday")
+    rows["monday"] = "new"
+    assert (shop.sales("monday"), shop.sales.__wrapped__("monday")) == ("old", "new")
+
+
 def test_a_wrapper_that_passes_calls_to_another_object_does_not_use_its_own(cached):
     kind = shop_class(cached, lambda _: None, {}, key="sales:{self.tenant}:{day}")
 
-    class Front:
-        tenant = "front"
+    class Front(kind):
         sales = functools.wraps(kind.sales)(lambda self, day: kind("north").sales(day))
 
         @cached(key="name")
@@ -392,7 +451,7 @@ def test_a_wrapper_that_passes_calls_to_another_object_does_not_use_its_own(cach
             return "front"
 
     with pytest.raises(TypeError, match="pass the object"):
-        Front().sales.invalidate("monday")
+        Front("front").sales.invalidate("monday")
 
 
 @pytest.mark.parametrize("near", [None, dynacache.NearCache()])
@@ -425,16 +484,15 @@ def test_methods_that_share_a_key_share_its_result_and_each_invalidates_it(cache
     class Shop:
         tenant = "north"
 
-        @passing_on
         @cached(key="sales:{self.tenant}:{day}", tags=tags)
         def sales(self, day):
             loads.append(day)
 
-        @passing_on
         @cached(key=lambda self, day: f"sales:{self.tenant}:{day}", tags=[*tags, "turnover"])
         def turnover(self, day):
             loads.append(day)
 
+    by_class_decorator(Shop)
     methods = [Shop().sales, Shop().turnover]
     for invalidated in methods:
         loads.clear()
@@ -469,11 +527,11 @@ def test_a_first_argument_of_the_same_class_is_not_taken_for_the_object(cached, 
     class Town:
         name = "here"
 
-        @passing_on
         @cached(key=key)
         def distance(self, other, unit="km"):
             return distances[0]
 
+    by_class_decorator(Town)
     here = Town()
     there = Town()
     there.name = "there"
@@ -528,8 +586,8 @@ def test_the_other_operations_ask_for_the_object_instead_of_guessing(cached):
         def sales(self, day=1):
             raise AssertionError("called with a day as its object")
 
-    for operation in (Shop.sales.refresh, Shop.sales.key):
+    for operation in (Shop().sales.refresh, Shop().sales.key):
         with pytest.raises(TypeError, match="pass the object"):
             operation(2)
     with pytest.raises(TypeError, match="begin each item with the object"):
-        Shop.sales.many([2, 3], dict.fromkeys)
+        Shop().sales.many([2, 3], dict.fromkeys)

@@ -3,12 +3,22 @@
 import functools
 import inspect
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, Final
 
 from dynacache.client.patterns.keys.call_keys import KeyMaker
-from dynacache.client.patterns.methods.stand_ins import BoundMethod, ClassMethod, Function
-from dynacache.client.patterns.methods.wrapping import Attributes, adopt, put
+from dynacache.client.patterns.methods.stand_ins import BoundMethod, Function
+from dynacache.client.patterns.methods.wrapping import (
+    Attributes,
+    ClassBody,
+    ClassMethod,
+    adopt,
+    note_access,
+    note_place,
+    put,
+)
 from dynacache.client.patterns.operations import LOST, Operations
+
+_FINISHER: Final = "__dynacache_class_methods__"
 
 
 def as_method(wrapper: Any, operations: Operations, keys: KeyMaker) -> Any:
@@ -21,7 +31,9 @@ def as_method(wrapper: Any, operations: Operations, keys: KeyMaker) -> Any:
     frame = inspect.currentframe()
     while frame is not None:
         if frame.f_code.co_qualname == keys.owner and not frame.f_code.co_flags & inspect.CO_OPTIMIZED:  # a class body
-            frame.f_locals["__dynacache_class_methods__"] = _ClassFinisher()
+            if _FINISHER not in frame.f_locals:
+                frame.f_locals[_FINISHER] = _ClassFinisher(ClassBody(frame.f_locals))
+            method.__dict__.body = frame.f_locals[_FINISHER].body
             break
         frame = frame.f_back
     return method
@@ -45,14 +57,14 @@ class _Method(Function):
         vars(self).update(vars(copied))
 
     def __set_name__(self, owner: type, name: str) -> None:
-        self.__dict__.places.add((owner, name))  # type: ignore[attr-defined]
+        note_place(self, owner, name)
         if self._keys.find_owner(owner) is not None:  # so it is a method, whatever its first parameter is called
             self._prepare_for_wrappers()
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
         if instance is None:
             self._keys.find_owner(owner)
-            self.__dict__.reached_through = owner  # type: ignore[attr-defined]
+            note_access(self, owner)
             return self
         return BoundMethod(self, instance)
 
@@ -73,7 +85,10 @@ def _method_class(operations: Operations) -> type[_Method]:
 
 
 class _ClassFinisher:
-    """Adapts a new class to the decorators above its cached methods, which ``cached`` cannot see."""
+    """Adapts a new class to what ``cached`` cannot see: class methods, static methods and a metaclass's wrappers."""
+
+    def __init__(self, body: ClassBody) -> None:
+        self.body = body
 
     def __set_name__(self, owner: type, name: str) -> None:
         try:
@@ -83,8 +98,9 @@ class _ClassFinisher:
         for attribute, value in list(vars(owner).items()):
             if type(value) in (classmethod, staticmethod) and isinstance(value.__func__, _Method):
                 put(owner, attribute, _finished(value, owner, attribute))
-            else:
-                adopt(owner, attribute)
+        for attribute in self.body.copied:
+            adopt(owner, attribute)
+        self.body.namespace = {}
 
 
 def _finished(descriptor: Any, owner: type, name: str) -> Any:
@@ -93,7 +109,7 @@ def _finished(descriptor: Any, owner: type, name: str) -> Any:
     if isinstance(descriptor, classmethod):
         method._prepare_for_wrappers()
         finished = ClassMethod(method)
-        finished.__set_name__(owner, name)
+        note_place(method, owner, name)
     else:  # nothing is bound, so the real function will do
         for attribute, mark in vars(method).items():
             setattr(method._function, attribute, mark)

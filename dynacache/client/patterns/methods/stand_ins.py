@@ -4,6 +4,7 @@ A real function cannot bind its operations: its attributes never learn the objec
 """
 
 import functools
+import inspect
 from types import FunctionType, MethodType
 from typing import Any
 
@@ -21,6 +22,10 @@ class Function:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._function, name)
+
+    def __dir__(self) -> set[str]:
+        """The default would copy the ``__dict__``, as a decorator does."""
+        return {*dir(FunctionType), *vars(self)}
 
     def __reduce__(self) -> str | tuple[Any, ...]:
         return str(self._function.__qualname__)
@@ -93,26 +98,18 @@ class BoundWrapper(_Bound):
         return MethodType(found.__func__, Wrapped((self.__self__,))) if is_lost(found) else found
 
     @property
+    def __annotations__(self) -> Any:  # type: ignore[override]
+        return self.__func__.__annotations__
+
+    @property
+    def __wrapped__(self) -> Any:
+        """The method without the cache, as before the decorator came."""
+        method = inspect.unwrap(self.__func__, stop=lambda function: type(function) is not FunctionType)
+        return method.__get__(self.__self__).__wrapped__
+
+    @property
     def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
         return {name: getattr(self, name) for name in vars(self.__func__) if name != "__signature__"}
 
     def __dir__(self) -> list[str]:
         return dir(self.__call__)
-
-
-class ClassMethod(classmethod):  # type: ignore[type-arg]
-    """Since Python 3.13, a ``classmethod`` does not call its function's ``__get__``."""
-
-    __class__ = classmethod  # type: ignore[assignment]
-
-    def __get__(self, instance: object, owner: type | None = None) -> Any:
-        return bind(self.__func__, type(instance) if owner is None else owner)
-
-    def __set_name__(self, owner: type, name: str) -> None:
-        attributes: Any = vars(self.__func__)
-        attributes.places.add((owner, name))
-
-
-def bind(function: Any, instance: object) -> Any:
-    """Bind a cached method or its wrapper."""
-    return BoundWrapper(function, instance) if type(function) is FunctionType else function.__get__(instance)

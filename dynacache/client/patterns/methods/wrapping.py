@@ -1,36 +1,51 @@
-"""Keeps a cached method's operations bound when another decorator's wrapper takes its place in a class.
+"""Keeps a cached method's operations bound when a class decorator or a metaclass replaces it by a wrapper.
 
 `functools.wraps` copies the operations to a real function, where they cannot learn their object. So the class must hold
-a descriptor around that wrapper. A wrapper from the class body or a metaclass gets one when the class is made.
+a descriptor around that wrapper.
 
-A class decorator comes later, and a class reports no assignment. But it releases the old value. So when a method's
-attributes are copied, a new descriptor that nothing else refers to takes its place. If that descriptor is finalized, it
-has been replaced, and it looks at its successor. Where that fails, the operations ask for the object.
+A class reports no assignment, but it releases the old value. So when a method's attributes are copied, a new descriptor
+that nothing else refers to takes its place. If that descriptor is finalized, it has been replaced, and it looks at its
+successor. Where that fails, the operations ask for the object.
+
+A decorator that is written above ``cached`` replaces nothing. Its wrapper stays a real function, as its author expects.
 """
 
 import functools
 import inspect
 import sys
-from collections.abc import Callable, Iterator
+import weakref
+from collections.abc import Callable, Iterator, Mapping
 from types import FunctionType
 from typing import Any
 
-from dynacache.client.patterns.methods.stand_ins import ClassMethod, Function, bind
+import attrs
+
+from dynacache.client.patterns.methods.stand_ins import BoundWrapper, Function
 from dynacache.client.patterns.operations import is_lost
+
+
+@attrs.define
+class ClassBody:
+    """A class that has not been made yet."""
+
+    namespace: Mapping[str, Any]
+    copied: set[str] = attrs.field(factory=set)
+    """The names of the cached methods that were copied from it, as by a metaclass."""
 
 
 class Attributes(dict[str, Any]):
     """The ``__dict__`` of a cached method or its wrapper. It notices that it is copied."""
 
-    __slots__ = ("function", "places", "reached_through")
+    __slots__ = ("body", "function", "places", "reached_through")
 
     def __init__(self, function: Any) -> None:
         super().__init__(vars(function))
         self.function = function
+        self.body = ClassBody({})
         self.places: set[tuple[type, str]] = set()
         """The classes that have held the function, with its name there."""
-        self.reached_through: type | None = None
-        """The class whose attribute it was read as last, which may only inherit it."""
+        self.reached_through: Callable[[], type | None] = lambda: None
+        """Returns the class whose attribute it was read as last, which may only inherit it."""
 
     def __iter__(self) -> Iterator[str]:
         """Keep `dict.update` from copying the entries without a call of `keys`."""
@@ -41,28 +56,51 @@ class Attributes(dict[str, Any]):
 
     def keys(self) -> Any:
         """Return the names, and prepare the function's classes for a wrapper."""
-        heir = self.reached_through
+        self.body.copied.update(self._names_in(self.body.namespace))
+        heir = self.reached_through()
         for owner, name in list(self.places):
             held = vars(owner).get(name)
             if _function_in(held) is self.function:
                 _hold(owner, name, held)
-            if heir is not None and name not in vars(heir) and self._is_inherited(heir, name):
+            if heir is not None and heir is not owner and self._is_only_inherited(heir, name):
                 put(heir, name, _Inherited(self.function, heir, name))
         return super().keys()
 
-    def _is_inherited(self, heir: type, name: str) -> bool:
-        return _function_in(inspect.getattr_static(heir, name, None)) is self.function
+    def _names_in(self, namespace: Mapping[str, Any]) -> list[str]:
+        return [name for name, held in list(namespace.items()) if _function_in(held) is self.function]
+
+    def _is_only_inherited(self, heir: type, name: str) -> bool:
+        """If so, no decorator has found it in a loop over the class's own attributes, which a new one would break."""
+        is_found = _function_in(inspect.getattr_static(heir, name, None)) is self.function
+        return is_found and not self._names_in(vars(heir))
+
+
+def note_place(function: Any, owner: type, name: str) -> None:
+    """Record that a class holds a cached method or its wrapper."""
+    if isinstance(attributes := getattr(function, "__dict__", None), Attributes):
+        attributes.places.add((owner, name))
+
+
+def note_access(function: Any, owner: type | None) -> None:
+    """Record that a cached method or its wrapper is read as an attribute of a class."""
+    if isinstance(attributes := vars(function), Attributes) and owner is not None:
+        attributes.reached_through = weakref.ref(owner)
+
+
+def _bind(function: Any, instance: object) -> Any:
+    is_adopted = type(function) is FunctionType and type(vars(function)) is Attributes
+    return BoundWrapper(function, instance) if is_adopted else function.__get__(instance)
 
 
 class _Watch:
     """A class attribute that only its class refers to."""
 
     __slots__ = ()
-    _place: tuple[type, str]
 
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
-        if not is_finalizing():
-            adopt(*self._place)
+        place = getattr(self, "_place", None)
+        if place is not None and not is_finalizing():
+            adopt(*place)
 
 
 class _Held(Function, _Watch):
@@ -76,12 +114,12 @@ class _Held(Function, _Watch):
         self._place = owner, name
 
     def __set_name__(self, owner: type, name: str) -> None:
-        vars(self._function).places.add((owner, name))
+        note_place(self._function, owner, name)
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
         if instance is not None:
-            return bind(self._function, instance)
-        vars(self._function).reached_through = owner
+            return _bind(self._function, instance)
+        note_access(self._function, owner)
         return self._function.__get__(None, owner)
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -89,29 +127,49 @@ class _Held(Function, _Watch):
 
 
 class _Inherited(_Held):
-    """Takes the place where a subclass would hold its own wrapper, and changes no lookup."""
+    """Takes the place where a subclass would hold its own wrapper, and passes lookups and calls to the next class."""
 
     __slots__ = ()
 
+    def __init__(self, function: Any, owner: type, name: str) -> None:
+        super().__init__(function, owner, name)
+
+        def call(instance: object, /, *args: Any, **kwargs: Any) -> Any:
+            if not isinstance(instance, owner):
+                return function(instance, *args, **kwargs)
+            return getattr(super(owner, instance), name)(*args, **kwargs)
+
+        self.__call__ = call
+
     def __get__(self, instance: object, owner: type | None = None) -> Any:
         heir, name = self._place
-        target = owner if instance is None else instance
         kind = owner or type(instance)
         if heir not in kind.__mro__:  # it has been copied to another class, as by ``dataclass(slots=True)``
             return super().__get__(instance, owner)
-        return getattr(super(heir, target), name)
+        return getattr(super(heir, kind if instance is None else instance), name)
 
 
-class _HeldClassMethod(ClassMethod, _Watch):
-    """A cached class method or its wrapper in a class."""
+class ClassMethod(classmethod, _Watch):  # type: ignore[type-arg]
+    """Since Python 3.13, a ``classmethod`` does not call its function's ``__get__``."""
 
     __slots__ = ("_place",)
+    __class__ = classmethod  # type: ignore[assignment]
+    _place: tuple[type, str]
+    """Set only if it waits for a successor. A decorator may also call this class."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        note_place(self.__func__, owner, name)
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        return _bind(self.__func__, type(instance) if owner is None else owner)
 
 
 def adopt(owner: type, name: str) -> None:
-    """Make a class attribute bind its operations, if it is a wrapper of a cached method."""
+    """Make a class attribute bind its operations, if it is a new wrapper of a cached method."""
     held = vars(owner).get(name)
-    wrapper = held.__func__ if type(held) is classmethod else held
+    if type(held) in (_Held, _Inherited) or (type(held) is ClassMethod and hasattr(held, "_place")):
+        return
+    wrapper = _function_in(held)
     if type(wrapper) is not FunctionType or not any(map(is_lost, vars(wrapper).values())):
         return
     attributes = vars(wrapper)
@@ -120,13 +178,13 @@ def adopt(owner: type, name: str) -> None:
     for copied in functools.WRAPPER_ASSIGNMENTS:
         if copied in attributes:
             attributes[copied] = getattr(wrapper, copied)  # the decorator may have changed it
-    attributes.places.add((owner, name))
+    note_place(wrapper, owner, name)
     _hold(owner, name, held)
 
 
 def _function_in(held: Any) -> Any:
     """Return the function that a class attribute stands for."""
-    if type(held) in (classmethod, ClassMethod, _HeldClassMethod):
+    if type(held) in (classmethod, ClassMethod):
         return held.__func__
     return held._function if type(held) in (_Held, _Inherited) else held
 
@@ -135,7 +193,7 @@ def _hold(owner: type, name: str, held: Any) -> None:
     """Replace a class attribute by a new descriptor of its function."""
     function = _function_in(held)
     if isinstance(held, classmethod):
-        class_method = _HeldClassMethod(function)
+        class_method = ClassMethod(function)
         class_method._place = owner, name
         vars(class_method).update(vars(held))
         put(owner, name, class_method)
