@@ -283,14 +283,16 @@ class Caching:
         return self.keys.key_of_some(instance, *args, **kwargs)
 
     def bound_to(self, instance: tuple[Any, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, ...]:
-        """Return what precedes an operation's arguments: nothing if they have the object, and `LOST` if nobody has."""
+        """Return the object to put before the arguments, nothing if they include it, or `LOST` if it is unknown."""
         if not isinstance(instance, Wrapped):
             return instance
         receiver = self.keys.receiver
         if not receiver.may_be_omitted(args, kwargs):
             return ()
-        if receiver.may_be_given(args, kwargs) and (not instance or args[0] is instance[0]):
-            return ()
+        if receiver.may_be_given(args, kwargs):
+            has_more = len(args) + len(kwargs) > 1  # alone, it is an argument, as in ``user.profile.key(user)``
+            if not instance or (args[0] is instance[0] and has_more):
+                return ()
         return tuple(instance) or LOST
 
     def _advice(self, operation: str) -> str:

@@ -440,6 +440,68 @@ def test_a_wrapped_method_still_offers_the_bound_method_without_the_cache(cached
     assert (shop.sales("monday"), shop.sales.__wrapped__("monday")) == ("old", "new")
 
 
+def test_a_batch_that_includes_the_bound_object_stores_nothing_for_other_objects(cached):
+    @dataclasses.dataclass(frozen=True)
+    class User:
+        name: str
+
+        @cached()
+        def profile(self, viewer=None):
+            return self.name
+
+    by_loop_over_its_dict(User)
+    users = [User("a"), User("b")]
+    users[0].profile.many(users, lambda missing: dict.fromkeys(missing, "batch"))
+    assert [users[1].profile(), users[0].profile(users[1])] == ["b", "batch"]
+
+
+def test_a_class_with_a_wrapper_of_the_method_can_pass_its_object(cached):
+    rows = {"monday": "old"}
+
+    class Shop:
+        @cached(key="{day}:{region}")
+        def sales(self, day, region="north"):
+            return rows[day]
+
+    manager = by_another_class(Shop)()
+    assert manager.sales.refresh(manager, "monday") == "old"
+    rows["monday"] = "new"
+    manager.sales.invalidate(manager, "monday")
+    assert manager.sales("monday") == "new"
+
+
+def test_a_decorator_of_a_subclass_binds_each_name_of_an_inherited_method(cached):
+    class Shop:
+        tenant = "north"
+
+        @cached(key="{self.tenant}:{day}")
+        def sales(self, day):
+            return day
+
+        revenue = sales
+
+    shop = by_decorator_of_subclass(Shop)()
+    assert [shop.sales.key(1), shop.revenue.key(1)] == ["north:1", "north:1"]
+
+
+def test_a_metaclass_may_wrap_the_method_again_in_a_copy_of_the_class(cache, cached):
+    class Wrapping(type):
+        def __new__(cls, name, bases, body):
+            return super().__new__(cls, name, bases, body | {"sales": passing_on(body["sales"])})
+
+    @dataclasses.dataclass(slots=True)
+    class Shop(metaclass=Wrapping):
+        tenant: str
+
+        @cached(key="{self.tenant}:{day}")
+        def sales(self, day):
+            return "loaded"
+
+    cache.set("north:monday", "set")
+    Shop("north").sales.invalidate("monday")
+    assert cache.get("north:monday") is None
+
+
 def test_a_wrapper_that_passes_calls_to_another_object_does_not_use_its_own(cached):
     kind = shop_class(cached, lambda _: None, {}, key="sales:{self.tenant}:{day}")
 

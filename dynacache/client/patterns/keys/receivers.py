@@ -7,7 +7,7 @@ If another decorator has wrapped the method, callers write either ``shop.sales.i
 import contextlib
 import inspect
 from collections.abc import Collection, Mapping
-from types import UnionType
+from types import FunctionType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
 
 import attrs
@@ -32,9 +32,14 @@ class Receiver:
         return next(iter(self._signature.parameters), "")
 
     def accepts(self, value: object) -> bool:
-        """Return whether a value is the method's class, a subclass, or an instance of one."""
+        """Return whether a value is the method's class, a subclass, one with its wrapper, or an instance of one."""
         kinds = (*type(value).__mro__, *(value.__mro__ if isinstance(value, type) else ()))
-        return any(kind.__qualname__ == self._owner for kind in kinds)
+        return any(kind.__qualname__ == self._owner for kind in kinds) or any(map(self._holds_wrapper, kinds))
+
+    def _holds_wrapper(self, kind: type) -> bool:
+        """Return whether a class has a wrapper of the method, as the manager of a Django QuerySet does."""
+        held = vars(kind).get(getattr(self._function, "__name__", ""))
+        return type(held) is FunctionType and inspect.unwrap(held) is inspect.unwrap(self._function)
 
     def may_be_given(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
         """Return whether some arguments are complete if they include the object."""

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from dynacache.client.patterns.keys.call_keys import KeyMaker
-from dynacache.client.patterns.methods.stand_ins import BoundMethod, Function
+from dynacache.client.patterns.methods.proxies import BoundMethod, Function
 from dynacache.client.patterns.methods.wrapping import (
     Attributes,
     ClassBody,
@@ -15,6 +15,7 @@ from dynacache.client.patterns.methods.wrapping import (
     note_access,
     note_place,
     put,
+    remove,
 )
 from dynacache.client.patterns.operations import LOST, Operations
 
@@ -91,10 +92,8 @@ class _ClassFinisher:
         self.body = body
 
     def __set_name__(self, owner: type, name: str) -> None:
-        try:
-            type.__delattr__(owner, name)
-        except TypeError:  # as in `put`
-            delattr(owner, name)
+        if not self.body.copied:  # otherwise the metaclass also wraps a copy, such as ``dataclass(slots=True)`` makes
+            remove(owner, name)
         for attribute, value in list(vars(owner).items()):
             if type(value) in (classmethod, staticmethod) and isinstance(value.__func__, _Method):
                 put(owner, attribute, _finished(value, owner, attribute))

@@ -20,7 +20,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.client.patterns.methods.stand_ins import BoundWrapper, Function
+from dynacache.client.patterns.methods.proxies import BoundWrapper, Function
 from dynacache.client.patterns.operations import is_lost
 
 
@@ -57,22 +57,23 @@ class Attributes(dict[str, Any]):
     def keys(self) -> Any:
         """Return the names, and prepare the function's classes for a wrapper."""
         self.body.copied.update(self._names_in(self.body.namespace))
-        heir = self.reached_through()
+        subclass = self.reached_through()
         for owner, name in list(self.places):
             held = vars(owner).get(name)
             if _function_in(held) is self.function:
                 _hold(owner, name, held)
-            if heir is not None and heir is not owner and self._is_only_inherited(heir, name):
-                put(heir, name, _Inherited(self.function, heir, name))
+            if subclass is not None and subclass is not owner and self._is_only_inherited(subclass, name):
+                put(subclass, name, _Inherited(self.function, subclass, name))
         return super().keys()
 
     def _names_in(self, namespace: Mapping[str, Any]) -> list[str]:
         return [name for name, held in list(namespace.items()) if _function_in(held) is self.function]
 
-    def _is_only_inherited(self, heir: type, name: str) -> bool:
+    def _is_only_inherited(self, subclass: type, name: str) -> bool:
         """If so, no decorator has found it in a loop over the class's own attributes, which a new one would break."""
-        is_found = _function_in(inspect.getattr_static(heir, name, None)) is self.function
-        return is_found and not self._names_in(vars(heir))
+        is_found = _function_in(inspect.getattr_static(subclass, name, None)) is self.function
+        own = vars(subclass)
+        return is_found and name not in own and all(type(own[each]) is _Inherited for each in self._names_in(own))
 
 
 def note_place(function: Any, owner: type, name: str) -> None:
@@ -141,12 +142,13 @@ class _Inherited(_Held):
 
         self.__call__ = call
 
+    def __set_name__(self, owner: type, name: str) -> None:
+        """Leave a copy of the class, such as ``dataclass(slots=True)`` makes."""
+        remove(owner, name)
+
     def __get__(self, instance: object, owner: type | None = None) -> Any:
-        heir, name = self._place
-        kind = owner or type(instance)
-        if heir not in kind.__mro__:  # it has been copied to another class, as by ``dataclass(slots=True)``
-            return super().__get__(instance, owner)
-        return getattr(super(heir, kind if instance is None else instance), name)
+        subclass, name = self._place
+        return getattr(super(subclass, owner if instance is None else instance), name)
 
 
 class ClassMethod(classmethod, _Watch):  # type: ignore[type-arg]
@@ -208,3 +210,11 @@ def put(owner: type, name: str, value: Any) -> None:
         type.__setattr__(owner, name, value)
     except TypeError:
         setattr(owner, name, value)
+
+
+def remove(owner: type, name: str) -> None:
+    """Delete a class attribute in the same way."""
+    try:
+        type.__delattr__(owner, name)
+    except TypeError:
+        delattr(owner, name)

@@ -1,4 +1,4 @@
-"""Stand-ins for a function, a bound method and a class method, which pass for them with every caller.
+"""Proxies that `isinstance` and `inspect` accept as a function or a bound method.
 
 A real function cannot bind its operations: its attributes never learn the object through which it was reached.
 """
