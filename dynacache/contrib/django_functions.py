@@ -104,7 +104,7 @@ class _Uncached(Caching):
         return None
 
     def refresh(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
-        return self.call(*self.bound_to(instance, args, kwargs), *args, **kwargs)
+        return self.call(*self.binder.completed("refresh", instance, args, kwargs), **kwargs)
 
     def remove(self, build: Callable[[Key], Call[Any]], names: Iterable[Key]) -> Any:
         return self.driver.remove()

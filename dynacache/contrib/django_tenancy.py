@@ -42,6 +42,7 @@ class InEventLoop(Caching):
 
         def steps(_: object) -> Steps[Any]:
             yield Invoke(lambda: self.invalidate(instance, *args, **kwargs))
-            return (yield Invoke(lambda: self.call(*self.bound_to(instance, args, kwargs), *args, **kwargs)))
+            given = self.binder.completed("refresh", instance, args, kwargs)
+            return (yield Invoke(lambda: self.call(*given, **kwargs)))
 
         return self.driver.load(steps)

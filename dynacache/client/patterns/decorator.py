@@ -20,8 +20,9 @@ from dynacache.client.patterns.loading.load import MISSING, load_steps, refresh_
 from dynacache.client.patterns.loading.near_hits import peek
 from dynacache.client.patterns.loading.policy import LoadOptions, Policy
 from dynacache.client.patterns.loading.statistics import LoadStatistics
+from dynacache.client.patterns.methods.binding import Binder
 from dynacache.client.patterns.methods.cached_methods import as_method
-from dynacache.client.patterns.operations import LOST, Operations, Wrapped
+from dynacache.client.patterns.operations import LOST, Operations
 from dynacache.client.patterns.results.annotation_checks import Expectation
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Runtime, Steps
@@ -214,6 +215,7 @@ class Caching:
     expectation: Expectation
     warned_of: set[str] = attrs.field(factory=set)
     requests: Requests = attrs.field(init=False)
+    binder: Binder = attrs.field(init=False)
     call: Callable[..., Any] = attrs.field(init=False)
     """Returns the cached result, or calls the function."""
     _any_call: Invocation = attrs.field(init=False)
@@ -222,6 +224,7 @@ class Caching:
 
     def __attrs_post_init__(self) -> None:
         self.requests = self.policy.applied_to(self.driver.requests)
+        self.binder = Binder(self.keys, getattr(self.function, "__name__", ""))
         self._any_call = self._invocation("", (), {})
         self._read_first = self.driver.first_reader(self.requests, self.policy, self._any_call)
         self.call = self.driver.wrap(self.key_of, None if self.requests.near is None else self.peek, self.load)
@@ -275,46 +278,23 @@ class Caching:
 
     def key(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Key:
         """As `CachedFunction.key`. ``instance`` holds what a method is bound to, if it is."""
-        instance = self.bound_to(instance, args, kwargs)
+        instance = self.binder.bound_to(instance, args, kwargs)
         if instance is LOST:
-            if self.keys.depends_on_object:
-                raise TypeError(self._advice("key"))
+            if self.keys.depends_on_object or self.keys.receiver.may_be_given(args, kwargs):
+                raise TypeError(self.binder.advice("key"))
             instance = (None,)
         return self.keys.key_of_some(instance, *args, **kwargs)
 
-    def bound_to(self, instance: tuple[Any, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, ...]:
-        """Return the object to put before the arguments, nothing if they include it, or `LOST` if it is unknown."""
-        if not isinstance(instance, Wrapped):
-            return instance
-        receiver = self.keys.receiver
-        if not receiver.may_be_omitted(args, kwargs):
-            return ()
-        if receiver.may_be_given(args, kwargs):
-            has_more = len(args) + len(kwargs) > 1  # alone, it is an argument, as in ``user.profile.key(user)``
-            if not instance or (args[0] is instance[0] and has_more):
-                return ()
-        return tuple(instance) or LOST
-
-    def _advice(self, operation: str) -> str:
-        receiver, *others = self.keys.signature.parameters
-        arguments = ", ".join([receiver, *(f"{name}=..." for name in others if name in self.keys.keyed)])
-        call = f"{receiver}.{self.function.__name__}.{operation}({arguments})"
-        return f"the method is unbound or another decorator has wrapped it, so pass the object, as in {call}"
-
     def refresh(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
         """As `CachedFunction.refresh`."""
-        instance = self.bound_to(instance, args, kwargs)
-        if instance is LOST:
-            raise TypeError(self._advice("refresh"))
-        args = (*instance, *args)
+        args = self.binder.completed("refresh", instance, args, kwargs)
         invocation = self._invocation(self.keys.key(args, kwargs), args, kwargs)
         return self.driver.load(functools.partial(refresh_steps, self.requests, invocation, self.policy))
 
     def many(self, instance: tuple[Any, ...], items: Any, loader: Callable[..., Any], /, **shared: Any) -> Any:
         """As `CachedFunction.many`."""
         items = checked_items("items", items, loader)
-        if isinstance(instance, Wrapped):
-            instance = self._bound_to_items(instance, items, shared)
+        instance = self.binder.bound_to_items(instance, items, shared)
         arguments = ItemArguments(self.keys.signature, self.keys.keyed, instance, shared)
         keys = {item: self.key_of(*arguments.of(item)) for item in items}
         for item, key in keys.items():
@@ -327,31 +307,12 @@ class Caching:
         batch = BatchLoad(self.requests, self.policy, keys, functools.partial(loader, **shared), single)
         return self.driver.load(batch.run)
 
-    def _bound_to_items(self, instance: Wrapped, items: Iterable[Any], shared: dict[str, Any]) -> tuple[Any, ...]:
-        """As `bound_to`, for items that may begin with the object."""
-        known = tuple(instance)
-        if self.keys.receiver.name in shared:
-            return ()
-        if not self.keys.depends_on_object:
-            return known
-        unbound = ItemArguments(self.keys.signature, self.keys.keyed, (), shared)
-        calls = list(map(unbound.of, items))
-        have_objects = all(self.keys.receiver.may_be_given(*call) for call in calls)
-        if have_objects and not all(self.bound_to(instance, *call) for call in calls):
-            return ()
-        if calls and not known:
-            raise TypeError("many: a decorator has wrapped the method, so begin each item with the object")
-        return known
-
     def invalidate(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
         """As `CachedFunction.invalidate`."""
-        may_lack_object = self._may_lack_object(instance, args, kwargs)
+        may_lack_object = self.binder.may_lack_object(instance, args, kwargs)
         if may_lack_object and not instance and self.keys.needs_object:
-            if self.keys.prefix:
-                self.warn_once(_OBJECT_UNKNOWN, self._advice("invalidate"))
-                return self.invalidate_all()
-            if not self.keys.receiver.may_be_given(args, kwargs):  # a pattern could match other keys
-                raise TypeError(self._advice("invalidate"))
+            if self.binder.bound_to(LOST, args, kwargs) is LOST:
+                return self._invalidate_without_object()
             may_lack_object = False
         keys_for = functools.partial(
             self.keys.keys_to_invalidate, args=args, kwargs=kwargs, warn=functools.partial(self.warn_once, _GUESSES)
@@ -360,7 +321,7 @@ class Caching:
             if may_lack_object:
                 keys = self._keys_of_both_forms(keys_for, tuple(instance) or (None,), args, kwargs)
             else:
-                keys = keys_for(self.bound_to(instance, args, kwargs))
+                keys = keys_for(self.binder.bound_to(instance, args, kwargs))
         except InvalidRequest as error:
             if self.keys.prefix:  # the arguments may stand for any of its results
                 self._report(_ALL_INVALIDATED, error)
@@ -369,12 +330,12 @@ class Caching:
             keys = []
         return self.remove(self.requests.invalidate, keys)
 
-    def _may_lack_object(self, instance: tuple[Any, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
-        keys = self.keys
-        if isinstance(instance, Wrapped):
-            return keys.receiver.may_be_omitted(args, kwargs)
-        is_unbound = not instance and keys.is_method and bool(keys.owner)  # also behind a proxy, such as wrapt's
-        return is_unbound and self.bound_to(LOST, args, kwargs) is LOST
+    def _invalidate_without_object(self) -> Any:
+        advice = self.binder.advice("invalidate")
+        if not self.keys.prefix:  # a pattern could match other keys
+            raise TypeError(advice)
+        self.warn_once(_OBJECT_UNKNOWN, advice)
+        return self.invalidate_all()
 
     def _keys_of_both_forms(
         self,

@@ -101,6 +101,16 @@ USES = {
         Outlet.sales = passing_on(vars(Outlet).get("sales", lambda self: super(Outlet, self).sales()))
         result.append(type("Both", (Outlet, Closed), {})().sales())
     """,
+    "loops after the members of a subclass were listed": """
+        class Outlet(Shop):
+            pass
+        inspect.getmembers(Outlet)
+        for kind in (Shop, Outlet):
+            for name, held in list(vars(kind).items()):
+                if inspect.isfunction(held):
+                    setattr(kind, name, functools.wraps(held)(lambda *args, held=held: [held(*args)]))
+        result = Outlet().sales(2), "sales" in vars(Outlet)
+    """,
     "mock of a subclass": """
         import gc, unittest.mock
         class Outlet(Shop):
@@ -414,6 +424,94 @@ def test_an_invalidation_that_cannot_know_a_chosen_key_is_refused(cached, wrap):
         shop.sales.invalidate("monday")
 
 
+def by_subclass_with_wrappers(kind):
+    return type("Guarded", (kind,), {"profile": passing_on(vars(kind)["profile"])})
+
+
+def by_wrapt_decorator(kind):
+    import wrapt
+
+    kind.profile = wrapt.decorator(lambda call, _, args, kwargs: call(*args, **kwargs))(vars(kind)["profile"])
+    return kind
+
+
+def user_class(decorate, rows):
+    @dataclasses.dataclass(frozen=True)
+    class User:
+        name: str
+
+        @decorate
+        def profile(self, viewer=None, language=None):
+            return rows[0]
+
+    return User
+
+
+def profile_key(self, viewer=None, language=None):
+    return f"{self.name}:{viewer}:{language}"
+
+
+HIDING_THE_OBJECT = [by_subclass_with_wrappers, pytest.param(by_wrapt_decorator, marks=pytest.mark.slow)]
+
+
+@pytest.mark.parametrize("wrap", HIDING_THE_OBJECT)
+def test_an_argument_that_may_be_the_lost_object_is_refused_until_the_call_is_clear(cached, wrap):
+    rows = ["old"]
+    owner, viewer = map(wrap(user_class(cached(key=profile_key), rows)), "ab")
+    owner.profile(viewer)
+    rows[0] = "new"
+    for operation in (owner.profile.invalidate, owner.profile.refresh, owner.profile.key):
+        with pytest.raises(TypeError, match="pass the object"):
+            operation(viewer)
+    with pytest.raises(TypeError, match="pass the object as self="):
+        owner.profile.many([viewer], dict.fromkeys)
+    assert owner.profile.many([viewer], lambda missing, self: {}, self=owner) == {viewer: "old"}
+    owner.profile.invalidate(owner, viewer=viewer)
+    assert owner.profile(viewer) == "new"
+
+
+@pytest.mark.parametrize("wrap", HIDING_THE_OBJECT)
+def test_an_argument_that_may_be_the_lost_object_still_invalidates_a_default_key(cached, wrap):
+    rows = ["old"]
+    owner, viewer = map(wrap(user_class(cached(), rows)), "ab")
+    owner.profile(viewer)
+    rows[0] = "new"
+    owner.profile.invalidate(viewer)
+    assert owner.profile(viewer) == "new"
+
+
+@pytest.mark.parametrize("options", [{}, {"key": profile_key}])
+@pytest.mark.parametrize("place", ["above", "on the class", "nowhere"])
+def test_a_passed_object_before_optional_arguments_invalidates_exactly(cached, options, place):
+    rows = ["old"]
+    decorate = cached(**options)
+    kind = user_class((lambda function: passing_on(decorate(function))) if place == "above" else decorate, rows)
+    if place == "on the class":
+        by_loop_over_its_dict(kind)
+    user = kind("a")
+    calls = [(), (1,), (2,)]
+    assert [user.profile(*call) for call in calls] == 3 * ["old"]
+    rows[0] = "new"
+    kind.profile.invalidate(user)
+    kind.profile.invalidate(user, 1)
+    assert [user.profile(*call) for call in calls] == ["new", "new", "old"]
+
+
+def test_a_metaclass_may_wrap_a_method_whose_object_has_another_name(cached):
+    class Wrapping(type):
+        def __new__(cls, name, bases, body):
+            return super().__new__(cls, name, bases, body | {"sales": passing_on(body["sales"])})
+
+    class Shop(metaclass=Wrapping):
+        tenant = "north"
+
+        @cached(key="{this.tenant}:{day}")
+        def sales(this, day=1):
+            return day
+
+    assert Shop().sales.key(2) == "north:2"
+
+
 def test_a_method_under_a_decorator_takes_any_object_before_optional_arguments(cache, cached):
     @dataclasses.dataclass
     class Shop:
@@ -455,11 +553,12 @@ def test_a_batch_that_includes_the_bound_object_stores_nothing_for_other_objects
     assert [users[1].profile(), users[0].profile(users[1])] == ["b", "batch"]
 
 
-def test_a_class_with_a_wrapper_of_the_method_can_pass_its_object(cached):
+@pytest.mark.parametrize("key", ["{day}:{region}", lambda self, day, region="north": f"{day}:{region}"])
+def test_a_class_with_a_wrapper_of_the_method_can_pass_its_object(cached, key):
     rows = {"monday": "old"}
 
     class Shop:
-        @cached(key="{day}:{region}")
+        @cached(key=key)
         def sales(self, day, region="north"):
             return rows[day]
 

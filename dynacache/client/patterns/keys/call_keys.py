@@ -82,6 +82,8 @@ class KeyMaker:
         self.owner = "" if outer.endswith("<locals>") else outer
         """The qualified name of the class that defines the function, if one does."""
         self.is_method = names[:1] in (["self"], ["cls"])
+        self.is_held_by_class = False
+        """Whether its class has held the cached method itself, with no other decorator written above it."""
         self.ignored = [ignore] if isinstance(ignore, str) else listed("ignore", ignore)
         if unknown := [name for name in self.ignored if name not in parameters]:
             raise InvalidRequest(f"ignore: {unknown[0]!r:.80} is not one of the function's parameters")

@@ -7,7 +7,7 @@ If another decorator has wrapped the method, callers write either ``shop.sales.i
 import contextlib
 import inspect
 from collections.abc import Collection, Mapping
-from types import FunctionType, UnionType
+from types import FunctionType, MethodType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
 
 import attrs
@@ -33,13 +33,29 @@ class Receiver:
 
     def accepts(self, value: object) -> bool:
         """Return whether a value is the method's class, a subclass, one with its wrapper, or an instance of one."""
-        kinds = (*type(value).__mro__, *(value.__mro__ if isinstance(value, type) else ()))
+        kinds = _classes_of(value)
         return any(kind.__qualname__ == self._owner for kind in kinds) or any(map(self._holds_wrapper, kinds))
 
     def _holds_wrapper(self, kind: type) -> bool:
         """Return whether a class has a wrapper of the method, as the manager of a Django QuerySet does."""
         held = vars(kind).get(getattr(self._function, "__name__", ""))
-        return type(held) is FunctionType and inspect.unwrap(held) is inspect.unwrap(self._function)
+        return type(held) is FunctionType and self._is_wrapped_by(held)
+
+    def _is_wrapped_by(self, held: Any) -> bool:
+        return inspect.unwrap(held) is inspect.unwrap(self._function)
+
+    def has_unbound_operations(self, value: object) -> bool:
+        """Return whether an object of the method's class offers it with operations that do not know the object."""
+        kinds = _classes_of(value)
+        if all(kind.__name__ != self._owner.rpartition(".")[2] for kind in kinds):  # a copy keeps only this name
+            return False
+        own_name = getattr(self._function, "__name__", "")
+        for kind in kinds:
+            for name, held in list(vars(kind).items()):
+                may_wrap = name == own_name or (type(held) is FunctionType and "invalidate" in vars(held))
+                if may_wrap and self._is_wrapped_by(held) and _is_unbound(getattr(value, name, None)):
+                    return True
+        return False
 
     def may_be_given(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
         """Return whether some arguments are complete if they include the object."""
@@ -70,6 +86,15 @@ class Receiver:
             return True
         has_telling_default = parameter.default is not parameter.empty and parameter.default is not None
         return not has_telling_default or isinstance(value, type(parameter.default))
+
+
+def _classes_of(value: object) -> tuple[type, ...]:
+    return *type(value).__mro__, *(value.__mro__ if isinstance(value, type) else ())
+
+
+def _is_unbound(method: object) -> bool:
+    operation = getattr(method, "invalidate", None)
+    return type(operation) is MethodType and operation.__self__ == ()
 
 
 def _may_be(value: object, kind: Any) -> bool:

@@ -35,6 +35,7 @@ def as_method(wrapper: Any, operations: Operations, keys: KeyMaker) -> Any:
             if _FINISHER not in frame.f_locals:
                 frame.f_locals[_FINISHER] = _ClassFinisher(ClassBody(frame.f_locals))
             method.__dict__.body = frame.f_locals[_FINISHER].body
+            method.__dict__.found_in_body = method._note_class
             break
         frame = frame.f_back
     return method
@@ -52,6 +53,11 @@ class _Method(Function):
         self._keys = keys
         operations.add_to(self)
 
+    def _note_class(self) -> None:
+        """A class holds it, so it is a method, whatever its first parameter is called."""
+        self._keys.is_held_by_class = True
+        self._prepare_for_wrappers()
+
     def _prepare_for_wrappers(self) -> None:
         copied = SimpleNamespace()
         self._operations.add_to(copied, LOST)
@@ -59,8 +65,8 @@ class _Method(Function):
 
     def __set_name__(self, owner: type, name: str) -> None:
         note_place(self, owner, name)
-        if self._keys.find_owner(owner) is not None:  # so it is a method, whatever its first parameter is called
-            self._prepare_for_wrappers()
+        if self._keys.find_owner(owner) is not None:
+            self._note_class()
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
         if instance is None:
@@ -106,7 +112,7 @@ def _finished(descriptor: Any, owner: type, name: str) -> Any:
     method = descriptor.__func__
     finished: Any
     if isinstance(descriptor, classmethod):
-        method._prepare_for_wrappers()
+        method._note_class()
         finished = ClassMethod(method)
         note_place(method, owner, name)
     else:  # nothing is bound, so the real function will do

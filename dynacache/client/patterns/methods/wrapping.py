@@ -20,6 +20,7 @@ from typing import Any
 
 import attrs
 
+from dynacache.client.patterns.annotations import with_subclasses
 from dynacache.client.patterns.methods.proxies import BoundWrapper, Function
 from dynacache.client.patterns.operations import is_lost
 
@@ -36,12 +37,14 @@ class ClassBody:
 class Attributes(dict[str, Any]):
     """The ``__dict__`` of a cached method or its wrapper. It notices that it is copied."""
 
-    __slots__ = ("body", "function", "places", "reached_through")
+    __slots__ = ("body", "found_in_body", "function", "places", "reached_through")
 
     def __init__(self, function: Any) -> None:
         super().__init__(vars(function))
         self.function = function
         self.body = ClassBody({})
+        self.found_in_body: Callable[[], None] = lambda: None
+        """Is called before the function is copied from that class."""
         self.places: set[tuple[type, str]] = set()
         """The classes that have held the function, with its name there."""
         self.reached_through: Callable[[], type | None] = lambda: None
@@ -56,7 +59,9 @@ class Attributes(dict[str, Any]):
 
     def keys(self) -> Any:
         """Return the names, and prepare the function's classes for a wrapper."""
-        self.body.copied.update(self._names_in(self.body.namespace))
+        if names := self._names_in(self.body.namespace):
+            self.body.copied.update(names)
+            self.found_in_body()
         subclass = self.reached_through()
         for owner, name in list(self.places):
             held = vars(owner).get(name)
@@ -171,6 +176,8 @@ def adopt(owner: type, name: str) -> None:
     held = vars(owner).get(name)
     if type(held) in (_Held, _Inherited) or (type(held) is ClassMethod and hasattr(held, "_place")):
         return
+    if held is not None:
+        _release_subclasses(owner, name)
     wrapper = _function_in(held)
     if type(wrapper) is not FunctionType or not any(map(is_lost, vars(wrapper).values())):
         return
@@ -182,6 +189,13 @@ def adopt(owner: type, name: str) -> None:
             attributes[copied] = getattr(wrapper, copied)  # the decorator may have changed it
     note_place(wrapper, owner, name)
     _hold(owner, name, held)
+
+
+def _release_subclasses(owner: type, name: str) -> None:
+    """Remove each `_Inherited` below a class. The wrapper that it waited for has gone to that class instead."""
+    for subclass in with_subclasses(owner)[1:]:
+        if type(vars(subclass).get(name)) is _Inherited:
+            remove(subclass, name)
 
 
 def _function_in(held: Any) -> Any:

@@ -1,0 +1,106 @@
+"""Finds the object that an operation such as ``invalidate`` is meant for.
+
+Each function takes the ``instance`` of `Operations`, which holds what a method is bound to, if it is.
+"""
+
+from collections.abc import Iterable
+from typing import Any
+
+import attrs
+
+from dynacache.client.patterns.batch_arguments import ItemArguments
+from dynacache.client.patterns.keys.call_keys import KeyMaker
+from dynacache.client.patterns.loading.lifecycle import is_cancellation
+from dynacache.client.patterns.operations import LOST, Wrapped
+
+Instance = tuple[Any, ...]
+
+
+@attrs.frozen
+class Binder:
+    """Reads the arguments of one function's operations, which may begin with the object."""
+
+    _keys: KeyMaker
+    _name: str
+
+    def bound_to(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Instance:
+        """Return the object to put before the arguments, nothing if they include it, or `LOST` if it is unknown."""
+        if not instance and self._is_ambiguous(args, kwargs):
+            return LOST
+        if not isinstance(instance, Wrapped):
+            return instance
+        receiver = self._keys.receiver
+        if not receiver.may_be_omitted(args, kwargs):
+            return ()
+        if receiver.may_be_given(args, kwargs):
+            has_more = len(args) + len(kwargs) > 1  # alone, it is an argument, as in ``user.profile.key(user)``
+            if not instance or (args[0] is instance[0] and has_more):
+                return ()
+        return tuple(instance) or LOST
+
+    def _is_ambiguous(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        """Return whether the first argument may be the object, or else an argument for another object's method.
+
+        Under a decorator above ``cached``, one of the method's class is always the object.
+        """
+        if not self._keys.is_held_by_class or not args:
+            return False
+        receiver = self._keys.receiver
+        fits_both = receiver.may_be_given(args, kwargs) and receiver.may_be_omitted(args, kwargs)
+        if not fits_both or not receiver.has_unbound_operations(args[0]):
+            return False
+        try:
+            self._keys.key_of_some((args[0],), *args, **kwargs)
+        except Exception as error:  # a template or a key function can raise anything
+            if is_cancellation(error):
+                raise
+            return False
+        return True
+
+    def may_lack_object(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        """Return whether some arguments may omit an object that a wrapper or a proxy has not passed on."""
+        keys = self._keys
+        if isinstance(instance, Wrapped):
+            return keys.receiver.may_be_omitted(args, kwargs)
+        is_unbound = not instance and keys.is_method and bool(keys.owner)  # also behind a proxy, such as wrapt's
+        return is_unbound and self.bound_to(LOST, args, kwargs) is LOST
+
+    def completed(
+        self, operation: str, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> tuple[Any, ...]:
+        """Return the positional arguments of the function itself. Raises TypeError if the object is unknown."""
+        instance = self.bound_to(instance, args, kwargs)
+        if instance is LOST:
+            raise TypeError(self.advice(operation))
+        return *instance, *args
+
+    def bound_to_items(self, instance: Instance, items: Iterable[Any], shared: dict[str, Any]) -> Instance:
+        """As `bound_to`, for the items of a batch. Raises TypeError if the object is unknown."""
+        keys = self._keys
+        is_wrapped = isinstance(instance, Wrapped)
+        if not is_wrapped and (instance or not keys.is_held_by_class):
+            return instance
+        known = tuple(instance)
+        if keys.receiver.name in shared:
+            return ()
+        if not keys.depends_on_object:
+            return known
+        unbound = ItemArguments(keys.signature, keys.keyed, (), shared)
+        calls = list(map(unbound.of, items))
+        if calls and not known and self._is_ambiguous(*calls[0]):
+            raise TypeError(f"many: a decorator has wrapped the method, so pass the object as {keys.receiver.name}=")
+        if not is_wrapped:
+            return ()
+        have_objects = all(keys.receiver.may_be_given(*call) for call in calls)
+        if have_objects and not all(self.bound_to(instance, *call) for call in calls):
+            return ()
+        if calls and not known:
+            raise TypeError("many: a decorator has wrapped the method, so begin each item with the object")
+        return known
+
+    def advice(self, operation: str) -> str:
+        """Return how to call an operation whose object is unknown."""
+        receiver, *others = self._keys.signature.parameters
+        arguments = ", ".join([receiver, *(f"{name}=..." for name in others if name in self._keys.keyed)])
+        call = f"{receiver}.{self._name}.{operation}({arguments})"
+        return f"the method is unbound or another decorator has wrapped it, so pass the object, as in {call}"
