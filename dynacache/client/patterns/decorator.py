@@ -11,7 +11,7 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.encoding.values import Key
 from dynacache.client.patterns.batch_arguments import ItemArguments
-from dynacache.client.patterns.keys.call_keys import KeyMaker, KeySpec, Naming, Scope, TagsSpec
+from dynacache.client.patterns.keys.call_keys import KeyMaker, KeySpec, Naming, Scope, TagsSpec, UnclearArgument
 from dynacache.client.patterns.keys.name_collisions import capture_warnings, claim
 from dynacache.client.patterns.loading.batch_loads import BatchLoad, checked_items
 from dynacache.client.patterns.loading.invocations import Invocation
@@ -309,16 +309,16 @@ class Caching:
 
     def invalidate(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
         """As `CachedFunction.invalidate`."""
-        may_lack_object = self.binder.may_lack_object(instance, args, kwargs)
-        if may_lack_object and not instance and self.keys.needs_object:
-            if self.binder.bound_to(LOST, args, kwargs) is LOST:
+        may_omit_object = self.binder.may_omit_object(instance, args, kwargs)
+        if may_omit_object and not instance and self.keys.needs_object:
+            if self.binder.lacks_object(instance, args, kwargs):
                 return self._invalidate_without_object()
-            may_lack_object = False
+            may_omit_object = False
         keys_for = functools.partial(
             self.keys.keys_to_invalidate, args=args, kwargs=kwargs, warn=functools.partial(self.warn_once, _GUESSES)
         )
         try:
-            if may_lack_object:
+            if may_omit_object:
                 keys = self._keys_of_both_forms(keys_for, tuple(instance) or (None,), args, kwargs)
             else:
                 keys = keys_for(self.binder.bound_to(instance, args, kwargs))
@@ -353,7 +353,9 @@ class Caching:
         for instance in ((), omitted):
             try:
                 keys += keys_for(instance)
-            except (InvalidRequest, TypeError, AttributeError, LookupError) as error:  # that form was not meant
+            except (InvalidRequest, TypeError, AttributeError, LookupError) as error:
+                if isinstance(error, UnclearArgument) and not instance:  # that form may well be meant
+                    raise
                 errors.append(error)
         if not keys:
             raise errors[0]

@@ -497,6 +497,57 @@ def test_a_passed_object_before_optional_arguments_invalidates_exactly(cached, o
     assert [user.profile(*call) for call in calls] == ["new", "new", "old"]
 
 
+def dataclass_shop(cached, place, rows, **options):
+    above = passing_on if place == "above" else lambda method: method
+
+    @dataclasses.dataclass(frozen=True)
+    class Shop:
+        @above
+        @cached(**options)
+        def sales(self, day, currency="EUR"):
+            return rows[0]
+
+        if place == "beside":
+            logged_sales = passing_on(sales)
+
+    if place == "on the class":
+        by_loop_over_its_dict(Shop)
+    return Shop
+
+
+@pytest.mark.parametrize("options", [{"ignore": "self"}, {"key": "{day}:{currency}"}, {"key": "{self}:{day}"}])
+@pytest.mark.parametrize("place", ["above", "beside", "on the class", "nowhere"])
+def test_an_object_that_could_be_part_of_a_key_is_not_taken_for_another_argument(cached, options, place):
+    rows = [0]
+    kind = dataclass_shop(cached, place, rows, **options)
+    shop = kind()
+    for invalidate in (lambda: kind.sales.invalidate(shop, 1), lambda: kind.sales.invalidate(shop, day=1)):
+        shop.sales(1)
+        rows[0] += 1
+        invalidate()
+        assert shop.sales(1) == rows[0]
+
+
+@pytest.mark.parametrize("options", [{}, {"ignore": "self"}, {"key": "{day}"}])
+@pytest.mark.parametrize("place", ["beside", "on the class", "nowhere"])
+def test_an_invalidation_through_the_class_that_forgets_an_argument_is_refused(cached, options, place):
+    kind = dataclass_shop(cached, place, [0], **options)
+    with pytest.raises(TypeError, match="missing a required argument: 'day'"):
+        kind.sales.invalidate(kind())
+
+
+def test_a_doubt_about_an_ignored_argument_is_not_hidden_by_the_form_without_the_object(cached):
+    @dataclasses.dataclass(frozen=True)
+    class Shop:
+        @passing_on
+        @cached(ignore=["self", "database"])
+        def sales(self, database, day, currency="EUR"):
+            return 1
+
+    with pytest.raises(TypeError, match="cannot tell whether a value is for 'database'"):
+        Shop().sales.invalidate(Shop(), "monday", "EUR")
+
+
 def test_a_metaclass_may_wrap_a_method_whose_object_has_another_name(cached):
     class Wrapping(type):
         def __new__(cls, name, bases, body):

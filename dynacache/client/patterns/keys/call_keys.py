@@ -51,6 +51,10 @@ _COMBINATIONS_LIMIT: Final = 256
 """If the forms of an invalidation's arguments have more combinations, the arguments change their form together."""
 
 
+class UnclearArgument(TypeError):
+    """A value in the place of an ignored argument may be meant for a later parameter."""
+
+
 class Scope(Protocol):
     """Keeps one caller's keys and tags apart from those of others, such as other tenants."""
 
@@ -335,7 +339,7 @@ class KeyMaker:
         doubtful = None
         for name, parameter in self.signature.parameters.items():
             if name not in self.keyed:
-                if name in positional and name in given and is_data(given[name]):
+                if name in positional and name in given and is_data(given[name]) and not self._is_object(name, given):
                     doubtful = name if doubtful is None or given[name] is not None else doubtful
                 continue
             if name not in given and type(parameter.default).__module__ == "fastapi.params":
@@ -343,9 +347,16 @@ class KeyMaker:
             if doubtful and given[doubtful] is None and not _takes_none(parameter):
                 doubtful = None  # it only fills the place
             if doubtful and parameter.kind == parameter.VAR_POSITIONAL:
-                raise TypeError(f"cannot tell whether a value is for {doubtful!r} or for *{name}; pass the real one")
+                raise UnclearArgument(
+                    f"cannot tell whether a value is for {doubtful!r} or for *{name}; pass the real one"
+                )
             if doubtful and name not in given and parameter.kind < parameter.VAR_POSITIONAL:
-                raise TypeError(f"cannot tell whether a value is for {doubtful!r} or for {name!r}; pass it as {name}=")
+                raise UnclearArgument(
+                    f"cannot tell whether a value is for {doubtful!r} or for {name!r}; pass it as {name}="
+                )
+
+    def _is_object(self, name: str, given: Mapping[str, Any]) -> bool:
+        return self.is_method and name == self.receiver.name and self.receiver.accepts(given[name])
 
     def copied(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
         """Return a call's arguments, with copies of those in the key. Raises InvalidRequest unless they are data."""

@@ -44,8 +44,8 @@ class Receiver:
     def _is_wrapped_by(self, held: Any) -> bool:
         return inspect.unwrap(held) is inspect.unwrap(self._function)
 
-    def has_unbound_operations(self, value: object) -> bool:
-        """Return whether an object of the method's class offers it with operations that do not know the object."""
+    def offers(self, value: object, instance: tuple[Any, ...]) -> bool:
+        """Return whether an object of the method's class has it, under any name, with operations of this `instance`."""
         kinds = _classes_of(value)
         if all(kind.__name__ != self._owner.rpartition(".")[2] for kind in kinds):  # a copy keeps only this name
             return False
@@ -53,7 +53,7 @@ class Receiver:
         for kind in kinds:
             for name, held in list(vars(kind).items()):
                 may_wrap = name == own_name or (type(held) is FunctionType and "invalidate" in vars(held))
-                if may_wrap and self._is_wrapped_by(held) and _is_unbound(getattr(value, name, None)):
+                if may_wrap and self._is_wrapped_by(held) and _instance_of(getattr(value, name, None)) is instance:
                     return True
         return False
 
@@ -92,9 +92,9 @@ def _classes_of(value: object) -> tuple[type, ...]:
     return *type(value).__mro__, *(value.__mro__ if isinstance(value, type) else ())
 
 
-def _is_unbound(method: object) -> bool:
+def _instance_of(method: object) -> object:
     operation = getattr(method, "invalidate", None)
-    return type(operation) is MethodType and operation.__self__ == ()
+    return operation.__self__ if type(operation) is MethodType else None
 
 
 def _may_be(value: object, kind: Any) -> bool:

@@ -25,29 +25,50 @@ class Binder:
 
     def bound_to(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Instance:
         """Return the object to put before the arguments, nothing if they include it, or `LOST` if it is unknown."""
-        if not instance and self._is_ambiguous(args, kwargs):
-            return LOST
-        if not isinstance(instance, Wrapped):
-            return instance
+        if isinstance(instance, Wrapped):
+            return self._object_for(instance, args, kwargs)
+        return LOST if self._is_ambiguous(instance, args, kwargs) else instance
+
+    def lacks_object(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        """Return whether a method's object is neither known nor clearly among the arguments."""
+        is_method = isinstance(instance, Wrapped) or (self._keys.is_method and bool(self._keys.owner))
+        return is_method and not instance and self._object_for(instance, args, kwargs) is LOST
+
+    def may_omit_object(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        """Return whether some arguments may be those of a bound method under a wrapper, or a proxy such as wrapt's."""
+        receiver = self._keys.receiver
+        if isinstance(instance, Wrapped) and (instance or receiver.may_be_given(args, kwargs)):
+            return receiver.may_be_omitted(args, kwargs)
+        return self.lacks_object(instance, args, kwargs)
+
+    def _object_for(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Instance:
+        """As `bound_to`, for a caller that may omit the object."""
         receiver = self._keys.receiver
         if not receiver.may_be_omitted(args, kwargs):
             return ()
+        if self._is_ambiguous(instance, args, kwargs):
+            return LOST
+        if self._has_doubtful_object(instance, args) and not receiver.offers(args[0], instance):
+            return ()  # objects bind the operation, so it was read from the class
         if receiver.may_be_given(args, kwargs):
             has_more = len(args) + len(kwargs) > 1  # alone, it is an argument, as in ``user.profile.key(user)``
             if not instance or (args[0] is instance[0] and has_more):
                 return ()
         return tuple(instance) or LOST
 
-    def _is_ambiguous(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
-        """Return whether the first argument may be the object, or else an argument for another object's method.
+    def _has_doubtful_object(self, instance: Instance, args: tuple[Any, ...]) -> bool:
+        """Return whether an unbound operation's first argument is of the method's class, but need not be the object.
 
-        Under a decorator above ``cached``, one of the method's class is always the object.
+        Under a decorator above ``cached``, such an argument is the object if the others allow it.
         """
-        if not self._keys.is_held_by_class or not args:
-            return False
+        return not instance and self._keys.is_held_by_class and bool(args) and self._keys.receiver.accepts(args[0])
+
+    def _is_ambiguous(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        """Return whether some arguments give a key as those of a bound method, and may also begin with the object."""
         receiver = self._keys.receiver
-        fits_both = receiver.may_be_given(args, kwargs) and receiver.may_be_omitted(args, kwargs)
-        if not fits_both or not receiver.has_unbound_operations(args[0]):
+        if not self._has_doubtful_object(instance, args) or not receiver.may_be_omitted(args, kwargs):
+            return False
+        if not receiver.offers(args[0], instance) or not receiver.may_be_given(args, kwargs):
             return False
         try:
             self._keys.key_of_some((args[0],), *args, **kwargs)
@@ -56,14 +77,6 @@ class Binder:
                 raise
             return False
         return True
-
-    def may_lack_object(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
-        """Return whether some arguments may omit an object that a wrapper or a proxy has not passed on."""
-        keys = self._keys
-        if isinstance(instance, Wrapped):
-            return keys.receiver.may_be_omitted(args, kwargs)
-        is_unbound = not instance and keys.is_method and bool(keys.owner)  # also behind a proxy, such as wrapt's
-        return is_unbound and self.bound_to(LOST, args, kwargs) is LOST
 
     def completed(
         self, operation: str, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]
@@ -87,7 +100,7 @@ class Binder:
             return known
         unbound = ItemArguments(keys.signature, keys.keyed, (), shared)
         calls = list(map(unbound.of, items))
-        if calls and not known and self._is_ambiguous(*calls[0]):
+        if calls and self._is_ambiguous(instance, *calls[0]):
             raise TypeError(f"many: a decorator has wrapped the method, so pass the object as {keys.receiver.name}=")
         if not is_wrapped:
             return ()
@@ -103,4 +116,6 @@ class Binder:
         receiver, *others = self._keys.signature.parameters
         arguments = ", ".join([receiver, *(f"{name}=..." for name in others if name in self._keys.keyed)])
         call = f"{receiver}.{self._name}.{operation}({arguments})"
-        return f"the method is unbound or another decorator has wrapped it, so pass the object, as in {call}"
+        return (
+            f"the method is unbound or another decorator has wrapped it, so pass the object and name the rest: {call}"
+        )
