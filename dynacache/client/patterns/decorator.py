@@ -354,7 +354,8 @@ class Caching:
             try:
                 keys += keys_for(instance)
             except (InvalidRequest, TypeError, AttributeError, LookupError) as error:
-                if isinstance(error, UnclearArgument) and not instance:  # that form may well be meant
+                may_be_meant = not instance and (omitted[0] is None or omitted[0] is args[0])
+                if may_be_meant and isinstance(error, UnclearArgument):
                     raise
                 errors.append(error)
         if not keys:

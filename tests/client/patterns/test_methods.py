@@ -548,6 +548,49 @@ def test_a_doubt_about_an_ignored_argument_is_not_hidden_by_the_form_without_the
         Shop().sales.invalidate(Shop(), "monday", "EUR")
 
 
+def category_class(cached, above, rows):
+    @dataclasses.dataclass(frozen=True)
+    class Category:
+        @classmethod
+        @above
+        @cached(key="children:{parent}")
+        def children(cls, parent=None):
+            return rows[0]
+
+        @above
+        @cached(key="siblings:{other}")
+        def siblings(self, other=None):
+            return rows[0]
+
+    return Category
+
+
+@pytest.mark.slow
+def test_an_instance_is_not_taken_for_the_class_of_a_class_method(cached):
+    import wrapt
+
+    kind = category_class(cached, wrapt.decorator(lambda call, _, args, kwargs: call(*args, **kwargs)), ["old"])
+    with pytest.raises(TypeError, match="pass it as parent="):
+        kind.children.invalidate(kind())
+
+
+@pytest.mark.parametrize("name", ["children", "siblings"])
+def test_a_decorator_above_gives_no_key_for_an_only_argument_that_may_be_the_object(cached, name):
+    category = category_class(cached, passing_on, ["old"])()
+    with pytest.raises(TypeError, match="cannot tell"):
+        getattr(category, name).key(category)
+
+
+def test_a_wrapped_class_method_takes_an_instance_as_an_argument(cached):
+    rows = ["old"]
+    kind = category_class(cached, lambda method: method, rows)
+    kind.children = classmethod(passing_on(vars(kind)["children"].__func__))
+    kind.children(kind())
+    rows[0] = "new"
+    kind.children.invalidate(kind())
+    assert kind.children(kind()) == "new"
+
+
 def test_a_metaclass_may_wrap_a_method_whose_object_has_another_name(cached):
     class Wrapping(type):
         def __new__(cls, name, bases, body):

@@ -356,7 +356,12 @@ class KeyMaker:
                 )
 
     def _is_object(self, name: str, given: Mapping[str, Any]) -> bool:
-        return self.is_method and name == self.receiver.name and self.receiver.accepts(given[name])
+        """Return whether an argument is clearly the method's object. Alone under a decorator above, it may not be."""
+        if not self.is_method or name != self.receiver.name or not self.receiver.accepts(given[name]):
+            return False
+        if name == "cls" and not isinstance(given[name], type):
+            return False
+        return self.is_held_by_class or len(given) > 1
 
     def copied(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
         """Return a call's arguments, with copies of those in the key. Raises InvalidRequest unless they are data."""
