@@ -428,10 +428,14 @@ def by_subclass_with_wrappers(kind):
     return type("Guarded", (kind,), {"profile": passing_on(vars(kind)["profile"])})
 
 
-def by_wrapt_decorator(kind):
+def traced(function):
     import wrapt
 
-    kind.profile = wrapt.decorator(lambda call, _, args, kwargs: call(*args, **kwargs))(vars(kind)["profile"])
+    return wrapt.FunctionWrapper(function, lambda call, _, args, kwargs: call(*args, **kwargs))
+
+
+def by_wrapt_decorator(kind):
+    kind.profile = traced(vars(kind)["profile"])
     return kind
 
 
@@ -495,6 +499,44 @@ def test_a_passed_object_before_optional_arguments_invalidates_exactly(cached, o
     kind.profile.invalidate(user)
     kind.profile.invalidate(user, 1)
     assert [user.profile(*call) for call in calls] == ["new", "new", "old"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [{}, {"key": profile_key}, {"key": "{self.name}:{viewer}"}, {"ignore": "self"}])
+def test_a_proxy_above_takes_a_passed_object_like_any_decorator_above(cache, cached, options):
+    rows = ["old"]
+    user = user_class(lambda function: traced(cached(**options)(function)), rows)("a")
+    assert [user.profile(viewer) for viewer in (1, 2, 3)] == 3 * ["old"]
+    rows[0] = "new"
+    user.profile.invalidate(user, 1)
+    user.profile.refresh(user, 2)
+    assert [cache.get(user.profile.key(user, viewer)) for viewer in (1, 2, 3)] == [None, "new", "old"]
+
+
+@pytest.mark.slow
+def test_a_proxy_from_a_metaclass_does_not_count_as_a_decorator_above(cached):
+    class Tracing(type):
+        def __new__(cls, name, bases, body):
+            body.update({key: traced(each) for key, each in body.items() if inspect.isfunction(each)})
+            return super().__new__(cls, name, bases, body)
+
+    class User(metaclass=Tracing):
+        name = "a"
+
+        @cached(key=profile_key)
+        def profile(self, viewer=None):
+            return 1
+
+    with pytest.raises(TypeError, match="pass the object"):
+        User().profile.invalidate(User())
+
+
+@pytest.mark.slow
+def test_a_class_decorator_around_a_proxy_does_not_count_as_a_decorator_above(cached):
+    kind = user_class(lambda function: traced(cached(key=profile_key)(function)), ["old"])
+    by_loop_over_its_dict(kind)
+    with pytest.raises(TypeError, match="pass the object"):
+        kind("a").profile.invalidate(kind("b"))
 
 
 def dataclass_shop(cached, place, rows, **options):
@@ -567,9 +609,7 @@ def category_class(cached, above, rows):
 
 @pytest.mark.slow
 def test_an_instance_is_not_taken_for_the_class_of_a_class_method(cached):
-    import wrapt
-
-    kind = category_class(cached, wrapt.decorator(lambda call, _, args, kwargs: call(*args, **kwargs)), ["old"])
+    kind = category_class(cached, traced, ["old"])
     with pytest.raises(TypeError, match="pass it as parent="):
         kind.children.invalidate(kind())
 

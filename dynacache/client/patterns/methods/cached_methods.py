@@ -2,7 +2,7 @@
 
 import functools
 import inspect
-from types import SimpleNamespace
+from types import FunctionType, SimpleNamespace
 from typing import Any, Final
 
 from dynacache.client.patterns.keys.call_keys import KeyMaker
@@ -35,7 +35,7 @@ def as_method(wrapper: Any, operations: Operations, keys: KeyMaker) -> Any:
             if _FINISHER not in frame.f_locals:
                 frame.f_locals[_FINISHER] = _ClassFinisher(ClassBody(frame.f_locals))
             method.__dict__.body = frame.f_locals[_FINISHER].body
-            method.__dict__.found_in_body = method._note_class
+            method.__dict__.found_in_class = method._note_class
             break
         frame = frame.f_back
     return method
@@ -53,6 +53,14 @@ class _Method(Function):
         self._keys = keys
         operations.add_to(self)
 
+    @property
+    def __class__(self) -> Any:  # type: ignore[override]
+        """A metaclass that makes proxies copies no attributes, but it asks this."""
+        attributes = vars(self)
+        if isinstance(attributes, Attributes) and attributes.names_in_body():
+            self._note_class()
+        return FunctionType
+
     def _note_class(self) -> None:
         """A class holds it, so it is a method, whatever its first parameter is called."""
         self._keys.is_held_by_class = True
@@ -65,8 +73,12 @@ class _Method(Function):
 
     def __set_name__(self, owner: type, name: str) -> None:
         note_place(self, owner, name)
-        if self._keys.find_owner(owner) is not None:
+        if self._keys.find_owner(owner) is None:
+            return
+        if self._keys.is_held_by_class or vars(owner).get(name) is self:
             self._note_class()
+        elif self._keys.is_method:  # A proxy is written above ``cached``. It reads the operations, and copies none.
+            self._operations.add_to(self, LOST)
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
         if instance is None:

@@ -37,14 +37,14 @@ class ClassBody:
 class Attributes(dict[str, Any]):
     """The ``__dict__`` of a cached method or its wrapper. It notices that it is copied."""
 
-    __slots__ = ("body", "found_in_body", "function", "places", "reached_through")
+    __slots__ = ("body", "found_in_class", "function", "places", "reached_through")
 
     def __init__(self, function: Any) -> None:
         super().__init__(vars(function))
         self.function = function
         self.body = ClassBody({})
-        self.found_in_body: Callable[[], None] = lambda: None
-        """Is called before the function is copied from that class."""
+        self.found_in_class: Callable[[], None] = lambda: None
+        """Is called before the function is copied from a class or its body."""
         self.places: set[tuple[type, str]] = set()
         """The classes that have held the function, with its name there."""
         self.reached_through: Callable[[], type | None] = lambda: None
@@ -59,9 +59,10 @@ class Attributes(dict[str, Any]):
 
     def keys(self) -> Any:
         """Return the names, and prepare the function's classes for a wrapper."""
-        if names := self._names_in(self.body.namespace):
-            self.body.copied.update(names)
-            self.found_in_body()
+        names = self.names_in_body()
+        self.body.copied.update(names)
+        if names or self.places:
+            self.found_in_class()
         subclass = self.reached_through()
         for owner, name in list(self.places):
             held = vars(owner).get(name)
@@ -70,6 +71,10 @@ class Attributes(dict[str, Any]):
             if subclass is not None and subclass is not owner and self._is_only_inherited(subclass, name):
                 put(subclass, name, _Inherited(self.function, subclass, name))
         return super().keys()
+
+    def names_in_body(self) -> list[str]:
+        """Return the function's names in its class, until that has been made."""
+        return self._names_in(self.body.namespace)
 
     def _names_in(self, namespace: Mapping[str, Any]) -> list[str]:
         return [name for name, held in list(namespace.items()) if _function_in(held) is self.function]
