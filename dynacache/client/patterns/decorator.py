@@ -280,7 +280,8 @@ class Caching:
         """As `CachedFunction.key`. ``instance`` holds what a method is bound to, if it is."""
         instance = self.binder.bound_to(instance, args, kwargs)
         if instance is LOST:
-            if self.keys.depends_on_object or self.keys.receiver.may_be_given(args, kwargs):
+            receiver = self.keys.receiver
+            if self.keys.depends_on_object or receiver.may_be_given(args, kwargs) or receiver.may_be_none(args, kwargs):
                 raise TypeError(self.binder.advice("key"))
             instance = (None,)
         return self.keys.key_of_some(instance, *args, **kwargs)

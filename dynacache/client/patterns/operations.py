@@ -25,6 +25,12 @@ def is_lost(attribute: object) -> bool:
     return type(attribute) is MethodType and attribute.__self__ is LOST
 
 
+def instance_of(method: object) -> object:
+    """Return the ``instance`` of the operations of a method or its wrapper, or None if it has none."""
+    operation = getattr(method, "invalidate", None)
+    return operation.__self__ if type(operation) is MethodType else None
+
+
 @attrs.frozen
 class Operations:
     """The methods of `CachedFunction`. Those with arguments first take a tuple of what a method is bound to."""

@@ -514,15 +514,17 @@ def test_a_proxy_above_takes_a_passed_object_like_any_decorator_above(cache, cac
 
 
 @pytest.mark.slow
-def test_a_proxy_from_a_metaclass_does_not_count_as_a_decorator_above(cached):
+@pytest.mark.parametrize(("wrap", "above"), [(traced, lambda method: method), (passing_on, traced)])
+def test_the_wrapper_of_a_metaclass_does_not_count_as_a_decorator_above(cached, wrap, above):
     class Tracing(type):
         def __new__(cls, name, bases, body):
-            body.update({key: traced(each) for key, each in body.items() if inspect.isfunction(each)})
+            body.update({key: wrap(each) for key, each in body.items() if inspect.isfunction(each)})
             return super().__new__(cls, name, bases, body)
 
     class User(metaclass=Tracing):
         name = "a"
 
+        @above
         @cached(key=profile_key)
         def profile(self, viewer=None):
             return 1
@@ -537,6 +539,47 @@ def test_a_class_decorator_around_a_proxy_does_not_count_as_a_decorator_above(ca
     by_loop_over_its_dict(kind)
     with pytest.raises(TypeError, match="pass the object"):
         kind("a").profile.invalidate(kind("b"))
+
+
+@pytest.mark.parametrize("wrap", HIDING_THE_OBJECT)
+@pytest.mark.parametrize("options", [{}, {"ignore": "self"}])
+def test_a_refresh_does_not_take_an_optional_argument_for_its_lost_object(cached, wrap, options):
+    user = wrap(user_class(cached(**options), ["loaded"]))("a")
+    for viewer in ("guest", None):
+        with pytest.raises(TypeError, match="pass the object"):
+            user.profile.refresh(viewer)
+    assert user.profile.refresh(user, viewer="guest") == "loaded"
+
+
+@pytest.mark.parametrize("wrap", HIDING_THE_OBJECT)
+def test_a_batch_does_not_take_its_items_for_its_lost_object(cached, wrap):
+    user = wrap(user_class(cached(), ["loaded"]))("a")
+    with pytest.raises(TypeError, match="begin each item with the object"):
+        user.profile.many(["guest"], dict.fromkeys)
+
+
+@pytest.mark.parametrize("wrap", HIDING_THE_OBJECT)
+def test_none_gives_no_key_where_it_may_be_an_argument_or_the_lost_object(cached, wrap):
+    user = wrap(user_class(cached(key="{viewer}:{language}"), ["loaded"]))("a")
+    with pytest.raises(TypeError, match="pass the object"):
+        user.profile.key(None, "en")
+    assert user.profile.key("guest", "en") == "guest:en"
+
+
+@pytest.mark.parametrize("place", ["above", "beside", "on the class", "nowhere"])
+def test_none_stands_for_an_ignored_object_in_a_call_through_the_class(cache, cached, place):
+    kind = dataclass_shop(cached, place, ["loaded"], key="{day}:{currency}")
+    assert kind.sales.key(None, 1) == "1:EUR"
+    kind.sales.refresh(None, 1)
+    assert cache.get("1:EUR") == "loaded"
+
+
+def test_the_mock_of_a_wrapped_class_method_has_the_operations(cached):
+    kind = category_class(cached, lambda method: method, ["old"])
+    kind.children = classmethod(passing_on(vars(kind)["children"].__func__))
+    with mock.patch.object(kind, "children", autospec=True) as children:
+        kind.children.invalidate(1)
+    children.invalidate.assert_called_once_with(1)
 
 
 def dataclass_shop(cached, place, rows, **options):

@@ -7,12 +7,13 @@ If another decorator has wrapped the method, callers write either ``shop.sales.i
 import contextlib
 import inspect
 from collections.abc import Collection, Mapping
-from types import FunctionType, MethodType, UnionType
+from types import FunctionType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
 
 import attrs
 
 from dynacache.client.patterns.annotations import evaluated
+from dynacache.client.patterns.operations import instance_of
 
 
 @attrs.frozen
@@ -53,7 +54,7 @@ class Receiver:
         for kind in kinds:
             for name, held in list(vars(kind).items()):
                 may_wrap = name == own_name or (type(held) is FunctionType and "invalidate" in vars(held))
-                if may_wrap and self._is_wrapped_by(held) and _instance_of(getattr(value, name, None)) is instance:
+                if may_wrap and self._is_wrapped_by(held) and instance_of(getattr(value, name, None)) is instance:
                     return True
         return False
 
@@ -61,6 +62,10 @@ class Receiver:
         """Return whether some arguments are complete if they include the object."""
         has_object = self.name in kwargs or (bool(args) and self.accepts(args[0]))
         return has_object and self._is_complete(args, kwargs)
+
+    def may_be_none(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
+        """Return whether some arguments are complete if they begin with None for an object that the key ignores."""
+        return bool(args) and args[0] is None and self.name not in self._keyed and self._is_complete(args, kwargs)
 
     def may_be_omitted(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
         """Return whether some arguments can be those of a bound method. Its first argument may be another object."""
@@ -90,11 +95,6 @@ class Receiver:
 
 def _classes_of(value: object) -> tuple[type, ...]:
     return *type(value).__mro__, *(value.__mro__ if isinstance(value, type) else ())
-
-
-def _instance_of(method: object) -> object:
-    operation = getattr(method, "invalidate", None)
-    return operation.__self__ if type(operation) is MethodType else None
 
 
 def _may_be(value: object, kind: Any) -> bool:

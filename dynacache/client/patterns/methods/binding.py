@@ -11,6 +11,7 @@ import attrs
 from dynacache.client.patterns.batch_arguments import ItemArguments
 from dynacache.client.patterns.keys.call_keys import KeyMaker
 from dynacache.client.patterns.loading.lifecycle import is_cancellation
+from dynacache.client.patterns.methods.wrapping import has_unbinding_wrapper
 from dynacache.client.patterns.operations import LOST, Wrapped
 
 Instance = tuple[Any, ...]
@@ -25,9 +26,20 @@ class Binder:
 
     def bound_to(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Instance:
         """Return the object to put before the arguments, nothing if they include it, or `LOST` if it is unknown."""
-        if isinstance(instance, Wrapped):
+        if not instance and self._keys.receiver.may_be_none(args, kwargs):
+            may_be_argument = self._keys.is_held_by_class and self._may_come_from_object(instance)
+            if not may_be_argument:
+                return ()
+        if isinstance(instance, Wrapped) or self._may_come_from_object(instance):
             return self._object_for(instance, args, kwargs)
         return LOST if self._is_ambiguous(instance, args, kwargs) else instance
+
+    def _may_come_from_object(self, instance: Instance) -> bool:
+        """Return whether an unbound operation may have been read from an object, as through wrapt's proxy."""
+        if instance or not self._keys.is_method or not self._keys.owner:
+            return False
+        owner = self._keys.known_owner()
+        return owner is not None and has_unbinding_wrapper(owner, self._name, instance)
 
     def lacks_object(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
         """Return whether a method's object is neither known nor clearly among the arguments."""
@@ -90,7 +102,7 @@ class Binder:
     def bound_to_items(self, instance: Instance, items: Iterable[Any], shared: dict[str, Any]) -> Instance:
         """As `bound_to`, for the items of a batch. Raises TypeError if the object is unknown."""
         keys = self._keys
-        is_wrapped = isinstance(instance, Wrapped)
+        is_wrapped = isinstance(instance, Wrapped) or self._may_come_from_object(instance)
         if not is_wrapped and (instance or not keys.is_held_by_class):
             return instance
         known = tuple(instance)

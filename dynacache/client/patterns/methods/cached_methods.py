@@ -53,7 +53,7 @@ class _Method(Function):
         self._keys = keys
         operations.add_to(self)
 
-    @property
+    @property  # type: ignore[misc]
     def __class__(self) -> Any:  # type: ignore[override]
         """A metaclass that makes proxies copies no attributes, but it asks this."""
         attributes = vars(self)

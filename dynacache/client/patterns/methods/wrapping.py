@@ -22,7 +22,7 @@ import attrs
 
 from dynacache.client.patterns.annotations import with_subclasses
 from dynacache.client.patterns.methods.proxies import BoundWrapper, Function
-from dynacache.client.patterns.operations import is_lost
+from dynacache.client.patterns.operations import Operations, instance_of, is_lost
 
 
 @attrs.define
@@ -61,7 +61,9 @@ class Attributes(dict[str, Any]):
         """Return the names, and prepare the function's classes for a wrapper."""
         names = self.names_in_body()
         self.body.copied.update(names)
-        if names or self.places:
+        namesake = self.body.namespace.get(self.function.__name__)
+        has_proxy_in_body = getattr(namesake, "__dict__", None) is self
+        if names or has_proxy_in_body or self.places:
             self.found_in_class()
         subclass = self.reached_through()
         for owner, name in list(self.places):
@@ -196,6 +198,17 @@ def adopt(owner: type, name: str) -> None:
     _hold(owner, name, held)
 
 
+def has_unbinding_wrapper(owner: type, name: str, instance: tuple[Any, ...]) -> bool:
+    """Return whether a class or a subclass holds a wrapper that may give its objects these unbound operations."""
+    names = [name, f"_{owner.__name__.lstrip('_')}{name}"]  # a private name is mangled
+    for kind in with_subclasses(owner):
+        for held in map(vars(kind).get, names):
+            binds = issubclass(type(held), Function | ClassMethod)
+            if not binds and instance_of(_function_in(held)) is instance:
+                return True
+    return False
+
+
 def _release_subclasses(owner: type, name: str) -> None:
     """Remove each `_Inherited` below a class. The wrapper that it waited for has gone to that class instead."""
     for subclass in with_subclasses(owner)[1:]:
@@ -216,6 +229,9 @@ def _hold(owner: type, name: str, held: Any) -> None:
     if isinstance(held, classmethod):
         class_method = ClassMethod(function)
         class_method._place = owner, name
+        for operation in attrs.fields_dict(Operations):  # a mock takes its attributes from the descriptor
+            if hasattr(function, operation):
+                setattr(class_method, operation, getattr(function, operation))
         vars(class_method).update(vars(held))
         put(owner, name, class_method)
     else:
