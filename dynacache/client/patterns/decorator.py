@@ -22,7 +22,7 @@ from dynacache.client.patterns.loading.policy import LoadOptions, Policy
 from dynacache.client.patterns.loading.statistics import LoadStatistics
 from dynacache.client.patterns.methods.binding import Binder
 from dynacache.client.patterns.methods.cached_methods import as_method
-from dynacache.client.patterns.operations import LOST, Operations
+from dynacache.client.patterns.operations import Operations
 from dynacache.client.patterns.results.annotation_checks import Expectation
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Runtime, Steps
@@ -278,12 +278,7 @@ class Caching:
 
     def key(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Key:
         """As `CachedFunction.key`. ``instance`` holds what a method is bound to, if it is."""
-        instance = self.binder.bound_to(instance, args, kwargs)
-        if instance is LOST:
-            receiver = self.keys.receiver
-            if self.keys.depends_on_object or receiver.may_be_given(args, kwargs) or receiver.may_be_none(args, kwargs):
-                raise TypeError(self.binder.advice("key"))
-            instance = (None,)
+        instance = self.binder.bound_to_key(instance, args, kwargs)
         return self.keys.key_of_some(instance, *args, **kwargs)
 
     def refresh(self, instance: tuple[Any, ...], /, *args: Any, **kwargs: Any) -> Any:
@@ -345,9 +340,10 @@ class Caching:
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
     ) -> list[Key]:
-        """Return the keys for arguments whose first may be the object, or None in its place, or neither."""
+        """Return the keys for arguments whose first may be the object, or a substitute for it, or neither."""
         may_have_object = bool(args) and (args[0] is None or self.keys.receiver.may_be_given(args, kwargs))
-        if not may_have_object:
+        may_have_substitute = omitted[0] is None and self.keys.receiver.may_be_replaced(args, kwargs)
+        if not may_have_object and not may_have_substitute:
             return keys_for(omitted)
         keys: list[Key] = []
         errors = []
@@ -355,12 +351,12 @@ class Caching:
             try:
                 keys += keys_for(instance)
             except (InvalidRequest, TypeError, AttributeError, LookupError) as error:
-                may_be_meant = not instance and (omitted[0] is None or omitted[0] is args[0])
+                may_be_meant = may_have_object and not instance and (omitted[0] is None or omitted[0] is args[0])
                 if may_be_meant and isinstance(error, UnclearArgument):
                     raise
                 errors.append(error)
         if not keys:
-            raise errors[0]
+            raise errors[0] if may_have_object else errors[-1]
         return keys
 
     def invalidate_all(self) -> Any:

@@ -574,6 +574,56 @@ def test_none_stands_for_an_ignored_object_in_a_call_through_the_class(cache, ca
     assert cache.get("1:EUR") == "loaded"
 
 
+@pytest.mark.parametrize("options", [{"ignore": "self"}, {"key": "{day}"}, {"key": "{day}:{currency}"}])
+@pytest.mark.parametrize("place", ["above", "beside", "on the class", "nowhere"])
+def test_any_substitute_for_an_ignored_object_invalidates_exactly(cached, options, place):
+    rows = ["old"]
+    kind = dataclass_shop(cached, place, rows, **options)
+    assert [kind().sales(day) for day in (1, 2)] == ["old", "old"]
+    rows[0] = "new"
+    kind.sales.invalidate(object(), 1)
+    assert [kind().sales(day) for day in (1, 2)] == ["new", "old"]
+
+
+def test_a_key_that_may_name_a_subclass_needs_the_object(cache, cached):
+    outlet = type("Outlet", (dataclass_shop(cached, "above", ["loaded"], ignore="self"),), {})()
+    outlet.sales(1)
+    with pytest.raises(TypeError, match="pass the object"):
+        outlet.sales.key(1)
+    assert cache.get(outlet.sales.key(outlet, day=1)) == "loaded"
+    base = type(outlet).__base__
+    assert base.sales.key(day=1) == base.sales.key(base(), day=1)
+
+
+@pytest.mark.parametrize("wrap", HIDING_THE_OBJECT)
+def test_a_lost_object_may_have_another_name(cached, wrap):
+    rows = ["old"]
+
+    class User:
+        @cached(key="viewer:{viewer}")
+        def profile(this, viewer="guest"):
+            return rows[0]
+
+    user = wrap(User)()
+    user.profile(None)
+    rows[0] = "new"
+    with pytest.raises(TypeError, match="pass the object"):
+        user.profile.refresh(None)
+    user.profile.invalidate(None)
+    assert user.profile(None) == "new"
+
+
+def test_a_static_method_has_no_object_whatever_its_first_parameter_is_called(cached, define):
+    source = """
+        class School:
+            @staticmethod
+            @cached()
+            def pupils(cls, year=1):
+                return cls
+    """
+    assert define(source, cached).School.pupils.refresh("7b") == "7b"
+
+
 def test_the_mock_of_a_wrapped_class_method_has_the_operations(cached):
     kind = category_class(cached, lambda method: method, ["old"])
     kind.children = classmethod(passing_on(vars(kind)["children"].__func__))

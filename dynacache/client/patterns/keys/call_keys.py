@@ -131,6 +131,12 @@ class KeyMaker:
         """Whether the keys of a method's call cannot be known without its object."""
         return self.depends_on_object or (self._ignores_self and self.known_owner() is None)
 
+    @property
+    def varies_by_object(self) -> bool:
+        """Whether two objects may have different keys for the same arguments, if only through their classes."""
+        owner = self.known_owner() if self._ignores_self else None
+        return self.needs_object or (owner is not None and bool(type.__subclasses__(owner)))
+
     def foreseen_problems(self) -> str:
         """Return a message about the parameters whose annotations show that calls will give no key, if any do."""
         names = self._key.described if isinstance(self._key, Template) else [] if self._key else self.keyed

@@ -13,6 +13,7 @@ from typing import Any, Literal, Union, get_args, get_origin
 import attrs
 
 from dynacache.client.patterns.annotations import evaluated
+from dynacache.client.patterns.keys.descriptions import PLAIN
 from dynacache.client.patterns.operations import instance_of
 
 
@@ -63,9 +64,11 @@ class Receiver:
         has_object = self.name in kwargs or (bool(args) and self.accepts(args[0]))
         return has_object and self._is_complete(args, kwargs)
 
-    def may_be_none(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
-        """Return whether some arguments are complete if they begin with None for an object that the key ignores."""
-        return bool(args) and args[0] is None and self.name not in self._keyed and self._is_complete(args, kwargs)
+    def may_be_replaced(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
+        """Return whether some arguments may begin with None, a lazy object or a mock in place of an ignored object."""
+        if not args or self.name in self._keyed:
+            return False
+        return (args[0] is None or type(args[0]) not in PLAIN) and self._is_complete(args, kwargs)
 
     def may_be_omitted(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
         """Return whether some arguments can be those of a bound method. Its first argument may be another object."""

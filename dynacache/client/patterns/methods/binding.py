@@ -26,17 +26,20 @@ class Binder:
 
     def bound_to(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Instance:
         """Return the object to put before the arguments, nothing if they include it, or `LOST` if it is unknown."""
-        if not instance and self._keys.receiver.may_be_none(args, kwargs):
-            may_be_argument = self._keys.is_held_by_class and self._may_come_from_object(instance)
-            if not may_be_argument:
-                return ()
+        begins_with_none = bool(args) and args[0] is None
+        if begins_with_none and self._keys.receiver.may_be_replaced(args, kwargs) and self._counts_as_unbound(instance):
+            return ()
         if isinstance(instance, Wrapped) or self._may_come_from_object(instance):
             return self._object_for(instance, args, kwargs)
         return LOST if self._is_ambiguous(instance, args, kwargs) else instance
 
+    def _counts_as_unbound(self, instance: Instance) -> bool:
+        """Return whether an operation was read from the class, or from a decorator above ``cached``."""
+        return not instance and not (self._keys.is_held_by_class and self._may_come_from_object(instance))
+
     def _may_come_from_object(self, instance: Instance) -> bool:
         """Return whether an unbound operation may have been read from an object, as through wrapt's proxy."""
-        if instance or not self._keys.is_method or not self._keys.owner:
+        if instance or not self._keys.owner or not (self._keys.is_method or self._keys.is_held_by_class):
             return False
         owner = self._keys.known_owner()
         return owner is not None and has_unbinding_wrapper(owner, self._name, instance)
@@ -44,7 +47,8 @@ class Binder:
     def lacks_object(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
         """Return whether a method's object is neither known nor clearly among the arguments."""
         is_method = isinstance(instance, Wrapped) or (self._keys.is_method and bool(self._keys.owner))
-        return is_method and not instance and self._object_for(instance, args, kwargs) is LOST
+        may_lack = is_method or self._may_come_from_object(instance)
+        return may_lack and not instance and self._object_for(instance, args, kwargs) is LOST
 
     def may_omit_object(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
         """Return whether some arguments may be those of a bound method under a wrapper, or a proxy such as wrapt's."""
@@ -98,6 +102,19 @@ class Binder:
         if instance is LOST:
             raise TypeError(self.advice(operation))
         return *instance, *args
+
+    def bound_to_key(self, instance: Instance, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Instance:
+        """As `bound_to`, with None for an unknown object. Raises TypeError if the key could then be a wrong one."""
+        found = self.bound_to(instance, args, kwargs)
+        if found is not LOST:
+            return found
+        keys = self._keys
+        if not args and not keys.depends_on_object and self._counts_as_unbound(instance):
+            return ()  # as in ``Shop.sales.key(day=day)``, which is for the class that defines the method
+        may_have_object = keys.receiver.may_be_given(args, kwargs) or keys.receiver.may_be_replaced(args, kwargs)
+        if keys.varies_by_object or may_have_object:
+            raise TypeError(self.advice("key"))
+        return (None,)
 
     def bound_to_items(self, instance: Instance, items: Iterable[Any], shared: dict[str, Any]) -> Instance:
         """As `bound_to`, for the items of a batch. Raises TypeError if the object is unknown."""

@@ -130,6 +130,7 @@ def _finished(descriptor: Any, owner: type, name: str) -> Any:
     else:  # nothing is bound, so the real function will do
         for attribute, mark in vars(method).items():
             setattr(method._function, attribute, mark)
+        method._operations.add_to(method._function)
         finished = staticmethod(method._function)
     vars(finished).update(vars(descriptor))
     method._operations.add_to(finished)  # a mock takes its attributes from the descriptor

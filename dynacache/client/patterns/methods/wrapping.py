@@ -203,8 +203,8 @@ def has_unbinding_wrapper(owner: type, name: str, instance: tuple[Any, ...]) -> 
     names = [name, f"_{owner.__name__.lstrip('_')}{name}"]  # a private name is mangled
     for kind in with_subclasses(owner):
         for held in map(vars(kind).get, names):
-            binds = issubclass(type(held), Function | ClassMethod)
-            if not binds and instance_of(_function_in(held)) is instance:
+            loses_nothing = issubclass(type(held), Function | ClassMethod | staticmethod)
+            if not loses_nothing and instance_of(_function_in(held)) is instance:
                 return True
     return False
 
