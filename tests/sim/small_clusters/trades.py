@@ -33,6 +33,15 @@ TRADES = (
         {"5 nodes, crash during cut-off": {"old": 290}, "5 nodes, joint returns, with disks": {"old": 21}},
     ),
     Trade(
+        "first-owner-reads",
+        "The key is created while two nodes reconnect. Other seeds of these cases show that without local reads too.",
+        {
+            "3 nodes, crash during restart": {"winners": 1},
+            "3 nodes, restart during cut-off, with disks": {"winners": 1},
+            "3 nodes, crash during cut-off, with disks": {"winners": 1},
+        },
+    ),
+    Trade(
         "0.11.0",
         "Without disks, the last batch hands its keys over first. On 0.11.0 it stopped at once and lost them.",
         {
