@@ -1,1 +1,0 @@
-"""Keeps `dynacache.patterns.stores` importable. The caching patterns are in `dynacache.client.patterns`."""
