@@ -59,7 +59,7 @@ class Workload:
 
     def fill(self, counts: Counts) -> None:
         """Write every page, the most popular last. This is more than a node can hold."""
-        pipeline = self._client.pipeline()
+        pipeline = self._client.pipeline(raise_on_error=False)
         for page in reversed(range(self._pages)):
             self._set_page(pipeline, page)
             if page % _STEPS_PER_BATCH == 0:
@@ -67,7 +67,7 @@ class Workload:
 
     def run_batch(self, counts: Counts) -> None:
         """Send one pipeline: the pages that the previous one missed, then random operations."""
-        pipeline = self._client.pipeline()
+        pipeline = self._client.pipeline(raise_on_error=False)
         while self._missed:
             self._set_page(pipeline, self._missed.pop())
         self._reads[pipeline.get(self._last_deleted)] = self._last_deleted

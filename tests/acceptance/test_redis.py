@@ -55,7 +55,7 @@ async def singly(cache, operations):
 
 
 async def pipelined(cache, operations):
-    pipeline = cache.pipeline()
+    pipeline = cache.pipeline(raise_on_error=False)
     for operation in operations:
         operation.call(pipeline)
     return await resolved(pipeline.run())

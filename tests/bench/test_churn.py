@@ -22,7 +22,7 @@ class DictCache:
     def __len__(self):
         return len(self.results)
 
-    def pipeline(self, *_):
+    def pipeline(self, *_, **__):
         return self
 
     hash = list = push_left = trim = pipeline  # hash fields are stored as keys; lists are never read

@@ -76,7 +76,7 @@ async def use_everything(client: Any, prefix: str, node_count: int) -> None:
     assert await client.get_many([*values, never]) == values
     await client.delete_many(list(values)[:100])
     assert len(await client.get_many(values)) == 100
-    async with client.pipeline() as pipeline:
+    async with client.pipeline(raise_on_error=False) as pipeline:
         pipeline.set(p, 1)
         pipeline.get(p)
         pipeline.increment(text)

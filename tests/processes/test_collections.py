@@ -48,7 +48,7 @@ async def use_every_type(client: Any, prefix: str) -> None:
     assert abs(await visitors.count(level="quorum") - 1_000) < 50
     assert await client.counter(f"{prefix}-visits").increment(3) == 3
 
-    async with client.pipeline() as pipeline:
+    async with client.pipeline(raise_on_error=False) as pipeline:
         assert pipeline.set_of(f"{prefix}-tags").remove("red") == 0
         pipeline.hash(f"{prefix}-cart").get("tea", level="quorum")
         pipeline.list(f"{prefix}-tags").size()

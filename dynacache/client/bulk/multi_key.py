@@ -1,6 +1,6 @@
 """Operations on many keys: a list of independent calls and one combined result.
 
-They are not transactions. To see the outcome for each key, use a pipeline.
+They are not transactions. To see the outcome for each key, use a pipeline with ``raise_on_error=False``.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -201,11 +201,11 @@ def raise_failed(calls: Sequence[Call[object]]) -> None:
     raise_first([call.error for call in calls if call.error is not None], len(calls))
 
 
-def raise_first(failures: Sequence[DynacacheError], count: int) -> None:
-    """Raise the first uncertain error, or else the first error, with a note of how many of ``count`` keys failed."""
+def raise_first(failures: Sequence[DynacacheError], count: int, unit: str = "keys") -> None:
+    """Raise the first uncertain error, or else the first error, with a note of how many of ``count`` failed."""
     if not failures:
         return
     error = next((failure for failure in failures if not failure.definite), failures[0])
     if count > 1:
-        error.add_note(f"{len(failures)} of {count} keys failed; the others succeeded")
+        error.add_note(f"{len(failures)} of {count} {unit} failed; the others succeeded")
     raise error

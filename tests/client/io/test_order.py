@@ -32,7 +32,7 @@ def script(*words):
 
 
 async def send(client, *steps):
-    async with client.pipeline() as pipeline:
+    async with client.pipeline(raise_on_error=False) as pipeline:
         for name, *arguments in steps:
             getattr(pipeline, name)("k", *arguments)
     return pipeline.results

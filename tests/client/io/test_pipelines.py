@@ -47,7 +47,7 @@ def test_errors_stand_in_their_places(shell: str) -> None:
         return SERVE_AND_HANG_UP if request[0] == INCREMENT else ANSWER
 
     async def scenario(client: Any) -> None:
-        pipeline = client.pipeline()
+        pipeline = client.pipeline(raise_on_error=False)
         pipeline.set("a", 1)
         pipeline.get("list")
         pipeline.increment("n")
@@ -57,6 +57,24 @@ def test_errors_stand_in_their_places(shell: str) -> None:
         assert [type(result) for result in results[1:3]] == [WrongType, ConnectionLost]
         assert results[3] == 1
         assert len(pipeline) == 0
+
+    with FakeCluster(1, behaviour=behaviour) as cluster:
+        run(shell, cluster.addresses, scenario)
+
+
+@pytest.mark.parametrize("shell", SHELLS)
+def test_a_failure_is_raised_after_the_other_operations_have_run(shell: str) -> None:
+    def behaviour(_: FakeNode, request: list[Any]) -> str | list[Any]:
+        return [WrongType.code, "a list"] if request[2] == b"list" else ANSWER
+
+    async def scenario(client: Any) -> None:
+        with pytest.raises(WrongType, match="1 of 2 operations failed"):  # noqa: PT012 - the block's exit raises
+            async with client.pipeline() as pipeline:
+                pipeline.increment("list")
+                pipeline.increment("n")
+        assert [type(result) for result in pipeline.results] == [WrongType, int]
+        pipeline.increment("n")
+        assert await pipeline.run() == [2]
 
     with FakeCluster(1, behaviour=behaviour) as cluster:
         run(shell, cluster.addresses, scenario)

@@ -49,7 +49,7 @@ def test_an_idle_connection_is_checked_before_a_read_and_any_before_a_write(clus
 def test_a_connection_that_timed_out_is_not_reused(cluster):
     cluster.behaviour = lambda _, request: SILENCE if request[2] == b"silent" else ANSWER
     with dynacache.Client(cluster.addresses, retries=ONCE) as client:
-        with client.pipeline() as pipeline:
+        with client.pipeline(raise_on_error=False) as pipeline:
             pipeline.get("silent", timeout=0.05)
             pipeline.increment("n")
         assert [type(result) for result in pipeline.results] == [dynacache.TimedOut, int]
