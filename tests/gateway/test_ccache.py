@@ -51,4 +51,4 @@ def test_a_second_machine_hits_and_an_oversized_object_is_reported(ccache_path, 
     build("third", f"unsigned char noise[] = {{{noise}}};")
     warning = until(lambda: node.log("request.too_large"), 60, "the refusal is logged")[0]
     assert (warning["limit"], warning["limit_bytes"]) == ("body_too_large", BODY_LIMIT_BYTES)
-    assert warning["key_name"].startswith("ccache/")
+    assert warning["key"].startswith("hash:")

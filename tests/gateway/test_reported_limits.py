@@ -25,13 +25,13 @@ def test_the_log_the_status_the_alerts_and_the_metrics_agree(nodes, capsys):
         return sum(float(line.split()[1]) for line in lines if line.startswith(f"dynacache_{metric} "))
 
     def logged(event):
-        return [(line["namespace"], line["key_name"]) for each in processes for line in each.log(event)]
+        return [(line["namespace"], line["key"][:5]) for each in processes for line in each.log(event)]
 
     with Link(port_of(processes[1])) as link:
         meet_limits(link)
-        assert until(lambda: logged("collection.nearly_full"), 60, "it is logged") == [("7", "unacked")]
-        assert until(lambda: logged("collection.full"), 60, "the write is logged") == [("7", "unacked")]
-        assert until(lambda: logged("script.too_large"), 60, "the script is logged") == [("7", "jobs")]
+        assert until(lambda: logged("collection.nearly_full"), 60, "it is logged") == [("7", "hash:")]
+        assert until(lambda: logged("collection.full"), 60, "the write is logged") == [("7", "hash:")]
+        assert until(lambda: logged("script.too_large"), 60, "the script is logged") == [("7", "hash:")]
         assert main(["cluster", "status", *server]) == 0
         status = capsys.readouterr().out
         assert "the collection 'unacked' in namespace 7 is at 9" in status

@@ -171,7 +171,7 @@ def test_the_log_and_the_status_name_the_limit_and_the_remedy(local):
     local.node.turn.count_limit(Limit.BODY_TOO_LARGE, b"")
     (event, fields), _ = logged(local)
     assert event == "request.too_large"
-    assert (fields["limit"], fields["limit_bytes"], fields["key_name"]) == ("value_too_large", LIMIT_BYTES, "k")
+    assert (fields["limit"], fields["limit_bytes"], fields["key"]) == ("value_too_large", LIMIT_BYTES, b"k")
     own = report(local)
     full = {"limit": "collection_full", "namespace": "", "key": "k", "count": 5, "age_s": 9, "remedy": "remove"}
     collection, value, body = limit_notes(merge_limits({"a": own, "b": own, "0.12.0": {"limits": [full]}}))
