@@ -44,7 +44,7 @@ def try_features(cache, near):
 
 def main(address, ca, token, rate, output):
     with Client(address, tls=ca, token=token) as cache:
-        assert cache.namespace("payments").add("charge", "once", timeout=60)
+        assert cache.namespace("payments").add("charge", "once", ttl="1d", timeout=60)
         shape = Shape(
             keys=KEYS, zipf_exponent=0.0, read_share=0.5, value_bytes=200, rate=float(rate), workers=4, seed=1
         )

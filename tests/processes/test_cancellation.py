@@ -233,9 +233,9 @@ async def rows_of_a_store(cache, other, cancelled):
 @scenario
 async def load(cache, other, cancelled):
     key = uuid.uuid4().hex
-    await cancelled(cache.get_or_load(key, lambda: asyncio.sleep(0, "loaded"), lease=60, timeout=60))
+    await cancelled(cache.get_or_load(key, lambda: asyncio.sleep(0, "loaded"), lease=60, ttl=None, timeout=60))
     async with asyncio.timeout(30):  # the lease was given back
-        assert await other.get_or_load(key, lambda: "loaded", max_wait=600, timeout=60) == "loaded"
+        assert await other.get_or_load(key, lambda: "loaded", max_wait=600, ttl=None, timeout=60) == "loaded"
 
 
 @scenario

@@ -186,12 +186,12 @@ def test_loads_go_on_while_no_node_listens(backend, caplog):
     addresses = [f"{HOST}:{port}" for port in free_ports(2)]
     slow = dynacache.RetryPolicy(backoff_first_s=1000, backoff_longest_s=1000)
     with dynacache.Client(addresses, lazy=True, retries=slow) as cache:
-        assert cache.get_or_load("k", lambda: 1, timeout=3600) == 1
+        assert cache.get_or_load("k", lambda: 1, ttl=None, timeout=3600) == 1
     assert "the cache is unavailable" in caplog.text
 
     async def main():
         async with dynacache.connect(addresses, lazy=True, retries=slow) as cache:
-            assert await cache.get_or_load("k", lambda: 2, timeout=3600) == 2
+            assert await cache.get_or_load("k", lambda: 2, ttl=None, timeout=3600) == 2
 
     anyio.run(main, backend=backend)
 
@@ -203,7 +203,7 @@ def test_loads_skip_a_frozen_node_until_it_answers(nodes):
         node.popen.send_signal(signal.SIGSTOP)
         os.waitpid(node.popen.pid, os.WUNTRACED)
         assert cache.get_or_load("k", lambda: "first", timeout=0.2) == "first"
-        assert cache.get_or_load("k", lambda: "second", timeout=3600) == "second"
+        assert cache.get_or_load("k", lambda: "second", ttl=None, timeout=3600) == "second"
         node.popen.send_signal(signal.SIGCONT)
         until(lambda: cache.get_or_load("k", lambda: "third", **PATIENT) == "cached", 60, "the cache is used again")
 

@@ -399,7 +399,7 @@ def test_a_miss_is_confirmed_because_a_queued_row_may_be_on_other_replicas(cache
     sent, run = [], cache.run
     monkeypatch.setattr(cache, "run", lambda calls: (sent.extend(call.message for call in calls), run(calls)))
     cache.backed_by(Table(), **PATIENT).get(1)
-    cache.get_or_load("other", lambda: 1, timeout=60)
+    cache.get_or_load("other", lambda: 1, ttl=None, timeout=60)
     assert [bool(message[5] & FLAG_MAY_MISS) for message in sent if message[0] == GET] == [False, True]
 
 

@@ -209,7 +209,7 @@ async def test_bulk_loads_outlast_the_default_timeout_but_not_their_own(autojump
 async def test_many_tasks_that_load_in_batches_only_wait(autojump_clock, address):
     async def load(task):
         for batch in range(3):
-            await cache.set_many({f"{task}:{batch}:{number}": 1 for number in range(100)}, timeout=60)
+            await cache.set_many({f"{task}:{batch}:{number}": 1 for number in range(100)}, ttl=3600, timeout=60)
 
     async with dynacache.connect(address) as cache:
         async with trio.open_nursery() as nursery:

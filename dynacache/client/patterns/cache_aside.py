@@ -21,7 +21,7 @@ from dynacache.client.patterns.keys.call_keys import KeySpec, TagsSpec
 from dynacache.client.patterns.loading.batch_loads import BatchLoad, checked_items
 from dynacache.client.patterns.loading.load import MISSING, checked_load, load_steps
 from dynacache.client.patterns.loading.near_hits import peek
-from dynacache.client.patterns.loading.policy import LoadOptions, Policy, warn_of_options
+from dynacache.client.patterns.loading.policy import LoadOptions, Policy
 from dynacache.client.requests import Requests
 from dynacache.errors import InvalidRequest
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
@@ -136,7 +136,6 @@ def cached(
     can be templates over the parameters, such as ``"user:{user_id}"``. The result is a `CachedFunction`.
     """
     Policy(**options)
-    warn_of_options(options)
     decorate = functools.partial(decorated, self._driver_for, key, tags, ignore, options)
     return decorate if function is None else decorate(function)
 

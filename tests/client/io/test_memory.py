@@ -251,7 +251,7 @@ class Order(pydantic.BaseModel):
 def test_timestamps_have_the_same_keys_and_results_under_freezegun(cache):
     real = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 
-    @cache.cached(strict=True, timeout=20)
+    @cache.cached(strict=True, ttl=None, timeout=20)
     def order(created, kind) -> "Order | dict[str, datetime.date]":
         return kind(created=created, due=created.date())
 

@@ -52,7 +52,7 @@ def test_no_call_is_sent_to_silent_nodes_until_one_answers(shell, cluster):
         for operation, argument in calls:
             with pytest.raises(UnavailableError, match="circuit breaker"):
                 await operation(argument)
-        assert await client.get_or_load("k", lambda: 1, timeout=FOREVER) == 1
+        assert await client.get_or_load("k", lambda: 1, ttl=None, timeout=FOREVER) == 1
         assert all(request[0] == PING or request[2] == b"first" for request in cluster.requests)
         cluster.behaviour = answer_all
         wait_until_closed(client)

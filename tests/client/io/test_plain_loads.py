@@ -41,7 +41,7 @@ def calls_with_faults():
     patient = RetryPolicy(circuit_breaker=False, attempt_timeout_s=20, backoff_first_s=0.001)
     with FakeCluster(1) as cluster, dynacache.Client(cluster.addresses, timeout=60, retries=patient) as cache:
         cache.set("k", "cached")
-        function = cache.cached(key="k", timeout=40, lease=7)(lambda: "loaded")
+        function = cache.cached(key="k", ttl=None, timeout=40, lease=7)(lambda: "loaded")
         for _ in range(30):
             faults = [random.choice([HANG_UP, [Overloaded.code, "busy"]])] * random.choice([0, 0, 1, 9])
             cluster.behaviour = lambda *_, faults=faults: faults.pop() if faults else ANSWER
@@ -61,7 +61,7 @@ def test_a_plain_first_read_is_retried_and_given_up_as_any_other(monkeypatch):
 def test_a_plain_first_read_has_the_timeout_of_a_load():
     with FakeCluster(1) as cluster, dynacache.Client(cluster.addresses, timeout=3600) as cache:
         cache.set("k", "cached")
-        assert cache.get_or_load("k", str, timeout=60) == "cached"
+        assert cache.get_or_load("k", str, ttl=None, timeout=60) == "cached"
         cluster.behaviour = lambda *_: SILENCE
         assert cache.cached(key="k", timeout=0.05)(lambda: "loaded")() == "loaded"
 
@@ -78,7 +78,7 @@ def test_a_plain_first_read_that_is_interrupted_or_late_does_not_keep_others_wai
 
     with dynacache.Client(f"memory://plain-{type(error).__name__}") as cache:
         cache.get_or_load("other", str)
-        function = cache.cached(key="k", timeout=60, lease=600, max_wait=3600)(lambda: "loaded")
+        function = cache.cached(key="k", ttl=None, timeout=60, lease=600, max_wait=3600)(lambda: "loaded")
         monkeypatch.setattr(BlockingPool, "ask", ask_and_fail)
         if isinstance(error, TimedOut):
             monkeypatch.setattr(exchanges, "_should_repeat", lambda *_, **__: True)

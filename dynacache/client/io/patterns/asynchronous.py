@@ -32,7 +32,7 @@ from dynacache.client.patterns.cache_aside import KeyT, batch_of
 from dynacache.client.patterns.decorator import Driver, Start
 from dynacache.client.patterns.loading.load import MISSING, checked_load, load_steps
 from dynacache.client.patterns.loading.near_hits import peek
-from dynacache.client.patterns.loading.policy import LoadOptions, Policy, warn_of_options
+from dynacache.client.patterns.loading.policy import LoadOptions, Policy
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Runtime, Shielded, Sleep, Steps
 from dynacache.entropy import wall_ms_now
@@ -185,7 +185,6 @@ def backed_by(
     ``write_behind`` is given. A `Store` is called in worker threads.
     """
     policy = Policy(**options)
-    warn_of_options(options)
     return AsyncBackedCache(self, store, prefix, write_behind, policy)
 
 

@@ -38,7 +38,7 @@ from dynacache.client.patterns.loading.lifecycle import (
 from dynacache.client.patterns.loading.local_loads import LocalLoad
 from dynacache.client.patterns.loading.lookups import MISSING as MISSING
 from dynacache.client.patterns.loading.lookups import Found, Lookup, fresh_result, max_wait_s, read_of
-from dynacache.client.patterns.loading.policy import Policy, warn_of_options
+from dynacache.client.patterns.loading.policy import Policy
 from dynacache.client.patterns.results.codec import (
     Encoded,
     decode_result,
@@ -73,7 +73,6 @@ def checked_load(loader: object, tags: Iterable[Key], options: Mapping[str, Any]
         policy = Policy(**options) if callable(options.get("ttl")) else _shared_policy(**options)
     except TypeError:  # an unhashable option: let the check name it
         policy = Policy(**options)
-    warn_of_options(options)
     return policy, () if tags == () else tags_field(tags) or ()
 
 

@@ -1,8 +1,9 @@
 """The options of a load, and their checks."""
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from random import Random
+from types import EllipsisType
 from typing import Any, Final, Literal, TypedDict
 
 import attrs
@@ -14,7 +15,7 @@ from dynacache.client.patterns.loading.statistics import LoadStatistics
 from dynacache.client.patterns.results.entries import PENDING, recorded_freshness
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.serializers import Serializer, codec_of
-from dynacache.client.timeouts import warn_if_meant_as_ttl
+from dynacache.client.timeouts import LOAD_LIMIT_S, refuse_if_meant_as_ttl
 from dynacache.errors import InvalidRequest, LevelNotAvailable
 from dynacache.types import Level
 from dynacache.wire.messages import LEASE_LIMIT_MS
@@ -53,7 +54,10 @@ class LoadOptions(TypedDict, total=False):
     level: LevelName | None
     """The consistency level of the read and of the write."""
     timeout: Duration | None
-    """How long to wait for the cache before going on without it; not a TTL. The default is 1.5 seconds."""
+    """How long to wait for the cache before going on without it; not a TTL. The default is 1.5 seconds.
+
+    From 5 seconds on, ``ttl`` must be given too, if only as None.
+    """
     serializer: Serializer | Literal["json", "pickle"] | None
     """How to store these results, instead of the client's serializer."""
     strict: bool
@@ -89,19 +93,13 @@ def _checked_exceptions(given: object) -> tuple[type[Exception], ...]:
     return kinds
 
 
-def warn_of_options(options: Mapping[str, Any]) -> None:
-    """Warn of valid `LoadOptions` that are probably a mistake."""
-    if "timeout" in options and options.get("ttl") is None:
-        warn_if_meant_as_ttl(options["timeout"])
-
-
 class Policy:
     """Checked `LoadOptions`, and the counters of the calls that use them. Raises InvalidRequest."""
 
     def __init__(
         self,
         *,
-        ttl: Duration | Callable[[Any], Duration | None] | None = None,
+        ttl: Duration | Callable[[Any], Duration | None] | EllipsisType | None = ...,
         stale_while_revalidate: Duration = 0,
         stale_if_error: Duration = 0,
         stale_on: type[Exception] | tuple[type[Exception], ...] = Exception,
@@ -121,6 +119,10 @@ class Policy:
         if unknown:
             known = ", ".join([*LoadOptions.__annotations__, "tags (not for backed_by)"])
             raise InvalidRequest(f"unknown option {next(iter(unknown))!r:.80}; the options of a load are {known}")
+        self.timeout_s = optional_timeout_s(timeout)
+        if ttl is ...:
+            refuse_if_meant_as_ttl(timeout, LOAD_LIMIT_S)
+            ttl = None
         self._ttl_function = ttl if callable(ttl) else None
         self._ttl_s = None if ttl is None or callable(ttl) else _checked_ttl_s(ttl)
         self.stale_s = checked_seconds("stale_while_revalidate", stale_while_revalidate)
@@ -151,7 +153,6 @@ class Policy:
         if level_of(level) == Level.STRONG:
             raise LevelNotAvailable("level: a loaded value cannot be stored at level strong; use strict_quorum")
         self.level = level
-        self.timeout_s = optional_timeout_s(timeout)
         self.codec = None if serializer is None else codec_of(serializer)
         self.strict = checked_flag("strict", strict)
         self.uses_database = checked_flag("uses_database", uses_database)

@@ -177,7 +177,8 @@ def _written(write: Call[Written], condition: Mapping[str, Any]) -> Written:
 def _set(call: Invocation) -> Steps[Response]:
     key = call.arguments["key"]
     condition = write_condition(call.request.headers)
-    write = call.requests.set(**call.arguments, **condition, **call.options)
+    write = call.requests.set(**call.arguments, **condition, level=call.options["level"])
+    write.timeout_s = call.options["timeout"]
     write.put("flags", FLAG_METADATA)
     call.arguments.clear()  # a parsed value takes far more memory than the call's
     yield from call.run((write,))

@@ -52,7 +52,7 @@ def home(cache):
 def test_overlapping_loops_share_a_lazy_client(cache, run):
     loads = []
 
-    @cache.cached(key="price:{number}", timeout=60, lease=60, max_wait=60)
+    @cache.cached(key="price:{number}", ttl=None, timeout=60, lease=60, max_wait=60)
     async def price(number):
         loads.append(number)
         await anyio.sleep(0.01)
@@ -74,7 +74,7 @@ def test_overlapping_loops_share_a_lazy_client(cache, run):
 def test_a_loop_leaves_nothing_behind(cache, run):
     async def request(number):
         loops.add(asyncio.get_running_loop())
-        return await cache.get_or_load(f"k{number}", lambda: number, timeout=60)
+        return await cache.get_or_load(f"k{number}", lambda: number, ttl=None, timeout=60)
 
     loops = weakref.WeakSet()
     run(request, -1)
@@ -88,7 +88,7 @@ def test_a_loop_leaves_nothing_behind(cache, run):
 
 def test_a_write_does_not_overtake_one_that_another_loop_has_queued(cache, home):
     table = Table()
-    rows = cache.backed_by(table, prefix="row:", write_behind=dynacache.WriteBehind(delay=600), timeout=60)
+    rows = cache.backed_by(table, prefix="row:", write_behind=dynacache.WriteBehind(delay=600), ttl=None, timeout=60)
     home.call(rows.set, 1, "old")
     assert in_asyncio(rows.get, 1) == "old"
     in_asyncio(rows.set, 1, "new")

@@ -1,7 +1,6 @@
 """The guide's table of a result's states and a loader's endings, as two clients see it in virtual time."""
 
 import uuid
-import warnings
 
 import pytest
 
@@ -198,21 +197,21 @@ def test_refresh_refuses_arguments_without_a_key(clients):
         clients[0].cached(throw).refresh(object())
 
 
-def test_a_long_timeout_without_a_ttl_warns_at_the_callers_line():
+def test_a_long_timeout_without_a_ttl_is_refused():
     with dynacache.Client("memory://timeouts") as cache:
-        for store in (
-            cache.cached,
-            lambda **options: cache.get_or_load("a", list, **options),
-            lambda **options: cache.get_or_load_many(["b"], dict.fromkeys, **options),
-            lambda **options: cache.set("c", 1, **options),
-            lambda **options: cache.add("d", 1, **options),
-            lambda **options: cache.set_many({"e": 1}, **options),
+        for limit_s, store in (
+            (5, cache.cached),
+            (5, lambda **options: cache.get_or_load("a", list, **options)),
+            (5, lambda **options: cache.get_or_load_many(["b"], dict.fromkeys, **options)),
+            (30, lambda **options: cache.set("c", 1, **options)),
+            (30, lambda **options: cache.add("d", 1, **options)),
+            (30, lambda **options: cache.set_many({"e": 1}, **options)),
         ):
-            with warnings.catch_warnings(record=True, action="always", category=UserWarning) as caught:
-                store(timeout=50)
-                store(timeout=50, ttl=50)
-                store(timeout=20)
-            assert [(each.filename, "ttl=50" in str(each.message)) for each in caught] == [(__file__, True)]
-        with warnings.catch_warnings(record=True, action="error") as caught:
-            assert cache.set("c", 1, timeout="5m")
-        assert "ttl='5m'" in str(caught[0].message)
+            keys = set(cache.scan())
+            for timeout in (limit_s, "5m"):
+                with pytest.raises(dynacache.InvalidRequest, match=f"pass ttl={timeout!r}"):
+                    store(timeout=timeout)
+            assert set(cache.scan()) == keys
+            store(timeout=50, ttl=50)
+            store(timeout=limit_s - 1)
+        assert cache.get_or_load("f", list, timeout=50, ttl=None) == []
