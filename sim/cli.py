@@ -1,4 +1,4 @@
-"""The simulator's command line: `python -m sim` or `dynacache sim`.
+"""The simulator's command line. The help of `dynacache sim` is for users, and that of `python -m sim` for maintainers.
 
 The last line of a single run is ``seed K trace HEX held|violated|unknown``.
 """
@@ -26,14 +26,13 @@ from .faults.schedule import to_json
 from .faults.wording import counted, described, seconds
 from .play.command import register as register_play
 from .runner.coverage import SEEDS_ENOUGH, unreached
-from .runner.explain import register as register_explain
+from .runner.explain import explain
 from .runner.flags import Fixed
 from .runner.many import Summary, Tally, run_many
 from .runner.run import Result, Scenario, draw_scenario, run_scenario
-from .tools.planted.command import register as register_planted
-from .tools.ring.command import register as register_model
-from .tools.studies.command import register
-from .tools.studies.speed import register as register_speed
+from .tools.studies.command import capacity, membership, staleness
+from .tools.studies.large_cluster import scale
+from .tools.studies.speed import speed
 from .world import paths
 
 Output = Literal["table", "json"]
@@ -42,21 +41,7 @@ _EXIT_USAGE = 2
 """The same exit code as for an unknown verdict, because nothing was checked."""
 _SHOWN_LIMIT = 20
 
-app = cyclopts.App(
-    name="sim",
-    help="Show what network partitions and other faults do to a cluster's clients, in virtual time.\n\n"
-    "Begin with: dynacache sim play split-brain",
-    version_flags=[],
-)
-register_play(app)
-register(app)
-register_planted(app)
-register_model(app)
-register_explain(app)
-register_speed(app)
 
-
-@app.default
 def one(
     *words: Annotated[str, cyclopts.Parameter(show=False, allow_leading_hyphen=True)],
     seed: Annotated[
@@ -95,7 +80,6 @@ def one(
     return _EXIT[result.verdict]
 
 
-@app.command(name="run")
 def many(
     *,
     seeds: Annotated[int, cyclopts.Parameter(help="Number of seeds.")],
@@ -127,8 +111,8 @@ def many(
         task = bar.add_task("seeds", total=seeds, speed="")
 
         def progress(tally: Tally, summary: Summary) -> None:
-            speed = f"{tally.seeds / tally.real_s:.1f} seeds/s {tally.virtual_s / tally.real_s:.0f} virtual s/s"
-            bar.update(task, advance=1, speed=speed)
+            rate = f"{tally.seeds / tally.real_s:.1f} seeds/s {tally.virtual_s / tally.real_s:.0f} virtual s/s"
+            bar.update(task, advance=1, speed=rate)
             if summary.verdict != "held" and output == "table" and len(tally.failures) <= _SHOWN_LIMIT:
                 bar.console.print(_failure_line(summary), highlight=False, markup=False)
 
@@ -154,16 +138,32 @@ def many(
     return _EXIT["unknown" if verdicts["unknown"] or not is_complete else "held"]
 
 
-def _arrange_help() -> None:
-    """List the users' commands first."""
-    users = cyclopts.Group.create_ordered("Scenarios")
-    maintainers = cyclopts.Group.create_ordered("For the maintainers of dynacache")
-    for name in app:
-        app[name].group = users if name in ("play", "example", "--help", "-h") else maintainers
-    app.group_parameters = cyclopts.Group.create_ordered("Options of a single seed, for the maintainers")
+def _build_app(*, lists_maintainers_tools: bool) -> cyclopts.App:
+    built = cyclopts.App(
+        name="sim",
+        help="Show what network partitions and other faults do to a cluster's clients, in virtual time.\n\n"
+        "Begin with: dynacache sim play split-brain",
+        version_flags=[],
+    )
+    scenarios = cyclopts.Group.create_ordered("Scenarios")
+    register_play(built)
+    for name in built:
+        built[name].group = scenarios
+
+    estimates = cyclopts.Group.create_ordered("Estimates")
+    for estimate in (capacity, membership, staleness):
+        built.command(estimate, group=estimates)
+
+    tools = cyclopts.Group.create_ordered("For the maintainers of dynacache", show=lists_maintainers_tools)
+    for name, tool in {"run": many, "explain": explain, "scale": scale, "speed": speed}.items():
+        built.command(tool, name=name, group=tools)
+    built.default(one)
+    built.group_parameters = cyclopts.Group.create_ordered("Options of a single seed", show=lists_maintainers_tools)
+    return built
 
 
-_arrange_help()
+app = _build_app(lists_maintainers_tools=False)
+"""`dynacache sim`. It also runs the commands that it does not list, so that anyone can replay a seed."""
 
 
 def _run_directed(scenarios: Sequence[Directed], tally: Tally) -> Counter[str]:
@@ -179,9 +179,14 @@ def _run_directed(scenarios: Sequence[Directed], tally: Tally) -> Counter[str]:
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """Run the command line and exit. A usage error prints one line and exits with 2."""
+    """Run `python -m sim` and exit."""
+    run_command(_build_app(lists_maintainers_tools=True), arguments)
+
+
+def run_command(command: cyclopts.App, arguments: Sequence[str] | None = None) -> None:
+    """Run a command line and exit. A usage error prints one line and exits with 2."""
     try:
-        code = app(arguments, exit_on_error=False, print_error=False, result_action="return_value")
+        code = command(arguments, exit_on_error=False, print_error=False, result_action="return_value")
     except (cyclopts.CycloptsError, DynacacheError, ValueError) as error:
         sys.stderr.write(f"sim: {' '.join(str(error).split())} (see --help)\n")
         code = _EXIT_USAGE

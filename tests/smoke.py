@@ -43,7 +43,7 @@ LEFT_OUT = (
     "tests/client/test_documented_urls.py",
     "tests/public_names/",
     "tests/sim/play/test_counts.py",
-    "tests/sim/tools/ring/",
+    "tests/sim/ring_model/",
     "tests/sim/runner/",
     "tests/sim/tools/studies/",
     "tests/sim/test_cli.py",

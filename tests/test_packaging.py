@@ -5,6 +5,7 @@ The wheel is built for real and run from another folder, with nothing of this ch
 
 import compileall
 import os
+import re
 import zipfile
 from importlib.metadata import version
 from pathlib import Path
@@ -36,6 +37,12 @@ def test_the_wheel_carries_the_whole_simulator(installed: Path) -> None:
     assert modules(installed / "dynacache/simulator") == modules(ROOT / "sim")
     carried = installed / "dynacache/simulator/__init__.py"
     assert carried.read_bytes() == (ROOT / "sim/__init__.py").read_bytes()
+
+
+def test_the_help_of_the_simulator_lists_only_what_users_run(installed: Path, tmp_path: Path) -> None:
+    ran = ran_elsewhere(installed, tmp_path, "-m", "dynacache", "sim", "--help")
+    listed = set(re.findall(r"^│ ([\w-]+)", ran.stdout, re.MULTILINE))
+    assert listed == {"play", "example", "capacity", "membership", "staleness"}
 
 
 def test_the_wheel_carries_the_dashboard(installed: Path) -> None:

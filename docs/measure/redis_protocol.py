@@ -5,9 +5,9 @@ import operator
 from collections.abc import Callable
 from functools import partial
 
+from docs.measure.redis_benchmark import run_redis_benchmark
 from dynacache.bench.application_calls import WRITES_PER_NEW_KEY
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.redis_benchmark import run_redis_benchmark
 from dynacache.bench.rounds import OURS, run_rounds
 from dynacache.bench.systems import our_cluster, rivals
 

@@ -26,11 +26,6 @@ _STORE = cyclopts.Parameter(
 )
 
 
-def register(app: cyclopts.App) -> None:
-    """Add the command to the simulator's command line."""
-    app.command(explain)
-
-
 def explain(
     *,
     seed: Annotated[int, cyclopts.Parameter(help="A failing seed.")],

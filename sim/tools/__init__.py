@@ -1,1 +1,1 @@
-"""Tools for maintainers: planted bugs, the model of ring changes, and studies of scale and cost."""
+"""Tools that are built on the simulator."""

@@ -4,7 +4,6 @@ import attrs
 import pytest
 
 from dynacache.bench.capacity.run import nodes_for
-from dynacache.bench.expiry import lateness_of
 from dynacache.bench.load.job import Outcome
 from dynacache.bench.report import Target, table, with_targets
 from dynacache.bench.rounds import Spread, ratio_of, run_rounds
@@ -52,7 +51,3 @@ def test_a_table_has_a_column_for_every_field():
 def test_capacity_leaves_room_for_skew_and_one_failure():
     assert nodes_for(100_000, 56.0) == 13  # 5.6 cores x 1.25 / 0.6 = 11.7
     assert nodes_for(1, 56.0) == 4
-
-
-def test_lateness_is_the_age_of_the_oldest_expired_entry():
-    assert lateness_of([(-1.0, 100), (6.5, 50), (30.0, 0)], 100) == 1.5

@@ -14,7 +14,7 @@ from dynacache.versioning.kernel import BLIND, EXPIRED, TOMBSTONE
 from dynacache.versioning.records import last_write_wins
 from sim.checkers.case import Case
 from sim.directed.script import Script
-from sim.tools.planted.bug import Bug, Patch
+from tests.sim.planted.bug import Bug, Patch
 
 
 def _bug(name: str, invariant: str, owner: Any, method: str, wrap: Callable[[Any], Any]) -> Bug:

@@ -115,8 +115,11 @@ def test_a_newcomer_is_pointed_to_play(arguments: tuple[str, ...], capsys: pytes
 
 
 def test_the_help_lists_the_commands_of_maintainers_apart(capsys: pytest.CaptureFixture[str]) -> None:
-    users, _, maintainers = _run(capsys, "--help")[1].partition("For the maintainers")
-    assert ("example" in users, "planted" in users, "planted" in maintainers) == (True, False, True)
+    with pytest.raises(SystemExit, match="0"):
+        main(["--help"])
+    users, _, maintainers = capsys.readouterr().out.partition("For the maintainers")
+    assert ("example" in users, "explain" in users, "explain" in maintainers) == (True, False, True)
+    assert "--seed" in maintainers
 
 
 def test_any_option_can_be_set(capsys: pytest.CaptureFixture[str]) -> None:

@@ -13,7 +13,7 @@ Partitions of a replication factor that is new in this table are treated as if t
 may have for other nodes. They also count as gained if the node was only in New, or started empty after the factor was
 created and so may have lost acknowledged writes.
 
-In the model (``sim.tools.ring``), omitting any of these rules makes a quorum read miss an acknowledged write.
+In the model (``tests.sim.ring_model``), omitting any of these rules makes a quorum read miss an acknowledged write.
 """
 
 import attrs

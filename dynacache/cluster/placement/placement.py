@@ -6,7 +6,7 @@ Old   NORMAL           LEAVING RETIRING REMOVING   read by nodes that do not kno
     Read  NORMAL  SETTLING LEAVING                     read now
     New   NORMAL  JOINING SETTLING                     the owners after the change
 
-They are equal unless the ring is changing. A write needs a quorum in each. In the model (``sim.tools.ring``), omitting
+They are equal unless the ring is changing. A write needs a quorum in each. In ``tests.sim.ring_model``, omitting
 any of these rules makes a quorum read miss an acknowledged write.
 
 The cluster's replication factor uses partitions 0 to Q - 1. Each other factor f uses Q more from ``f * Q`` on, with the

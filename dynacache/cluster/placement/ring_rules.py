@@ -5,8 +5,8 @@ or condemned), which moves no reads. It proceeds once a majority of the voters h
 no conflicting change. Two majorities share a voter, whose table only grows, so the later change has seen the earlier
 one.
 
-Gossip alone is not enough. Concurrent joins and removals break quorum reads in the model (``sim.tools.ring``, mutation
-``no_claims``), and a minority could remove the majority.
+Gossip alone is not enough. Concurrent joins and removals break quorum reads in the model (``tests.sim.ring_model``,
+mutation ``no_claims``), and a minority could remove the majority.
 """
 
 from collections.abc import Collection, Iterable

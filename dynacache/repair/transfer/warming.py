@@ -15,7 +15,7 @@ transfer or was refused. There are three endings:
 An unreachable owner is awaited until it leaves the table, because it may have the only other replica of a write or
 delete. A stale replica is awaited while a complete one exists, because it may hold deleted values until it catches up.
 
-``sim.tools.ring`` models these rules. Too few sources, the wrong source or no fence each let a quorum read miss a
+``tests.sim.ring_model`` models these rules. Too few sources, the wrong source or no fence each let a quorum read miss a
 write.
 """
 

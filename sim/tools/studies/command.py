@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Annotated, Any, Literal
 
 import attrs
-import cyclopts
 from cyclopts import Parameter
 from rich.box import SIMPLE_HEAD
 from rich.console import Console
@@ -21,7 +20,6 @@ from dynacache.types import Level
 from . import capacity as capacity_model
 from . import membership_scale, operation_costs, staleness_check
 from . import staleness as staleness_model
-from .large_cluster import scale
 from .staleness_plot import plot as plot_png
 
 _Output = Literal["table", "json"]
@@ -38,12 +36,6 @@ PAPERS: tuple[tuple[str, str, str], ...] = (
     ("false deaths", "50 to 100 times fewer than SWIM's", "Lifeguard, section V; compare with --plain"),
 )
 """What the papers report: figure, value, where and what differs."""
-
-
-def register(app: cyclopts.App) -> None:
-    """Add the commands to an application."""
-    for command in (membership, capacity, staleness, scale):
-        app.command(command)
 
 
 def membership(

@@ -54,11 +54,6 @@ class Speed:
         return self.virtual_s / max(1e-9, self.cpu_s)
 
 
-def register(app: cyclopts.App) -> None:
-    """Add the command to the simulator's command line."""
-    app.command(speed)
-
-
 def speed(
     *,
     nodes: Annotated[int, cyclopts.Parameter(help="Number of nodes.")] = 5,

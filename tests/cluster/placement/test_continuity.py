@@ -12,8 +12,8 @@ from dynacache.cluster.placement.continuity import gained
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.rendezvous import distance
 from dynacache.cluster.placement.table import MemberState, MemberTable
-from sim.tools.ring import table as model
 from tests.cluster.placement.strategies import cluster, entry
+from tests.sim.ring_model import table as model
 
 FOUR = cluster(4)
 S = MemberState

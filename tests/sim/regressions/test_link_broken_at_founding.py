@@ -12,9 +12,9 @@ from sim.directed.script import Script
 from sim.faults.draw import STARTUP_S
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario, run_scenario
-from sim.tools.planted.bug import Bug, Patch, active
 from sim.world.heap import START_S
 from sim.world.world import World
+from tests.sim.planted.bug import Bug, Patch, active
 
 RACES = 12
 

@@ -9,8 +9,8 @@ from dynacache.errors import InvalidOption
 from sim.runner.explain import explain, folder_of, store_in
 from sim.runner.regressions import loads
 from sim.runner.run import Scenario, run_scenario
-from sim.tools.planted.bug import active
-from sim.tools.planted.catalogue import BUGS
+from tests.sim.planted.bug import active
+from tests.sim.planted.catalogue import BUGS
 
 BUG = BUGS["hint dropped silently"]
 

@@ -11,8 +11,8 @@ from sim.options import Options
 from sim.recording.history import OperationKind
 from sim.runner.regressions import Regression, dumps, file_name, loads
 from sim.runner.run import Scenario, draw_scenario, run_scenario
-from sim.tools.planted.bug import active
 from sim.workload.operations import Operation
+from tests.sim.planted.bug import active
 from tests.sim.restored import RESTORED
 
 FOLDER = Path(__file__).parents[1] / "regressions"

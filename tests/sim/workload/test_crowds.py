@@ -5,9 +5,9 @@ import pytest
 from sim.directed.crowds import crowd_at_a_slow_node
 from sim.runner.run import run_scenario
 from sim.scenario.drawn_options import draw
-from sim.tools.planted.bug import active
-from sim.tools.planted.catalogue import BUGS
 from sim.world.admitting import PACED
+from tests.sim.planted.bug import active
+from tests.sim.planted.catalogue import BUGS
 
 
 @pytest.mark.slow

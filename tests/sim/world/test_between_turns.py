@@ -4,8 +4,8 @@ import pytest
 
 from sim.directed.promotions import steady
 from sim.runner.run import draw_scenario, run_scenario
-from sim.tools.planted.pure import call_in_pure_build
 from sim.world.paths import ADDITIONS, DIRECT_ADDITIONS, DIRECT_SETS, RELAYED_GETS, SETS, summary
+from tests.sim.planted.pure import call_in_pure_build
 
 
 @pytest.mark.parametrize(("direct_writes", "compiled_loop"), [(True, True), (True, False), (False, True)])

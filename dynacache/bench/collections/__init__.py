@@ -1,1 +1,0 @@
-"""Speed, wire size and memory use of the collection types, compared with Redis."""

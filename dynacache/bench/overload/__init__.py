@@ -1,1 +1,0 @@
-"""`dynacache bench --overload`: a spike of writes, beside Redis."""

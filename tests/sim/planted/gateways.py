@@ -1,0 +1,161 @@
+"""Planted bugs that only Redis and HTTP clients meet."""
+
+from collections.abc import Callable, Generator
+from typing import Any
+
+import attrs
+
+from dynacache.coordinator.request.routing import Router
+from dynacache.coordinator.transaction.transaction import Transaction
+from dynacache.events import HTTP_ROUTING, RoutingPolicy
+from dynacache.redis.client import Client
+from dynacache.redis.commands import lists, transactions
+from dynacache.redis.pins import Pins
+from dynacache.redis.session import Session
+from dynacache.types import Level
+from sim.directed.script import Script
+from sim.faults.draw import node_names
+from sim.runner.run import Scenario
+from sim.scenario.draws import Draws
+from sim.workload import pause_races, redis
+from tests.sim.planted.bug import Bug, Patch
+
+
+def _never_lagging(original: Callable[..., Any]) -> Callable[..., Any]:
+    def load(self: Transaction, request: Any, only_reads: bool = False) -> Any:
+        cluster = self.context.cluster
+        is_lagging = cluster.is_lagging
+        cluster.is_lagging = is_lagging and not only_reads
+        try:
+            return original(self, request, only_reads)
+        finally:
+            cluster.is_lagging = is_lagging
+
+    return load
+
+
+def _reads_after_a_pause() -> Scenario:
+    script = Script.of(redis_per_s=1.0, pause_races=True, fault_kinds=("pause",))
+    draws = Draws(script.options.seed)
+    script.operations += pause_races.draw(script.options, draws)
+    script.faults += pause_races.faults(script.options, draws)
+    return script.scenario()
+
+
+def _increments_read_back() -> Scenario:
+    """Through each node in turn, a client reads a counter right after its increment, which the first owner applies."""
+    script = Script.of(redis_per_s=1.0, nodes=5, replication_factor=5)
+    rounds = [["", [["INCR", "v:n"]]], ["", [["GET", "v:n"]]]] * 8
+    for turn, node in enumerate(6 * node_names(script.options), 1):
+        script.operations.append(redis.operation(turn * redis.NUMBERS_EACH, turn / 5, 0, 1, rounds, node))
+    return script.scenario()
+
+
+def _as_any_client(original: Callable[..., None]) -> Callable[..., None]:
+    def connected(self: Router, connection: int, policy: RoutingPolicy) -> None:
+        if policy is not HTTP_ROUTING:
+            original(self, connection, policy)
+
+    return connected
+
+
+def _through_a_load_balancer() -> Scenario:
+    script = Script.of(http_clients=1)
+    for turn in range(60):
+        script.set(0.5 + turn / 20, level=Level.ONE.value, read_at=1 + turn % 2)
+        script.operations[-1] = attrs.evolve(script.operations[-1], number=100 + 2 * turn)
+    return script.scenario()
+
+
+def _in_order(original: Callable[..., Any]) -> Callable[..., Any]:
+    def run_isolated(client: Client, commands: Any, keys: Any, watched: Any) -> Any:
+        return transactions._run_in_order(client, commands)
+
+    return run_isolated
+
+
+def _at_rest() -> Scenario:
+    """The transactions that end every run with Redis clients are enough."""
+    return Script.of(redis_per_s=1.0).scenario()
+
+
+def _drops_the_element(original: Callable[..., Any]) -> Callable[..., Any]:
+    def hand_over(add: Any, put_back: Any) -> Generator[Any, Any, None]:
+        yield from ()
+
+    return hand_over
+
+
+def _keeps_the_element(original: Callable[..., Any]) -> Callable[..., Any]:
+    def hand_over(add: Any, put_back: Any) -> Generator[Any, Any, None]:
+        yield add
+        yield put_back
+
+    return hand_over
+
+
+def _one_move() -> Scenario:
+    script = Script.of(redis_per_s=1.0)
+    commands = [["RPUSH", "j:new", "job"], ["LMOVE", "j:new", "j:taken", "LEFT", "RIGHT"]]
+    script.operations.append(redis.operation(100, 0.5, 0, 1, [["", commands]]))
+    return script.scenario()
+
+
+def _without_timer(original: Callable[..., None]) -> Callable[..., None]:
+    def run_scripts(self: Session, now_s: float) -> None:
+        original(self, now_s)
+        if self.is_blocked:
+            self.due_s = now_s + 3600.0
+
+    return run_scripts
+
+
+def _blocked_in_vain() -> Scenario:
+    script = Script.of(redis_per_s=1.0)
+    script.operations.append(redis.operation(100, 0.5, 0, 1, [["", [["BLPOP", "q:new", "0.2"]]]]))
+    return script.scenario(5.0)
+
+
+def _has_redis(scenario: Scenario) -> bool:
+    return bool(scenario.options.redis_per_s)
+
+
+BUGS = (
+    Bug(
+        "a lagging node answers a transaction alone", "I21",
+        "after a pause, a MULTI, MGET or batch that only reads is answered from the node's own replica",
+        (Patch(Transaction, "load", _never_lagging),), _reads_after_a_pause,
+    ),
+    Bug(
+        "no key is pinned", "I21",
+        "a node answers a Redis client from its own replica, although it has just forwarded a write of that key",
+        (Patch(Pins, "has", lambda original: lambda self, key: False),), _increments_read_back, _has_redis,
+    ),
+    Bug(
+        "HTTP requests are not routed", "I21",
+        "any owner answers an HTTP client from its own replica",
+        (Patch(Router, "connected", _as_any_client),), _through_a_load_balancer,
+        lambda scenario: scenario.options.http_clients > 0,
+    ),
+    Bug(
+        "EXEC is not isolated", "I25",
+        "the commands of a MULTI run one by one, and WATCH is ignored",
+        (Patch(transactions, "_run_isolated", _in_order),), _at_rest, _has_redis,
+    ),
+    Bug(
+        "a move loses its element", "I26",
+        "an LMOVE pops and does not push",
+        (Patch(lists, "hand_over", _drops_the_element),), _one_move, _has_redis,
+    ),
+    Bug(
+        "a move keeps its element", "I26",
+        "an LMOVE puts the element back although its push has succeeded",
+        (Patch(lists, "hand_over", _keeps_the_element),), _one_move, _has_redis,
+    ),
+    Bug(
+        "a blocked client is never woken", "I26",
+        "a blocking pop does not end at its timeout",
+        (Patch(Session, "_run_scripts", _without_timer),), _blocked_in_vain, _has_redis,
+    ),
+)  # fmt: skip
+"""Bugs in the Redis sessions and in the routing rules of the gateways."""
