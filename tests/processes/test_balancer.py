@@ -3,11 +3,15 @@
 import contextlib
 import http.client
 import http.server
+import math
+import os
 import re
 import shutil
 import socket
 import subprocess
+import sys
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -114,6 +118,17 @@ def is_open(connection):
     return False
 
 
+def keepalive_timers_s():
+    """Return the time until the next probe of each connection that has keepalives, by its local and remote port."""
+    timers = {}
+    for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
+        _, local, remote, _, _, timer, *_ = line.split()
+        kind, ticks = timer.split(":")
+        if kind == "02":
+            timers[int(local[-4:], 16), int(remote[-4:], 16)] = int(ticks, 16) / os.sysconf("SC_CLK_TCK")
+    return timers
+
+
 @pytest.fixture
 def haproxy(missing):
     return shutil.which("haproxy") or missing("haproxy", "HAProxy is not installed (Debian: apt-get install haproxy)")
@@ -154,8 +169,22 @@ def test_connections_leave_the_zone_only_while_it_is_down(site):
         assert worker_of(pooled) == remote, "another zone's return closes nothing"
 
         site.start("m1")
-        until(lambda: not is_open(pooled), 30, "the pooled connection is closed", 0.1)
-    assert site.reached() <= site.names("m1")
+        until(lambda: site.reached() == site.names("m1"), 30, "new connections return to the zone")
+        assert worker_of(pooled) == remote, "a command may be in flight, so only the node may close it"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_both_ends_of_an_idle_connection_are_probed_within_seconds(site):
+    """The system's default is two hours, during which a subscriber of a dead host would hear nothing."""
+    with contextlib.closing(site.connect()) as idle:
+        worker_port = site.ports[worker_of(idle)]
+
+        def are_probed():
+            timers = keepalive_timers_s()
+            ends = [(site.port, idle.sock.getsockname()[1]), *(pair for pair in timers if pair[1] == worker_port)]
+            return len(ends) > 1 and all(timers.get(pair, math.inf) <= 15 for pair in ends)
+
+        until(are_probed, 10, "keepalive timers run")
 
 
 def test_the_native_port_leads_to_every_running_worker(site):
