@@ -13,7 +13,7 @@ from dynacache.backup.cluster import Cluster
 from dynacache.backup.core.restoring import DELETED, EXPIRED, INVALIDATED, KEPT, RESTORED, UNSURE
 from dynacache.backup.format import DamagedBackup, Manifest
 from dynacache.backup.loader import REFUSED, Loader
-from dynacache.backup.redis_source import Destination, RedisSource
+from dynacache.backup.redis_source import GONE, Destination, RedisSource
 from dynacache.backup.restore import Restore
 from dynacache.backup.targets import open_target
 from dynacache.backup.tokens import restore_tokens
@@ -226,8 +226,8 @@ def import_redis(
     """Copy the keys of a Redis server into the cluster, with their types and TTLs.
 
     Database 0 goes to the default namespace, and database N to the namespace N. Redis is only read. Streams,
-    HyperLogLogs, module types and oversized keys are skipped and counted. Exits with 1 if the cluster refused keys or
-    has no room for them.
+    HyperLogLogs, module types, hashes with field TTLs and oversized keys are skipped and counted. Exits with 1 if there
+    are any, or if the cluster refused keys or has no room for them.
 
     Parameters
     ----------
@@ -235,7 +235,7 @@ def import_redis(
         A redis://, rediss:// or unix:// URL. Without a database number, all databases are copied. The password may
         also be in REDISCLI_AUTH.
     namespace
-        Copy one database into this namespace instead, . for the default one.
+        Copy one database into this namespace instead, . for the default one. Required for a Redis Cluster.
     pattern
         Copy only keys that match this glob pattern.
     overwrite
@@ -246,6 +246,11 @@ def import_redis(
     sizes = redis.sizes()
     if into is not None and len(sizes) > 1:
         raise InvalidOption(f"--namespace: Redis has keys in the databases {sorted(sizes)}; name one in the URL")
+    if into is None and redis.is_cluster:
+        raise InvalidOption(
+            "--namespace: the source is a Redis Cluster; pass --namespace cluster for clients of the cluster port, or"
+            " --namespace . for the default namespace"
+        )
     loader = Loader(Cluster(context.client), overwrite)
     total = None if pattern else sum(sizes.values())
     with _counted_on_failure(loader), progress_bar("Importing", "keys", total) as bar:
@@ -261,7 +266,9 @@ def import_redis(
         notes.append(f"skipped {count}: {reason}, such as '{format_key(redis.examples[reason][:60])}'")
     record = {"imported": outcomes[RESTORED], "skipped": skipped, "databases": sorted(sizes)}
     text = f"imported {plural(outcomes[RESTORED], 'key')}, skipped {sum(skipped.values())}"
-    return _loaded(loader, record, text, notes, redis.warnings, [])
+    left = redis.skipped.total() - redis.skipped[GONE]
+    failures = [f"{plural(left, 'key')} could not be converted; --pattern limits the import to the others"]
+    return _loaded(loader, record, text, notes, redis.warnings, failures if left else [])
 
 
 def _namespace(text: str) -> str:

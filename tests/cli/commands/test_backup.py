@@ -202,8 +202,9 @@ def test_import_copies_keys_types_and_ttls_and_counts_the_rest(command, clusters
         fill_redis(source)
     empty(clusters[1])
     cache.set("key:0", "ours")
-    result = command("import", url, *options)
+    result = command("import", url, *options, code=1)
     assert (result["imported"], result["databases"]) == (1_209, [0, 3])
+    assert "5 keys could not be converted" in result["stderr"]
     assert result["skipped"] == {
         "kept": 1,
         "key is empty or longer than 1024 bytes": 2,
@@ -264,7 +265,18 @@ def test_import_treats_every_spelling_of_a_url_alike(command, clusters, redis_po
         assert "source: expected" in command("import", url, *options, code=2)["stderr"]
     with redis.Redis.from_url(server) as source:
         source.execute_command("ACL", "SETUSER", "default", "-info")
-    assert "only database 0 was copied" in command("import", server, *options)["stderr"]
+    assert "Redis refuses INFO" in command("import", server, *options, code=2)["stderr"]
+    assert command("import", f"{server}/3", "--overwrite", *options)["imported"] == 3
+
+
+def test_the_import_of_a_redis_cluster_needs_a_namespace(command, clusters, redis_server_path, tmp_path):
+    port, bus_port = free_ports(2)
+    words = f"--bind {HOST} --port {port} --cluster-enabled yes --cluster-port {bus_port}".split()
+    with running([redis_server_path, *words], tmp_path / "redis.log", cwd=tmp_path):
+        until(lambda: listens(port), 30, "Redis listens")
+        arguments = ("import", f"{HOST}:{port}", *clusters[1].options)
+        assert "pass --namespace cluster" in command(*arguments, code=2)["stderr"]
+        assert "import each of its primaries" in command(*arguments, "-n", "cluster")["stderr"]
 
 
 def test_a_cluster_that_is_too_small_says_so(command, redis_port, tmp_path):

@@ -1,0 +1,65 @@
+"""What an import makes of hash fields with TTLs. The Redis of the other tests is too old to have them."""
+
+import contextlib
+
+import pytest
+from redis import ResponseError
+
+from dynacache.backup.core.entries import unpack_entry
+from dynacache.backup.redis_source import GONE, Destination, RedisSource
+
+
+class FakeRedis:
+    """A server with one hash of two fields, and its own pipeline."""
+
+    def __init__(self, field_ttls):
+        self.field_ttls = field_ttls
+        self.replies = []
+
+    def scan(self, *_, **__):
+        return 0, [b"session"]
+
+    def pipeline(self, transaction):
+        return self
+
+    def queue(self, reply):
+        self.replies.append(reply)
+        return self
+
+    def type(self, _):
+        return self.queue(b"hash")
+
+    def memory_usage(self, _):
+        return self.queue(100)
+
+    def hgetall(self, _):
+        return self.queue({b"user": b"7", b"code": b"1234"})
+
+    def pttl(self, _):
+        return self.queue(-1)
+
+    def execute_command(self, *words):
+        assert words == ("HPTTL", b"session", "FIELDS", 2, b"user", b"code")
+        return self.queue(self.field_ttls)
+
+    def execute(self, raise_on_error):
+        replies, self.replies = self.replies, []
+        return replies
+
+
+@pytest.mark.parametrize(
+    ("field_ttls", "sizes", "skipped"),
+    [
+        ([-1, -1], [2], {}),
+        (ResponseError("unknown command 'HPTTL'"), [2], {}),
+        ([-1, 60_000], [], {"unsupported TTLs of hash fields": 1}),
+        ([-1, -2], [1], {}),
+        ([-2, -2], [], {GONE: 1}),
+    ],
+)
+def test_no_field_outlives_its_ttl(monkeypatch, field_ttls, sizes, skipped):
+    monkeypatch.setattr(RedisSource, "_connected", lambda *_: contextlib.nullcontext(FakeRedis(field_ttls)))
+    source = RedisSource("redis://localhost")
+    items = source.items(0, Destination("", 0, False, lambda: 0), lambda _: None)
+    assert [len(unpack_entry(item.entry).members) for item in items] == sizes
+    assert source.skipped == skipped
