@@ -7,16 +7,18 @@ other namespace has its own, in which it is database 0.
 import re
 from typing import Final, NamedTuple
 
+from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, ZERO, qualify
 from dynacache.types import KeyChange
 
 SETTING: Final = "notify_keyspace_events"
 FLAGS: Final = "Ag$lshzxeKEtmdn"
-"""The letters that Redis accepts. Those of events that are never sent have no effect."""
+"""The letters that Redis accepts."""
 CHANNEL_PREFIX: Final = b"__key"
 
-_CLASSES: Final = "g$lshzxetd"
+_SENT_CLASSES: Final = "gxe"
 """What ``A`` stands for."""
+_SUPPORTED: Final = f"A{_SENT_CLASSES}KE"
 _NUMBERED: Final = frozenset(map(str, range(16)))
 _CHANNEL: Final = re.compile(rb"__key(?P<kind>space|event)@(?P<database>[0-9]|1[0-5])__:")
 
@@ -45,12 +47,21 @@ def are_flags(text: object) -> bool:
     return isinstance(text, str) and not text.strip(FLAGS)
 
 
+def refuse_unsent(flags: str) -> None:
+    """Raise InvalidRequest if valid flags ask for a class of events that is never sent."""
+    if unsent := "".join(flag for flag in FLAGS if flag in flags and flag not in _SUPPORTED):
+        raise InvalidRequest(
+            f"{SETTING}: got the classes {unsent}, expected some of the letters {_SUPPORTED}: only del, expired and"
+            " evicted are sent"
+        )
+
+
 def normalized(flags: str) -> str:
-    """Return valid flags as ``CONFIG GET`` reports them."""
+    """Return valid flags as ``CONFIG GET`` reports them. Stored settings can have classes that are never sent."""
     given = set(flags)
-    if "A" in given or given.issuperset(_CLASSES):
-        given = given.difference(_CLASSES) | {"A"}
-    return "".join(flag for flag in f"A{_CLASSES}nKEm" if flag in given)
+    if "A" in given:
+        given -= set(_SENT_CLASSES)
+    return "".join(flag for flag in _SUPPORTED if flag in given)
 
 
 def notifying_namespace(namespace: str) -> str:

@@ -15,7 +15,7 @@ import msgpack
 
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import FACTOR_LIMIT, layout_of
-from dynacache.namespaces.notifications import FLAGS, are_flags, normalized
+from dynacache.namespaces.notifications import FLAGS, SETTING, are_flags, normalized, refuse_unsent
 
 GROUPS_LIMIT: Final = 64
 """The most namespaces with their own eviction policy or memory share (see `storage.eviction`)."""
@@ -164,7 +164,9 @@ class NamespaceSettings:
         for option in options:
             if option not in _NAMES:
                 raise InvalidRequest(f"option: got {option!r:.80}, expected one of {', '.join(_NAMES)}")
-        return attrs.evolve(self, **options)
+        settings = attrs.evolve(self, **options)
+        refuse_unsent(options.get(SETTING, ""))
+        return settings
 
     def to_map(self) -> dict[str, Any]:
         """Return every setting by name."""

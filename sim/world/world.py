@@ -225,7 +225,7 @@ class World:
         factor = factor_of(self.options, FIRST_NAMESPACE)
         partitioning = {"colocated": self.options.first_colocated, "slots": self.options.first_slotted}
         about = {"level": Level.ALL.value, "namespace": FIRST_NAMESPACE.encode()}
-        about["settings"] = {"replication_factor": factor} | {
+        about["settings"] = {"replication_factor": factor, "eviction": ""} | {
             name: True for name, is_on in partitioning.items() if is_on
         }
         numbers, layout = count(_FACTOR_OPERATION, -1), layout_of(factor, **partitioning)

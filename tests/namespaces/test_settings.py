@@ -59,6 +59,11 @@ def test_fields_of_a_later_release_travel_on() -> None:
     assert msgpack.unpackb(changed.to_value()) == {"colour": "blue", "default_ttl_ms": 5, "key_events": True}
 
 
+def test_stored_settings_keep_their_meaning() -> None:
+    settings = NamespaceSettings.from_value(msgpack.packb({"colocated": True, "notify_keyspace_events": "$xE"}))
+    assert (settings.eviction, settings.notify_keyspace_events) == ("", "xE")
+
+
 def test_the_defaults_travel_as_nothing() -> None:
     assert NamespaceSettings.from_value(b"") == DEFAULTS
     assert DEFAULTS.to_value() == msgpack.packb({})

@@ -103,6 +103,7 @@ def _config_set(client: Client, *words: bytes) -> Script[str]:
     flags = value.decode(errors="replace")
     if not notifications.are_flags(flags):
         raise CommandError(f"{_NOTIFY_REFUSED} - Invalid event class character. Use '{notifications.FLAGS}'.")
+    notifications.refuse_unsent(flags)
     arguments = {
         "name": notifications.notifying_namespace(client.namespace),
         "options": {notifications.SETTING: notifications.normalized(flags)},

@@ -67,7 +67,7 @@ def test_each_subscriber_gets_what_redis_sends(link, connect, redis_port, flags,
 
 def test_the_setting_equals_that_of_redis(link, redis_port):
     with Link(redis_port) as redis:
-        for words in (["Egx"], ["KEA"], ["xxE$mn"], ["g$lshzxetdK"], ["EqK"], [b"\xff"], ["E", "x"], [], [""]):
+        for words in (["Egx"], ["KEA"], ["xxE"], ["exgK"], ["gAE"], ["EqK"], [b"\xff"], ["E", "x"], [], [""]):
             commands = ["SELECT 2", [*SET_FLAGS, *words], GET_FLAGS, "SELECT 0", GET_FLAGS]
             assert link.pipeline(commands) == redis.pipeline(commands)
         commands = ["MULTI", [*SET_FLAGS, "Ex"], "EXEC", GET_FLAGS]
