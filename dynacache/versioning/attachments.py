@@ -86,7 +86,9 @@ def pack_tags(tags: object) -> bytes:
         shown = f"{len(tags)} of them" if isinstance(tags, list | tuple) else repr(tags)[:80]
         raise InvalidRequest(f"tags: got {shown}, expected a list of 1 to {TAGS_LIMIT} tags")
     for tag in tags:
-        if type(tag) is not bytes or not 0 < len(tag) <= TAG_LIMIT_BYTES:
+        if type(tag) is not bytes:
+            raise InvalidRequest(f"tag: expected bin, got {type(tag).__name__}")
+        if not 0 < len(tag) <= TAG_LIMIT_BYTES:
             raise InvalidRequest(f"tag: got {repr(tag)[:80]}, expected 1 to {TAG_LIMIT_BYTES} bytes")
     return join_tags(tags)
 

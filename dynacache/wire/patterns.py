@@ -15,7 +15,7 @@ from functools import lru_cache
 from itertools import chain
 from typing import Final, NamedTuple
 
-from dynacache.errors import InvalidRequest
+from dynacache.wire.fields import checked_bytes
 
 PATTERN_LIMIT_BYTES: Final = 1_024
 
@@ -40,9 +40,7 @@ class Literals(NamedTuple):
 
 def compile_pattern(pattern: object) -> Callable[[bytes], object]:
     """Return a function that tests a key. Raises InvalidRequest if the pattern is too long or not bytes."""
-    if type(pattern) is not bytes or not 0 < len(pattern) <= PATTERN_LIMIT_BYTES:
-        raise InvalidRequest(f"pattern: got {_shown(pattern)}, expected 1 to {PATTERN_LIMIT_BYTES} bytes")
-    return _compiled(pattern)[0]
+    return _compiled(checked_bytes("pattern", pattern, 1, PATTERN_LIMIT_BYTES))[0]
 
 
 def match_cost(pattern: bytes) -> float:
@@ -168,7 +166,3 @@ def _set(pattern: bytes, place: int) -> tuple[int, int]:
         wanted |= (2 << max(low, high)) - (1 << min(low, high))
         place += 1
     return (wanted ^ _ALL_BYTES if inverted else wanted), place + 1
-
-
-def _shown(pattern: object) -> str:
-    return f"{len(pattern)} bytes" if isinstance(pattern, bytes) else repr(pattern)[:80]

@@ -71,7 +71,7 @@ def test_a_sliding_ttl_of_zero_is_refused() -> None:
 
 @pytest.mark.parametrize("tags", [None, b"tag", [], ["text"], [b""], [b"x" * 129], [b"%d" % n for n in range(65)]])
 def test_bad_tags_get_a_clear_error(tags: object) -> None:
-    with pytest.raises(InvalidRequest, match=r"tags?: got .*expected"):
+    with pytest.raises(InvalidRequest, match=r"tags?: (got .*expected|expected bin, got str)"):
         pack_tags(tags)
 
 

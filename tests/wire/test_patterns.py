@@ -83,7 +83,7 @@ def test_many_stars_do_not_backtrack_exponentially() -> None:
 
 @pytest.mark.parametrize("pattern", [b"", b"x" * (PATTERN_LIMIT_BYTES + 1), "text", None])
 def test_invalid_patterns_are_refused(pattern: object) -> None:
-    with pytest.raises(InvalidRequest, match="pattern: got"):
+    with pytest.raises(InvalidRequest, match=r"pattern: (got \d+ bytes|expected bin)"):
         compile_pattern(pattern)  # type: ignore[arg-type]
 
 

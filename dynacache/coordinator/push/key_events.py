@@ -14,6 +14,7 @@ from dynacache.errors import InvalidRequest
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import check_prefix, without_factor
 from dynacache.types import KeyChange
+from dynacache.wire.fields import checked_bytes
 from dynacache.wire.messages import KEY_LIMIT_BYTES, SUBSCRIBED
 from dynacache.wire.requests import RID_AT, fields_of
 
@@ -91,9 +92,9 @@ class KeyEvents(Subscriptions[Subscription]):
     def subscribe(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Serve SUBSCRIBE, which is idempotent. Raises ``InvalidRequest`` or ``Overloaded``."""
         prefix, changes, number = fields_of(message, allows_more=True)
-        if type(prefix) is not bytes or len(prefix) > KEY_LIMIT_BYTES or hops:
-            raise InvalidRequest(f"subscribe: prefix: got {prefix!r:.80}, expected at most {KEY_LIMIT_BYTES} bytes")
-        check_prefix(prefix)
+        if hops:
+            raise InvalidRequest("subscribe: got a forwarded request, expected one from a client of this node")
+        check_prefix(checked_bytes("subscribe: prefix", prefix, 0, KEY_LIMIT_BYTES))
         if type(changes) is not int or not 0 < changes <= _ALL_CHANGES:
             raise InvalidRequest(f"subscribe: changes: got {changes!r:.80}, expected 1 to {_ALL_CHANGES}")
         if number is None:

@@ -18,6 +18,7 @@ from dynacache.types import Level, WriteCondition
 from dynacache.versioning.attachments import pack_tags
 from dynacache.versioning.marks import parse_mark
 from dynacache.wire.dates import is_date
+from dynacache.wire.fields import checked_bytes
 from dynacache.wire.limits import key_too_long
 from dynacache.wire.messages import (
     CALL,
@@ -130,7 +131,7 @@ def parse(
     if type(key) is not bytes or not key or len(key) > (USER_KEY_LIMIT_BYTES if key[0] else KEY_LIMIT_BYTES):
         if type(key) is bytes and key and key[0]:  # one with a namespace is refused when its settings are looked up
             raise key_too_long(key)
-        raise InvalidRequest(f"key: got {_shown(key)}, expected 1 to {USER_KEY_LIMIT_BYTES} bytes")
+        checked_bytes("key", key, 1, USER_KEY_LIMIT_BYTES)  # raises
     fields = {}
     for (name, default), value in zip(names, options):  # noqa: B905 - hot path
         if value is not default and value is not None:
@@ -206,7 +207,7 @@ def _ttl(name: str, value: object) -> None:
 def _bytes(high: int) -> _Check:
     def check(name: str, value: object) -> None:
         if type(value) is not bytes or len(value) > high:
-            raise InvalidRequest(f"{name}: got {_shown(value)}, expected at most {high} bytes")
+            checked_bytes(name, value, 0, high)  # raises
 
     return check
 

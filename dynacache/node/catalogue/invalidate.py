@@ -34,6 +34,7 @@ from dynacache.runtime.turn import Turn
 from dynacache.types import Level, NodeId
 from dynacache.versioning.attachments import TAG_LIMIT_BYTES
 from dynacache.versioning.hybrid_clock import milliseconds
+from dynacache.wire.fields import checked_bytes
 from dynacache.wire.marker_names import FLUSH, PATTERN, TAG, marker_name
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES, compile_pattern, whole_prefix
 from dynacache.wire.replies import Done
@@ -212,10 +213,7 @@ class Invalidator:
 def _check_argument(kind: int, argument: object) -> None:
     """Raise ``InvalidRequest`` unless a tag or pattern has a valid length. A flush takes an empty argument."""
     least_bytes = 0 if kind == FLUSH else 1
-    most_bytes = _ARGUMENT_LIMIT_BYTES[kind]
-    if type(argument) is not bytes or not least_bytes <= len(argument) <= most_bytes:
-        field = "pattern" if kind == PATTERN else "tag"
-        raise InvalidRequest(f"{field}: got {argument!r:.80}, expected {least_bytes} to {most_bytes} bytes")
+    checked_bytes("pattern" if kind == PATTERN else "tag", argument, least_bytes, _ARGUMENT_LIMIT_BYTES[kind])
 
 
 def parse_invalidation(message: Message, settings: CoordinationConfig) -> Invalidation:

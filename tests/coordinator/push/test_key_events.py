@@ -353,8 +353,8 @@ def test_namespace_settings_override_the_default() -> None:
 @pytest.mark.parametrize(
     ("message", "text"),
     [
-        ([SUBSCRIBE], "prefix: got None"),
-        ([SUBSCRIBE, "text"], "prefix: got 'text'"),
+        ([SUBSCRIBE], "prefix: expected bin, got nil"),
+        ([SUBSCRIBE, "text"], "prefix: expected bin, got str"),
         ([SUBSCRIBE, b"\0\x05te"], "expected a namespace prefix"),
         ([SUBSCRIBE, b"", 0], "changes: got 0"),
         ([SUBSCRIBE, b"", 16], "changes: got 16"),
@@ -375,7 +375,12 @@ def cluster_error(cluster: FakeCluster, message: list[object]) -> tuple[int, str
     reply = cluster.ask("n1", message, 0.0)
     assert reply[0] == ERROR
     known = (
-        *("key events are off", "64 clients already subscribe", "prefix: got None", "prefix: got 'text'"),
+        *(
+            "key events are off",
+            "64 clients already subscribe",
+            "prefix: expected bin, got nil",
+            "prefix: expected bin, got str",
+        ),
         *("changes: got 0", "changes: got 16", "expected a subscription id", "wait_ms: got 60000"),
         *("fields of the wrong number", "expected a namespace prefix", "subscription: got b'1'"),
     )

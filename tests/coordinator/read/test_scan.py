@@ -174,11 +174,11 @@ def test_a_partition_of_which_no_replica_is_complete_is_an_error() -> None:
 @pytest.mark.parametrize(
     ("message", "text"),
     [
-        ([SCAN], "prefix: got None"),
+        ([SCAN], "prefix: expected bin, got nil"),
         ([SCAN, None, b""], "cursor: got None"),
         ([SCAN, b"x", b""], "cursor: got b'x'"),
         ([SCAN, struct.pack(">BI", 1, 1_024), b""], "got partition 1024"),
-        ([SCAN, b"", "text"], "prefix: got 'text'"),
+        ([SCAN, b"", "text"], "prefix: expected bin, got str"),
         ([SCAN, b"", b"", b""], "pattern: got 0 bytes"),
         ([SCAN, b"", b"", None, 5_000], "count: got 5000"),
         ([SCAN, b"", b"", None, 0, 90_000], "timeout_ms: got 90000"),

@@ -26,7 +26,7 @@ def test_every_field_is_taken() -> None:
     [
         ([GET, 1, b""], "key: got 0 bytes"),
         ([GET, 1, b"x" * 1025], "1024 bytes long, got 1025"),
-        ([GET, 1, "text"], "key: got 'text'"),
+        ([GET, 1, "text"], "key: expected bin, got str"),
         ([GET, 1, b"key", 9], "level: got 9"),
         ([GET, 1, b"key", True], "level: got True"),
         ([GET, 1, b"key", 1, -5], "timeout_ms: got -5"),
@@ -35,7 +35,7 @@ def test_every_field_is_taken() -> None:
         ([GET, 1, b"key", 1, 0, 0, None, None, 1], "part: got 1"),
         ([GET, 1, b"key", 1, 0, 0, None, 1], "seen: got int, expected 16 bytes"),
         ([SET, 1, b"key", 1], "payload: got nothing"),
-        ([SET, 1, b"key", 1, "text"], "payload: got 'text'"),
+        ([SET, 1, b"key", 1, "text"], "payload: expected bin, got str"),
         ([SET, 1, b"key", 2, b""], "payload_flags: got 2"),
         ([SET, 1, b"key", 1, b"", 0, 0, -2], "ttl_ms: got -2"),
         ([SET, 1, b"key", 1, b"", 0, 0, 0, 0, 3], "context: got nothing"),
