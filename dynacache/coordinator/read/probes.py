@@ -15,6 +15,7 @@ import attrs
 
 from dynacache.coordinator.read.operation import ReadCallback, ReadOperation, ReadResult
 from dynacache.datatypes.reading import read
+from dynacache.runtime.counters import Counters
 from dynacache.runtime.turn import Turn
 
 PROBE_ONE_IN: Final = 32
@@ -34,19 +35,19 @@ _QUICKEST_GROWTH: Final = 1.001
 
 @attrs.define(eq=False)
 class Probes:
-    """The budget for one kind of miss. ``misses`` is the node's count of all its misses."""
+    """The budget for one kind of miss. The sample follows the node's count of all its misses."""
 
     left: int = 0
     _sample_at: int = PROBE_ONE_IN
     _quickest_s: float = inf
 
-    def is_due(self, misses: int) -> bool:
+    def is_due(self, counters: Counters) -> bool:
         """Return whether to probe the next miss."""
-        return self.left > 0 or misses >= self._sample_at
+        return self.left > 0 or counters.misses + counters.uncounted_misses >= self._sample_at
 
     def counted(self, turn: Turn, callback: ReadCallback) -> ReadCallback:
         """Count a read as a probe, and return a callback that also counts its outcome."""
-        self.note_started(turn.counters.misses)
+        self.note_started(turn.counters)
         return partial(self._finish, turn.now_s, callback)
 
     def _finish(self, began_s: float, callback: ReadCallback, operation: ReadOperation, outcome: ReadResult) -> None:
@@ -55,11 +56,11 @@ class Probes:
         self.note_done(turn.now_s - began_s, is_hit=is_hit)
         callback(operation, outcome)
 
-    def note_started(self, misses: int) -> None:
+    def note_started(self, counters: Counters) -> None:
         """Count a probe."""
         if self.left > 0:
             self.left -= 1
-        self._sample_at = misses + PROBE_ONE_IN
+        self._sample_at = counters.misses + counters.uncounted_misses + PROBE_ONE_IN
 
     def note_done(self, elapsed_s: float, *, is_hit: bool) -> None:
         """Count the outcome of a probe."""

@@ -71,7 +71,7 @@ class WarmingBatch(ReadBatch):
     def _miss(self, item: FastItem, evicted: int) -> None:
         connection, rid, key, _, _, partition, level, _ = item
         probes = self.read_batcher.warming_probes
-        if probes.is_due(self.turn.counters.misses):
+        if probes.is_due(self.turn.counters):
             operation = self._operation(item)
             operation.callback = probes.counted(self.turn, operation.callback)
             self._continue(operation, ReadOperation.answered, evicted)

@@ -3,6 +3,7 @@
 import pytest
 
 from dynacache.coordinator.read.probes import Probes
+from dynacache.runtime.counters import Counters
 from dynacache.types import MissReason
 from dynacache.wire.messages import FLAG_RECEIPT, GET, SET
 from tests.fake_cluster import FakeCluster
@@ -16,9 +17,9 @@ def test_a_busy_cluster_probes_only_while_that_finds_many_values(hit_one_in, que
     probes.note_done(0.005, is_hit=False)
     asked = 0
     for misses in range(2_000):
-        if probes.is_due(misses):
+        if probes.is_due(Counters(misses=misses)):
             asked += 1
-            probes.note_started(misses)
+            probes.note_started(Counters(misses=misses))
             probes.note_done(0.005 + queued_s, is_hit=asked % hit_one_in == 0)
     assert asked == 2_000 if probes_all else asked < 200
 
@@ -40,7 +41,7 @@ def test_queued_probes_that_seldom_hit_stop_although_they_overlap():
     probes = Probes(left=100)
     probes.note_done(0.001, is_hit=False)
     for _ in range(100):
-        probes.note_started(0)
+        probes.note_started(Counters())
     for number in range(1, 101):
         probes.note_done(0.1, is_hit=number % 8 == 0)
-        assert not probes.is_due(0)
+        assert not probes.is_due(Counters())
