@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 import attrs
+from django.conf import settings
 from django.core.cache import InvalidCacheBackendError, caches
 from django.core.cache.backends.base import BaseCache, default_key_func
 from django.core.cache.backends.dummy import DummyCache
@@ -15,18 +16,28 @@ from dynacache.client.encoding.values import Key
 from dynacache.client.io.blocking.client import Client
 from dynacache.client.io.patterns import blocking
 from dynacache.client.io.patterns.callers import in_event_loop
-from dynacache.client.io.patterns.runtime import LOG
 from dynacache.client.patterns.annotations import is_async
 from dynacache.client.patterns.decorator import Caching, Driver
 from dynacache.client.patterns.keys.call_keys import Naming
 from dynacache.client.patterns.loading.lookups import MISSING
-from dynacache.client.patterns.results.codec import name_of
 from dynacache.contrib.django_keys import scoped
-from dynacache.contrib.django_tenancy import InEventLoop, LoopReport
+from dynacache.contrib.django_tenancy import InEventLoop, refuse_in_event_loop
+from dynacache.errors import InvalidRequest
+from dynacache.imports import IMPORTING
 
 _UNSCOPED: Final = (
-    "cache.client.cached ignores KEY_FUNCTION, so all tenants share the results of %s; use cache.cached instead"
+    "cache.client.cached ignores KEY_FUNCTION, so all tenants would share its results; use cache.cached instead."
+    " For results that they may share, use the `cached` of an alias without KEY_FUNCTION"
 )
+
+
+def follow_transactions() -> None:
+    """Make cached functions follow the site's database transactions."""
+    with IMPORTING:
+        from dynacache.contrib.django_transactions import install  # the cache alone needs no database
+
+    if settings.configured:
+        install()
 
 
 class BackendClient(Client):
@@ -34,16 +45,11 @@ class BackendClient(Client):
 
     has_tenants = False
     """One of the aliases has."""
-    _has_warned = False
-
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
-        super().__init__(*args, **kwargs)
-        self.loop_report = LoopReport("cache.invalidate_tag")
 
     def _driver_for(self, function: object) -> Driver:
-        if self.has_tenants and not self._has_warned:
-            self._has_warned = True
-            LOG.warning(_UNSCOPED, name_of(function))
+        if self.has_tenants:
+            raise InvalidRequest(_UNSCOPED)
+        follow_transactions()
         return blocking.driver_for(self, function)
 
 
@@ -68,7 +74,8 @@ class Backend(BaseCache):  # type: ignore[misc]
 
 def driver_for(backend: Backend, alias: str | None, function: object) -> Driver:
     """Return the driver of a cached function. A backend that the application has made itself has no alias."""
-    scope = _AliasScope(backend, alias, LoopReport(name_of(function)))
+    follow_transactions()
+    scope = _AliasScope(backend, alias)
     return attrs.evolve(blocking.driver_for(backend.client, function), scope=scope, caching=_OfAlias)
 
 
@@ -78,7 +85,6 @@ class _AliasScope:
 
     _first: Backend
     _alias: str | None
-    _loop_report: LoopReport
 
     def backend(self) -> BaseCache:
         try:
@@ -89,7 +95,7 @@ class _AliasScope:
     def name(self, key: Key) -> Key:
         backend = self.backend()
         if isinstance(backend, Backend) and backend._has_tenants:
-            self._loop_report.check()
+            refuse_in_event_loop()
         return scoped(backend.make_key, key)
 
     def bare_tags(self, tags: Iterable[Key]) -> list[Key]:

@@ -1,4 +1,4 @@
-"""Reports the transactions of Django's connections to the client. `dynacache.contrib.django.Transactions` installs it.
+"""Reports the transactions of Django's connections to the client, for cached functions and the app ``Transactions``.
 
 Statements are seen by an execute wrapper. Django has no signal for the start or end of a transaction, and ``on_commit``
 drops a hook when a savepoint is rolled back. So four public methods of connections are wrapped, and so are those of
@@ -8,7 +8,7 @@ cursors that bypass the execute wrappers. Each wrapper passes on Django's result
 import sys
 import weakref
 from collections.abc import Callable, Iterable
-from functools import partial
+from functools import cache, partial
 from typing import Any, Final
 
 import attrs
@@ -19,7 +19,7 @@ from django.db.backends.utils import CursorWrapper
 from dynacache.client.io.memory.clock import real_s
 from dynacache.client.patterns.transactions.failures import FAILURES
 from dynacache.client.patterns.transactions.statements import WRITE, Control, Statement
-from dynacache.client.patterns.transactions.tracking import ADOPTERS, INTEGRATIONS, Transaction
+from dynacache.client.patterns.transactions.tracking import ADOPTERS, Transaction
 from dynacache.contrib import driver_statements
 from dynacache.contrib.commits import DriverTransaction, can_commit, settle
 from dynacache.contrib.hooks import guarded, wrap
@@ -28,11 +28,9 @@ _DIRECT_WRITES: Final = frozenset({"callproc", "copy_expert", "copy_from"})
 """The methods of a cursor that may write without passing the execute wrappers."""
 
 
+@cache  # once for each process
 def install() -> None:
     """Follow every connection, from now on."""
-    if "django" in INTEGRATIONS:
-        return
-    INTEGRATIONS.add("django")
     for name in ("set_autocommit", "commit", "rollback", "close"):
         wrap(BaseDatabaseWrapper, name, partial(_through_tracker, name))
     wrap(CursorWrapper, "__getattr__", _cursor_attribute)
@@ -41,7 +39,7 @@ def install() -> None:
         ADOPTERS.append(_before_connecting)
     for connection in connections.all(initialized_only=True):
         if connection.connection is not None:
-            _Tracker.of(connection).begin_if_due()
+            _Tracker.of(connection).join()
 
 
 def _through_tracker(name: str, original: Callable[..., Any], connection: Any, /, *args: Any, **kwargs: Any) -> Any:
@@ -171,6 +169,11 @@ class _Tracker:
         """Without autocommit, or after ``COMMIT AND CHAIN``, one transaction follows another at once."""
         if self.in_transaction():
             self.begin()
+
+    def join(self) -> None:
+        """Follow a transaction that may be open already, and may have written."""
+        self.begin_if_due()
+        self._before(WRITE)
 
     def _ending(self, original: Callable[[], Any], *, commits: bool) -> Any:
         is_certain = commits and self._is_healthy()

@@ -281,17 +281,20 @@ def test_interleaved_requests_leave_right_rows_counters_and_locks(server):
 
 @pytest.mark.parametrize("ending", ["commit", "write", "rollback"])
 @pytest.mark.parametrize("is_missed", [False, True])
+@pytest.mark.parametrize("is_queried", [False, True])
 @pytest.mark.parametrize("method", ["set", "add", "get_or_set"])
-def test_what_becomes_of_a_value_after_a_delete(method, is_missed, ending):
+def test_what_becomes_of_a_value_after_a_delete(method, is_missed, is_queried, ending):
     with rolled_back() if ending == "rollback" else transaction.atomic():
         execute()
         cache.delete("key")
         if is_missed:
             cache.get("key")
+        if is_queried:
+            execute("SELECT 1")
         getattr(cache, method)("key", 5)
         if ending == "write":
             execute()
-    is_refill = is_missed and method != "get_or_set"
+    is_refill = is_missed and is_queried and method != "get_or_set"
     stays = {"commit": True, "write": not is_refill, "rollback": method == "add" and not is_refill}
     assert bool(stored("key")) == stays[ending]
 

@@ -19,7 +19,7 @@ OTHERS = ["attempts", "visits", "quota", "throttle", "lock", "session0", "sessio
 class Doubt(enum.Enum):
     RELEASE = "a delete after the transaction's own add may release a lock, so it is not repeated for a row either"
     LATE_FILL = "a plain fill stores a row that it read before another request's commit"
-    LOCK_AS_REFILL = "a lock that is released, missed and taken again makes the calls of a refill"
+    LOCK_AS_REFILL = "a lock that is released, missed and taken again after a query makes the calls of a refill"
     RESET_AS_ROW = "a counter that is deleted and set is erased like a row, by a rollback or another request's reset"
     UNCOUNTED = "a plain value of get_or_set that is rolled back before its first increment may be a row"
 

@@ -9,6 +9,7 @@ from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.core.asgi import get_asgi_application
 from django.core.cache import cache, caches
+from django.core.exceptions import SynchronousOnlyOperation
 from django.core.wsgi import get_wsgi_application
 from django.db import connection
 from django.http import HttpResponse
@@ -66,7 +67,10 @@ async def in_thread(request):
 
 
 async def invalidate_in_loop(request):
-    plain.invalidate()
+    try:
+        plain.invalidate()
+    except SynchronousOnlyOperation:
+        return HttpResponse("refused")
     return HttpResponse()
 
 

@@ -101,9 +101,3 @@ def test_an_async_function_does_not_cross_tenants(caplog):
 
     assert for_each_tenant(async_to_sync(name), 1) == TENANTS
     assert caplog.text.count("sync_to_async") == 1
-
-
-def test_the_clients_decorator_keeps_its_keys_and_warns_once(caplog):
-    keys = [cache.client.cached(ttl="1h")(load_name).key(1) for _ in range(2)]
-    assert keys == [f"{__name__}.load_name(1)"] * 2
-    assert caplog.text.count("use cache.cached") == 1

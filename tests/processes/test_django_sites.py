@@ -28,6 +28,10 @@ def test_a_site_with_tenants():
     run_cases("django_tenant_site")
 
 
+def test_a_site_without_the_app_for_transactions():
+    run_cases("django_atomic_site")
+
+
 def test_a_site_that_overrides_its_caches():
     run_cases("django_overridden_site")
 
@@ -56,12 +60,8 @@ def test_tenants_under_a_web_server(server, tmp_path):
             assert twice("in_thread") == ["north 1", "south 1"] * 2
             assert twice("in_loop") == twice("own_loop") == ["north 1", "south 1", "north 2", "south 2"]
             assert twice("pure") == ["north 1"] * 4
-            twice("invalidate_in_loop")
+            assert twice("invalidate_in_loop") == ["refused"] * 4
             visit("invalidate_in_thread", "north")
             assert [visit("in_thread", tenant, "new") for tenant in ("north", "south")] == ["new", "south 1"]
     messages = [line.partition(":")[0] for line in log.read_text().splitlines() if "sync_to_async" in line]
-    assert messages == [
-        "echo is not cached",
-        "echo_later is not cached",
-        "tests.processes.django_served_site.echo may invalidate the wrong results",
-    ]
+    assert messages == ["echo is not cached", "echo_later is not cached"]

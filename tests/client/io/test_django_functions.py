@@ -8,7 +8,7 @@ import uuid
 
 import pytest
 import trio
-from django.core.exceptions import ImproperlyConfigured
+from django.core.exceptions import ImproperlyConfigured, SynchronousOnlyOperation
 from django.db.models import Manager, QuerySet
 from django.utils.functional import Promise, lazystr
 
@@ -94,17 +94,16 @@ def test_a_call_in_an_event_loop_runs_uncached_with_one_warning(backend, params,
     assert all(word in warning.message for word in ("double", "sync_to_async", "PURE_KEY_FUNCTION"))
 
 
-@pytest.mark.parametrize("operation", ["invalidate", "invalidate_all", "refresh", "invalidate_tag"])
-def test_an_invalidation_in_an_event_loop_is_sent_with_one_error(backend, operation, caplog):
+@pytest.mark.parametrize("key", [None, "text:{text}"])
+@pytest.mark.parametrize("operation", ["invalidate", "invalidate_all", "refresh", "key", "invalidate_tag"])
+def test_an_invalidation_in_an_event_loop_is_refused(backend, operation, key):
     cache = backend(KEY_FUNCTION=hashed)
-    cached = cache.cached(tags=["{text}"], **OPTIONS)(double)
+    cached = cache.cached(key=None if operation == "invalidate_all" else key, tags=["{text}"], **OPTIONS)(double)
     remove = getattr(cache if operation == "invalidate_tag" else cached, operation)
-    for _ in range(2):
-        cached("a")
+    cached("a")
+    with pytest.raises(SynchronousOnlyOperation, match=r"sync_to_async.*PURE_KEY_FUNCTION"):
         in_loop(remove, *([] if operation == "invalidate_all" else ["a"]))
-        assert not cache.client.exists(cached.key("a"))
-    [error] = [each.message for each in caplog.records if each.levelname == "ERROR"]
-    assert all(word in error for word in ("sync_to_async", "PURE_KEY_FUNCTION"))
+    assert cache.client.exists(cached.key("a"))
 
 
 def test_an_async_function_stores_nothing_under_a_key_that_was_made_before_its_loop(backend):
@@ -114,10 +113,26 @@ def test_an_async_function_stores_nothing_under_a_key_that_was_made_before_its_l
     async def name(number):
         return "public"
 
-    cache.set("name:1", "old")
-    assert asyncio.run(name.refresh(1)) == "public"
+    with pytest.raises(SynchronousOnlyOperation):
+        asyncio.run(name.refresh(1))
     assert asyncio.run(name.many([2], lambda missing: {2: "public"})) == {2: "public"}
     assert list(cache.client.scan()) == []
+
+
+def test_the_clients_decorator_is_refused_where_tenants_would_share_its_results(backend):
+    with pytest.raises(InvalidRequest, match=r"use cache\.cached"):
+        backend(KEY_FUNCTION=hashed).client.cached(**OPTIONS)(double)
+    assert backend().cached(**OPTIONS)(double)("a") == "aa"
+    assert backend(KEY_FUNCTION=hashed, OPTIONS=PURE | {"lazy": False}).client.cached(**OPTIONS)(double)("a") == "aa"
+
+
+def test_a_value_that_cannot_be_stored_is_logged_without_its_key(backend, caplog):
+    class Unpicklable:
+        pass
+
+    backend().get_or_set("session:" + (cookie := uuid.uuid4().hex), Unpicklable)
+    assert "Unpicklable is not cached" in caplog.text
+    assert cookie not in caplog.text
 
 
 @pytest.mark.parametrize("params", [{"KEY_PREFIX": "site"}, {"KEY_FUNCTION": hashed, "OPTIONS": PURE}])

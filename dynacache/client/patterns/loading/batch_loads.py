@@ -84,7 +84,7 @@ class BatchLoad:
             if key is not None:
                 items.setdefault(key, item)
         model = self.single(next(iter(keys)))
-        self._enclosing = enclosing = Enclosing((self.loader, model), self.policy.uses_database)
+        self._enclosing = enclosing = Enclosing((self.loader, model), self.policy.follows_transactions)
         enclosing.observe(runtime.now_s)
         hits = {}
         if not enclosing.has_invalidated:

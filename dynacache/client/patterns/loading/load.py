@@ -243,7 +243,7 @@ class Load:
         )
 
     def _new_enclosing(self) -> Enclosing:
-        return Enclosing((self.loader.function,), self.policy.uses_database)
+        return Enclosing((self.loader.function,), self.policy.follows_transactions)
 
     def run(self, first_read: Call[Any] | None = None) -> Steps[Any]:
         """Return the cached or the loaded value."""

@@ -156,6 +156,7 @@ class Policy:
         self.codec = None if serializer is None else codec_of(serializer)
         self.strict = checked_flag("strict", strict)
         self.uses_database = checked_flag("uses_database", uses_database)
+        self.follows_transactions = uses_database
         self.counters = LoadStatistics()
 
     def statistics(self) -> LoadStatistics:
