@@ -1,9 +1,11 @@
 """The data directories and backups that earlier releases wrote open whole.
 
 All hold `dataset` after one update, with a TTL of 30 years, and a strong namespace. From 0.3.0 on, they also hold a
-token and the data of `dataset.create_since_0_3`. `samples/write.py` adds a release.
+token and the data of `dataset.create_since_0_3`. A second directory has the results that the release's client cached
+for `samples/shop.py`. `samples/write.py` adds a release.
 """
 
+import importlib
 import json
 import shutil
 import subprocess
@@ -50,6 +52,23 @@ def test_what_a_release_stored_opens_whole(release, source, tmp_path, monkeypatc
                 check_later_writes(cache)
             dataset.update(cache, "data", 2)
             dataset.check(cache, "data", 2, age)
+
+
+@pytest.mark.parametrize("release", list(RELEASES)[list(RELEASES).index("0.3.0") :])
+def test_the_results_that_a_release_cached_are_hits(release, tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(SAMPLES)
+    shop = importlib.import_module("shop")
+    shop.loads.clear()
+    stored = shutil.copytree(SAMPLES / release / "cached", tmp_path / "cached")
+    (port,) = free_ports(1)
+    address = f"{HOST}:{port}"
+    monkeypatch.setenv("DYNACACHE_SECRET", dataset.SECRET)
+    with nodes_in(tmp_path) as nodes:
+        nodes.start(port, "--name", "sample", "--data-dir", str(stored))
+        until(lambda: command("ready", "--complete", "--server", address) == 0, 60, "the node has its data")
+        for result, expected in shop.cached_results(address, dataset.SECRET, release):
+            assert repr(result) == repr(expected)
+    assert shop.loads == []
 
 
 def command(*arguments):

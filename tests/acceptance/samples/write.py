@@ -12,6 +12,8 @@ import sys
 import time
 from pathlib import Path
 
+import shop
+
 import dynacache
 
 dataset = runpy.run_path(str(Path(__file__).parents[1] / "dataset.py"))["create"].__globals__
@@ -23,9 +25,9 @@ def command(*arguments):
 
 
 @contextlib.contextmanager
-def node(folder, address):
+def node(directory, address):
     """Each start gives the node a new actor."""
-    options = ["--port", address.rpartition(":")[2], "--name", "sample", "--data-dir", str(folder / "data")]
+    options = ["--port", address.rpartition(":")[2], "--name", "sample", "--data-dir", str(directory)]
     with subprocess.Popen(command("serve", "--founders", "1", *options)) as process:
         try:
             while subprocess.run(command("ready", "--complete", "--server", address)).returncode:
@@ -36,12 +38,15 @@ def node(folder, address):
             process.terminate()
 
 
-def write(folder):
-    Path("secret").write_text(dataset["SECRET"])
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+def write_cached_results(folder, address):
+    with node(folder / "cached", address):
+        for result, expected in shop.cached_results(address, dataset["SECRET"], folder.name):
+            assert result == expected
+
+
+def write_data(folder, address):
     facts = {"written_at": int(time.time())}
-    with node(folder, address) as client:
+    with node(folder / "data", address) as client:
         dataset["create"](client, "data")
         dataset["create_since_0_3"](client)
         agreed = client.namespace("agreed")
@@ -50,7 +55,7 @@ def write(folder):
         agreed.increment("count", 3)
         token = command("tokens", "create", "reader", "--role", "read", "--server", address, "--output", "json")
         facts["token"] = json.loads(subprocess.run(token, stdout=subprocess.PIPE, check=True).stdout)["token"]
-    with node(folder, address) as client:
+    with node(folder / "data", address) as client:
         dataset["update"](client, "data", 1)
         dataset["update_since_0_3"](client)
         dataset["check_since_0_3"](client)
@@ -60,4 +65,8 @@ def write(folder):
 
 if __name__ == "__main__":
     assert Path(dynacache.__file__).resolve().parents[1] == Path.cwd(), "imported the wrong dynacache"
-    write(Path(sys.argv[1]).resolve())
+    Path("secret").write_text(dataset["SECRET"])
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+    for write in (write_data, write_cached_results):
+        write(Path(sys.argv[1]).resolve(), address)
