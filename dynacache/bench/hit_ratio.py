@@ -19,9 +19,9 @@ from pathlib import Path
 
 import attrs
 
-from dynacache.bench.core_node import START_MS, Store
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.report import Record, log, table, with_errors
+from dynacache.bench.store import START_MS, Store
 from dynacache.cli.output import Result
 from dynacache.config.storage import StorageSettings
 from dynacache.errors import InvalidOption

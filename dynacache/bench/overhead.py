@@ -10,12 +10,12 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.bench.core_node import START_MS, Store
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.redis_servers import RedisLink, has_redis, start_redis
 from dynacache.bench.report import Record, log, table
 from dynacache.bench.running import run_isolated
 from dynacache.bench.server_overhead import KEY_BYTES, entry, measure_servers, room
+from dynacache.bench.store import START_MS, Store
 from dynacache.cli.output import Result
 from dynacache.config import StorageSettings
 from dynacache.harness.processes import ProcessGroup, StartFailed

@@ -3,7 +3,6 @@
 Ratios pair runs that were adjacent in time, so a slow period of the machine affects both sides.
 """
 
-import operator
 import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -62,11 +61,6 @@ def run_rounds(cases: Mapping[str, Mapping[K, S]], rounds: int, run: Callable[[S
                 log(f"round {number + 1} of {rounds}: {case}, {name}")
                 found[case][name].append(run(sides[name]))
     return found
-
-
-def compare(case: str, sides: Mapping[str, Callable[[], T]], rounds: int) -> dict[str, list[T]]:
-    """Call each side of one case in each round."""
-    return run_rounds({case: sides}, rounds, operator.call)[case]
 
 
 @attrs.frozen
@@ -130,14 +124,6 @@ def summarise(outcomes: Sequence[Outcome]) -> Summary:
         unanswered=sum(each.unanswered for each in outcomes),
         late_ms=statistics.median(each.late_ms for each in served),
     )
-
-
-def without_errors(name: str, outcomes: Sequence[Outcome]) -> Summary:
-    """Summarise the rounds of one job. Raises ValueError if a request failed or missed."""
-    summary = summarise(outcomes)
-    if summary.failures or summary.misses:
-        raise ValueError(f"{name}: {summary.failures} requests failed and {summary.misses} missed")
-    return summary
 
 
 @attrs.frozen

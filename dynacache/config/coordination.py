@@ -35,15 +35,6 @@ class CoordinationConfig:
     hedge_budget: float = 0.1
     """Maximum fraction of reads that are hedged, so that hedging cannot double the load on a slow cluster."""
 
-    failure_threshold: int = 3
-    """Has no effect, and is accepted for compatibility. Pings decide whether a peer is avoided."""
-
-    avoid_first_s: float = 1.0
-    """Has no effect, like `failure_threshold`."""
-
-    avoid_longest_s: float = 10.0
-    """Has no effect, like `failure_threshold`."""
-
     max_clock_skew_ms: int = 500
     """Maximum clock skew. A message whose timestamp is further ahead of the local clock is not merged."""
 

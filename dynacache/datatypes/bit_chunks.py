@@ -15,7 +15,7 @@ most payloads. See Lemire et al. (arXiv 1709.07821) and the RoaringFormatSpec.
 """
 
 import struct
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import reduce
 from operator import and_, or_, sub, xor
 from typing import Any, Final
@@ -102,16 +102,6 @@ def check_chunk(name: str, payload: Any) -> bytes:
         if bits and bits.max() < CHUNK_BITS and pack_bits(bits) == payload:
             return payload
     raise InvalidRequest(f"{name} is not a valid bitmap chunk")
-
-
-def chunks_of(offsets: Iterable[int]) -> list[Any]:
-    """Return the chunk list in which the bits at these offsets are set."""
-    chunks: dict[int, list[int]] = {}
-    for offset in offsets:
-        if not 0 <= offset < OFFSET_LIMIT:
-            raise InvalidRequest(f"offset is {offset}, expected an integer from 0 to {OFFSET_LIMIT - 1}")
-        chunks.setdefault(offset // CHUNK_BITS, []).append(offset % CHUNK_BITS)
-    return [part for number in sorted(chunks) for part in (number, pack_bits(BitMap(chunks[number])))]
 
 
 def combined(how: str, chunk_lists: Sequence[Sequence[Any]]) -> list[Any]:

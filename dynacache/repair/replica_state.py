@@ -1,6 +1,6 @@
 """The ``state`` field of repair messages: the sender's warming and stale partitions.
 
-From version 5, a third element says when the stale ones last synchronized, as far as that is known.
+A third element says when the stale ones last synchronized, as far as that is known.
 
 Both sides must exclude the same incomplete replicas, or they would compare different things.
 

@@ -1,11 +1,11 @@
 """The messages of the handshake, and the two that stand among a client's requests (``wire.rows``)."""
 
 from collections.abc import Sequence
-from typing import Annotated, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from dynacache.wire import messages as kinds
 from dynacache.wire.replies import Rid
-from dynacache.wire.rows import Since, Table
+from dynacache.wire.rows import Table
 
 CONTROL: Final = Table()
 
@@ -28,7 +28,7 @@ class Hello(NamedTuple):
     """It is empty for a client."""
     nonce: bytes
     """The initiator's random bytes."""
-    token_id: Annotated[str | None, Since(2)] = None
+    token_id: str | None = None
     """The id of a client's token."""
 
 
@@ -46,7 +46,7 @@ class Welcome(NamedTuple):
     """The acceptor's random bytes."""
     proof: bytes
     """The acceptor's proof."""
-    further_proofs: Annotated[Sequence[bytes], Since(2)] = ()
+    further_proofs: Sequence[bytes] = ()
     """Its proofs under the other accepted secrets."""
 
 
@@ -69,7 +69,7 @@ class Stamp(NamedTuple):
     """The client asks for a TIME."""
 
 
-@CONTROL.row(kinds.DENIED, since=2)
+@CONTROL.row(kinds.DENIED)
 class Denied(NamedTuple):
     """Is never sent. Inside a node, it replaces a request that is refused, such as one that a token does not allow."""
 

@@ -1,4 +1,4 @@
-"""An expiry date in the ``ttl_ms`` of a request (version 8). Unlike a TTL, it does not move while the request waits."""
+"""An expiry date in the ``ttl_ms`` of a request. Unlike a TTL, it does not move while the request waits."""
 
 from typing import Final
 

@@ -46,7 +46,7 @@ _OLD_TTL_S: Final = 28.0
 _NEW_TTL_S: Final = 11.0
 """The replacing value outlasts the old one, and both expire in the partition."""
 CLIENTS: Final = (2, 3)
-"""The clients before these imitate older releases, and keep testing nodes that they cannot reach."""
+"""The clients before these keep testing nodes that they cannot reach."""
 _KEYS_PER_CASE: Final = 2
 _ROUNDS: Final = 4
 _SEARCHED_KEYS: Final = 400

@@ -52,7 +52,7 @@ from .sessions import SimSessions
 
 _SILENCE_LIMIT_S = 10.0
 _UNAWARE_CLIENTS = 2
-"""The first clients keep using an isolated node, as older releases do, so that both sides of a partition get calls."""
+"""The first clients keep using an isolated node, so that both sides of a partition get calls."""
 
 
 @attrs.define(eq=False, repr=False)

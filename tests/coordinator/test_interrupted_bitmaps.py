@@ -3,11 +3,11 @@
 import pytest
 
 from dynacache.backup.core.records import entry_of
-from dynacache.datatypes.bit_chunks import chunks_of
 from dynacache.types import Level, WriteCondition
 from dynacache.wire.messages import DELETE, DONE, INCREMENT, MISS
 from tests.coordinator.counter_calls import READ, call, version
 from tests.coordinator.interruptions import KEY, after_healing
+from tests.datatypes.chunks import chunks_of
 from tests.fake_cluster import FakeCluster
 
 POSITIONS = call("bitmap.positions", 0, 100)

@@ -11,9 +11,10 @@ from typing import Any
 import msgpack
 from hypothesis import strategies as st
 
-from dynacache.datatypes.bit_chunks import CHUNK_BITS, chunks_of
+from dynacache.datatypes.bit_chunks import CHUNK_BITS
 from dynacache.datatypes.hyperloglog_registers import pack_registers
 from dynacache.errors import RequestError
+from tests.datatypes.chunks import chunks_of
 from tests.datatypes.replicas import Replica, Trio
 
 CallOf = tuple[str, tuple[Any, ...]]

@@ -10,7 +10,6 @@ from pyroaring import BitMap
 from dynacache.datatypes.bit_chunks import (
     CHUNK_BITS,
     check_chunk,
-    chunks_of,
     combined,
     count,
     count_bits,
@@ -20,6 +19,7 @@ from dynacache.datatypes.bit_chunks import (
     unpack_bits,
 )
 from dynacache.errors import InvalidRequest
+from tests.datatypes.chunks import chunks_of
 
 sparse = st.sets(st.integers(0, CHUNK_BITS - 1), max_size=300)
 bits = (
@@ -89,8 +89,6 @@ def test_bitmaps_combine_as_sets_do(sets: list[set[int]]) -> None:
         assert count(chunks) == len(result)
 
 
-def test_invalid_offsets_and_operations_are_refused() -> None:
+def test_an_invalid_operation_is_refused() -> None:
     with pytest.raises(InvalidRequest, match="'nand', expected one of and, or, xor, difference"):
         combined("nand", [[]])
-    with pytest.raises(InvalidRequest, match="offset is -1"):
-        chunks_of([-1])

@@ -5,8 +5,9 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.bit_chunks import CHUNK_BITS, chunks_of, positions
+from dynacache.datatypes.bit_chunks import CHUNK_BITS, positions
 from tests.datatypes.calls import UPDATES, CallOf, follow, offsets, traces
+from tests.datatypes.chunks import chunks_of
 from tests.datatypes.replicas import Replica, Trio
 
 DAY = 86_402_000 << 16

@@ -1,8 +1,7 @@
 """Fits a node's name, zone and machine into the fields of its member entry.
 
-The machine travels inside the zone field, so that clients of release 0.1.0 can still read the table. They may pick
-another owner, which costs a hop. An entry keeps that field while it is in the ring, so neither an upgrade nor a new
-address moves data.
+The machine travels inside the zone field. An entry keeps that field while it is in the ring, so neither an
+upgrade nor a new address moves data.
 """
 
 from hashlib import blake2b

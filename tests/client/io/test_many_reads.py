@@ -39,7 +39,7 @@ def test_only_the_keys_without_a_hit_get_a_request_of_their_own(cluster):
     assert list(trio.run(read).items()) == EXPECTED
 
 
-@pytest.mark.parametrize("fault", [[InvalidRequest.code, "an older node"], HANG_UP, SILENCE])
+@pytest.mark.parametrize("fault", [[InvalidRequest.code, "refused"], HANG_UP, SILENCE])
 def test_a_failed_request_for_hits_costs_no_key(cluster, fault):
     cluster.behaviour = lambda _, message: fault if message[0] == GET_HITS else ANSWER
     with dynacache.Client(

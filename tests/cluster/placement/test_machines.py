@@ -1,4 +1,4 @@
-"""Replicas on different machines, and the same owners as release 0.1.0 where no machine is named."""
+"""Replicas on different machines, and the owners under which every release has stored its data where none is named."""
 
 from collections import Counter
 
@@ -25,7 +25,7 @@ def workers_of(machines):
 
 
 def released_preference(holders, partition, copies):
-    """The rule of release 0.1.0, which takes the whole field for a zone."""
+    """The rule that placed the data of stored tables without machines."""
     order = sorted(holders, key=lambda holder: distance(holder.node_id, holder.weight, partition))
     cap, owners = -(-copies // len({holder.zone for holder in holders})), []
     for holder in order:
@@ -48,13 +48,6 @@ def test_a_table_without_machines_is_placed_as_released(nodes, copies):
     assignment = assign(holders, PARTITIONS, copies)
     for partition in range(PARTITIONS):
         assert assignment.preference(partition) == released_preference(holders, partition, copies)
-
-
-@given(st.lists(st.integers(1, 4), min_size=1, max_size=6), copy_counts)
-def test_released_clients_find_the_owners_among_workers_without_zones(counts, copies):
-    holders = workers_of([("", count) for count in counts])
-    for partition, owners in enumerate(assign(holders, PARTITIONS, copies).owners):
-        assert owners == released_preference(holders, partition, copies)[:copies]
 
 
 @given(machine_lists, copy_counts)

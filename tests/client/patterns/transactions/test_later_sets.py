@@ -86,9 +86,9 @@ def test_an_unrelated_invalidation_does_not_erase_it(engine, cache, sent):
 
 
 @each_removal
-def test_a_node_of_an_earlier_release_proves_nothing_about_markers(engine, cache, monkeypatch, removal):
+def test_a_node_that_gives_no_report_proves_nothing_about_markers(engine, cache, monkeypatch, removal):
     def refuse(*_):
-        raise dynacache.InvalidRequest("report topic")
+        raise dynacache.PermissionDenied("no reports")
 
     monkeypatch.setattr(InvalidationLog, "report", refuse)
     with Session(engine) as db, db.begin():
