@@ -1,5 +1,6 @@
 """The `dynacache` command. Importing this package is cheap; `main` loads the rest."""
 
+import io
 import os
 import signal
 import sys
@@ -26,6 +27,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _prepare_server() -> None:
+    if sys.stderr is not None:
+        # As with `python -u`. Lines that a full disk or pipe has left in a buffer would make Python's exit fail.
+        unbuffered = io.FileIO(sys.stderr.fileno(), "w", closefd=False)
+        sys.stderr = io.TextIOWrapper(unbuffered, sys.stderr.encoding, sys.stderr.errors, write_through=True)
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a reload must not kill a node that is starting or stopping
     from dynacache.extensions.loading import ask_for_gil
 

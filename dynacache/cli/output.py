@@ -14,6 +14,7 @@ import os
 import re
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import date, time
 from typing import Any, Literal, TextIO
 
@@ -198,7 +199,8 @@ def print_message(text: str, errors: TextIO | None = None) -> None:
         from dynacache.terminal.layout import wrap_prose
 
         text = "\n".join(wrap_prose(text, _width_of(errors)))
-    print(text, file=errors)
+    with suppress(OSError):  # the exit code must still report the outcome
+        print(text, file=errors)
 
 
 def escape_controls(text: str) -> str:

@@ -44,6 +44,7 @@ class LogWriter:
     _threshold: int = attrs.field(init=False)
     _is_journal: bool = attrs.field(init=False)
     _dropped_logged: int = attrs.field(default=0, init=False)
+    _has_failed: bool = attrs.field(default=False, init=False)
 
     def __attrs_post_init__(self) -> None:
         self._threshold = LEVELS[self.level]
@@ -69,11 +70,15 @@ class LogWriter:
         while (item := self._queue.get()) is not None:
             wall_ms, note = item
             try:
+                if self._has_failed:
+                    self.stream.write("\n")  # a full disk may have taken half a line
+                    self._has_failed = False
                 self._log_dropped(wall_ms)
                 self._log(wall_ms, note)
             except (OSError, ValueError):
-                # The stream is closed, so the error cannot be reported.
+                # The stream is closed or its disk is full, so the error cannot be reported.
                 self.dropped += 1
+                self._has_failed = True
 
     def _log_dropped(self, wall_ms: int) -> None:
         dropped = self.dropped

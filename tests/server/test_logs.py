@@ -108,3 +108,19 @@ def test_a_closed_pipe_is_survived() -> None:
 def test_a_node_spends_no_memory_on_terminal_output_or_asyncio():
     code = "import sys, dynacache.cli.node; print(*{'asyncio', 'pygments', 'rich'} & sys.modules.keys())"
     assert subprocess.check_output([sys.executable, "-c", code], text=True).split() == []
+
+
+def test_a_line_that_a_full_disk_has_cut_does_not_spoil_the_next():
+    class FullOnce(io.StringIO):
+        def write(self, text):
+            if self.tell():
+                return super().write(text)
+            super().write(text[:5])
+            raise OSError("no space left")
+
+    log = LogWriter(stream := FullOnce())
+    log.write(Note("cut", {}))
+    log.write(Note("whole", {}))
+    log.close()
+    _, *lines = stream.getvalue().splitlines()
+    assert [json.loads(line)["event"] for line in lines] == ["log.dropped", "whole"]

@@ -10,6 +10,7 @@ import pickle
 import signal
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 import attrs
@@ -58,7 +59,8 @@ def work(run_node: Callable[[Config, Callable[[Server], Service]], int]) -> int:
     try:
         run_node(config, attach)
     except DynacacheError as error:
-        sys.stderr.write(f"dynacache: {config.network.name}: {error}\n")
+        with suppress(OSError):  # the log's disk may be full
+            sys.stderr.write(f"dynacache: {config.network.name}: {error}\n")
         was_serving = any(each.server.node is not None and not each.is_closed for each in lifelines)
         return EXIT_RESTART if was_serving else error.exit_code
     node = lifelines[0].server.node

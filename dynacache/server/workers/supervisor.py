@@ -132,7 +132,8 @@ class _Supervisor:
     async def _run_once(self, config: Config, descriptors: Sequence[int] = ()) -> int:
         try:
             # It imports the same code. It has its own session, so that Ctrl-C reaches only the supervisor.
-            environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+            # Without buffers, a full log disk does not change its exit code.
+            environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path), "PYTHONUNBUFFERED": "1"}
             process = await trio.lowlevel.open_process(
                 [*self.command, *map(str, descriptors)],
                 stdin=subprocess.PIPE,
@@ -141,7 +142,8 @@ class _Supervisor:
                 pass_fds=descriptors,
             )
         except OSError as error:
-            sys.stderr.write(f"dynacache: cannot start {config.network.name}: {error}\n")
+            with suppress(OSError):  # the log's disk may be full
+                sys.stderr.write(f"dynacache: cannot start {config.network.name}: {error}\n")
             return EXIT_RESTART
         assert process.stdin is not None
         network = config.network
