@@ -260,8 +260,10 @@ def _open_bucket(url: str, endpoint: str | None) -> Bucket:
 
 
 def _strip_variables() -> None:
-    """Drop the final newline of values that were made from files. obstore reads the environment by itself."""
-    os.environ.update({name: value.strip() for name, value in os.environ.items() if name.startswith("AWS_")})
+    """Drop empty variables, and the final newline of those made from files. obstore reads the environment by itself."""
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        if value := os.environ.pop(name).strip():
+            os.environ[name] = value
 
 
 def _read_authorities(path: Path) -> str:

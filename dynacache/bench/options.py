@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 import attrs
 from cyclopts import Group, Parameter
 
-from dynacache.cli.connection import Connection
+from dynacache.cli.connection import Connection, variable
 from dynacache.cli.options import DURATION, LEVEL, SIZE, Flag, LevelName, check_ranges
 from dynacache.parsing import parse_size
 
@@ -28,7 +28,7 @@ class BenchOptions:
     """Measure the running cluster at this address instead of starting one."""
     secret_file: Path | None = None
     """File whose first line is the running cluster's secret. Default: DYNACACHE_SECRET_FILE or DYNACACHE_SECRET."""
-    tls_ca: Annotated[Path | None, Parameter(env_var="DYNACACHE_TLS_CA")] = None
+    tls_ca: Annotated[Path | None, variable("DYNACACHE_TLS_CA")] = None
     """Measure the running cluster's throughput over TLS, and trust the certificate authorities in this file."""
     nodes: int = 3
     """Number of nodes to start."""

@@ -29,8 +29,13 @@ _GROUP = Group("Connection", sort_key=lambda *_: 1)
 
 
 def _unsplit(_: object, text: str, **__: object) -> list[str]:
-    """Leave splitting a variable to `parse_target`, which knows URLs."""
+    """Treat an empty variable as unset. Splitting is left to `parse_target`, which knows URLs."""
     return [text] if text.strip() else []
+
+
+def variable(name: str) -> Parameter:
+    """Return the annotation of an option that an environment variable can set."""
+    return Parameter(env_var=name, env_var_split=_unsplit)
 
 
 @Parameter(name="*", group=_GROUP)
@@ -42,11 +47,10 @@ class Connection:
         tuple[str, ...],
         Parameter(
             name=["--server", "-s"],
-            env_var="DYNACACHE_SERVER",
-            env_var_split=_unsplit,
             negative=(),
             show_default=DEFAULT_SERVER,
         ),
+        variable("DYNACACHE_SERVER"),
     ] = attrs.field(default=(DEFAULT_SERVER,), repr=False)
     """Nodes as `host[:port]`, separated by commas or spaces, or a dynacache:// URL; repeatable."""
 
@@ -58,16 +62,16 @@ class Connection:
     """File whose first line is an access token, instead of the secret. Default: DYNACACHE_TOKEN_FILE, or the token in
     DYNACACHE_TOKEN."""
 
-    tls: Annotated[bool, Parameter(negative=(), show_default=False, env_var="DYNACACHE_TLS")] = False
+    tls: Annotated[bool, Parameter(negative=(), show_default=False), variable("DYNACACHE_TLS")] = False
     """Use TLS, and trust the system's certificate authorities unless --tls-ca is given."""
 
-    tls_ca: Annotated[Path | None, Parameter(env_var="DYNACACHE_TLS_CA")] = None
+    tls_ca: Annotated[Path | None, variable("DYNACACHE_TLS_CA")] = None
     """Use TLS, and trust the certificate authorities in this file."""
 
-    tls_cert: Annotated[Path | None, Parameter(env_var="DYNACACHE_TLS_CERT")] = None
+    tls_cert: Annotated[Path | None, variable("DYNACACHE_TLS_CERT")] = None
     """Client certificate, for nodes that require one."""
 
-    tls_key: Annotated[Path | None, Parameter(env_var="DYNACACHE_TLS_KEY")] = None
+    tls_key: Annotated[Path | None, variable("DYNACACHE_TLS_KEY")] = None
     """The private key of --tls-cert."""
 
     timeout: Annotated[float | None, DURATION] = None
@@ -122,7 +126,7 @@ class KeyConnection(Connection):
     namespace: Annotated[str | None, Parameter(name=["--namespace", "-n"])] = None
     """Namespace of the keys. Default: DYNACACHE_NAMESPACE, or the default namespace."""
 
-    session: Annotated[Path | None, Parameter(env_var="DYNACACHE_SESSION")] = None
+    session: Annotated[Path | None, variable("DYNACACHE_SESSION")] = None
     """File that keeps a session token; created if missing. Commands that share it get read-your-writes and monotonic
     reads.
     """

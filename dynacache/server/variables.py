@@ -36,11 +36,11 @@ def unknown_variables(environment: Mapping[str, str], options: Collection[str]) 
 
 
 def _own_variables(environment: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables with our prefix, by the rest of their name."""
+    """Return the variables with our prefix, by the rest of their name. An empty one counts as unset."""
     return {
         name.removeprefix(_PREFIX): value
         for name, value in environment.items()
-        if name.startswith(_PREFIX) and not _SERVICE_LINK.match(f"{name}={value}")
+        if name.startswith(_PREFIX) and value.strip() and not _SERVICE_LINK.match(f"{name}={value}")
     }
 
 

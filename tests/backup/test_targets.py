@@ -113,10 +113,12 @@ def test_variables_lose_their_final_newline(serve, environment):
     assert requests == [b"x"]
 
 
-def test_an_empty_endpoint_variable_is_overridden(stores, environment):
-    environment(KEYS | {"AWS_ENDPOINT_URL_S3": "", "AWS_ENDPOINT_URL": "http://127.0.0.1:1/"})
+def test_empty_variables_are_unset_before_obstore_reads_them(stores, environment):
+    empty = {"AWS_ENDPOINT_URL_S3": "", "AWS_REGION": "", "AWS_SESSION_TOKEN": "\n"}
+    environment(KEYS | empty | {"AWS_ENDPOINT_URL": "http://127.0.0.1:1/"})
     open_target("s3://bucket")
-    assert stores[0]["aws_endpoint_url_s3"] == stores[0]["endpoint"] == "http://127.0.0.1:1"
+    assert stores[0]["endpoint"] == "http://127.0.0.1:1"
+    assert not empty.keys() & os.environ.keys()
 
 
 def test_only_the_minute_ends_retries(serve, monkeypatch):

@@ -2,7 +2,8 @@
 
 import pytest
 
-from dynacache.cli.connection import Connection, in_session, read_secret
+from dynacache.cli.app import app
+from dynacache.cli.connection import Connection, KeyConnection, in_session, read_secret
 from dynacache.errors import InvalidOption, InvalidRequest
 
 
@@ -38,3 +39,10 @@ def test_a_session_file_that_is_none_is_named(fake_client, tmp_path):
         in_session(fake_client, tmp_path / "ada"),
     ):
         pass
+
+
+def test_empty_variables_are_unset(monkeypatch):
+    for name in ("SERVER", "TLS", "TLS_CA", "TLS_CERT", "TLS_KEY", "SESSION"):
+        monkeypatch.setenv(f"DYNACACHE_{name}", "")
+    _, bound, _ = app.parse_args(["get", "k"])
+    assert bound.arguments.get("connection", KeyConnection()) == KeyConnection()

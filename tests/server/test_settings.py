@@ -7,7 +7,7 @@ import pytest
 
 from dynacache.config import Config
 from dynacache.errors import InvalidOption
-from dynacache.server.settings import load_config
+from dynacache.server.settings import load_config, option_types
 
 
 def load(
@@ -39,6 +39,14 @@ def test_seeds_from_every_source(tmp_path: Path) -> None:
     assert load(tmp_path, overrides={"cluster.seeds": seeds}).cluster.seeds == seeds
     assert load(tmp_path, overrides={"cluster.seeds": "127.0.0.1:1,[::1]:2"}).cluster.seeds == seeds
     assert load(tmp_path, environment={"DYNACACHE_CLUSTER_SEEDS": ""}).cluster.seeds == ()
+
+
+@pytest.mark.parametrize("empty", ["", " \n"])
+def test_an_empty_variable_is_unset(tmp_path: Path, empty: str) -> None:
+    text = '[persistence]\ndata_dir = "/data"\n'
+    environment = {"DYNACACHE_" + option.upper().replace(".", "_"): empty for option in option_types()}
+    assert load(tmp_path, text, environment=environment) == load(tmp_path, text)
+    assert not load(tmp_path, text, {"persistence.data_dir": ""}).persistence.data_dir
 
 
 def test_texts_are_converted(tmp_path: Path) -> None:
