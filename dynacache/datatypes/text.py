@@ -8,8 +8,10 @@ import msgpack
 from dynacache.errors import WrongType
 from dynacache.versioning.kernel import COMPRESSED, RAW
 
+Payload = bytes | memoryview
 
-def _sequence(flags: int, payload: bytes, what: str) -> bytes | str:
+
+def _sequence(flags: int, payload: Payload, what: str) -> Payload | str:
     """Decode a bytes or string value."""
     if flags & COMPRESSED:
         raise WrongType(f"{what}: not supported for a compressed value")
@@ -24,30 +26,30 @@ def _sequence(flags: int, payload: bytes, what: str) -> bytes | str:
     return value
 
 
-def joined(flags: int, payload: bytes, more_flags: int, more: bytes, *, is_first: bool = False) -> tuple[int, bytes]:
+def joined(flags: int, payload: Payload, more_flags: int, more: bytes, *, is_first: bool = False) -> tuple[int, bytes]:
     """Append ``more`` and return (new length, payload). ``is_first`` means that there is no value yet."""
     added = _sequence(more_flags, more, "append")
     if is_first:
         return len(added), more
     value = _sequence(flags, payload, "append")
-    if isinstance(value, bytes) and isinstance(added, bytes):
-        return len(value) + len(added), value + added
+    if not isinstance(value, str) and not isinstance(added, str):
+        return len(value) + len(added), b"".join((value, added))
     if isinstance(value, str) and isinstance(added, str):
         text = value + added
         return len(text), msgpack.packb(text)
     raise WrongType(f"append: cannot append {_kind(added)} to {_kind(value)}")
 
 
-def length_of(flags: int, payload: bytes) -> int:
+def length_of(flags: int, payload: Payload) -> int:
     """Return how many bytes or characters a value has."""
     return len(_sequence(flags, payload, "length"))
 
 
-def cut(flags: int, payload: bytes, start: int | None, stop: int | None) -> bytes:
+def cut(flags: int, payload: Payload, start: int | None, stop: int | None) -> bytes:
     """Return the payload of a Python slice of a value."""
     part = _sequence(flags, payload, "range")[start:stop]
-    return part if isinstance(part, bytes) else msgpack.packb(part)
+    return msgpack.packb(part) if isinstance(part, str) else bytes(part)
 
 
-def _kind(value: bytes | str) -> str:
-    return "bytes" if isinstance(value, bytes) else "text"
+def _kind(value: Payload | str) -> str:
+    return "text" if isinstance(value, str) else "bytes"

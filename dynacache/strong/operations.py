@@ -9,10 +9,11 @@ import attrs
 import msgpack
 
 from dynacache.cluster.placement.partitions import fingerprint
+from dynacache.coordinator.read.ranges import part_reply
 from dynacache.coordinator.request.parse import Request
 from dynacache.datatypes.register import number_of
 from dynacache.datatypes.sums import bounded, check_increment
-from dynacache.datatypes.text import cut, joined, length_of
+from dynacache.datatypes.text import joined
 from dynacache.errors import DynacacheError, InvalidContext, OutOfMemory, Unconfirmed, WrongType
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.settings import NamespaceSettings
@@ -27,7 +28,6 @@ from dynacache.wire.messages import (
     DELETE,
     DONE,
     FLAG_APPEND,
-    FLAG_LENGTH,
     FLAG_METADATA,
     FLAG_NO_PAYLOAD,
     FLAG_PREVIOUS,
@@ -38,7 +38,6 @@ from dynacache.wire.messages import (
     INCREMENT,
     MISS,
     NUMBER,
-    PAYLOAD_COMPRESSED,
     PAYLOAD_MSGPACK,
     PAYLOAD_RAW,
     SET,
@@ -156,12 +155,10 @@ class KeyOperation(_Answered):
         if not state.found:
             gone = MissReason.EXPIRED if state.expire_ms else MissReason.DELETED
             reply = (MISS, self.rid, gone if state.version else MissReason.NEVER_OR_LONG_AGO)
-        elif not request.wants_part or flags & PAYLOAD_COMPRESSED:
-            reply = (VALUE, self.rid, flags, b"" if request.flags & FLAG_NO_PAYLOAD else payload)
-        elif request.flags & FLAG_LENGTH:
-            reply = (NUMBER, self.rid, length_of(flags, payload))
+        elif request.wants_part:
+            reply = part_reply(request, flags, payload)
         else:
-            reply = (VALUE, self.rid, flags, cut(flags, payload, *request.part))
+            reply = (VALUE, self.rid, flags, b"" if request.flags & FLAG_NO_PAYLOAD else payload)
         return (*reply, self._metadata(state)) if request.flags or request.seen is not None else reply
 
     def _write_once(self, state: State, operation_id: bytes) -> bool | int | float:

@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from dynacache.datatypes.reading import read
 from dynacache.persistence.snapshot import snapshot_slices
 from dynacache.server.transport import Transport
 from dynacache.storage.memory.workspace import Use, Workspace
@@ -133,3 +134,31 @@ def test_replicas_claim_room_while_a_value_arrives(monkeypatch):
         assert not claimed
         cache.set("large", LARGE, level="all")
     assert list(claimed.values()) == pytest.approx([3, 3], abs=0.3)
+
+
+@pytest.mark.parametrize(
+    ("call", "copies"),
+    [
+        pytest.param(lambda cache: cache.ttl("large"), 1, id="ttl"),
+        pytest.param(lambda cache: cache.exists("large"), 1, id="exists"),
+        pytest.param(lambda cache: cache.length("large"), 1, id="length"),
+        pytest.param(lambda cache: cache.range("large", 5, 15), 1, id="range"),
+        pytest.param(lambda cache: cache.touch("large", 60), 4, id="touch"),
+    ],
+)
+def test_a_call_with_a_short_reply_makes_few_copies(call, copies):
+    with lockstep(1) as (_, cache):
+        cache.set("large", LARGE, ttl=900, tags=["a"])
+        with at_most(copies):
+            assert call(cache)
+        assert cache.get("large") == LARGE
+
+
+def test_a_ttl_change_copies_the_value_once():
+    record = value(SIZE, ttl_ms=60_000)
+    for time in (packed.time_of(record) + 1, packed.time_of(record) + 2):  # the second replaces a stamp
+        with at_most(copies=1):
+            changed = packed.set_expiry(record, START_MS + 90_000, time, START_MS)
+        assert read(changed, START_MS).payload == read(record, START_MS).payload
+        assert read(changed, START_MS).expire_ms == START_MS + 90_000
+        record = changed

@@ -154,7 +154,7 @@ class Operations:
         if record is None:
             return held
         if held is not None:
-            return packed.merge(record, packed.strip_local(held))
+            return packed.merge(record, held)  # which ignores byte 0 of the second
         if update.request.operation in CHANGING_ONLY_TTL:
             # If it was overwritten and evicted here, a longer TTL would resurrect it.
             return self.local.not_superseded(update.partition, key, record)

@@ -1,5 +1,6 @@
 """Answers a read inside a transaction from its key's working copy."""
 
+from dynacache.coordinator.read.ranges import part_reply
 from dynacache.coordinator.read.reply import metadata_of
 from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction.operations import Operations
@@ -9,22 +10,19 @@ from dynacache.datatypes.listings import Listing
 from dynacache.datatypes.members import Call
 from dynacache.datatypes.operations import OPERATIONS, TYPE_NAMES
 from dynacache.datatypes.reading import View
-from dynacache.datatypes.text import cut, length_of
 from dynacache.errors import NotEnoughReplicas, WrongType
 from dynacache.events import Message
 from dynacache.types import MissReason
 from dynacache.versioning.hybrid_clock import milliseconds
-from dynacache.versioning.kernel import COMPRESSED, EXPIRED, SLIDING
+from dynacache.versioning.kernel import EXPIRED, SLIDING
 from dynacache.versioning.records.packed import is_partial
 from dynacache.wire.messages import (
     CALL,
-    FLAG_LENGTH,
     FLAG_METADATA,
     FLAG_NO_PAYLOAD,
     FLAG_SIBLINGS,
     GET,
     MISS,
-    NUMBER,
     PAYLOAD_FLAGS,
     RESULT,
     VALUE,
@@ -84,10 +82,7 @@ def _value(request: Request, view: View) -> Message:
     if view.collection and not request.flags & (FLAG_NO_PAYLOAD | FLAG_METADATA):
         kind = TYPE_NAMES[view.collection].replace("_", " ")
         raise WrongType(f"the key holds a {kind}; read it with that type's operations")
+    if request.wants_part and not view.collection:
+        return part_reply(request, view.flags & PAYLOAD_FLAGS, view.content)
     payload = b"" if request.flags & FLAG_NO_PAYLOAD else view.payload
-    is_sliceable = not view.collection and not view.flags & COMPRESSED
-    if request.wants_part and is_sliceable:
-        if request.flags & FLAG_LENGTH:
-            return NUMBER, request.rid, length_of(view.flags, view.payload)
-        payload = cut(view.flags, view.payload, *request.part)
     return VALUE, request.rid, view.flags & PAYLOAD_FLAGS, payload

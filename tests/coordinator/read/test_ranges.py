@@ -17,6 +17,7 @@ from dynacache.wire.messages import (
     MISS,
     NUMBER,
     PAYLOAD_COMPRESSED,
+    PAYLOAD_SLIDING,
     SET,
     VALUE,
 )
@@ -78,6 +79,15 @@ def test_a_session_learns_the_version_of_a_range() -> None:
     for flags, part in ((FLAG_LENGTH, None), (0, [1, None])):
         reply = cluster.ask("n1", [GET, b"raw", 0, 0, flags, None, mark, part])
         assert parse_mark(reply[-1][META_SESSION_MARK])[1] == parse_mark(whole.metadata[META_SESSION_MARK])[1]
+
+
+@pytest.mark.parametrize(("flags", "part"), [(FLAG_LENGTH, None), (0, [1, None])])
+def test_a_read_of_a_part_renews_a_sliding_ttl(flags, part) -> None:
+    cluster = FakeCluster()
+    cluster.ask("n1", set_message(b"raw", b"abc", payload_flags=RAW | PAYLOAD_SLIDING, ttl_ms=8_000))
+    for _ in range(3):
+        cluster.run(5)
+        assert cluster.ask("n1", [GET, b"raw", 0, 0, flags, None, None, part])[0] != MISS
 
 
 @pytest.mark.parametrize("part", [7, [1], [1, 2, 3], ["a", None], [True, None], [2**31, None]])
