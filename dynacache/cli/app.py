@@ -10,7 +10,7 @@ from typing import Any
 from cyclopts import App, CycloptsError, Group
 
 from dynacache.cli.command_line import normalized
-from dynacache.cli.commands import atomic, channels, diagnostics, explain, invalidate, keys, scan, serve
+from dynacache.cli.commands import atomic, channels, diagnostics, explain, invalidate, keys, misses, scan, serve, stats
 from dynacache.cli.output import print_error, print_message
 from dynacache.cli.usage import check_global_flags, check_integers, describe_error
 from dynacache.errors import DynacacheError
@@ -74,9 +74,10 @@ _SECTIONS: dict[str, dict[str, Any]] = {
         "ping": diagnostics.ping,
         "ready": diagnostics.ready,
         "alerts": diagnostics.alerts,
-        "explain": explain.explain,
+        "stats": stats.stats,
+        "misses": misses.misses,
         "hot": diagnostics.hot,
-        "misses": diagnostics.misses,
+        "explain": explain.explain,
     },
     "Testing": {
         "bench": ("dynacache.bench.command:bench", "Run benchmarks; by default, throughput and latency."),

@@ -34,7 +34,7 @@ EQUIVALENTS: Final[Mapping[str, str]] = {
     "hvals": "hash values",
     "incr": "increment",
     "incrby": "increment",
-    "info": "cluster status",
+    "info": "stats",
     "keys": "scan --pattern",
     "lindex": "list get",
     "linsert": "list insert-before",
@@ -46,6 +46,7 @@ EQUIVALENTS: Final[Mapping[str, str]] = {
     "lrem": "list remove",
     "lset": "list set",
     "ltrim": "list trim",
+    "memory": "stats",
     "multi": "atomic",
     "pfadd": "hyperloglog add",
     "pfcount": "hyperloglog count",
@@ -93,9 +94,11 @@ DIFFERENCES: Final[Mapping[str, str]] = {
     "bitcount": "START and STOP count bits, and STOP is excluded: leave both out for the whole bitmap.",
     "bitpos": "START counts bits.",
     "getrange": _STOP.format("character", "string"),
+    "info": "`dynacache cluster status` shows the nodes.",
     "lrange": _STOP.format("element", "list"),
     "lrem": "The value comes before the count.",
     "ltrim": "STOP is excluded, so `0 99` keeps 99 elements: leave STOP out to keep the end of the list.",
+    "memory": "`dynacache scan --sizes` lists the largest keys.",
     "setex": "The order is `set KEY VALUE --ttl SECONDS`.",
     "zadd": "The member comes before its score.",
     "zincrby": "The member comes before the amount.",
@@ -103,7 +106,7 @@ DIFFERENCES: Final[Mapping[str, str]] = {
     "zremrangebyrank": _STOP.format("member", "set"),
     "zrevrange": _STOP.format("member", "set"),
 }
-"""Where the arguments of Redis could be accepted with another meaning."""
+"""Where the arguments of Redis could be accepted with another meaning, or another command does part of the job."""
 
 _SET_FLAGS: Final[Mapping[str, str]] = {"nx": "--if-absent", "xx": "--if-present", "get": "--previous"}
 _TTL_UNITS: Final[Mapping[str, str]] = {"ex": "", "px": "ms"}

@@ -26,11 +26,14 @@ from dynacache.parsing import redact
 
 _MISSING = re.compile(r"parameter (?:--)?(\S+) requires an argument")
 _GLOBAL_FLAGS = ("--help", "-h", "--version")
-_GROUP_OF = {
-    "status": "cluster",
-    **dict.fromkeys(("up", "down", "kill", "pause", "resume", "partition", "heal"), "demo"),
+_MEANT = {
+    "status": "cluster status",
+    **{name: f"demo {name}" for name in ("up", "down", "kill", "pause", "resume", "partition", "heal")},
+    "top": "stats --watch",
+    **dict.fromkeys(("bigkeys", "memkeys", "du"), "scan --sizes"),
+    "hotkeys": "hot",
 }
-"""Commands that are often typed without their group."""
+"""Commands that are often typed without their group, or by the name that another tool has for them."""
 _SECRET_OPTION = re.compile(r"(?i)(?:^-+|\.|^dynacache\w*_)(?:secret|password)(?![\w-])")
 
 
@@ -122,10 +125,7 @@ def _unknown_command(app: App, word: str) -> str:
     if name in EQUIVALENTS:
         difference = f". {DIFFERENCES[name]}" if name in DIFFERENCES else ""
         return f"{word} is a Redis command; use `dynacache {EQUIVALENTS[name]}`{difference}"
-    if name in _GROUP_OF:
-        similar = [f"{_GROUP_OF[name]} {name}"]
-    else:
-        similar = difflib.get_close_matches(name, _commands_of(app), n=1)
+    similar = [_MEANT[name]] if name in _MEANT else difflib.get_close_matches(name, _commands_of(app), n=1)
     suggestion = f" Did you mean `dynacache {similar[0]}`?" if similar else ""
     return f'Unknown command "{word}".{suggestion}'
 

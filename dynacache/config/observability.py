@@ -18,7 +18,7 @@ class ObservabilityConfig:
     """
 
     prefix_delimiter: str = ":"
-    """Delimiter of the key prefix by which misses are counted: ``user:7`` counts as ``user``."""
+    """Delimiter of the key prefix by which misses and sizes are grouped: ``user:7`` counts as ``user``."""
 
     metrics: bool = True
     """Count and time requests, and evaluate alerts. If false, ``/metrics``, the dashboard's charts and ``dynacache

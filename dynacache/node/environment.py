@@ -6,6 +6,7 @@ from typing import Any
 import attrs
 
 from dynacache.events import ConnectionId
+from dynacache.observability.recent import Recent
 from dynacache.runtime.bugs import BugLog
 
 
@@ -28,3 +29,5 @@ class Environment:
     """Returns the statistics of the event loop and its connections."""
     report_topics: Mapping[str, Callable[[], dict[str, Any]]] = attrs.field(factory=dict)
     """The reports that need the server's measurements."""
+    activity: Recent[str] = attrs.field(factory=Recent)
+    """The recent figures of each namespace. The server adds requests, and the node all others."""

@@ -1,15 +1,11 @@
-"""Misses by reason and by key prefix, bounded in number.
+"""Misses by reason and by key prefix, since the start and recently, in bounded memory.
 
-What: every read that found nothing adds one to its reason, and one to its reason under the prefix of its key: what
-stands before the first ``delimiter``, within its namespace. The ``PREFIXES_LIMIT`` prefixes that miss most have a row
-of their own (Space-Saving decides which); what was counted for a prefix that lost its row stays counted under *other*.
+Since the start, the ``PREFIXES_LIMIT`` prefixes that miss most have a row of their own, which Space-Saving decides.
+Keys such as ``<user>:profile`` make a prefix each, and a table of the first thousand would never show the prefix that
+began to miss today. What was counted for a prefix that lost its row stays counted under *other*, so for each reason the
+rows and *other* together are exactly the total.
 
-Invariants: for each reason, the rows and *other* together are exactly the total. A row is exact from the moment on in
-which its prefix got it; ``error`` bounds what was counted elsewhere before.
-
-Why Space-Saving and not the first thousand prefixes: keys such as ``<user>:profile`` make a prefix each, and a table
-that such keys have filled would never again show the prefix that began to miss today. Counting happens once a turn, in
-one loop, since a cache misses often.
+A cache misses often, so a miss is only added to a small table, which `settle` empties into the others.
 """
 
 from collections.abc import Iterable, Sequence
@@ -17,17 +13,16 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.namespaces.names import prefix_length
+from dynacache.namespaces.names import DEFAULT, namespace_of, prefix_length
+from dynacache.observability.activity import REASONS
+from dynacache.observability.prefixes import prefix_of_key
+from dynacache.observability.recent import Recent
 from dynacache.observability.space_saving import SpaceSaving
-from dynacache.types import MissReason
 
 PREFIXES_LIMIT: Final = 1_024
 """Prefixes that have a row."""
 
-PREFIX_LIMIT_BYTES: Final = 64
-"""A longer prefix is cut, and so shares its row with others that begin alike."""
-
-_REASONS: Final = max(MissReason) + 1
+_UNSETTLED_LIMIT: Final = 128
 
 
 @attrs.frozen
@@ -43,37 +38,53 @@ class PrefixMisses:
 
 @attrs.define(eq=False)
 class MissCounts:
-    """The counters of one node."""
+    """The counters of one node. Call `settle` before reading any but ``by_reason``."""
 
     delimiter: bytes = b":"
-    by_reason: list[int] = attrs.field(init=False, factory=lambda: [0] * _REASONS)
-    other: list[int] = attrs.field(init=False, factory=lambda: [0] * _REASONS)
+    activity: Recent[str] = attrs.field(factory=Recent)
+    """Gets the misses of each namespace."""
+    recent: Recent[bytes] = attrs.field(init=False, factory=Recent)
+    """By prefix."""
+    by_reason: list[int] = attrs.field(init=False, factory=lambda: [0] * len(REASONS))
+    other: list[int] = attrs.field(init=False, factory=lambda: [0] * len(REASONS))
     """Of prefixes without a row."""
+    _unsettled: dict[tuple[bytes, int], int] = attrs.field(init=False, factory=dict)
     _rows: dict[bytes, list[int]] = attrs.field(init=False, factory=dict)
     _frequent: SpaceSaving[bytes] = attrs.field(init=False, factory=lambda: SpaceSaving(PREFIXES_LIMIT))
 
     def count(self, misses: Iterable[Sequence[Any]]) -> None:
         """Count misses given as tuples that begin (key, when, level, reason)."""
-        by_reason = self.by_reason
-        rows = self._rows
-        delimiter = self.delimiter
+        unsettled = self._unsettled
         for miss in misses:
             key = miss[0]
             reason = miss[3]
-            by_reason[reason] += 1
-            head = 0 if key[0] else prefix_length(key)
-            end = key.find(delimiter, head)
-            prefix = key[: min(end, head + PREFIX_LIMIT_BYTES)] if end >= 0 else key[:head]
-            loser = self._frequent.add(prefix)
+            self.by_reason[reason] += 1
+            if key[0]:
+                prefix = prefix_of_key(key, self.delimiter)
+            else:
+                head = prefix_length(key)
+                prefix = key[:head] + prefix_of_key(key[head:], self.delimiter)
+            cell = prefix, reason
+            unsettled[cell] = unsettled.get(cell, 0) + 1
+        if len(unsettled) >= _UNSETTLED_LIMIT:
+            self.settle()
+
+    def settle(self) -> None:
+        """Bring the rows and the recent counts up to date."""
+        for (prefix, reason), count in self._unsettled.items():
+            loser = self._frequent.add(prefix, count)
             if loser is not None:
                 self._demote(loser)
-            row = rows.get(prefix)
-            if row is None:
-                row = rows[prefix] = [0] * _REASONS
-            row[reason] += 1
+            if prefix not in self._rows:
+                self._rows[prefix] = [0] * len(REASONS)
+            self._rows[prefix][reason] += count
+            self.recent.add(prefix, REASONS[reason], count)
+            self.activity.add(namespace_of(prefix) if prefix else DEFAULT, REASONS[reason], count)
+        self._unsettled.clear()
 
     def rows(self, limit: int) -> list[PrefixMisses]:
         """Return up to ``limit`` rows, those that miss most first."""
+        self.settle()
         return [PrefixMisses(each.item, tuple(self._rows[each.item]), each.error) for each in self._frequent.top(limit)]
 
     def _demote(self, prefix: bytes) -> None:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import split
+from dynacache.observability.activity import hit_ratio
 from dynacache.observability.latency import merged, quantile_s
 from dynacache.observability.readings import Window
 
@@ -64,11 +65,6 @@ def combine(summaries: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
         "latency_ms": {name: seconds and round(seconds * 1000, 3) for name, seconds in percentiles.items()},
         "hit_ratio": hit_ratio(sums["hits_per_s"], sums["misses_per_s"]),
     }
-
-
-def hit_ratio(hits: float, misses: float) -> float | None:
-    """Return the fraction of reads that hit, or None without reads."""
-    return round(hits / (hits + misses), 4) if hits or misses else None
 
 
 def hottest(rates: Iterable[tuple[bytes, float]]) -> list[dict[str, Any]]:

@@ -142,7 +142,7 @@ REPORTS: Final[dict[str, Rule]] = {
     **dict.fromkeys(("explain", "owners"), Rule(READ, key_at(3))),
     **dict.fromkeys(("history", "hot", "misses", "summary"), Rule(READ, EVERYTHING)),
     "invalidations": Rule(READ, _invalidated_namespaces),
-    "namespaces": Rule(READ, _reported_namespace),
+    **dict.fromkeys(("activity", "namespaces"), Rule(READ, _reported_namespace)),
     "tokens": _OPERATOR,
 }
 

@@ -218,6 +218,8 @@ class Invalidation:
         store.reduce(shard, key, None, Cause.EVICT)
         store.gone_keys.add(key, MissReason.EVICTED)
         self._absence.unconfirmed_evicted += 1
+        if not key[0]:
+            store.census.count_eviction(key)
         self._absence.witness(shard, (fingerprint, time, contribution, expiry_s))
 
     # Stored records.

@@ -5,7 +5,8 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.observability.miss_counts import PREFIX_LIMIT_BYTES, PREFIXES_LIMIT, MissCounts
+from dynacache.observability.miss_counts import PREFIXES_LIMIT, MissCounts
+from dynacache.observability.prefixes import PREFIX_LIMIT_BYTES
 from dynacache.types import MissReason
 
 

@@ -82,6 +82,12 @@ def test_outcomes_are_counted_by_namespace_with_a_bounded_number_of_labels():
         ("(other)", "miss"): 48,
         ("n1", "error"): 1,
     }
+    recent = meter.activity.rows(99)
+    assert [recent[name] for name in ("", "n1", "n49")] == [
+        {"hit_gets": 2},
+        {"missed_gets": 1, "errors": 1},
+        {"missed_gets": 1},
+    ]
 
 
 @pytest.mark.parametrize("period", [2, 16, 50])

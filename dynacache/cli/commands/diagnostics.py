@@ -1,13 +1,12 @@
-"""Health checks and cluster-wide statistics: `ping`, `ready`, `alerts`, `hot` and `misses`.
+"""Health checks and cluster-wide statistics: `ping`, `ready`, `alerts` and `hot`.
 
 Each request is counted on one node only, so the sums over all nodes are the totals of the cluster.
 """
 
 import time
-from collections import Counter
-from typing import Any
 
 from dynacache.cli.command import Context, cluster_command
+from dynacache.cli.labels import in_namespace, split_qualified
 from dynacache.cli.members import ClusterView, Report, cluster_view, report_from_all
 from dynacache.cli.options import Flag, check_minimum
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_key, plural
@@ -109,7 +108,9 @@ def hot(context: Context, *, count: int = 20) -> Result:
             rate, error, nodes = totals.get(key, (0.0, 0.0, 0))
             totals[key] = rate + reads_per_s, error + error_per_s, nodes + 1
     hottest = sorted(totals.items(), key=lambda item: (-item[1][0], item[0]))[:count]
-    keys = [_describe("key", key) | {"reads_per_s": rate, "error_per_s": error} for key, (rate, error, _) in hottest]
+    keys = [
+        split_qualified("key", key) | {"reads_per_s": rate, "error_per_s": error} for key, (rate, error, _) in hottest
+    ]
     rows = tuple(
         (_label(key), f"{rate:.1f}", f"{max(rate - error, 0):.1f}", nodes) for key, (rate, error, nodes) in hottest
     )
@@ -121,44 +122,6 @@ def hot(context: Context, *, count: int = 20) -> Result:
     )
 
 
-@cluster_command
-def misses(context: Context, *, count: int = 20) -> Result:
-    """Show cache misses by reason and key prefix.
-
-    The prefix is the part of the key before `observability.prefix_delimiter`, a colon by default.
-
-    Parameters
-    ----------
-    count
-        Number of prefixes to show. The rest are added up.
-    """
-    check_minimum("--count", count, 1)
-    replies = report_from_all(context, "misses")
-    totals: Counter[str] = Counter()
-    other: Counter[str] = Counter()
-    prefixes: dict[bytes, Counter[str]] = {}
-    for report in replies.reports.values():
-        totals.update(report.get("by_reason", {}))
-        other.update(report.get("other", {}))
-        for prefix, by_reason, _ in report.get("prefixes", ()):
-            prefixes.setdefault(prefix, Counter()).update(by_reason)
-    ordered = sorted(prefixes.items(), key=lambda item: (-item[1].total(), item[0]))
-    for _, by_reason in ordered[count:]:
-        other.update(by_reason)
-    record = {
-        "by_reason": totals,
-        "prefixes": [_describe("prefix", prefix) | {"by_reason": counts} for prefix, counts in ordered[:count]],
-        "other": other,
-        "unanswered": replies.errors,
-    }
-    reasons = list(+totals)
-    labelled = [(_label(prefix) or "(no prefix)", counts) for prefix, counts in ordered[:count]]
-    labelled += [("(all others)", other), ("all", totals)]
-    rows = tuple((label, counts.total(), *(counts[reason] for reason in reasons)) for label, counts in labelled)
-    columns = ("prefix", "misses", *(reason.replace("_", " ") for reason in reasons))
-    return Result(record, tables=(Table("misses since the nodes started", columns, rows),), notes=replies.error_notes())
-
-
 def _reporters(machines: list[str]) -> str:
     return ", ".join(machines) if len(machines) <= 3 else plural(len(machines), "machine")
 
@@ -167,15 +130,6 @@ def _not_ready(reason: str, report: Report) -> Result:
     return Result({**report, "reason": reason}, error=f"not ready: {reason}", exit_code=NotReady.exit_code)
 
 
-def _describe(field: str, qualified: bytes) -> dict[str, Any]:
-    """Split a key or prefix, as nodes store it, into the application's part and the namespace."""
-    from dynacache.namespaces.names import namespace_of, user_key
-
-    if qualified[:1] != b"\0":
-        return {field: qualified, "namespace": ""}
-    return {field: user_key(qualified), "namespace": namespace_of(qualified)}
-
-
 def _label(qualified: bytes) -> str:
-    key, namespace = _describe("key", qualified).values()
-    return f"{namespace}/{format_key(key)}" if namespace else format_key(key)
+    key, namespace = split_qualified("key", qualified).values()
+    return in_namespace(namespace, format_key(key))

@@ -15,12 +15,13 @@ from dynacache.gateway.http.endpoints import Endpoint, Gateway
 from dynacache.gateway.http.members import ask_members, present_members
 from dynacache.gateway.http.messages import Request, Response, json_response
 from dynacache.gateway.http.problems import Problem
+from dynacache.observability.activity import hit_ratio
 from dynacache.observability.alerts import iso_time, merge_alerts
 from dynacache.observability.conditions import merge_conditions
 from dynacache.observability.exposition import NodeCollector
 from dynacache.observability.limits import merge_limits
 from dynacache.observability.machines import Machine, alerts_by_machine, machines_of
-from dynacache.observability.summary import HISTORY_S, RECENT_S, combine, hit_ratio, hottest
+from dynacache.observability.summary import HISTORY_S, RECENT_S, combine, hottest
 from dynacache.security.rules import REPORTS
 from dynacache.server.monitor import METRICS_OFF
 from dynacache.server.server import Server

@@ -19,7 +19,8 @@ from dynacache.coordinator.write.operation_ids import OperationIds
 from dynacache.errors import InvalidRequest, NotReady
 from dynacache.events import ConnectionId, Message
 from dynacache.extensions.loading import build_name
-from dynacache.namespaces.names import split
+from dynacache.features import NEWEST_VERSION
+from dynacache.namespaces.names import check_name, split
 from dynacache.node.admin.backups import Backups
 from dynacache.node.admin.conditions import observed_conditions
 from dynacache.node.admin.explanation import Explainer
@@ -116,6 +117,7 @@ class Reports:
 
     def _build(self, topic: object, argument: object) -> dict[str, Any]:
         topics: dict[str, Callable[[], dict[str, Any]]] = {
+            "activity": lambda: self.sampling.rates(None if argument is None else check_name(argument)),
             "backup": self.backups.report,
             "change": self.change,
             "explain": lambda: self.explain(_check_key("explain", argument)),
@@ -123,7 +125,7 @@ class Reports:
             "hints": self.hints,
             "hot": self.sampling.hot,
             "invalidations": lambda: {"node": self.cluster.node_id, **self.invalidations.report(argument)},
-            "misses": self.sampling.misses,
+            "misses": self.misses,
             "namespaces": lambda: self.namespaces.report(argument),
             "node": self.own_state,
             "owners": lambda: self.owners(_check_key("owners", argument)),
@@ -198,6 +200,10 @@ class Reports:
         if not self.members.placement.has(partition_of_key(placed, self.cluster.partition_shift)):
             raise NotReady(f"key: no partitions of replication factor {factor_in(placed)} are known here yet")
         return placed
+
+    def misses(self) -> dict[str, Any]:
+        """Return the misses by reason and prefix, and the invalidations that may have caused some."""
+        return {**self.sampling.misses(), "invalidated": self.invalidations.most_frequent(self.turn.now_s)}
 
     def hints(self) -> dict[str, Any]:
         """Return the hints for each target, and how many have been removed for each reason."""
@@ -289,6 +295,7 @@ class Reports:
             "noeviction_room_bytes": self.engine.admission.noeviction_room_bytes,
             "disk": self._disk_health(),
             "release": RELEASE,
+            "protocol": NEWEST_VERSION,
             "build": build_name(),
             "placement_digest": self.cluster.digest,
             **self.ring.progress(),

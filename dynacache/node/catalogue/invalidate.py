@@ -123,7 +123,7 @@ class Invalidator:
         self._require_room(request)
         self.in_flight.require_room()
         delay_ms = self._pace_ms(request)
-        position = self.log.begin(request.kind, request.namespace, request.argument)
+        position = self.log.begin(request.kind, request.namespace, request.argument, self.turn.now_s)
 
         def finish(error: DynacacheError | None) -> None:
             self.log.finish(position)

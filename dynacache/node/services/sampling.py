@@ -1,6 +1,6 @@
-"""Connects hot-key sampling, miss counts and key events to the turns of a node. None of them affects a reply."""
+"""Connects hot-key sampling, recent counts and key events to the turns of a node. None of them affects a reply."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any, Final
 
@@ -12,16 +12,17 @@ from dynacache.coordinator.push.key_events import KeyEvents
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.namespaces.names import DEFAULT, namespace_of, without_factor
+from dynacache.observability.activity import ALL_HITS, EVICTIONS, REASONS
 from dynacache.observability.busy_keys import DEFAULT_READS_PER_S, BusyKeys
 from dynacache.observability.cpu_load import CpuLoad
 from dynacache.observability.hot_keys import HOT_KEYS_LIMIT, SAMPLED_ONE_IN, HotKeys
 from dynacache.observability.miss_counts import PREFIXES_LIMIT, MissCounts
+from dynacache.observability.recent import NAMES_LIMIT, OTHERS, Recent
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.misses import Miss
 from dynacache.runtime.turn import Turn
 from dynacache.storage.changes import departures
 from dynacache.storage.engine import Engine
-from dynacache.types import MissReason
 from dynacache.wire.messages import GET
 
 REPORTED_PREFIXES_LIMIT: Final = 200
@@ -40,12 +41,15 @@ class Sampling:
     random: Random
     announce_hot: Callable[[dict[int, bytes]], None]
     load: CpuLoad
+    activity: Recent[str]
     hot_keys: HotKeys = attrs.field(init=False)
     miss_counts: MissCounts = attrs.field(init=False)
     key_events: KeyEvents = attrs.field(init=False)
     on_requests: Callable[[list[Message]], None] | None = None
     """Called with each batch of a client, before it is sampled."""
     on_misses: Callable[[list[Miss]], None] | None = None
+    _settled_hits: int = attrs.field(default=0, init=False)
+    _settled_evictions: int = attrs.field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
         self.hot_keys = HotKeys(self.turn.now_s)
@@ -58,7 +62,7 @@ class Sampling:
                 load=self.load if reads_per_s is None else None,
             )
             self.hot_keys.busy = busy
-        self.miss_counts = MissCounts(self.settings.prefix_delimiter.encode())
+        self.miss_counts = MissCounts(self.settings.prefix_delimiter.encode(), self.activity)
         self.key_events = KeyEvents(
             turn=self.turn,
             random=self.random,
@@ -90,8 +94,38 @@ class Sampling:
         self.miss_counts.count(misses)
 
     def tick(self) -> None:
-        """Update the read rates of hot keys when that is due."""
-        self.hot_keys.tick(self.turn.now_s)
+        """Update the read rates of hot keys and the recent counts."""
+        now_s = self.turn.now_s
+        self.hot_keys.tick(now_s)
+        self._settle()
+        self.activity.tick(now_s)
+        self.miss_counts.recent.tick(now_s)
+
+    def _settle(self) -> None:
+        """Add the misses, hits and evictions since the last call to the recent counts."""
+        self.miss_counts.settle()
+        if hits := self.turn.counters.hits - self._settled_hits:
+            self._settled_hits += hits
+            self.activity.add(OTHERS, ALL_HITS, hits)
+        if evictions := self.engine.evicted - self._settled_evictions:
+            self._settled_evictions += evictions
+            by_prefix = self.engine.store.census.evictions
+            for prefix, count in by_prefix.items():
+                self.activity.add(namespace_of(prefix), EVICTIONS, count)
+            if unprefixed := evictions - sum(by_prefix.values()):
+                self.activity.add(DEFAULT, EVICTIONS, unprefixed)
+            by_prefix.clear()
+
+    def rates(self, only: str | None) -> dict[str, Any]:
+        """Return the recent rates of one namespace or of all, as [name, events per second by figure]."""
+        self._settle()
+        seconds = self.activity.seconds(self.turn.now_s)
+        rows = self.activity.rows(NAMES_LIMIT)
+        return {
+            "node": self.cluster.node_id,
+            "has_requests": self.settings.metrics,
+            "per_s": [[name, _per_second(row, seconds)] for name, row in rows.items() if only in (None, name)],
+        }
 
     def hot(self) -> dict[str, Any]:
         """Return the most read keys as [key, reads per second, largest possible overcount]."""
@@ -107,6 +141,7 @@ class Sampling:
         counts = self.miss_counts
         rows = counts.rows(PREFIXES_LIMIT)
         other = list(counts.other)
+        seconds = counts.recent.seconds(self.turn.now_s)
         for row in rows[REPORTED_PREFIXES_LIMIT:]:
             other = [total + count for total, count in zip(other, row.by_reason, strict=True)]
         return {
@@ -118,6 +153,10 @@ class Sampling:
                 for row in rows[:REPORTED_PREFIXES_LIMIT]
             ],
             "other": _by_reason_name(other),
+            "recent": [
+                [prefix and without_factor(prefix), _per_second(row, seconds)]
+                for prefix, row in counts.recent.rows(REPORTED_PREFIXES_LIMIT).items()
+            ],
         }
 
     def _replicas_of(self, key: bytes) -> int:
@@ -140,4 +179,8 @@ class Sampling:
 
 
 def _by_reason_name(counts: Sequence[int]) -> dict[str, int]:
-    return {reason.name.lower(): count for reason, count in zip(MissReason, counts, strict=True)}
+    return dict(zip(REASONS, counts, strict=True))
+
+
+def _per_second(counts: Mapping[str, int], seconds: float) -> dict[str, float]:
+    return {figure: count / seconds for figure, count in counts.items()}

@@ -32,6 +32,8 @@ class NamespaceUsage:
 
     tenants: dict[bytes, Tenant] = attrs.field(factory=dict)
     other: Tenant = attrs.field(factory=lambda: Tenant(OTHER))
+    evictions: dict[bytes, int] = attrs.field(factory=dict)
+    """Evicted entries by prefix. The node takes them at each tick."""
 
     def tenant(self, key: bytes) -> Tenant:
         """Return the tenant of a qualified key that begins with byte 0, or ``other`` if there is no room for one."""
@@ -61,9 +63,14 @@ class NamespaceUsage:
 
     def count(self, key: bytes, entries: int, size_bytes: int) -> None:
         """Count entries and bytes more, or fewer, of the namespace of a qualified key that begins with byte 0."""
-        tenant = self.tenant(key)
+        tenant = self.tenants.get(key[: NAME_AT + key[NAME_LENGTH_AT]] if len(key) > 1 else key) or self.tenant(key)
         tenant.entries += entries
         tenant.size_bytes += size_bytes
+
+    def count_eviction(self, key: bytes) -> None:
+        """Count the eviction of a qualified key that begins with byte 0."""
+        prefix = key[: NAME_AT + key[NAME_LENGTH_AT]] if len(key) > 1 else key
+        self.evictions[prefix] = self.evictions.get(prefix, 0) + 1
 
     def _make_room(self) -> bool:
         """Forget a tenant that holds nothing. Not while ``other`` holds something: entries of a namespace are counted

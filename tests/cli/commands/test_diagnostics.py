@@ -1,4 +1,4 @@
-"""The ready, hot and misses commands."""
+"""The ready and hot commands."""
 
 import json
 
@@ -21,23 +21,6 @@ def test_hot_keys_of_all_members_are_added_up(command, cores):
     document = json.loads(command("hot", "--count", "1", "--output", "json").out)
     assert [(each["key"], each["namespace"]) for each in document["keys"]] == [("hot", "")]
     assert document["unanswered"] == {}
-
-
-def test_misses_of_all_members_are_added_up(command, cores):
-    for name in ("n1", "n2"):
-        cores.cluster.ask_many(name, [[GET, b"user:%d" % number] for number in range(5)])
-        cores.cluster.ask_many(name, [[GET, b"page:1"], [GET, b"plain"]])
-    ran = command("misses")
-    assert ran.code == 0
-    rows = {line.split()[0]: line.split()[1] for line in ran.out.splitlines() if len(line.split()) > 2}
-    assert (rows["user"], rows["page"], rows["all"]) == ("10", "2", "14")
-    assert "(no prefix)" in ran.out
-    assert "never written" in ran.out
-    assert "expired" not in ran.out, "what did not happen needs no column"
-    document = json.loads(command("misses", "--count", "1", "--output", "json").out)
-    assert document["by_reason"]["never_written"] == 14
-    assert [(each["prefix"], each["by_reason"]["never_written"]) for each in document["prefixes"]] == [("user", 10)]
-    assert document["other"]["never_written"] == 4
 
 
 def test_hot_says_so_when_nothing_was_sampled(command, cores):

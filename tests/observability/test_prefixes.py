@@ -1,0 +1,27 @@
+"""Keys are grouped by their prefix, and those of a cached function by its name."""
+
+import pytest
+
+from dynacache.observability.prefixes import is_function, prefix_of_key
+
+
+@pytest.mark.parametrize(
+    ("key", "prefix"),
+    [
+        ("shop.page(7)", "shop.page("),
+        ("shop.sales('2030-01-02T10:00',other.call(1))", "shop.sales("),
+        (":1:shop.views.Cart.total(7)@shop.Gift#0a1b", "shop.views.Cart.total("),
+        ("tenant:my-app.make.<locals>.größe()", "my-app.make.<locals>.größe("),
+        ("search:shoes (red)", "search"),
+        ("url:en.wikipedia.org/wiki/Mercury_(planet)", "url"),
+        ("count(*)", ""),
+        ("a." * 200 + "b(1):x", "a." * 32),
+    ],
+)
+def test_the_prefix_of_a_key(key, prefix):
+    found = prefix_of_key(key.encode(), b":")
+    assert (found.decode(), is_function(found)) == (prefix, prefix.endswith("("))
+
+
+def test_a_function_is_named_whatever_the_delimiter():
+    assert prefix_of_key(b"shop.page(7)", b".") == b"shop.page("
