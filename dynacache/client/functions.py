@@ -1,5 +1,6 @@
 """What a client remembers of its cached functions. See `dynacache.client.patterns.keys.name_collisions`."""
 
+import weakref
 from typing import Any
 
 import attrs
@@ -7,14 +8,16 @@ import attrs
 
 @attrs.define(eq=False)
 class Functions:
-    """The functions with default keys that one client has decorated.
+    """The functions that one client has decorated.
 
     Clients with an address in common share their keys, so they see each other's functions until they are closed.
     """
 
     addresses: frozenset[object] = frozenset()
     known: dict[Any, tuple[Any, object, Any]] = attrs.field(factory=dict)
-    """By name: the first function's traits, its module, and the classes of the arguments."""
+    """By name: the first function's traits, its module, and the `Namesakes`."""
+    layouts: "weakref.WeakValueDictionary[Any, Any]" = attrs.field(factory=weakref.WeakValueDictionary)
+    """Those of the key templates, by namespace and literal text."""
 
     def close(self) -> None:
         """Stop comparing with other clients."""

@@ -14,8 +14,8 @@ from collections.abc import Callable
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
-from functools import partial
-from types import UnionType
+from functools import lru_cache, partial
+from types import FunctionType, UnionType
 from typing import Annotated, Any, Final, Union, get_args, get_origin
 from uuid import UUID
 
@@ -23,6 +23,7 @@ import attrs
 
 from dynacache.client.encoding.extensions import unfrozen
 from dynacache.client.encoding.values import DEPTH_LIMIT
+from dynacache.client.patterns.bytecode import assigned_attributes
 from dynacache.errors import InvalidRequest
 
 SCRIPT_MODULES: Final = ("__main__", "__mp_main__")
@@ -124,11 +125,32 @@ def attributes_of(value: Any) -> dict[str, Any]:
     """Return the attributes that tell an object from others of its class."""
     found = stored_attributes(value)
     found.pop("_attrs_cached_hash", None)  # differs between processes
+    kind: Any = type(value)
+    for name in _cached_properties(kind):
+        found.pop(name, None)
     if dataclasses.is_dataclass(value):  # a descriptor may keep a field elsewhere
         found |= {each.name: getattr(value, each.name) for each in dataclasses.fields(value) if each.init}
     if isinstance(value, defaultdict):
         found["default_factory"] = value.default_factory
     return found
+
+
+@lru_cache(maxsize=1024)
+def _cached_properties(kind: Any) -> list[str]:
+    """Return the attributes that an object gets by reading them, as with functools, Django or Werkzeug.
+
+    One that a method of the class assigns is only a default, and so tells objects apart.
+    """
+    members = [(name, each) for base in kind.__mro__ for name, each in vars(base).items()]
+    nearest = dict(reversed(members))
+    names = [name for name, each in nearest.items() if _is_cached_property(type(each))]
+    methods = [each for _, each in members if names and type(each) is FunctionType]
+    assigned = {name for each in methods for name in assigned_attributes(each.__code__)}
+    return [name for name in names if name not in assigned]
+
+
+def _is_cached_property(kind: type) -> bool:
+    return any("cached_property" in base.__name__ for base in kind.__mro__)
 
 
 def name_of(named: Any) -> str:

@@ -4,31 +4,26 @@ A factory, or a decorator without ``functools.wraps``, makes many functions of o
 into the key: a factory that runs once may capture values that differ between processes, whose keys must agree. Nor can
 they be numbered, because processes may create them in any order. So a second function is compared with the first, by
 its code and by the data that it has captured. Objects that are not data, such as connections, prove no difference.
-A function in another process cannot be compared, so one that captures values causes a warning.
+A function in another process cannot be compared, so `captures` keeps its results apart instead.
 """
 
-import contextlib
 import enum
 import functools
 import hashlib
 import inspect
-import re
 import weakref
-from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
-from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType, SimpleNamespace
+from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
 import attrs
 
 from dynacache.client.functions import Functions
-from dynacache.client.patterns.annotations import cells_of
-from dynacache.client.patterns.bytecode import assigned_cells, contents_of
-from dynacache.client.patterns.keys.descriptions import PLAIN, SCRIPT_MODULES, describe, name_of
-from dynacache.client.patterns.results.annotation_outlines import is_standard
+from dynacache.client.patterns.bytecode import contents_of
+from dynacache.client.patterns.keys.captures import DEPTH_LIMIT, Captures, captured, digest_of, is_lazy_proxy
+from dynacache.client.patterns.keys.descriptions import PLAIN, SCRIPT_MODULES, name_of
 from dynacache.errors import InvalidRequest
 
-_DEPTH_LIMIT: Final = 6
 _Trait = tuple[str, Any, Any]
 """What it is called, its value, and the variable or object that holds it."""
 
@@ -41,20 +36,20 @@ class _Snapshot:
 
     @classmethod
     def of(cls, traits: Iterable[_Trait]) -> "_Snapshot":
-        digests = [(path, value, holder, _digest(value)) for path, value, holder in traits]
+        digests = [(path, value, holder, digest_of(value)) for path, value, holder in traits]
         return cls({path: (value, holder, digest) for path, value, holder, digest in digests if digest})
 
     def difference(self, traits: Iterable[_Trait]) -> str | None:
         for path, value, holder in traits:
             first, first_holder, digest = self.traits.get(path, (value, None, b""))
             is_shared = value is first or (holder is not None and holder is first_holder)
-            if not is_shared and _digest(value) not in (digest, b""):
+            if not is_shared and digest_of(value) not in (digest, b""):
                 return path
         return None
 
 
-def claim(functions: Functions, namespace: str, function: Any, ignored: Iterable[str]) -> "ClassNames":
-    """Note a function, and return the classes seen in its keys. Raises InvalidRequest if another has those keys.
+def claim(functions: Functions, namespace: str, function: Any, ignored: Iterable[str]) -> "Namesakes":
+    """Note a function, and return what it shares with its equals. Raises InvalidRequest if another has its keys.
 
     A definition in a reloaded module, in a later cell of a notebook or at the prompt replaces the earlier one.
     Functions with another `script_digest` keep their results apart, so they may share keys.
@@ -66,8 +61,7 @@ def claim(functions: Functions, namespace: str, function: Any, ignored: Iterable
     module = getattr(inner, "__globals__", {}).get("__spec__")
     traits = [("ignore=", sorted(ignored), None), *_traits(function, "", inner, 0)]
     name = namespace, name_of(function), file, script_digest(function, ignored)
-    others = [each for alive in _in_use.keyrefs() if (each := alive()) and each.addresses & functions.addresses]
-    earlier = [each.known[name] for each in (functions, *others) if name in each.known and file != "<stdin>"]
+    earlier = [each.known[name] for each in sharing_keys(functions) if name in each.known and file != "<stdin>"]
     earlier = [each for each in earlier if each[1] is module]
     for snapshot, _, _ in earlier:
         if path := snapshot.difference(traits):
@@ -76,10 +70,16 @@ def claim(functions: Functions, namespace: str, function: Any, ignored: Iterable
                 "each other's results; give each its own name or key= template, and use functools.wraps in "
                 "decorators"
             )
+    functions.known[name] = entry = earlier[0] if earlier else (_Snapshot.of(traits), module, Namesakes())
+    namesakes: Namesakes = entry[2]
+    return namesakes
+
+
+def sharing_keys(functions: Functions) -> list[Functions]:
+    """Return a client's functions, and those of the open clients that have an address in common with it."""
     _in_use[functions] = None
-    functions.known[name] = entry = earlier[0] if earlier else (_Snapshot.of(traits), module, ClassNames())
-    classes: ClassNames = entry[2]
-    return classes
+    others = [each for alive in _in_use.keyrefs() if (each := alive()) and each is not functions]
+    return [functions, *(each for each in others if each.addresses & functions.addresses)]
 
 
 _in_use: Final["weakref.WeakKeyDictionary[Functions, None]"] = weakref.WeakKeyDictionary()
@@ -98,56 +98,11 @@ def _script_code(function: Any, depth: int) -> Iterator[object]:
     """Yield the code of a function, and of the functions that it wraps or has captured."""
     inner = inspect.unwrap(function)
     for each in (function,) if inner is function else (function, inner):
-        if type(each) is FunctionType and depth < _DEPTH_LIMIT:
+        if type(each) is FunctionType and depth < DEPTH_LIMIT:
             yield contents_of(each.__code__)
-            for _, value, _ in _captured(each):
+            for _, value, _ in captured(each):
                 if type(value) is FunctionType and value.__module__ in SCRIPT_MODULES and value is not inner:
                     yield from _script_code(value, depth + 1)
-
-
-def capture_warnings(function: Any, namespace: str) -> list[str]:
-    """Return a warning if a function with default keys has captured values that may differ between processes."""
-    inner = inspect.unwrap(function)
-    in_keys = {namespace, *re.split(r"[\W_]", namespace)}
-    names = [
-        name
-        for name, value, _ in _captured(inner)
-        if _may_be_configuration(value, 0) and not (type(value) is str and value in in_keys)
-    ]
-    if not names:
-        return []
-    message = (
-        f"{function.__qualname__} takes {', '.join(names)} from an enclosing function, which its keys leave out, so "
-        "processes with different values would return each other's results; pass such a value as an argument, "
-        "or give the decorator a key= template"
-    )
-    return [message]
-
-
-def _may_be_configuration(value: Any, depth: int) -> bool:
-    """Return False for code, cache clients and working state such as a lock or an empty list."""
-    kind = type(value)
-    if depth > _DEPTH_LIMIT or issubclass(kind, type | ModuleType) or kind.__module__.startswith("dynacache."):
-        return False
-    if kind is FunctionType:
-        return any(_may_be_configuration(each, depth + 1) for _, each, _ in _captured(inspect.unwrap(value)))
-    if kind is MethodType:
-        return _may_be_configuration(value.__self__, depth + 1)
-    if kind in (list, tuple, dict, set, Counter, defaultdict):
-        return bool(value)
-    return kind in (SimpleNamespace, functools.partial) or not is_standard(kind) or bool(_digest(value))
-
-
-def _captured(function: Any) -> list[_Trait]:
-    """Return the variables that a function takes from enclosing ones, except state that it assigns, like a counter."""
-    cells = cells_of(function)
-    assigned = assigned_cells(function.__code__) if cells else ()
-    found = []
-    for name, cell in cells.items():
-        if name not in assigned:
-            with contextlib.suppress(ValueError):  # it has no value yet
-                found.append((name, cell.cell_contents, cell))
-    return found
 
 
 def _traits(value: Any, path: str, keyed: object, depth: int, holder: object = None) -> Iterator[_Trait]:
@@ -157,30 +112,22 @@ def _traits(value: Any, path: str, keyed: object, depth: int, holder: object = N
     if kind is FunctionType:
         yield f"the code of {path}" if path else "its code", (name_of(value), *contents_of(value.__code__)), None
         parts = [] if value is keyed else [("defaults", (value.__defaults__, value.__kwdefaults__), None)]
-        parts += _captured(value)
+        parts += captured(value)
     elif kind in (MethodType, BuiltinFunctionType):
         parts = [("name", value.__qualname__, None), ("self", value.__self__, None)]
     elif issubclass(kind, functools.partial):
         parts = [(name, getattr(value, name), None) for name in ("func", "args", "keywords")]
     elif kind is tuple and not PLAIN.issuperset(map(type, value)):
         parts = [(str(index), each, holder) for index, each in enumerate(value)]
-    elif any("__class__" in vars(base) for base in kind.__mro__[:-1]):  # a lazy proxy, which must not be evaluated
+    elif is_lazy_proxy(kind):
         return
     elif callable(value) and "__wrapped__" in getattr(value, "__dict__", ()):
         parts = [("wrapped", value.__wrapped__, None)]
     else:
         yield path or "its attributes", value.__name__ if kind is ModuleType else value, holder
         return
-    for name, part, cell in parts if depth < _DEPTH_LIMIT else ():
+    for name, part, cell in parts if depth < DEPTH_LIMIT else ():
         yield from _traits(part, f"{path}.{name}".lstrip("."), keyed, depth + 1, cell)
-
-
-def _digest(value: Any) -> bytes:
-    """Return the digest of data, and nothing for any other object."""
-    try:
-        return hashlib.sha256(describe(value, is_self=True).encode()).digest()
-    except Exception:
-        return b""
 
 
 @attrs.define(eq=False)
@@ -207,3 +154,11 @@ class ClassNames:
             if issubclass(kind, enum.Enum | str | int):
                 self.scalars[name_of(kind)] = kind
             self._accepted.add(kind)
+
+
+@attrs.frozen
+class Namesakes:
+    """What the functions of one name have in common, if a factory has made several."""
+
+    classes: ClassNames = attrs.field(factory=ClassNames)
+    captures: Captures = attrs.field(factory=Captures)

@@ -52,6 +52,16 @@ class Template(string.Formatter):
         if "" in self.separators.values():
             raise InvalidRequest(f"key: got {text!r:.80}, expected a separator such as ':' between its fields")
 
+    @property
+    def literals(self) -> list[str]:
+        """The text before, between and after the fields."""
+        literals = [""]
+        for literal, field, _, _ in self.parts:
+            literals[-1] += literal
+            if field is not None:
+                literals.append("")
+        return literals
+
     def render(self, arguments: Mapping[str, Any], *, names_enums: bool = False) -> str:
         """Return the text for a call's arguments. An enum member appears as its value, unless it ``names_enums``."""
         text = ""

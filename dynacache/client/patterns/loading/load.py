@@ -241,6 +241,8 @@ class Load:
         self.lookup = Lookup(
             self.runtime, requests, self.key, loader.function, policy, lease, self.may_miss, self.is_forced, self.send
         )
+        if isinstance(loader.function, Invocation):
+            shape_tag(loader.function)  # it is remembered, before the function can change what it has captured
 
     def _new_enclosing(self) -> Enclosing:
         return Enclosing((self.loader.function,), self.policy.follows_transactions)

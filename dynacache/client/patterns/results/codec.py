@@ -75,8 +75,8 @@ def shape_tag(loader: object) -> bytes:
     tag = loader.expectation.shape_tag
     if tag is None:
         tag = _annotation_tag(function_of(loader))
-        if loader.keys.script_digest:
-            tag = (tag or SHAPE) + b"@" + loader.keys.script_digest
+        if loader.keys.source_digest:
+            tag = (tag or SHAPE) + b"@" + loader.keys.source_digest
         loader.expectation.shape_tag = tag
     return tag
 
@@ -102,8 +102,8 @@ def has_other_shape(loader: object, tags: Sequence[bytes]) -> bool:
             if isinstance(loader, Invocation):
                 return tag != own
             return bool(own) and tag.partition(b"@")[0] not in (own, SHAPE)
-    # Under a script's default key, an entry without a shape may be that of any program.
-    return isinstance(loader, Invocation) and bool(loader.keys.script_digest and loader.keys.prefix)
+    # Under the default key of a script or a closure, an entry without a shape may be that of any program or tenant.
+    return isinstance(loader, Invocation) and bool(loader.keys.source_digest and loader.keys.prefix)
 
 
 def encode_result(codec: Codec, loader: object, value: Any) -> Encoded:

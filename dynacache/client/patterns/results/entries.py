@@ -3,7 +3,7 @@
 The records are tags, so the value itself stays readable by a plain ``get`` and by earlier clients:
 
 - ``dynacache:shape:<digest>`` identifies the classes and fields of the loader's return annotation. A cached
-  function in ``__main__`` adds ``@`` and the digest of its code.
+  function in ``__main__`` adds ``@`` and the digest of its code, and a closure that of the data it has captured.
 - ``dynacache:fresh:<ms>+<ms>`` says how long after its timestamp the result is fresh, and how much longer it is kept.
 
 During a deploy, two releases of an application may want different shapes under one key. The one that comes second uses

@@ -2,14 +2,18 @@
 
 import asyncio
 import collections
+import dataclasses
 import functools
 import logging
-import threading
 import time
 import types
 import uuid
 
+import attrs
+import pydantic
 import pytest
+from django.utils import functional as django
+from werkzeug import utils as werkzeug
 
 from dynacache import Client, InvalidRequest, connect
 from dynacache.client.patterns.keys.call_keys import KeyMaker
@@ -238,22 +242,53 @@ def test_an_async_call_without_a_key_runs_and_its_invalidation_drops_everything(
     assert "drops all its results" in caplog.messages[1]
 
 
-def capturing(tenant):
-    def title():
-        return tenant
+@pytest.mark.parametrize("lazy", [functools.cached_property, django.cached_property, werkzeug.cached_property])
+@pytest.mark.parametrize("base", [dataclasses.dataclass(frozen=True), attrs.define(slots=False)])
+def test_reading_a_cached_property_does_not_change_the_key(cache, lazy, base):
+    @base
+    class Product:
+        name: str
 
-    return title
+        @lazy
+        def slug(self):
+            return self.name.lower()
+
+    @cache.cached(strict=True)
+    def page(product):
+        return product.slug
+
+    product = Product("Tea")
+    assert [page(product), page(product), page(Product("Tea")), page(Product("Rice"))] == ["tea"] * 3 + ["rice"]
+    page.invalidate(product)
+    page(Product("Tea"))
+    assert page.statistics().loads == 3
 
 
-@pytest.mark.parametrize(
-    ("captured", "warnings"),
-    [
-        *[(each, 1) for each in ("north", 0, {"a": 1}, types.SimpleNamespace(a=1), Database(), capturing("north"))],
-        *[(each, 0) for each in ([], threading.Lock(), same, Database, time, "south")],
-    ],
-)
-def test_a_captured_value_that_may_differ_between_processes_causes_a_warning(caplog, captured, warnings):
-    with Client("memory://", lazy=True) as cache:
-        cache.cached(key="title:north")(capturing(captured))
-        cache.namespace("shop-south").cached(capturing(captured))
-    assert ["takes tenant" in each for each in caplog.messages] == [True] * warnings
+def test_a_cached_property_of_a_model_is_left_out():
+    class Product(pydantic.BaseModel):
+        name: str
+
+        @pydantic.computed_field
+        @functools.cached_property
+        def slug(self) -> str:
+            return self.name.lower()
+
+    product = Product(name="Tea")
+    before = describe(product)
+    assert product.model_dump()["slug"] == "tea"
+    assert describe(product) == before
+
+
+def test_a_cached_property_that_its_class_assigns_stays_in_the_key(cache):
+    class Report:
+        tenant = functools.cached_property(lambda self: "public")
+
+        def __init__(self, tenant):
+            if tenant:
+                self.tenant = tenant
+
+        @cache.cached
+        def title(self):
+            return self.tenant
+
+    assert [Report(each).title() for each in ("north", "south", "")] == ["north", "south", "public"]
