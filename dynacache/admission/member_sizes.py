@@ -11,6 +11,7 @@ from typing import Any, Final
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.listings import MEMBER_OVERHEAD_BYTES
 from dynacache.datatypes.operations import PAGED_COUNT_AT, Operation, Reply
+from dynacache.datatypes.visible_members import SCAN_BYTES
 from dynacache.versioning.collections.pages import PAGE_BYTES, Pages
 from dynacache.versioning.collections.record import Collected, member_count, unpacked_bytes
 
@@ -26,6 +27,8 @@ def reply_bytes(record: bytes, operation: Operation, arguments: Sequence[Any], g
     members = member_count(record)
     if members <= 0:  # it is read to find that it has another type
         return len(record)
+    if operation.reply is Reply.SCANNED:
+        return _scanned_bytes(record, record_bytes, members, arguments)
     count = _count_asked(operation.reply, arguments, members)
     if count == members or (count is None and members == 1):
         return _mean_bytes(record_bytes, members, members)
@@ -35,6 +38,14 @@ def reply_bytes(record: bytes, operation: Operation, arguments: Sequence[Any], g
         large_bytes = _large_bytes(pages, operation, arguments, count)
     size_bytes = large_bytes + _mean_bytes(record_bytes, members, count or 0)
     return size_bytes if size_bytes >= guess_bytes else None  # a few members may be well above the mean
+
+
+def _scanned_bytes(record: bytes, record_bytes: int, members: int, arguments: Sequence[Any]) -> int:
+    """Return the size of one call of a scan, which ends with the page that reaches its count or its limit."""
+    count = _count_asked(Reply.COUNTED, arguments, members) or 0
+    large_sizes = record.content.pages.large_sizes if isinstance(record, Collected) else (record_bytes,)
+    last_page_bytes = max(large_sizes, default=PAGE_BYTES)
+    return min(min(_mean_bytes(record_bytes, members, count), SCAN_BYTES) + last_page_bytes, record_bytes)
 
 
 def _mean_bytes(record_bytes: int, members: int, count: int) -> int:

@@ -54,6 +54,8 @@ class Shielded:
 Step = Sequence[Call[Any]] | Sleep | Invoke | Shielded
 """Calls are run until each has a reply or an error."""
 Steps = Generator[Step, Any, T]
+NextPage = Callable[[], Steps[list[T] | None]]
+"""Returns the steps that read the next page of a result, or None after the last."""
 Exceptions = tuple[type[Exception], ...]
 
 

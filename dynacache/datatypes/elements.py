@@ -50,6 +50,17 @@ class Elements:
                 found = [name[1:] for name, cells in unpack_page(page).items() if newest_payload(cells) == value]
                 yield from sorted(found, reverse=reverse)
 
+    def indexes_of(self, value: bytes, within: range, reverse: bool = False) -> Iterator[int]:
+        """Yield the indexes of a value that lie in a range."""
+        firsts = self.pages.first_indexes
+        places = range(bisect_right(firsts, within.start) - 1, bisect_left(firsts, within.stop))
+        for place in reversed(places) if reverse else places:
+            if value in self.pages.pages[place]:
+                start = max(firsts[place], within.start)
+                stop = min(firsts[place + 1], within.stop)
+                found = [index for index, held in enumerate(self.values(slice(start, stop)), start) if held == value]
+                yield from reversed(found) if reverse else found
+
     def _between(self, indexes: slice) -> Iterator[tuple[bytes, Cells]]:
         """Decode one page at a time."""
         start, stop, _ = indexes.indices(self.pages.count)
@@ -84,6 +95,11 @@ class PackedElements(Elements):
 
     def index(self, name: bytes) -> int:
         return bisect_left(self.pages.names, name)
+
+    def indexes_of(self, value: bytes, within: range, reverse: bool = False) -> Iterator[int]:
+        values = self.values(slice(within.start, within.stop))
+        found = [index for index, held in zip(within, values, strict=True) if held == value]
+        return reversed(found) if reverse else iter(found)
 
     def with_value(self, value: bytes, reverse: bool = False) -> Iterator[bytes]:
         if not self.pages.is_plain() or index_of(self.pages.tails, value) >= 0:

@@ -113,6 +113,15 @@ def position(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     return Outcome(None if name is None else elements.index(name))
 
 
+def positions(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
+    """Return up to `count` indexes of a value in a slice, from match `offset`. `reverse` searches from the end."""
+    value, start, stop, reverse, offset, count = arguments
+    elements = members.elements()
+    length = len(elements)
+    found = elements.indexes_of(value, range(length)[start:stop], reverse)
+    return Outcome(list(islice(found, offset, None if count is None else min(offset + count, length))))
+
+
 def _push(members: Members, values: Sequence[bytes], call: Call, left: bool) -> Outcome:
     """Push values that are given in list order."""
     names = pushed(call.time, call.incarnation, len(values), left)

@@ -1,6 +1,8 @@
 """The set acts like a Python set for one writer, and adds survive concurrent removes."""
 
+from collections import Counter
 from collections.abc import Callable
+from random import Random
 from typing import Any
 
 import pytest
@@ -8,8 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.datatypes.arguments import ITEMS_LIMIT
+from dynacache.datatypes.codes import SET
+from dynacache.datatypes.visible_members import visible_members
 from dynacache.errors import InvalidRequest
+from dynacache.versioning.collections.record import pages_in
 from tests.datatypes.calls import CallOf, after, follow, steps_of, traces
+from tests.datatypes.large import Large
 from tests.datatypes.replicas import Replica, Trio
 
 
@@ -109,3 +115,13 @@ def test_an_oversized_call_is_refused() -> None:
     with pytest.raises(InvalidRequest, match="count is 8193, expected an integer from 0 to 8192"):
         replica.call("set.pop", ITEMS_LIMIT + 1)
     assert replica.call("set.size") == 0
+
+
+def test_a_member_alone_on_its_page_is_drawn_no_more_often_than_others() -> None:
+    large = Large()
+    large.call("set.add", [bytes(20_000), *(b"%d" % number for number in range(199))])
+    members = visible_members(b"key", SET, pages_in(large.record), large.orders)
+    random = Random(1)
+    drawn = Counter(members.sample(random) for _ in range(8_000))
+    assert len(drawn) == 200
+    assert max(drawn.values()) < 70  # 40 are expected

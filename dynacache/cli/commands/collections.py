@@ -1,11 +1,11 @@
 """The command groups of the collection types, generated from the client's handles.
 
 ``cache.hash("cart").set("tea", 2)`` becomes ``dynacache hash set cart tea 2``, with the method's docstring as its help.
-Methods that take a mapping are left out. The exit code is 3 if nothing is found or a condition is not met.
+Methods that take a mapping or iterate are left out. The exit code is 3 if nothing is found or a condition is not met.
 """
 
 import inspect
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Annotated, Any, Final, get_args, get_origin
 
 from cyclopts import App, Parameter, Token
@@ -60,8 +60,10 @@ def _group(name: str, maker: str, handle: type[Any]) -> App:
     group = App(name=name, help=inspect.getdoc(handle))
     for method_name, method in vars(handle).items():
         if not method_name.startswith("_") and callable(method):
-            parameters = list(inspect.signature(method).parameters.values())[1:]
-            if not any(get_origin(parameter.annotation) is Mapping for parameter in parameters):
+            signature = inspect.signature(method)
+            parameters = list(signature.parameters.values())[1:]
+            takes_mapping = any(get_origin(parameter.annotation) is Mapping for parameter in parameters)
+            if not takes_mapping and get_origin(signature.return_annotation) is not Iterator:
                 group.command(_command(maker, method, parameters), name=method_name.replace("_", "-"))
     return group
 

@@ -11,7 +11,8 @@ from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
 from dynacache.client.encoding.members import Member, decode_member, encode_member
 from dynacache.client.encoding.values import listed
-from dynacache.client.handles.base import Handle, Reading, Writing, operation, returned
+from dynacache.client.handles.base import Handle, Reading, Writing, operation, paged, returned
+from dynacache.client.handles.scans import PAGE_COUNT, MemberScan
 from dynacache.datatypes.codes import (
     ABOVE_MINIMUM,
     BELOW_MAXIMUM,
@@ -149,6 +150,11 @@ class SortedSet(Handle[ModeT]):
         ``reverse`` starts from the highest score. O(log n) plus the size of the result.
         """
         return self._call("range", [start, stop, reverse], _list, **options)
+
+    @paged
+    def scan(self, *, count: int = PAGE_COUNT, **options: Unpack[Reading]) -> MemberScan[Scored]:
+        """Iterate over (member, score) in arbitrary order. Otherwise like `SetOf.scan`."""
+        return self._scan(count, "entries", _scored, options)
 
     @operation
     def range_by_score(

@@ -1,7 +1,7 @@
 """Lists."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import InvalidRequest, WrongType
@@ -22,6 +22,7 @@ from dynacache.redis.commands.bulk import call_in_parts
 from dynacache.redis.commands.common import POLLED, SEVERAL_KEYS, MultiPop, hand_over, parse_multi_pop
 from dynacache.redis.execution import in_one_step
 from dynacache.redis.mapping import element_bytes, stored_element
+from dynacache.redis.native import PARTIAL_READS
 from dynacache.redis.plans import Ask, Plan, Script, converted, each, gather, run
 from dynacache.redis.replies import NULL_ARRAY, OK, CommandError, Encoded, Reply, encode, in_rows
 from dynacache.redis.table import ADDS, BLOCKS, KEYS_BEFORE_TIMEOUT, NO_KEYS, POPS, READ, TWO_KEYS, WRITE, Group
@@ -155,25 +156,34 @@ def _lpos(client: Caller, key: bytes, value: bytes, *rest: bytes) -> Ask:
     count = at_least(0, given.get(b"COUNT", b"1"), "ERR COUNT can't be negative")
     max_length = at_least(0, given.get(b"MAXLEN", b"0"), "ERR MAXLEN can't be negative")
 
-    def to_reply(elements: list[bytes] | Listing) -> Reply:
-        matches = _find(elements, value, from_end=rank < 0, max_length=max_length)
-        del matches[: abs(rank) - 1]
-        if b"COUNT" not in given:
-            return matches[0] if matches else None
-        return matches[:count] if count else matches
-
-    return native.listing(client.key(key), "list.range").then(to_reply)
+    search = _Search(stored_element(value), from_end=rank < 0, skipped=abs(rank) - 1, limit=count or None)
+    indexes = _find(client, client.key(key), search, max_length)
+    return indexes if b"COUNT" in given else indexes.then(lambda found: found[0] if found else None)
 
 
-def _find(elements: list[bytes] | Listing, value: bytes, *, from_end: bool, max_length: int) -> list[int]:
-    """Return the indexes of a value in search order. Search ``max_length`` elements, or all if that is 0."""
-    searched = range(len(elements))
-    if max_length:
-        searched = searched[-max_length:] if from_end else searched[:max_length]
-    matches = [index for index, element in enumerate(elements) if element_bytes(element) == value and index in searched]
-    if from_end:
-        matches.reverse()
-    return matches
+class _Search(NamedTuple):
+    element: bytes
+    from_end: bool
+    skipped: int
+    """The number of matches before the first that is returned."""
+    limit: int | None
+
+
+def _find(client: Caller, key: bytes, search: _Search, max_length: int) -> Ask:
+    """Read the indexes of an element in search order. Search ``max_length`` elements, or all if that is 0."""
+    searched = slice(-max_length, None) if search.from_end else slice(0, max_length or None)
+    if client.can_use(PARTIAL_READS):
+        page = search.from_end, search.skipped, search.limit
+        return native.call(key, "list.positions", search.element, searched.start, searched.stop, *page)
+
+    def search_here(elements: list[bytes] | Listing) -> list[int]:
+        within = range(len(elements))[searched]
+        found = [index for index, element in enumerate(elements) if element == search.element and index in within]
+        if search.from_end:
+            found.reverse()
+        return found[search.skipped :][: search.limit]
+
+    return native.listing(key, "list.range").then(search_here)
 
 
 def _pop_first(client: Caller, pop: MultiPop) -> Script[tuple[bytes, list[bytes]] | None]:

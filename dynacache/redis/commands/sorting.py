@@ -8,9 +8,9 @@ import attrs
 
 from dynacache.datatypes.operations import LIST, SET, SORTED_SET
 from dynacache.redis import native
-from dynacache.redis.arguments import double, each_option, integer
+from dynacache.redis.arguments import INTEGER_MAX, double, each_option, integer
 from dynacache.redis.client import Caller
-from dynacache.redis.commands.bulk import LISTED_BYTES, in_order, make_room, mapped, replace
+from dynacache.redis.commands.bulk import LISTED_BYTES, in_order, mapped, reading_cost, replace
 from dynacache.redis.commands.common import SEVERAL_KEYS, reply_cost
 from dynacache.redis.commands.hashes import get_field
 from dynacache.redis.mapping import element_bytes, member_bytes, stored_element
@@ -58,7 +58,7 @@ def _parse_options(arguments: Sequence[bytes], *, may_store: bool) -> _SortOptio
     (target,) = given.get(b"STORE", [None])
     offset, count = map(integer, given.get(b"LIMIT", (b"0", b"-1")))
     start = max(offset, 0)
-    stop = None if count < 0 else start + count
+    stop = None if count < 0 else min(start + count, INTEGER_MAX)
     return _SortOptions(
         by_pattern=by_pattern,
         get_patterns=get_patterns or [_ELEMENT_ITSELF],
@@ -74,12 +74,18 @@ def _parse_options(arguments: Sequence[bytes], *, may_store: bool) -> _SortOptio
 @command("SORT_RO", -2, READ, may_store=False, note=_NOTE)
 def _sort(client: Caller, key: bytes, *rest: bytes, may_store: bool) -> Script[Reply]:
     options = _parse_options(rest, may_store=may_store)
-    elements = yield from _read_elements(client.key(key), options.extra_columns)
-    if options.by_pattern is None or b"*" in options.by_pattern:  # a constant pattern means "do not sort"
-        elements = yield from _sort_by_weight(client, elements, options)
+    key = client.key(key)
+    entry: Entry = yield native.fetch(key)
+    is_sorted = options.by_pattern is None or b"*" in options.by_pattern  # a constant pattern means "do not sort"
+    if is_sorted or entry.type_code == SET:
+        elements = yield from _read_elements(key, entry, slice(0, None), options.extra_columns)
+        if is_sorted:
+            elements = yield from _sort_by_weight(client, elements, options)
+        elements = elements[_ascending_limit(options)]
+    else:
+        elements = yield from _read_elements(key, entry, _ascending_limit(options), options.extra_columns)
     if options.is_descending:
         elements.reverse()
-    elements = elements[options.limit]
     values = yield from _look_up_all(client, options.get_patterns, elements)
     if options.target is None:
         return values
@@ -88,23 +94,30 @@ def _sort(client: Caller, key: bytes, *rest: bytes, may_store: bool) -> Script[R
     return len(values)
 
 
-def _read_elements(key: bytes, extra_columns: int) -> Script[list[bytes]]:
-    """Read a list, set or sorted set, with memory for an index, a weight and the extra columns of each element."""
+def _ascending_limit(options: _SortOptions) -> slice:
+    """Return the slice of the ascending order that ``LIMIT`` selects. With ``DESC``, it counts from the end."""
+    start = options.limit.start
+    stop = options.limit.stop
+    if not options.is_descending:
+        return options.limit
+    if start == stop:
+        return slice(0, 0)
+    return slice(0 if stop is None else -stop, -start or None)
 
-    def memory_bytes(entries: list[Entry]) -> int:
-        (entry,) = entries
-        return entry.memory_bytes(per_member=(2 + extra_columns) * LISTED_BYTES + 24)
 
-    (entry,) = yield from make_room([key], memory_bytes)
+def _read_elements(key: bytes, entry: Entry, indexes: slice, extra_columns: int) -> Script[list[bytes]]:
+    """Read a slice of a list or sorted set, or all of a set. Each element gets memory for an index and a weight."""
+    read = entry.part(len(range(entry.members)[indexes]))
+    yield reading_cost([read], read.memory_bytes(per_member=(2 + extra_columns) * LISTED_BYTES + 24))
     if entry.type_code == LIST:
-        stored = yield native.listing(key, "list.range")
+        stored = yield native.listing(key, "list.range", indexes.start, indexes.stop)
         return (yield from mapped(element_bytes, stored))
     if entry.type_code == SET:
         members = yield native.listing(key, "set.members")
         members = yield from mapped(member_bytes, members)
         return (yield from in_order(members))
     if entry.type_code == SORTED_SET:
-        scored = yield native.listing(key, "sorted_set.range")
+        scored = yield native.listing(key, "sorted_set.range", indexes.start, indexes.stop)
         return (yield from mapped(member_bytes, scored, width=2))
     if entry.found:
         raise CommandError(WRONG_TYPE)

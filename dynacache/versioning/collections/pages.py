@@ -39,6 +39,9 @@ PAGE_BYTES: Final = 16_384
 
 DIGEST_BYTES: Final = 16
 
+HASH_BYTES: Final = 4
+"""The length of an address that is a hash."""
+
 IN_ORDER: Final = b"\x04"
 """The prefix of list elements, which are ordered by name."""
 

@@ -12,7 +12,7 @@ from dynacache.client.calls import Call
 from dynacache.client.handles.typed import Typed
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.client.steps import Steps, perform
+from dynacache.client.steps import NextPage, Steps, perform
 from tests.fake_cluster import FakeCluster
 
 
@@ -41,3 +41,7 @@ class Cores(Typed[AtOnce]):
     def execute_steps(self, steps: Steps[Any]) -> Any:
         """Ask nodes, one after the other."""
         return perform(steps, lambda calls: [self.execute(call) for call in calls])
+
+    def execute_pages(self, next_page: NextPage[Any]) -> Iterator[Any]:
+        """Ask the next node for each page."""
+        return itertools.chain.from_iterable(iter(lambda: self.execute_steps(next_page()), None))

@@ -43,3 +43,25 @@ def test_sets_are_put_together(cache: Cores) -> None:
     assert one.intersection("two", "three") == {3}
     assert one.difference("two") == {1}
     assert one.union() == {1, 2, 3}
+
+
+def test_a_small_set_is_combined_with_a_large_one_without_reading_that(cache: Cores) -> None:
+    cache.set_of("large").add(*range(5_000))
+    cache.set_of("shifted").add(*range(2_500, 7_500))
+    cache.set_of("small").add(-1, 1, 3_000)
+    cache.calls.clear()
+    assert cache.set_of("small").intersection("large") == {1, 3_000}
+    assert cache.set_of("large").intersection("shifted", "small") == {3_000}
+    assert cache.set_of("small").difference("shifted", "missing") == {-1, 1}
+    assert cache.set_of("large").intersection("missing") == set()
+    assert max(len(repr(call.reply)) for call in cache.calls) < 200
+    assert cache.set_of("large").intersection("shifted") == set(range(2_500, 5_000))
+    assert cache.set_of("large").difference("small", "shifted") == set(range(2_500)) - {1}
+
+
+def test_small_sets_are_combined_in_one_round(cache: Cores) -> None:
+    cache.set_of("left").add(1, 2)
+    cache.set_of("right").add(2, 3)
+    cache.calls.clear()
+    assert cache.set_of("left").intersection("right") == {2}
+    assert len(cache.calls) == 2
