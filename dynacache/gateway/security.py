@@ -38,9 +38,12 @@ def local_client(server: Server) -> AsyncClient:
 
     def follow() -> None:
         if (client.config.secret, client.config.tls) != (access.secret, access.outbound):
+            has_new_secret = client.config.secret != access.secret
             client.config = attrs.evolve(client.config, secret=access.secret, tls=access.outbound)
             with contextlib.suppress(UnavailableError):  # the gateway has stopped
                 client.pool.settings = client.config
+                if has_new_secret:  # otherwise its connections would count among the users of the old one
+                    client.pool.disconnect()
 
     access.changed.append(follow)
     return client

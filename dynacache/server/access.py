@@ -17,6 +17,7 @@ from dynacache.events import Message, Note
 from dynacache.node import Node
 from dynacache.security.grants import Grant, TokenRole
 from dynacache.security.rules import Rule, authorize, operation_of, require
+from dynacache.server.rotation import Rotation
 from dynacache.wire.credentials import is_token, token_id, verifier_of
 from dynacache.wire.messages import DENIED, REPORT, TRACK
 
@@ -62,6 +63,7 @@ class Access:
     rejected: set[str] = attrs.field(factory=set, init=False)
     """The files whose current content is not in effect: ``secret``, ``tokens`` or ``certificate``."""
     counts: dict[str, int] = attrs.field(factory=lambda: {"authentication_failures": 0, "requests_denied": 0})
+    rotation: Rotation = attrs.field(factory=Rotation, init=False)
     _roots: list[Grant] = attrs.field(factory=list, init=False)
     _budgets: dict[str, _Budget] = attrs.field(factory=dict, init=False)
 
@@ -86,6 +88,7 @@ class Access:
     def apply(self) -> None:
         """Put the current attributes into effect."""
         self._roots = [secret_grant(secret) for secret in self.secrets]
+        self.rotation.follow(self._roots[1:])
         if self.node is not None:
             self.node.token_admin.tokens.on_withdrawal = self.on_withdrawal
             self.node.token_admin.tokens.set_file(self.file_tokens)
@@ -99,6 +102,7 @@ class Access:
         """Return the counts of failures, the state of the files, and the chain's expiry (0 without TLS)."""
         return {
             **self.counts,
+            "accepted_secrets": len(self.rotation.accepted),
             "certificate_expiry_s": self.tls.expires_s if self.tls else 0,
             "secret_guessable": int(self.has_comment_secret),
             "credential_files_rejected": len(self.rejected),
@@ -115,6 +119,7 @@ class Access:
         try:
             for grant in self._roots if secrets is None else map(secret_grant, secrets):
                 if hmac.compare_digest(verifier, grant.verifier):
+                    self.rotation.note_login(grant, address.rpartition(":")[0].strip("[]"), monotonic_now())
                     return grant
             if is_token(text) and hmac.compare_digest(verifier, (grant := self.find(token_id(verifier))).verifier):
                 return grant

@@ -175,13 +175,16 @@ def _plan_record(found: Plan, changes: Sequence[PlannedChange], replica_bytes: f
         "zone_violations_before": found.zone_violations_before,
         "zone_violations_after": found.zone_violations_after,
         "partition_warning": found.partition_warning,
+        "capacity_warning": found.capacity_warning,
     }
 
 
 def _plan_notes(found: Plan, moved_bytes: int | None) -> tuple[str, ...]:
     size = "size unknown" if moved_bytes is None else f"about {format_bytes(moved_bytes)}"
     notes = [f"moves {found.moved_copies} of {found.all_copies} partition replicas ({found.moved_share:.1%}), {size}"]
-    if found.ideal_moved_copies:
+    if found.capacity_warning:
+        notes.append(found.capacity_warning)
+    elif found.ideal_moved_copies:
         notes.append(f"this is {found.moved_over_ideal:.2f} times the ideal of {found.ideal_moved_copies:.0f}")
     before = found.balance_before.max_over_mean
     after = found.balance_after.max_over_mean

@@ -1,11 +1,13 @@
 """`dynacache invalidate` and `dynacache flush`."""
 
+import difflib
 from typing import Annotated
 
 from cyclopts import App, Parameter
 
 from dynacache.cli.command import Context, key_command
 from dynacache.cli.database_zero import with_database_zero_note
+from dynacache.cli.members import Report, report_from_all
 from dynacache.cli.options import (
     Flag,
     LevelOption,
@@ -17,6 +19,7 @@ from dynacache.cli.output import (
     EXIT_NOT_FOUND,
     Result,
 )
+from dynacache.errors import DynacacheError
 
 _Now = Annotated[
     Flag,
@@ -88,9 +91,41 @@ def pattern(context: Context, pattern: str, *, now: _Now = False, level: LevelOp
 
 @key_command
 def flush(context: Context, *, now: _Now = False, level: LevelOption = None) -> Result:
-    """Invalidate every value in one namespace."""
+    """Invalidate every value in one namespace.
+
+    Says so if the namespace has no settings and no keys, and still exits with 0.
+    """
+    name = context.namespace
+    is_unused = bool(name) and _is_unused(context, name)
     context.client.flush(strict=not now, level=level)
-    return with_database_zero_note(context, _done("namespace", context.namespace))
+    if is_unused:
+        message = f"nothing to invalidate: namespace {name} has no settings and no keys{_suggestion(context, name)}"
+        return Result({"namespace": name, "applied": True, "found": False}, error=message)
+    result = Result({"namespace": name, "applied": True, "found": True}, text="invalidated")
+    return with_database_zero_note(context, result)
+
+
+def _is_unused(context: Context, name: str) -> bool:
+    """Return whether no node that answers knows a namespace. A flush must not fail over this question."""
+    try:
+        if _is_used(context.client.report("namespaces", name)):
+            return False
+        reports = report_from_all(context, "namespaces", name).reports
+    except DynacacheError:
+        return False
+    return not any(map(_is_used, reports.values()))
+
+
+def _is_used(report: Report) -> bool:
+    return bool(report["is_set"] or report["entries"])
+
+
+def _suggestion(context: Context, name: str) -> str:
+    try:
+        names = [row["name"] for row in context.client.report("namespaces")["namespaces"]]
+    except DynacacheError:  # a token may cover only some namespaces
+        return ""
+    return "".join(f"; did you mean {similar}?" for similar in difflib.get_close_matches(name, names, n=1))
 
 
 def _done(field: str, name: str, warning: str = "") -> Result:

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 import attrs
 
+from dynacache.cluster.placement.identity import split_location
 from dynacache.cluster.placement.placement import BalanceFigures, Placement
 from dynacache.cluster.placement.table import MAX_WEIGHT, MemberEntry, MemberState, MemberTable
 from dynacache.errors import InvalidRequest
@@ -75,6 +76,8 @@ class Plan:
     zone_violations_after: int
     partition_warning: str | None
     """Set if the cluster would have too few partitions to load its nodes evenly."""
+    capacity_warning: str | None
+    """Set if members join, but the fullest one keeps all its partitions."""
 
     @property
     def moved_share(self) -> float:
@@ -109,6 +112,7 @@ def plan(table: MemberTable, changes: Sequence[PlannedChange]) -> Plan:
         zone_violations_before=before.zone_violations,
         zone_violations_after=after.zone_violations,
         partition_warning=_partition_warning(then),
+        capacity_warning=_capacity_warning(before, after, now) if _members(now) < _members(then) else None,
     )
 
 
@@ -121,6 +125,25 @@ def _partition_warning(table: MemberTable) -> str | None:
         f"warning: {table.partition_count} partitions suit up to {suited_count} nodes, so {node_count} will be loaded"
         " unevenly; use larger nodes, or restore a backup into a new cluster with a higher cluster.partition_count"
     )
+
+
+def _capacity_warning(before: Placement, after: Placement, table: MemberTable) -> str | None:
+    """The fullest node decides how much fits. Only the partitions of the cluster's replication factor count here."""
+    count = table.partition_count
+    had = Counter(node_id for owners in before.owners_by_partition[:count] for node_id in owners)
+    has = Counter(node_id for owners in after.owners_by_partition[:count] for node_id in owners)
+    fullest_before, fullest_after = (
+        max(copies[node_id] / table.entries[node_id].weight for node_id in had) for copies in (had, has)
+    )
+    if fullest_after < fullest_before:
+        return None
+    zone_of = {node_id: split_location(table.entries[node_id].zone)[0] for node_id in had}
+    relieved = {zone_of[node_id] for node_id in had if has[node_id] < had[node_id]}
+    zones = sorted(set(zone_of.values()) - relieved - {""})
+    if relieved and zones:
+        named = f"zone {zones[0]}" if len(zones) == 1 else f"zones {', '.join(zones[:-1])} and {zones[-1]}"
+        return f"this adds no capacity: the nodes of {named} hold as many keys as before; add nodes to every zone"
+    return "this adds no capacity: the fullest node holds as many keys as before"
 
 
 def _at_rest(table: MemberTable) -> MemberTable:

@@ -82,6 +82,8 @@ class HttpService:
         while True:
             await trio.sleep(_CREDENTIAL_CHECK_S)
             self._wake_withdrawn_streams()
+            if self._server.access.rotation.accepted:  # a shortcut skips the login, which shows who uses which secret
+                self.gateway.shortcuts.by_shape.clear()
 
     def _wake_withdrawn_streams(self) -> None:
         for stream in self.gateway.streams:

@@ -294,6 +294,7 @@ class Reports:
             "eviction": self.engine.settings.eviction,
             "noeviction_room_bytes": self.engine.admission.noeviction_room_bytes,
             "disk": self._disk_health(),
+            "accepted_secrets": self.loop_statistics().get("accepted_secrets", 0),
             "release": RELEASE,
             "protocol": NEWEST_VERSION,
             "build": build_name(),

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.cli.conftest import Ran
+from tests.coordinator.direct.rig import plain
 
 
 @pytest.mark.parametrize(
@@ -27,3 +28,14 @@ def test_what_was_not_there(command, fake_client):
     assert command("invalidate", "key", "k") == Ran(3, "", "key 'k' not found\n")
     assert command("invalidate", "version", "k", "00").code == 3
     assert command("invalidate", "version", "k", "no digits").code == 2
+
+
+def test_a_flush_says_that_a_namespace_has_no_settings_and_no_keys(command, cores):
+    cores.cluster.ask("n1", plain(b"\0\x08sessionsada"))
+    command("namespaces set empty --sliding")
+    for name in ("sessions", "empty"):
+        assert command("flush", "-n", name) == Ran(0, "invalidated\n", "")
+    cores.cluster.kill("n3")
+    said = "nothing to invalidate: namespace sesions has no settings and no keys; did you mean sessions?\n"
+    assert command("flush -n sesions") == Ran(0, "", said)
+    assert [call[0] for call in cores.calls].count("flush") == 3, "a node that is down may have keys"

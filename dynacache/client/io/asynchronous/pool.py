@@ -234,6 +234,11 @@ class AsyncPool(Pool):
         self.closed = True
         await self.background.stop()
 
+    def disconnect(self) -> None:
+        """Close all connections. Calls in flight are retried as after a lost connection."""
+        for link in self._all_links():
+            link.end(ConnectionLost(f"the connection to {link.endpoint} is being renewed"), blame=False)
+
     def _all_links(self) -> list[AsyncLink]:
         return [link for links in self._links.values() for link in links]
 
