@@ -71,6 +71,12 @@ SHARE_S: Final = 0.025
 SWEEP_INTERVAL_S: Final = 1.0
 LAG_NOTICE_S: Final = 0.05
 """A wake-up later than this is reported to the core."""
+GOSSIP_AGE_S: Final = 0.005
+"""No input is served unless the gossip socket has been read at most this long before the input was.
+
+The process can stall anywhere, also between a poll and a read. Its peers then acknowledge writes without it, and say so
+in a datagram (``node.health.lag``). A datagram stops direct reads, and the core takes it before any message.
+"""
 LONG_PAUSE_S: Final = 2.0
 BACKLOG_S: Final = 1.0
 """For so long after a long pause, the input of a client that has closed its connection is discarded.
@@ -147,6 +153,8 @@ class DataLoop:
     """When the next turn is due even if nothing arrives."""
     backlog_until_s: float = attrs.field(default=0.0, init=False)
     """See `BACKLOG_S`."""
+    gossip_due_s: float = attrs.field(default=0.0, init=False)
+    """See `GOSSIP_AGE_S`."""
     has_served: bool = attrs.field(default=False, init=False)
     """The compiled loop has served a socket in its latest call, so it lingers again, as after a turn."""
     pauses: PauseWatch = attrs.field(factory=PauseWatch, init=False)
@@ -424,6 +432,8 @@ class DataLoop:
                         continue
                     data = buffer[:count]
                     connection.traffic.received_bytes += count
+                    if monotonic_now() > self.gossip_due_s:
+                        self.read_gossip()
                 if now_s < self.backlog_until_s and connection.is_client and connection.has_ended():
                     transport.lose(connection)
                     continue
@@ -626,11 +636,16 @@ class DataLoop:
     # Rare events
 
     def _serve_special(self, descriptor: int) -> None:
-        gossip = self.gossip
-        if gossip is not None and descriptor == gossip.descriptor:
-            self.transport.inputs += gossip.receive()
+        if self.gossip is not None and descriptor == self.gossip.descriptor:
+            self.read_gossip()
         else:
             self.listeners.accept(descriptor)
+
+    def read_gossip(self) -> None:
+        """Queue the datagrams that have arrived as inputs for the core."""
+        self.gossip_due_s = monotonic_now() + GOSSIP_AGE_S
+        if self.gossip is not None:
+            self.transport.inputs += self.gossip.receive()
 
     def _note_lag(self, lag_s: float, now_s: float) -> None:
         if lag_s > LONG_PAUSE_S:

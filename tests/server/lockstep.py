@@ -6,6 +6,7 @@ and could never finish.
 """
 
 import io
+import math
 import select
 import sys
 import threading
@@ -150,6 +151,9 @@ def lockstep(node_count: int = 3) -> Iterator[tuple[Lockstep, Client]]:
         stack.callback(done.set)
         assert started.wait(60), "the nodes did not form a cluster"
         stack.enter_context(patch.object(data_loop, "instant_now", cluster.instant))
+        stack.enter_context(patch.object(data_loop, "GOSSIP_AGE_S", math.inf))
+        for server in servers:
+            server.loop.gossip_due_s = math.inf  # real time passes between the turns, but is no stall
         stack.enter_context(patch.object(select, "poll", cluster.poller))
         stack.enter_context(patch.object(Monitor, "suspect"))  # its thread would take turns too
         yield cluster, stack.enter_context(Client(addresses, timeout=60))

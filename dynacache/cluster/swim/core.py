@@ -27,6 +27,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 import attrs
+import msgpack
 
 from dynacache.cluster.swim.awareness import LocalHealth
 from dynacache.cluster.swim.datagram import DatagramCodec, Rejection
@@ -35,8 +36,10 @@ from dynacache.cluster.swim.evidence import Evidence
 from dynacache.cluster.swim.messages import (
     ACK,
     CLUSTER_ID_LIMIT_BYTES,
+    LAG_NOTICE,
     Ack,
     Exchange,
+    LagNotice,
     Nack,
     Ping,
     PingRequest,
@@ -187,8 +190,18 @@ class Swim:
         self._evidence.take_all(packet.messages, address)
         if packet.sender_id != self._roster.own.node_id:
             for message in packet.messages:
-                if type(message) is not Claim:
+                if type(message) is LagNotice:
+                    if message.target_id == self._roster.own.node_id:
+                        self._outbox.lag_reported(packet.sender_id)
+                elif type(message) is not Claim:
                     _ON_MESSAGE[type(message)](self._prober, message, packet.sender_id, address)
+        return self._end()
+
+    def send_lag_notice(self, now_s: float, wall_ms: int, node_id: str) -> list[Effect]:
+        """Tell a member that it has missed a write."""
+        self._begin(now_s, wall_ms)
+        if (member := self._roster.get(node_id)) is not None:
+            self._outbox.tell(member.address, msgpack.packb([LAG_NOTICE, node_id]))
         return self._end()
 
     def handle_stream(self, now_s: float, wall_ms: int, sender: str, payload: object) -> list[Effect]:

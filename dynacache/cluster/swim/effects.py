@@ -50,6 +50,13 @@ class NameConflict:
     winner: Member
 
 
+@attrs.frozen
+class LagReported:
+    """A member says that this node has missed one of its writes."""
+
+    sender_id: str
+
+
 class NoteKind(enum.Enum):
     """Events to count or log."""
 
@@ -73,4 +80,4 @@ class Note:
     detail: str = ""
 
 
-Effect = SendDatagram | SendStream | MemberChanged | NameConflict | Note
+Effect = SendDatagram | SendStream | MemberChanged | NameConflict | LagReported | Note

@@ -11,6 +11,7 @@ know, so different releases interoperate. A datagram carries several messages, a
                     oldest protocol, newest protocol
     6 PUSH          cluster id, [claim fields ...]    the sender's table; asks for the receiver's
     7 PULL          cluster id, [claim fields ...]    the reply to a PUSH
+    8 LAG_NOTICE    target id                         it has missed a write (``node.health.lag``)
 
 Readers never raise. They return None for anything malformed or outside the limits of `state`.
 """
@@ -33,6 +34,7 @@ NACK: Final = 4
 CLAIM: Final = 5
 PUSH: Final = 6
 PULL: Final = 7
+LAG_NOTICE: Final = 8
 
 SEQUENCE_LIMIT: Final = 2**32
 CLUSTER_ID_LIMIT_BYTES: Final = 64
@@ -75,6 +77,13 @@ class Nack:
 
 
 @attrs.frozen
+class LagNotice:
+    """Reports that `target_id` has missed a write of the sender. Any other receiver ignores it."""
+
+    target_id: str
+
+
+@attrs.frozen
 class Exchange:
     """A whole member table: a PULL if `is_answer`, otherwise a PUSH. `refused` counts malformed claims."""
 
@@ -84,7 +93,7 @@ class Exchange:
     refused: int = 0
 
 
-Message = Ping | PingRequest | Ack | Nack | Claim
+Message = Ping | PingRequest | Ack | Nack | LagNotice | Claim
 """The messages that a datagram can hold."""
 
 
@@ -288,10 +297,16 @@ def _read_nack(fields: Sequence[object]) -> Nack | None:
     return Nack(sequence) if isinstance(sequence, int) and _is_sequence(sequence) else None
 
 
+def _read_lag_notice(fields: Sequence[object]) -> LagNotice | None:
+    target_id = fields[0] if fields else None
+    return LagNotice(target_id) if isinstance(target_id, str) and _is_text(target_id, 64) else None
+
+
 _READERS: Final[dict[int, Callable[[list[object]], Message | None]]] = {
     PING: _read_ping,
     PING_REQUEST: _read_ping_request,
     ACK: _read_ack,
     NACK: _read_nack,
     CLAIM: read_claim,
+    LAG_NOTICE: _read_lag_notice,
 }

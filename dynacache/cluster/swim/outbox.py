@@ -7,7 +7,16 @@ from collections.abc import Sequence
 import attrs
 
 from dynacache.cluster.swim.datagram import MESSAGES_LIMIT, DatagramCodec
-from dynacache.cluster.swim.effects import Effect, MemberChanged, NameConflict, Note, NoteKind, SendDatagram, SendStream
+from dynacache.cluster.swim.effects import (
+    Effect,
+    LagReported,
+    MemberChanged,
+    NameConflict,
+    Note,
+    NoteKind,
+    SendDatagram,
+    SendStream,
+)
 from dynacache.cluster.swim.messages import encode_claim
 from dynacache.cluster.swim.roster import Roster
 from dynacache.cluster.swim.rumors import RumorQueue, sends_limit
@@ -86,6 +95,9 @@ class DatagramOutbox:
 
     def member_changed(self, member: Member, previous_state: Liveness | None) -> None:
         self._effects.append(MemberChanged(member, previous_state))
+
+    def lag_reported(self, sender_id: str) -> None:
+        self._effects.append(LagReported(sender_id))
 
     def note(self, kind: NoteKind, subject: str, detail: str = "") -> None:
         self._effects.append(Note(kind, subject, detail))

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from dynacache.cluster.swim.messages import (
     ACK,
     CLAIM,
+    LAG_NOTICE,
     NACK,
     PING,
     PING_REQUEST,
@@ -15,6 +16,7 @@ from dynacache.cluster.swim.messages import (
     PUSH,
     Ack,
     Exchange,
+    LagNotice,
     Nack,
     Ping,
     PingRequest,
@@ -51,6 +53,7 @@ def test_claims_round_trip(member: Member) -> None:
     ("fields", "message"),
     [
         ([PING, 7, "a"], Ping(7, "a")),
+        ([LAG_NOTICE, "a"], LagNotice("a")),
         ([PING_REQUEST, 7, "a", "10.0.0.1", 7000], PingRequest(7, "a", "10.0.0.1", 7000)),
         ([ACK, 7], Ack(7)),
         ([NACK, 7], Nack(7)),

@@ -93,3 +93,19 @@ def test_an_invalidation_waits_in_the_same_way(is_silent):
     cluster.run(0.3)
     assert last_reply(cluster)[0] == DONE
     assert bool(cluster.nodes["n1"].links.link("n3").missed_ms) == is_silent
+
+
+def test_an_invalidation_with_a_short_timeout_waits_only_once_for_a_stalled_node():
+    cluster = zoned()
+    cluster.paused.add("n3")
+    assert cluster.ask("n1", [INVALIDATE, TAG, b"", b"tag", 0, 125], 0.12)[0] == DONE
+    assert cluster.nodes["n1"].links.link("n3").missed_ms
+
+
+@pytest.mark.parametrize("version", [12, 13])
+def test_an_owner_learns_of_a_missed_write_although_its_links_have_a_backlog(version):
+    cluster = _filled()
+    cluster.nodes["n1"].cluster.version = version
+    cluster.hold_streams("n1", "n3")
+    assert cluster.ask("n1", without_id(REQUESTS.set("key", "new")), 0.7)[0] == DONE
+    assert cluster.nodes["n3"].cluster.is_lagging == (version == 13)
