@@ -36,7 +36,7 @@ from dynacache.errors import (
 )
 from dynacache.types import KeyChange
 from dynacache.wire.messages import DONE, EVENTS, HAPPENED, LISTEN, PING, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
-from dynacache.wire.positions import HAPPENED_EVENTS_AT, HAPPENED_LAST_AT, SUBSCRIPTION_AT
+from dynacache.wire.positions import HAPPENED_EVENTS_AT, HAPPENED_LAST_AT, SUBSCRIBED_GAP_AT, SUBSCRIPTION_AT
 from dynacache.wire.requests import RESULT_AT, build
 
 RETRY_FIRST_S: Final = 0.2
@@ -110,6 +110,13 @@ class Interest(Generic[ItemT]):
     def items(self, node: str, fields: list[Any], asked_s: float) -> Sequence[ItemT | EventsLost]:
         """Decode the answer to a poll that was sent at ``asked_s``. Raises ValueError or TypeError if malformed."""
         raise NotImplementedError
+
+    def losses(self, node: str, *, has_gap: bool) -> list[EventsLost]:
+        """Return the items for a node that was reached late.
+
+        With ``has_gap``, it is known to have run without the subscription. Otherwise it may only have restarted.
+        """
+        return [EventsLost(node, None)]
 
 
 @attrs.frozen
@@ -219,6 +226,8 @@ class Conversation(Generic[ItemT]):
     """The events that the last request brought or reported as lost. None unless it was an answered poll."""
     _is_known: bool = False
     """The node has a queue for us, as far as we have heard."""
+    _has_missed_change: bool = False
+    """The node could not be told of a change of channels when that was made."""
     _taken: int = 0
     _registered: Interest[ItemT] | None = None
     """What the node has confirmed."""
@@ -261,8 +270,15 @@ class Conversation(Generic[ItemT]):
         """Take the outcome of a change that ran beside a poll. One that failed is repeated after the poll."""
         if call.error is None and call.reply is not None and call.reply[2:3] == [True]:
             self._registered = call.default
+        elif call.error is not None and self.subscribed:
+            self.miss_change()
         elif self.subscribed:
             self.late = True
+
+    def miss_change(self) -> None:
+        """Note that the node goes on with the previous channels, until the change is repeated."""
+        self.late = True
+        self._has_missed_change = True
 
     def farewell(self) -> Call[Any] | None:
         """Return the unsubscribe request. None if the last request failed: such a node frees the slot by itself."""
@@ -299,16 +315,19 @@ class Conversation(Generic[ItemT]):
 
     def _take(self, call: Call[Any], reply: Reply) -> list[ItemT | EventsLost]:
         if reply[0] == SUBSCRIBED or (reply[0] == DONE and reply[RESULT_AT]):
+            has_gap = self._has_missed_change
             if reply[0] == SUBSCRIBED:
+                has_gap = len(reply) > SUBSCRIBED_GAP_AT and reply[SUBSCRIBED_GAP_AT] is True
                 self._is_known = True
                 self.number = reply[SUBSCRIPTION_AT]
                 self._taken = 0
             lost = self.late
             self.late = False
+            self._has_missed_change = False
             self.subscribed = True
             self._registered = call.default
             self.pause_s = 0.0
-            return [EventsLost(self.name, None)] if lost else []
+            return [*self.wanted.losses(self.name, has_gap=has_gap)] if lost else []
         if reply[0] == DONE or reply[HAPPENED_LAST_AT] is None:
             self._is_known = False
             self.number = self.new_number() if self.new_number else self.number
@@ -365,7 +384,8 @@ class Conversations(Generic[ItemT]):
         self.history.record(wanted)
         for one in self._open.values():
             one.wanted = wanted
-            one.late = one.late or one.failure is not None
+            if one.failure is not None:
+                one.miss_change()
         return {one: one.change_call() for one in self._open.values() if one.failure is None}
 
     def changed(self, calls: dict[Conversation[ItemT], Call[Any]]) -> DynacacheError | None:

@@ -40,6 +40,7 @@ SCANNED_COUNTS_AT: Final = position(replies.ScannedPartitions, "counts")
 
 # SUBSCRIBED, and the requests that name a subscription
 SUBSCRIPTION_AT: Final = position(replies.Subscribed, "subscription")
+SUBSCRIBED_GAP_AT: Final = position(replies.Subscribed, "has_gap")
 
 # HAPPENED
 HAPPENED_LAST_AT: Final = position(replies.Happened, "last")

@@ -8,12 +8,11 @@ What a subscriber receives from a node is what happened there since it subscribe
 reported. The check tracks the positions at which the subscriber may stand in the node's events. An event advances each
 position, a loss of n skips n, and a loss of unknown size skips any number. An empty set of positions is a violation.
 
-Published messages arrive at most once, in their publisher's order.
+Published messages arrive at most once, and those that one node took in their publisher's order.
 """
 
 from collections import Counter
 from collections.abc import Iterator
-from itertools import pairwise
 
 from dynacache.datatypes.emptiness import is_ended
 from dynacache.storage.records import is_tombstone
@@ -54,12 +53,18 @@ def check(evidence: Evidence) -> list[Violation]:
 
 
 def _out_of_order(evidence: Evidence) -> list[Violation]:
-    """Return a violation for each published message that arrived twice, or after a later one."""
-    return [
-        Violation("I17", None, f"message {after.number} arrived after message {before.number}", (after.sequence,))
-        for before, after in pairwise(evidence.deliveries)
-        if after.number <= before.number
-    ]
+    """Return a violation for each published message that arrived twice, or after a later one from the same node."""
+    violations = []
+    seen: set[int] = set()
+    latest: dict[str, int] = {}
+    for each in evidence.deliveries:
+        before = latest.get(each.node_id, 0)
+        if each.number in seen or each.number < before:
+            text = f"message {each.number} arrived again, or after message {before} of {each.node_id}"
+            violations.append(Violation("I17", None, text, (each.sequence,)))
+        seen.add(each.number)
+        latest[each.node_id] = each.number
+    return violations
 
 
 # The events of a node

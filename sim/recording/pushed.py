@@ -23,4 +23,5 @@ class Delivery:
     """A message that the host received from itself. Its messages are numbered from 1."""
 
     sequence: int
+    node_id: str
     number: int

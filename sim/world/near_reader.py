@@ -40,6 +40,8 @@ class SimFollower(SimClient):
 
     _number: int = 0
     _is_working: bool = False
+    _answering: str = ""
+    """The node whose items are being taken."""
 
     def stop(self) -> None:
         """Send nothing more."""
@@ -82,6 +84,7 @@ class SimFollower(SimClient):
             except RequestError:  # a node that has just started does not know the cluster's version yet
                 self.heap.after(LOOK_S, ask, one)
                 return
+            self._answering = one.name
             for item in items:
                 take(item)
             self.heap.after(max(one.delay_s(self.heap.now_s), pause_s), ask, one)
@@ -161,4 +164,4 @@ class SimNearReader(SimFollower):
     def _deliver(self, item: object) -> None:
         if isinstance(item, Message):
             self.recorder.coverage["a published message was delivered"] += 1
-            self.deliveries.append(Delivery(self.recorder.next_sequence(), item.data))
+            self.deliveries.append(Delivery(self.recorder.next_sequence(), self._answering, item.data))

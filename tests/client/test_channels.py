@@ -1,22 +1,22 @@
-"""Pub/sub in the client: arguments, decoding, order across nodes, and changing a subscription."""
+"""Pub/sub in the client: arguments, decoding, gaps, and changing a subscription."""
 
 from random import Random
 
 import pytest
 
-from dynacache.client.channels import PUBLISHERS_LIMIT, changed_interest, listening
+from dynacache.client.channels import Listening, changed_interest, listening
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.serializers import BUILT_IN, codec_of
 from dynacache.client.watching import Conversations, EventsLost, History
 from dynacache.errors import InvalidRequest, ProtocolError, TimedOut
-from dynacache.wire.messages import DONE, EVENTS, LISTEN, SUBSCRIBED
+from dynacache.wire.messages import DONE, EVENTS, HAPPENED, LISTEN, SUBSCRIBED
 from dynacache.wire.requests import field_of
 
 
 def fields(*calls):
-    return [field for call in calls for field in (call.message[5], *call.message[2:5])]
+    return [field for call in calls for field in (None, *call.message[2:5])]
 
 
 def publisher(number=1, **options):
@@ -47,20 +47,42 @@ def test_a_client_publishes_at_one_node_and_never_twice():
     assert not any(call.repeatable for call in calls)
 
 
-def test_a_message_overtaken_at_another_node_is_reported_as_lost():
-    requests, interest = publisher(), listening(b"", BUILT_IN, ["c"], ())
-    calls = [requests.publish("c", number) for number in range(5)]
-    other = publisher(2).publish("c", "other")
-    assert [each.data for each in interest.items("n2", fields(calls[3], calls[2]), 0.0)] == [3, 2]
-    lost, *rest = interest.items("n1", fields(calls[0], calls[1], other, calls[4]), 0.0)
-    assert (lost, [each.data for each in rest]) == (EventsLost("n1", 2), ["other", 4])
-
-
-def test_the_table_of_publishers_is_bounded():
+def test_a_message_overtaken_at_another_node_is_delivered_late():
     interest = listening(b"", BUILT_IN, ["c"], ())
-    for number in range(PUBLISHERS_LIMIT + 5):
-        interest.items("n1", [number.to_bytes(8) + bytes(8), b"c", 1, b""], 0.0)
-    assert len(interest.newest) == PUBLISHERS_LIMIT
+    older, newer = ([bytes(15) + bytes([number]), b"c", 1, b"%d" % number] for number in (1, 2))  # with ids, as in 0.13
+    assert [each.data for each in interest.items("n2", newer, 0.0) + interest.items("n1", older, 0.0)] == [b"2", b"1"]
+
+
+class OnlyGaps(Listening):
+    def losses(self, node, *, has_gap):
+        return [EventsLost(node, None)] if has_gap else []
+
+
+@pytest.mark.parametrize(
+    ("misses_change", "replies", "has_gap"),
+    [
+        (False, [[HAPPENED, 1, None, 0, []], [SUBSCRIBED, 1, 7]], False),
+        (False, [[HAPPENED, 1, None, 0, []], [SUBSCRIBED, 1, 7, True]], True),
+        (True, [[DONE, 1, False], [SUBSCRIBED, 1, 7]], False),
+        (True, [[DONE, 1, True]], True),
+    ],
+    ids=["restarted", "dropped its queue", "restarted during a change", "ran on with the old channels"],
+)
+def test_a_gap_is_told_from_a_restart(misses_change, replies, has_gap):
+    many = Conversations(OnlyGaps(b"", BUILT_IN, (b"a",), (), False), Random(1))
+    [one], _ = many.follow([Endpoint(("host", 1), "n1")])
+
+    def answer(reply):
+        call = one.next_call()
+        call.reply = reply
+        return one.answered(call, 0)
+
+    answer([SUBSCRIBED, 1, one.number])
+    if misses_change:
+        calls = many.change(changed_interest(many.wanted, ["b"], ()))
+        calls[one].error = TimedOut("no answer")
+        many.changed(calls)
+    assert [item for reply in replies for item in answer(reply)] == [EventsLost("n1", None)] * has_gap
 
 
 @pytest.mark.parametrize(

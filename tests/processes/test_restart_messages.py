@@ -1,10 +1,12 @@
-"""Subscribers get the messages that a restarted node has accepted before they found it again."""
+"""Subscribers get what a restarted node has accepted before they found it again, or learn of a gap."""
+
+import signal
 
 import pytest
 
 from dynacache import Client, EventsLost
 from dynacache.wire.credentials import format_token, verifier_of
-from tests.gateway.resp.link import OK, Link, port_of
+from tests.gateway.resp.link import OK, Link, error_of, port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, founding, free_ports, nodes_in, until
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
@@ -47,3 +49,18 @@ def test_a_restart_loses_no_message_and_shows_none_that_a_token_may_not_read(tmp
                     publisher("PUBLISH cart:1 last")
                     assert redis.read() == [b"message", b"cart:1", b"last"]
                     assert python.get(30).payload == b"last"
+
+
+def test_a_redis_subscriber_is_disconnected_if_a_node_has_run_without_its_channel(tmp_path):
+    with nodes_in(tmp_path) as nodes:
+        home, stalled = nodes.found(free_ports(2), "--resp-port", "0", *PATIENT_NODE)
+        with Link(port_of(home)) as redis:
+            redis("SUBSCRIBE old")
+            stalled.popen.send_signal(signal.SIGSTOP)
+            try:
+                assert redis("SUBSCRIBE new") == [b"subscribe", b"new", 2]
+            finally:
+                stalled.popen.send_signal(signal.SIGCONT)
+            assert "may have missed messages" in error_of(redis.read())
+            with pytest.raises(EOFError):
+                redis.read()

@@ -1,13 +1,9 @@
 """Copies of a snapshot have the same memory and process id, and no hook tells them that they are copies."""
 
-import copy
 import subprocess
 import sys
-from contextlib import closing
 
 import pytest
-
-from sim.cluster import SimulatedCluster
 
 # A fork without hooks needs a process with one thread. Otherwise the copy may wait for a thread that it lacks.
 PROGRAM = """
@@ -40,27 +36,3 @@ DRAWS = {
 def test_copies_share_no_ids_and_no_random_state(draw, unused_addresses):
     drawn = subprocess.check_output([sys.executable, "-c", PROGRAM, draw, *unused_addresses], text=True)
     assert len(set(drawn.splitlines())) == 4
-
-
-@pytest.mark.slow
-def test_the_messages_of_a_quieter_copy_arrive_after_its_node_has_stopped():
-    with closing(SimulatedCluster.start(seed=1, nodes=3)) as cluster:
-        busy, quiet = cluster.client(), cluster.client()
-        busy.publish("deploys", "started")
-        state = vars(busy.requests.next_message_id)
-        vars(quiet.requests.next_message_id).update({name: copy.copy(state[name]) for name in state.keys() - {"_host"}})
-        with cluster.client().listen("chat") as subscription:
-
-            def received():
-                return [item.data for item in iter(lambda: subscription.get(1), None) if hasattr(item, "data")]
-
-            for number in range(50):
-                busy.publish("chat", number)
-            assert received() == list(range(50))
-            for node in cluster.nodes:
-                cluster.fault("stop", node=node)
-                cluster.advance(5)
-                received()
-                quiet.publish("chat", node)
-                assert received() == [node]
-                cluster.settle()

@@ -4,7 +4,7 @@ import pytest
 
 from dynacache.config import Config
 from dynacache.coordinator.push.subscriptions import IDLE_LIMIT_S
-from dynacache.wire.messages import ERROR, LISTEN, SUBSCRIBED, UNSUBSCRIBE
+from dynacache.wire.messages import ERROR, EVENTS, HAPPENED, LISTEN, SUBSCRIBED, UNSUBSCRIBE
 from tests.coordinator.push.listening import ask, drain, listen, publish
 from tests.fake_cluster import FakeCluster
 
@@ -19,11 +19,11 @@ def cluster():
     return cluster
 
 
-def arrive(cluster, number, names=(b"news",), patterns=(), *, ages_ms=..., subscriber=None, head=b""):
+def arrive(cluster, number, names=(b"news",), patterns=(), *, ages_ms=..., subscriber=None, head=b"", has_gap=False):
     """Subscribe late, and return the count of lost messages and the payloads of the others."""
     ages_ms = [LONG_MS] * (len(names) + len(patterns)) if ages_ms is ... else ages_ms
     fields = [number, head, list(names), list(patterns), False, False, None, subscriber or number, ages_ms]
-    assert ask(cluster, LISTEN, *fields) == [SUBSCRIBED, number]
+    assert ask(cluster, LISTEN, *fields) == [SUBSCRIBED, number] + [True] * has_gap
     return drain(cluster, number)
 
 
@@ -49,7 +49,7 @@ def test_a_subscriber_that_has_been_here_gets_nothing_again(cluster, ages_ms):
     publish(cluster, b"news")
     assert arrive(cluster, 1, ages_ms=ages_ms, subscriber=7) == (0, [b"x"] if ages_ms else [])
     ask(cluster, UNSUBSCRIBE, 1)
-    assert arrive(cluster, 2, subscriber=7) == (0, [])
+    assert arrive(cluster, 2, subscriber=7, has_gap=True) == (0, [])
 
 
 def test_a_listen_that_is_repeated_after_a_lost_reply_queues_nothing_twice(cluster):
@@ -69,7 +69,8 @@ def test_the_messages_are_kept_as_long_as_those_of_an_absent_subscriber(cluster)
     cluster.run(IDLE_LIMIT_S - 2)
     assert arrive(cluster, 1) == (0, [b"x"])
     cluster.run(4.0)
-    assert arrive(cluster, 2) == (0, [])
+    assert arrive(cluster, 2, has_gap=True) == (0, [])
+    assert arrive(cluster, 3, ages_ms=None) == (0, [])
 
 
 def test_only_their_own_subscribers_learn_of_messages_that_did_not_fit(cluster):
@@ -116,3 +117,27 @@ def test_a_busy_channel_does_not_displace_a_quiet_one(cluster):
     for _ in range(5):
         publish(cluster, b"busy", bytes(LARGEST // 2))
     assert arrive(cluster, 1) == (0, [b"kept"])
+
+
+def test_channels_that_did_not_fit_are_a_gap(cluster):
+    cluster.nodes["n1"].turn.value_limit_bytes = 1_000
+    for number in range(10):
+        publish(cluster, b"channel %d" % number, b"")
+    assert arrive(cluster, 1, [b"channel 9"], has_gap=True) == (0, [])
+
+
+def test_many_patterns_are_matched_over_several_turns_and_newer_messages_wait(cluster):
+    patterns = [b"user:%d:*" % number for number in range(400)]
+    publish(cluster, b"user:7:a", b"first")
+    for number in range(500):
+        publish(cluster, b"task-%d" % number)
+    publish(cluster, b"user:8:a", b"second")
+    for number in (1, 2):
+        ask(cluster, LISTEN, number, b"", [], patterns, False, False, None, number, [LONG_MS] * len(patterns))
+    assert publish(cluster, b"user:8:a", b"third") == 2
+    assert ask(cluster, EVENTS, 1, 0, 0) == [HAPPENED, 0, 0, []]
+    ask(cluster, UNSUBSCRIBE, 2)
+    _, _, last, lost_count, fields = cluster.ask("n1", [EVENTS, 1, 0, 5_000], 1.0)
+    assert (last, lost_count, fields[3::4]) == (3, 0, [b"first", b"second", b"third"])
+    ask(cluster, UNSUBSCRIBE, 1)
+    assert cluster.nodes["n1"].push.channels.used_bytes == 0

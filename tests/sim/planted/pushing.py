@@ -26,6 +26,10 @@ def _returns(value: object) -> Callable[[Any], Callable[..., object]]:
     return lambda original: lambda *_: value
 
 
+def _reversed(original: Callable[..., Any]) -> Callable[..., Any]:
+    return lambda *arguments: original(*arguments)[::-1]
+
+
 def _unchecked(original: Callable[..., Any]) -> Callable[..., Any]:
     def begin(self: Spreader, calls: Any, now_s: float, **options: bool) -> Any:
         return [attrs.evolve(trial, expected=None) for trial in original(self, calls, 0.0, **options)]
@@ -174,8 +178,8 @@ BUGS: Final = (
         (Patch(Spreader, "begin", _unchecked),), _isolated_replica, _has_reader,
     ),
     Bug(
-        "overtaken messages are delivered", "I17",
-        "a subscriber delivers a message after a newer one that its publisher sent through another node",
-        (Patch(Listening, "_is_in_order", _returns(True)),), _each_node_hidden, _has_reader,
+        "waiting messages are reversed", "I17",
+        "a subscriber delivers the messages that have waited at a node in reverse order",
+        (Patch(Listening, "items", _reversed),), _each_node_hidden, _has_reader,
     ),
 )  # fmt: skip
