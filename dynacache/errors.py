@@ -248,10 +248,11 @@ class UncertainError(DynacacheError):
     """The outcome is unknown: a write may or may not have been applied.
 
     If ``payload`` is set, the write was applied, but the value that it returned cannot be decoded. ``payload`` holds
-    that value's stored bytes.
+    that value's stored bytes. ``payloads`` holds those of every value that a pop or a batch returned, in order.
     """
 
     payload: bytes | None = None
+    payloads: tuple[bytes, ...] = ()
     code = 50
     fault = "network"
     definite = False
@@ -295,6 +296,7 @@ class ProtocolError(DynacacheError):
     """The peer violated the wire protocol, or a stored value cannot be decoded. ``payload`` then holds its bytes."""
 
     payload: bytes | None = None
+    payloads: tuple[bytes, ...] = ()
     code = 70
     fault = "peer"
     exit_code = 6

@@ -157,6 +157,7 @@ def raise_undecodable(reply: Reply, error: Exception, *, is_write: bool) -> NoRe
         raise UncertainError(str(error)) from error
     applied = UncertainError(f"the operation was applied, but the value it returned is unreadable: {error}")
     applied.payload = error.payload
+    applied.payloads = error.payloads or (error.payload,)
     raise applied from error
 
 

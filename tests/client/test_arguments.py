@@ -45,6 +45,23 @@ def test_taking_an_undecodable_value_says_that_it_is_gone(cache):
         assert take() is None
 
 
+def test_the_error_holds_every_value_that_was_taken():
+    values = ["readable", [1], [2]]
+    stored = tuple(map(codec_of("pickle").encode_element, values))
+    with dynacache.Client("memory://taken", serializer="pickle") as writer, dynacache.Client("memory://taken") as cache:
+        writer.list("jobs").push_right(*values)
+        with pytest.raises(UncertainError, match="was applied") as popped:
+            cache.list("jobs").pop_left_many(3)
+        writer.set_many({f"{{k}}{number}": value for number, value in enumerate(values)})
+        batch = cache.atomic()
+        batch.increment("{k}count")
+        for number in range(4):
+            batch.get_and_delete(f"{{k}}{number}")
+        with pytest.raises(UncertainError, match="was applied") as deleted, batch:
+            pass
+    assert popped.value.payloads == deleted.value.payloads == stored
+
+
 def test_configure_converts_durations_and_names_a_bad_setting(cache):
     call = cache.requests.configure({"default_ttl_ms": timedelta(seconds=5)})
     assert call.message[3]["options"] == {"default_ttl_ms": 5000}

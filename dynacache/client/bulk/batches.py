@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from dynacache.client.calls import PAYLOAD_AT, Call, call_of
 from dynacache.client.options import Duration, Options, optional_timeout_s
-from dynacache.client.results import Reply
+from dynacache.client.results import Reply, returned_payload
 from dynacache.errors import ConditionFailed, InvalidRequest, ProtocolError
 from dynacache.namespaces.names import split
 from dynacache.types import Level
@@ -42,10 +42,12 @@ def batch_call(
         refused, answers = reply[2], reply[3]
         if refused:
             raise _refusal(calls, refused)
-        return [
-            call.decode([answer[0], 0, *answer[1:]], call.default, wall_ms)
-            for call, answer in zip(calls, answers, strict=True)
-        ]
+        replies = [[kind, 0, *fields] for kind, *fields in answers]
+        try:
+            return [call.decode(each, call.default, wall_ms) for call, each in zip(calls, replies, strict=True)]
+        except ProtocolError as error:
+            error.payloads = tuple(payload for payload in map(returned_payload, replies) if payload is not None)
+            raise
 
     message = build(BATCH, requests=[_item(call) for call in calls], level=options.write(level), timeout_ms=0)
     return call_of(message, calls[0].key, decode, optional_timeout_s(timeout))

@@ -4,23 +4,21 @@ The codes and formats are stored data, so they never change. Codes 7 to 9 are in
 Codes 20 and 21 occur only within `TYPED` (`dynacache.client.patterns.results.object_encoding`).
 """
 
-import contextlib
 import json
 import struct
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
-from zoneinfo import ZoneInfo
 
+from dynacache.client.encoding.time_zones import Clock, name_of_zone, with_zone
 from dynacache.errors import ProtocolError
 
 JSON, PICKLE, CUSTOM = 16, 17, 18
 TYPED: Final = 19
 """A result that only its function's return annotation can decode (`dynacache.client.patterns.results.codec`)."""
 
-_Clock = TypeVar("_Clock", datetime, time)
 _TIMEDELTA: Final = struct.Struct(">iii")
 
 
@@ -29,24 +27,17 @@ def unfrozen(kind: Any) -> Any:
     return kind.__base__ if kind.__module__ == "freezegun.api" else kind
 
 
-def _clock_bytes(kind: type[_Clock], value: _Clock) -> bytes:
+def _clock_bytes(kind: type[Clock], value: Clock) -> bytes:
     """ISO 8601 with the UTC offset, then the fold and the name of the time zone."""
-    zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
-    return f"{kind.isoformat(value)} {value.fold} {zone or ''}".encode()
+    return f"{kind.isoformat(value)} {value.fold} {name_of_zone(value)}".encode()
 
 
-def _clock_of(kind: type[_Clock], data: bytes) -> _Clock:
+def _clock_of(kind: type[Clock], data: bytes) -> Clock:
     text, fold, zone = data.decode().split(" ", 2)
     value = kind.fromisoformat(text)
     if fold != "0":
         value = value.replace(fold=int(fold))
-    if zone:
-        # Keep the fixed offset if this machine lacks the zone, or its rules would give another instant.
-        with contextlib.suppress(KeyError, OSError):
-            zoned = value.replace(tzinfo=ZoneInfo(zone))
-            if zoned.utcoffset() == value.utcoffset():
-                return zoned
-    return value
+    return with_zone(value, zone) if zone else value
 
 
 _TYPES: Final[dict[int, tuple[type, Callable[[Any], bytes], Callable[[bytes], Any]]]] = {
@@ -67,7 +58,7 @@ EXTENDED_TYPES: Final = tuple(unfrozen(kind) for kind, _, _ in _TYPES.values())
 
 
 def encode_extension(value: object) -> tuple[int, bytes]:
-    """Return (code, data), or raise TypeError."""
+    """Return (code, data), or raise TypeError or ValueError."""
     for code, (kind, encode, _) in _TYPES.items():
         if isinstance(value, kind):
             return code, encode(value)

@@ -2,8 +2,8 @@
 
 Bytes travel as they are. Everything else is MessagePack, with extension types for sets and for the types in
 `dynacache.client.encoding.extensions`. An accepted value comes back equal, except that tuples become lists (outside
-sets), bytearrays and memoryviews become bytes, and subclasses such as OrderedDict become their base type. Anything else
-is refused with InvalidRequest before it is sent.
+sets), bytearrays and memoryviews become bytes, and subclasses such as OrderedDict become their base type unless they
+hold more than that. Anything else is refused with InvalidRequest before it is sent.
 
 MessagePack alone accepts values that it cannot return, such as maps with tuple keys, and its depth limits differ
 between packing and unpacking. So containers are checked first, by the set of their elements' types, which runs in C.
@@ -21,6 +21,7 @@ import msgpack
 
 from dynacache.client.encoding.compression import decompress
 from dynacache.client.encoding.extensions import EXTENDED_TYPES, decode_extension, encode_extension
+from dynacache.client.encoding.subclasses import check_subclass
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.namespaces.names import DEFAULT, qualify
 from dynacache.wire.messages import (
@@ -53,6 +54,7 @@ TUPLE: Final = 9
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None), bytes})
 _SCALAR_BASES: Final = (str, int, float, bytes, bytearray, memoryview, *EXTENDED_TYPES)
+_EXACT_SCALARS: Final = frozenset(_SCALAR_BASES)
 _CONTAINERS: Final = (dict, list, tuple, set, frozenset)
 _BYTES_LIKE: Final = (bytes, bytearray, memoryview)
 
@@ -101,6 +103,7 @@ def encode_value(value: object) -> tuple[int, bytes]:
     if type(value) is bytes:
         return PAYLOAD_RAW, value if len(value) <= VALUE_LIMIT_BYTES else checked_size(value)
     if type(value) not in _SCALARS and isinstance(value, _BYTES_LIKE):
+        check_subclass(value)
         return encode_value(bytes(value))
     return PAYLOAD_MSGPACK, encode_item(value, 0)
 
@@ -135,6 +138,8 @@ def encode_element(value: object) -> bytes:
     Nodes find elements by their bytes, so dict keys are sorted to make equal values encode alike.
     """
     if isinstance(value, _BYTES_LIKE):
+        if type(value) is not bytes:
+            check_subclass(value)
         return _pack(checked_size(bytes(value)))
     return encode_item(value, 0, is_sorted=type(value) not in _SCALARS)
 
@@ -212,13 +217,16 @@ def _in_order(value: Any) -> Any:
 def _check(value: object, depth: int) -> None:
     """Refuse what would not survive the round trip."""
     if type(value) not in _CONTAINERS:
-        if isinstance(value, _SCALAR_BASES):
+        if type(value) in _EXACT_SCALARS:
             return
-        if not isinstance(value, _CONTAINERS) or isinstance(value, msgpack.ExtType):
+        if not isinstance(value, _SCALAR_BASES + _CONTAINERS) or isinstance(value, msgpack.ExtType):
             raise InvalidRequest(
                 "a value must be bytes, str, int, float, bool, None, a datetime, date, time, timedelta, Decimal or "
                 f"UUID, or a list, dict or set of these, got {type(value).__name__}; other types need a serializer"
             )
+        check_subclass(value)
+        if not isinstance(value, _CONTAINERS):
+            return
     if depth >= DEPTH_LIMIT:
         raise InvalidRequest(f"a value can be nested at most {DEPTH_LIMIT} deep")
     if isinstance(value, dict):
@@ -237,6 +245,7 @@ def _check_map_keys(value: dict[Any, Any]) -> None:
     for key in value:
         if key is not None and not isinstance(key, _SCALAR_BASES):
             raise InvalidRequest(f"a dict key must be a single value such as str or int, got {type(key).__name__}")
+        check_subclass(key)
 
 
 def _shortened(what: object) -> str:

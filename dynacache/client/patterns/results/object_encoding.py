@@ -10,7 +10,6 @@ import functools
 from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any, Final
-from zoneinfo import ZoneInfo
 
 import attrs
 import msgpack
@@ -18,7 +17,7 @@ import msgpack
 from dynacache.client.encoding.extensions import EXTENDED_TYPES, decode_extension, unfrozen
 from dynacache.client.encoding.values import pack_checked
 from dynacache.client.patterns.annotations import with_subclasses
-from dynacache.client.patterns.keys.descriptions import PLAIN, is_model, zone_of
+from dynacache.client.patterns.keys.descriptions import PLAIN, is_model
 from dynacache.client.patterns.results import legacy_results
 from dynacache.client.patterns.results.annotation_outlines import Outline, is_standard
 from dynacache.client.patterns.results.object_state import CONTAINERS, Form, form_of
@@ -155,12 +154,9 @@ class Shape:
 
 
 def _scalar(value: Any) -> Any:
-    zone = getattr(value, "tzinfo", None)
-    if zone is UTC and type(value) is datetime:  # MessagePack's own type is several times faster to read
+    if type(value) is datetime and value.tzinfo is UTC:  # MessagePack's own type is several times faster to read
         since = value - _EPOCH
         return msgpack.Timestamp(86400 * since.days + since.seconds, 1000 * since.microseconds)
-    if zone is not None and type(zone) is not ZoneInfo and zone_of(value):
-        raise ValueError(f"a {type(value).__name__} would lose its time zone, which is not from zoneinfo")
     return value
 
 

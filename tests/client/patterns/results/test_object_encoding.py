@@ -16,6 +16,7 @@ from typing import Annotated, Any, NamedTuple, TypedDict
 import attrs
 import pydantic
 import pytest
+from dateutil import tz
 
 from dynacache.client.encoding.values import decode_value
 from dynacache.client.patterns.results.object_encoding import Shape
@@ -156,7 +157,7 @@ def circular():
     [
         (Order(more=Box()), "does not name Box"),
         (Order(more=range(1)), "range needs a serializer"),
-        (Order(more=datetime(2020, 1, 1, tzinfo=timezone(timedelta(hours=1), "CET"))), "time zone"),
+        (Order(more=datetime(2020, 1, 1, tzinfo=tz.tzstr("CET-1CEST"))), "time zone"),
         (Hollow(1), "lose its field size"),
         (circular(), "refers to itself"),
     ],

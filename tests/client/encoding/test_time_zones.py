@@ -1,0 +1,85 @@
+"""A datetime comes back in its own time zone, or is refused."""
+
+import dataclasses
+import sys
+import types
+from datetime import UTC, datetime, time, timedelta, timezone, tzinfo
+from zoneinfo import ZoneInfo
+
+import msgpack
+import pytest
+from dateutil import tz
+
+from dynacache import Client, InvalidRequest
+from dynacache.client.encoding import time_zones
+from dynacache.client.encoding.values import decode_value, encode_value
+from dynacache.wire.messages import PAYLOAD_MSGPACK
+
+ZONES = [
+    ZoneInfo("Europe/Berlin"),
+    tz.gettz("Europe/Berlin"),
+    tz.tzlocal(),
+    timezone(timedelta(hours=1), "West Africa"),
+]
+
+
+@dataclasses.dataclass
+class Lesson:
+    start: datetime
+
+
+def stored_as(text):
+    return decode_value(PAYLOAD_MSGPACK, msgpack.packb(msgpack.ExtType(1, text.encode())))
+
+
+@pytest.mark.parametrize("zone", ZONES)
+@pytest.mark.parametrize("value", [datetime(2026, 3, 24, 9), datetime(2025, 10, 26, 2, 30, fold=1), time(9)])  # noqa: DTZ001
+def test_a_zone_is_kept(zone, value):
+    value = value.replace(tzinfo=zone)
+    assert repr(decode_value(*encode_value(value))) == repr(value)
+
+
+@pytest.mark.parametrize("zone", ZONES)
+@pytest.mark.parametrize("wrap", [lambda start: start, Lesson])
+def test_a_hit_has_the_zone_of_the_miss(zone, wrap):
+    with Client("memory://time-zones?timeout=60s") as cache:
+
+        @cache.cached(key="lesson", ttl=60, strict=True)
+        def lesson() -> datetime | Lesson:
+            return wrap(datetime(2026, 3, 24, 9, tzinfo=zone))
+
+        assert repr(lesson.refresh()) == repr(lesson())
+        assert lesson.statistics().hits == 1
+
+
+def test_a_zone_of_pytz_is_restored_by_pytz(monkeypatch):
+    class Berlin(tzinfo):
+        __module__ = "pytz.tzfile"
+        zone = "Europe/Berlin"
+
+        def utcoffset(self, value):
+            return timedelta(hours=1)
+
+        def dst(self, value):
+            return timedelta(0)
+
+    monkeypatch.setitem(sys.modules, "pytz", types.SimpleNamespace(timezone={Berlin.zone: Berlin()}.__getitem__))
+    monkeypatch.setattr(time_zones, "_imported", time_zones._imported.__wrapped__)
+    value = datetime(2026, 3, 24, 9, tzinfo=Berlin())
+    restored = decode_value(*encode_value(value))
+    assert (restored, type(restored.tzinfo)) == (value, Berlin)
+
+
+def test_a_zone_without_a_name_must_have_a_fixed_offset():
+    value = datetime(2026, 3, 24, 9, tzinfo=tz.tzoffset(None, 3600))
+    assert decode_value(*encode_value(value)).tzinfo == timezone(timedelta(hours=1))
+    with pytest.raises(InvalidRequest, match=r"a tzstr, has no name.*use a ZoneInfo"):
+        encode_value([value.replace(tzinfo=tz.tzstr("CET-1CEST"))])
+
+
+@pytest.mark.parametrize(
+    "name", ["Nowhere/Town dateutil", "Asia/Tokyo dateutil", "/etc/localtime dateutil", "Nowhere pytz", "UTC later"]
+)
+def test_a_zone_that_cannot_be_restored_leaves_the_offset(name):
+    value = stored_as(f"2025-01-01T12:00:00+00:00 0 {name}")
+    assert repr(value) == repr(datetime(2025, 1, 1, 12, tzinfo=UTC))
