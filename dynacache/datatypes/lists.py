@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Any, Final
 
+from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.elements import Elements
 from dynacache.datatypes.members import Call, MemberChange, Members, Outcome, in_parts, removed, replaced
 from dynacache.datatypes.positions import DEEP, depth, inserted, pushed
@@ -98,7 +99,10 @@ def trim(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     elements = members.elements()
     start, stop, _ = slice(*arguments).indices(len(elements))
     stop = max(start, stop)
-    return _removed(members, elements, _turns(range(start), range(stop, len(elements))), stop - start)
+    kept_count = stop - start
+    if kept_count <= ITEMS_LIMIT and len(elements) - kept_count > max(kept_count, TURN):
+        return Outcome(kept_count, only=elements[start:stop])
+    return _removed(members, elements, _turns(range(start), range(stop, len(elements))), kept_count)
 
 
 def length(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:

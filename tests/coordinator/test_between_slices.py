@@ -15,7 +15,7 @@ COUNT = 120
 REMOVALS: dict[str, tuple[list[Any], int, range]] = {
     "sorted_set.remove_range": ([10, 90], 80, range(10, 90)),
     "sorted_set.remove_by_score": ([10, 89, 0], 80, range(10, 90)),
-    "list.trim": ([90, None], 30, range(90)),
+    "list.trim": ([60, None], 60, range(60)),
     "list.remove": ([b"x", 0], 80, range(10, 90)),
 }
 """Arguments, what is returned, and which members go."""

@@ -11,7 +11,9 @@ from dynacache.datatypes.lists import TURN
 from dynacache.datatypes.operations import LIST
 from dynacache.datatypes.positions import DEEP, depth
 from dynacache.errors import InvalidRequest
+from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.collections.pages import PAGE_MEMBERS
+from dynacache.versioning.records import packed
 from tests.datatypes.calls import CallOf, follow, indexes, names, traces
 from tests.datatypes.large import Large, pages_taken_apart
 from tests.datatypes.replicas import BY_NAME, Replica, Trio
@@ -229,20 +231,51 @@ def test_a_call_in_the_middle_decodes_few_pages(
     assert 0 < len(taken) <= limit
 
 
-@pytest.mark.parametrize(("start", "stop"), [(0, 0), (4_000, None), (0, 10), (2_000, 2_500), (100, -100), (5, 3)])
-def test_a_large_trim_takes_several_turns(monkeypatch: pytest.MonkeyPatch, start: int, stop: int | None) -> None:
+@pytest.mark.parametrize(
+    ("start", "stop"),
+    [(0, 0), (4_000, None), (0, 10), (2_000, 2_500), (100, -100), (5, 3), (2_000, None), (1_000, 4_000)],
+)
+def test_a_large_trim_takes_several_turns_unless_it_keeps_little(
+    monkeypatch: pytest.MonkeyPatch, start: int, stop: int | None
+) -> None:
     large, values = long_list(5_000), [b"%05d" % number for number in range(5_000)]
     kept = values[start:stop]
     with pages_taken_apart(monkeypatch) as taken:
         assert large.call("list.trim", start, stop) == len(kept)
     assert large.call("list.range") == kept
-    assert (large.parts > 1) == (len(values) - len(kept) > TURN)
+    assert (large.parts > 1) == (len(kept) >= len(values) - len(kept) > TURN)
     assert large.parts <= (len(values) - len(kept)) / TURN + 2
     assert len(taken) <= 3 * (5_000 / PAGE_MEMBERS + 2 * large.parts)
 
 
+@pytest.mark.parametrize(("start", "stop"), [(0, 0), (10, 20)])
+@pytest.mark.parametrize("is_concurrent", [False, True])
+def test_a_trim_of_most_costs_a_replica_what_it_keeps(
+    monkeypatch: pytest.MonkeyPatch, start: int, stop: int, is_concurrent: bool
+) -> None:
+    large = long_list(5_000)
+    expected = large.call("list.range", start, stop)
+    other = Large(packed.held(packed.wire(large.record or b"")), large.time, issuer=ActorIssuer(8))
+    if is_concurrent:
+        other.call("list.remove", b"00015", 1)
+        other.call("list.set", 0, b"rewritten")
+        other.call("list.push_right", [b"unseen"])
+        expected = [b"rewritten", *(value for value in expected if value != b"00015"), b"unseen"]
+    large.deltas.clear()
+    with pages_taken_apart(monkeypatch) as taken:
+        large.call("list.trim", start, stop)
+        (sent,) = large.deltas
+        assert packed.is_well_formed(sent)
+        merged = packed.merge(other.record or b"", sent)
+    assert len(sent) < 1_000
+    assert len(taken) < 10 or is_concurrent
+    assert packed.same(merged, packed.merge(sent, other.record or b""))
+    other.record = merged
+    assert other.call("list.range") == expected
+
+
 def test_elements_added_between_the_turns_of_a_removal_stay() -> None:
-    for name, arguments in (("list.trim", [0, 0]), ("list.remove", [b"a", 0])):
+    for name, arguments, count in (("list.trim", [2_000, None], 3_000), ("list.remove", [b"a", 0], 5_000)):
         large, operation = Large(), BY_NAME[name]
         large.call("list.push_right", [b"a"] * 5_000)
         result, rest = large.part(LIST, operation.operate, operation.check(arguments))
@@ -253,5 +286,7 @@ def test_elements_added_between_the_turns_of_a_removal_stay() -> None:
             large.call("list.pop_right")
             more, rest = large.part(LIST, rest, arguments)
             result, turns = result + more, turns + 1
-        assert result == (0 if name == "list.trim" else 5_000)
-        assert sorted(large.call("list.range")) == sorted([b"first", b"beside"] * (turns - 1))
+        assert result == count
+        left = large.call("list.range")
+        assert left.count(b"first") == left.count(b"beside") == turns - 1 > 0
+        assert left.count(b"a") == (count - (turns - 1) if name == "list.trim" else 0)

@@ -350,12 +350,12 @@ def _merge_all(first: Collection, second: Collection) -> Pages:
     theirs = second.pages
     if mine.digest == theirs.digest and mine.count == theirs.count:
         return mine
-    if not theirs.count and _includes(second.state, first.state):
-        return NO_PAGES
     if not mine.count and _includes(first.state, second.state):
         return NO_PAGES
     if not mine.count:
         return uncovered(theirs, first.state)
+    if (few := _few_survivors(first, second)) is not None:
+        return few
     aligned = mine.starts == theirs.starts
     regrouped = {} if aligned else _regrouped(mine, theirs)
     changes: dict[bytes, Cells | None] = {}
@@ -374,6 +374,23 @@ def _merge_all(first: Collection, second: Collection) -> Pages:
             if joined != cells:
                 changes[member] = joined
     return mine.updated(changes) if changes else mine
+
+
+def _few_survivors(first: Collection, second: Collection) -> Pages | None:
+    """Build the merged pages anew if ``second`` has removed most members of ``first``, or else return None."""
+    few_count = first.pages.count // 2
+    if second.pages.count > few_count:
+        return None
+    incoming = dict(second.pages.items())
+    held = first.pages.select(incoming)
+    if not _includes(second.state, first.state):
+        for member, cells in first.pages.items():
+            if not (type(cells) is bytes and kernel.covers(second.state, cell_dot(cells))):
+                held[member] = cells
+                if len(held) > few_count:
+                    return None
+    joined = {name: _join(held.get(name), first.state, incoming.get(name), second.state) for name in held | incoming}
+    return pages_of({name: cells for name, cells in joined.items() if cells is not None})
 
 
 def _regrouped(mine: Pages, theirs: Pages) -> dict[int, dict[bytes, Cells]]:

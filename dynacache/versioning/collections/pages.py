@@ -128,6 +128,14 @@ class Pages:
             grouped.setdefault(bisect_right(starts, address(member)) - 1, []).append(member)
         return grouped
 
+    def select(self, members: Iterable[bytes]) -> dict[bytes, Cells]:
+        """Return the cells of those of some members that exist. Each of their pages is decoded once."""
+        found: dict[bytes, Cells] = {}
+        for index, names in self.grouped(members).items():
+            contents = unpack_page(self.pages[index])
+            found.update({name: contents[name] for name in names if name in contents})
+        return found
+
     def changed(self, members: Iterable[bytes], change: Change) -> "Pages":
         """Replace each member's cells with ``change(member, cells or None)``. A result of None removes the member."""
         fresh: dict[int, list[tuple[bytes, bytes]]] = {}

@@ -8,7 +8,8 @@ Removing the last member leaves a tombstone, unless this replica may have missed
 and versions have separate actors, because an expiry forgets only the dots of members.
 
 The size of a delta does not depend on the size of the collection. A replica that has nothing to apply it to asks for
-the full record (``coordinator.write.group``).
+the full record (``coordinator.write.group``). A write that leaves only a few members sends the full record instead:
+its clock covers the others, so a merge removes them.
 """
 
 from collections.abc import Sequence
@@ -20,6 +21,7 @@ from dynacache.versioning.actors import Actor, ActorIssuer, Dot, active_actor
 from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, value_start
 from dynacache.versioning.collections.cells import Cells, cell_dot, continued_cell, listed, make_cell
 from dynacache.versioning.collections.merge import without_hidden
+from dynacache.versioning.collections.pages import pages_of
 from dynacache.versioning.collections.record import Collection, delta, encode_collection, flat
 from dynacache.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.versioning.kernel import (
@@ -115,16 +117,20 @@ def write(
     unasked: bool = False,
     gone: Sequence[bytes] = (),
     actor: Actor | None = None,
+    only: Sequence[bytes] | None = None,
 ) -> tuple[bytes, bytes]:
     """Apply ``edits``, remove the members in ``gone``, and return (record to store, record to send).
 
     ``before`` must have nothing expired. ``history_unknown`` means that it may lack earlier versions. ``unasked`` means
-    that there was no quorum read. ``actor`` is the result of ``member_actor``, if the caller has it.
+    that there was no quorum read. ``actor`` is the result of ``member_actor``, if the caller has it. With ``only``,
+    all members but those are removed.
     """
     old = before.state
     actor = actor or member_actor(before, is_own, issuer) or issuer.new_actor(issuer.member_writer, time, old.context)
     dot = _next_dot(old, is_own, issuer, time)
     visible = without_hidden(before)
+    if only is not None:
+        visible = attrs.evolve(visible, pages=pages_of(visible.pages.select(only)))
     kept = _hiding_tombstones(old, now_ms)
     minted, last_n = _mint(actor, old.context.get(actor, 0), edits)
     seen = {ENTRY.pack(birth, writer, n) for edit in edits for (birth, writer), n in edit.replaces}

@@ -5,6 +5,7 @@ from typing import Any
 import attrs
 import pytest
 
+from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.removals import LOOKED_AT
 from dynacache.datatypes.sorted_views import SortedViews
 from dynacache.errors import InvalidRequest, TimedOut, UncertainError, error_from_code
@@ -133,7 +134,7 @@ def test_an_interrupted_call_has_an_unknown_outcome() -> None:
 def test_a_batch_refuses_what_cannot_be_done_at_once() -> None:
     cluster = filled()
     push = [CALL, KEY + b"list", NUMBERS["list.push_left"], [[b"x"] * COUNT]]
-    reply = cluster.ask("n1", [BATCH, [*[push] * 7, [*push[:2], NUMBERS["list.trim"], [0, 1]]]], 0.5)
+    reply = cluster.ask("n1", [BATCH, [*[push] * 7, [*push[:2], NUMBERS["list.trim"], [0, ITEMS_LIMIT + 1]]]], 0.5)
     assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
     assert "outside the transaction" in reply.text
     assert cluster.holders(push[1]) == []
