@@ -178,7 +178,7 @@ def _miss_line(miss: _Report | None) -> str:
     if miss is None:
         return "last miss: none remembered"
     answers = ", ".join(f"{node} {answer}" for node, answer in (miss.get("answers") or {}).items())
-    reason = str(miss["reason"]).replace("_", " ")
+    reason = "too few owners could be reached" if miss["reason"] == "unknown" else miss["reason"].replace("_", " ")
     return (
         f"last miss: {format_timestamp(miss['at_ms'])} via {miss['coordinator']} at level {miss['level']}: {reason}"
         f" ({answers or 'no replica was contacted'})"
@@ -198,6 +198,8 @@ def _verdict(owners: list[str], reports: Mapping[str, _Report]) -> str:
         [f"{', '.join(incomplete)} incomplete"] if incomplete else []
     )
     tail = f" ({'; '.join(doubts)})" if doubts else ""
+    if not copies:
+        return f"now: unknown, because the owners are unreachable{tail}"
     clocks = {tuple(sorted((record.get("context") or {}).items())) for record in records.values()}
     if found:
         if len(clocks) > 1:

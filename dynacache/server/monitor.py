@@ -168,7 +168,8 @@ class Monitor:
     def _remember(self, time_s: int) -> None:
         """All nodes round the time alike, so that their figures can be added."""
         if not self._past or self._past[-1][0] != time_s:
-            self._past.append((time_s, summarize(self._history.window(RECENT_S))))
+            window = self._history.window(RECENT_S)
+            self._past.append((time_s, {**summarize(window), "members_alive": window.last.values["members_alive"]}))
 
     def _conditions(self) -> dict[str, list[str]]:
         conditions = observed_conditions(self._node.cluster)

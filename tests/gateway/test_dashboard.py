@@ -183,12 +183,17 @@ def test_absent_nodes_share_one_sentence(page, nodes):
     page.wait_for("#alerts .critical", f"{one} and {other} do not answer")
 
 
-def test_the_banner_is_not_green_while_an_alert_is_pending(page, nodes):
-    first, second = nodes.found(free_ports(2), "--http-port", "0", "--set", "alerts.for_s=3600")
+def test_a_node_in_trouble_is_named_before_its_alert_and_above_notices_about_size(page, nodes):
+    options = ("--http-port", "0", "--resp-port", "0", "--set", "alerts.for_s=3600", *SMALL_VALUES)
+    first, second = nodes.found(free_ports(2), *options)
     page.driver.get(Web.of(first).url)
     page.wait_for("#alerts .good", "No active alerts")
+    with Link(port_of(first)) as link:
+        meet_limits(link)
+    page.wait_for("#alerts .warning", "Collection full")
     second.terminate()
-    page.wait_for("#alerts .warning", "Trouble on 1 node")
+    page.wait_for("#alerts :first-child", "Trouble on 1 node", f"{second.port} (stopped)")
+    page.wait_for("#health", "Degraded")
     assert page.texts("#alerts .good") == []
 
 
@@ -255,6 +260,9 @@ def test_it_asks_for_the_secret_and_outlasts_a_restart_of_its_node(page, nodes, 
     assert page.texts("#board, #sign-in-error") == []
     page["#secret"].send_keys("wrong", Keys.ENTER)
     page.wait_for("#sign-in-error", "did not accept")
+    for unsendable in ("x" * 70_000, "x" * 2_000_000, "a\0b", "a\1b"):
+        page.driver.execute_script("secret.value = arguments[0]; document.forms[0].requestSubmit()", unsendable)
+        page.wait_for("#sign-in-error", "did not accept")
     page["#secret"].send_keys(secret, Keys.ENTER)
     page.wait_for("#ring", "1/1")
     page.driver.refresh()
@@ -263,6 +271,9 @@ def test_it_asks_for_the_secret_and_outlasts_a_restart_of_its_node(page, nodes, 
     node.kill()
     page.wait_for("#outage", f"Cannot reach {HOST}:{http_port}")
     page.wait_for("#health", "Disconnected")
+    page.resize(1400, 500)
+    top = "scrollTo(0, document.body.scrollHeight); return [scrollY > 200, outage.getBoundingClientRect().top]"
+    assert page.driver.execute_script(top) == [True, 8]
     nodes.start(port, *options)
     page.wait_for("#health", "Healthy")
     assert page.texts("#outage") == []
@@ -299,3 +310,74 @@ def test_a_machine_has_one_row_and_one_alert(page, nodes):
     page.wait_for("#alerts .critical", "<u>b ", "2 of 2 workers")
     assert len(page.texts("#alerts .critical")) == 1
     assert page.texts("#members th bdi") == ["<u>b", "b0", "b1", "a0", "c0"]
+
+
+def test_zones_local_reads_and_the_history_of_a_restarted_node(page, nodes):
+    ports = free_ports(2)
+
+    def start(index, *options):
+        own = ("--http-port", "0", "--name", f"<u>{index}", "--zone", "ab"[index])
+        return nodes.start(ports[index], *founding(ports, ports[index]), *own, *options)
+
+    first, second = start(0, "--local-reads"), start(1)
+    nodes.agree([first, second])
+    web = Web.of(first)
+    page.driver.get(web.url)
+    page.wait_for("#local-reads", "off, because these members lack --local-reads: <u>1")
+    page.wait_for("#members th", "zone b")
+    assert page.texts("#zones li") == ["Zone a", "Zone b"]
+
+    def missing():
+        return [each["missing_nodes"] for each in web("GET", "/api/v1/cluster/history").json["samples"]]
+
+    until(lambda: missing()[-2:] == [0, 0], 60, "both nodes have a history", 0.5)
+    second.kill()
+    nodes.agree([first, start(1, "--local-reads")])
+    page.wait_for("#local-reads", "Local reads are on.")
+    until(lambda: missing()[-1] == 0 and 1 in missing(), 60, "only the earlier history lacks a node", 0.5)
+    page.driver.refresh()
+    page.wait_for("#memory .legend", "Lacks a restarted")
+    assert all(page.texts(f"#memory .plot {part}") for part in (".lacking", ".partial", ".area"))
+
+
+def test_the_lookup_shows_bytes_as_text_and_the_first_members(page, nodes):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0", "--resp-port", "0")
+    with Link(port_of(node)) as link:
+        link("SET", "text", "héllo <b>")
+        link("SET", "binary", b"\xff")
+        link("HSET", "hash", "$bytes", "aGk=", b"\xff", "__proto__")
+        link("RPUSH", "list", *(f"job{number}" for number in range(500)))
+        link("ZADD", "scores", 3, "ada")
+        link("SADD", "set", MARKUP)
+        link("PFADD", "visitors", "a", "b")
+    page.driver.get(Web.of(node).url)
+    page.wait_for("#ring", "1/1")
+    for key, *expected in (
+        ("text", '"héllo <b>"', "Bytes, shown as UTF-8"),
+        ("binary", '"$bytes": "/w=="'),
+        ("hash", "A hash of 2 fields", '"$bytes": "aGk="', '{"$bytes":"/w=="}: "__proto__"'),
+        ("list", 'A list of 500 values. The first 20:"job0"\n"job1"'),
+        ("scores", '"ada": 3'),
+        ("set", "A set of 1 member", "<img src=x"),
+        ("visitors", "A HyperLogLog of about 2 items"),
+    ):
+        page["#key"].clear()
+        page["#key"].send_keys(key)
+        page["#read"].click()
+        page.wait_for("#lookup-result", *expected)
+    assert page.driver.execute_script("return document.querySelector('main img')") is None
+
+
+def test_a_miss_says_that_the_owners_are_unreachable(page, nodes):
+    first, second = nodes.found(free_ports(2), "--http-port", "0", "--set", "cluster.replication_factor=1")
+    with Client(f"{HOST}:{first.port}") as cache:
+        key = next(key for key in map(str, range(99)) if cache.owners(key)["owners"] == [second.report()["node"]])
+        cache.set(key, "stored")
+    page.driver.get(Web.of(first).url)
+    second.kill()
+    page.wait_for("#members tr", "Down")
+    page["#key"].send_keys(key)
+    page["#read"].click()
+    page.wait_for("#lookup-result .warning", "owners are unreachable")
+    page["#explain"].click()
+    page.wait_for("#lookup-result .verdict", "unknown, because the owners are unreachable")

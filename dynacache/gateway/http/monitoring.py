@@ -108,6 +108,7 @@ async def _survey(gateway: Gateway) -> _Report:
             "partition_count": status["partition_count"],
             "replication_factor": status["replication_factor"],
         },
+        "local_reads": status["local_reads"],
         "members": [
             {
                 **{name: member[name] for name in ("node", "address", "state", "place", "zone", "weight")},
@@ -132,7 +133,9 @@ async def _survey(gateway: Gateway) -> _Report:
 
 
 async def _history(gateway: Gateway, request: Request) -> Response:
-    reports, errors = await ask_members(gateway, present_members(gateway.node.reports.status()), "history")
+    members = present_members(gateway.node.reports.status())
+    reports, errors = await ask_members(gateway, members, "history")
+    unmeasured = sum(METRICS_OFF in error for error in errors.values())
     by_time: defaultdict[int, list[_Report]] = defaultdict(list)
     for report in reports.values():
         for time_s, figures in report["samples"]:
@@ -141,10 +144,18 @@ async def _history(gateway: Gateway, request: Request) -> Response:
     now_ms = wall_ms_now()
     for time_s, summaries in sorted(by_time.items()):
         if now_ms / 1000 - HISTORY_S < time_s <= now_ms / 1000 - _SETTLED_S:
-            samples.append({"timestamp": iso_time(time_s * 1000), "totals": combine(summaries)})
+            missing = max(0, _running_nodes(summaries, len(members)) - unmeasured - len(summaries))
+            samples.append(
+                {"timestamp": iso_time(time_s * 1000), "totals": combine(summaries), "missing_nodes": missing}
+            )
             await trio.lowlevel.checkpoint()
     now = iso_time(now_ms, "milliseconds")
     return json_response({"timestamp": now, "interval_s": RECENT_S, "samples": samples, "unanswered": errors})
+
+
+def _running_nodes(summaries: list[_Report], members: int) -> int:
+    """Return how many nodes ran at the time of a sample. Nodes of release 0.13 do not say."""
+    return max((each["members_alive"] for each in summaries if "members_alive" in each), default=members)
 
 
 def _own_figures(report: _Report | None) -> dict[str, Any]:
@@ -198,6 +209,7 @@ _CLUSTER_SCHEMA: Final = _object(
     timestamp=_TIME,
     node=_TEXT,
     cluster={"type": "object"},
+    local_reads=_object(on={"type": "boolean"}, requested={"type": "boolean"}, prevented_by=_NAMES),
     members={"type": "array", "items": _MEMBER},
     totals={"type": "object"},
     hot_keys={"type": "array", "items": _object(namespace=_TEXT, key=_TEXT, reads_per_s={"type": "number"})},
@@ -209,7 +221,7 @@ _CLUSTER_SCHEMA: Final = _object(
 _HISTORY_SCHEMA: Final = _object(
     timestamp=_TIME,
     interval_s={"type": "number"},
-    samples={"type": "array", "items": _object(timestamp=_TIME, totals={"type": "object"})},
+    samples={"type": "array", "items": _object(timestamp=_TIME, totals={"type": "object"}, missing_nodes=_INTEGER)},
     unanswered={"type": "object", "additionalProperties": _TEXT},
 )
 

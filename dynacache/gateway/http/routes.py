@@ -4,7 +4,7 @@ from typing import Final
 
 from dynacache.gateway.http import health, monitoring, openapi
 from dynacache.gateway.http.api import channels, collections, keys
-from dynacache.gateway.http.dashboard import explain, page
+from dynacache.gateway.http.dashboard import explain, page, preview
 
 ENDPOINTS: Final = [
     *keys.ENDPOINTS,
@@ -14,5 +14,6 @@ ENDPOINTS: Final = [
     *monitoring.ENDPOINTS,
     *page.ENDPOINTS,
     *explain.ENDPOINTS,
+    *preview.ENDPOINTS,
 ]
 ENDPOINTS.append(openapi.describing(ENDPOINTS))

@@ -5,6 +5,7 @@ import { duration, plural } from "./format.js";
 import { hasMetricsOff, stateOf } from "./nodes.js";
 
 const LIMITS_SHOWN = 5;
+const TROUBLED_SHOWN = 5;
 const LIMIT_TITLES = {
   collection_nearly_full: "Collection nearly full",
   collection_full: "Collection full",
@@ -24,11 +25,20 @@ const TROUBLE = ["critical", "warning"];
 
 const names = new Intl.ListFormat("en");
 
-export function healthOf({ machine_alerts: alerts, members }) {
+/** An alert waits until its condition has lasted, so a node can be in trouble without one. Sizes say nothing of it. */
+function troubledWithoutAlert({ machine_alerts: alerts, members }) {
+  const named = new Set(alerts.filter((alert) => alert.name !== "SizeLimit").flatMap((alert) => alert.nodes));
+  return members.filter((member) => TROUBLE.includes(stateOf(member).tone) && !named.has(member.node));
+}
+
+export function healthOf(snapshot) {
+  const { machine_alerts: alerts, members } = snapshot;
   const tones = [...alerts.map((alert) => alert.severity), ...members.map((member) => stateOf(member).tone)];
   const tone = TROUBLE.find((each) => tones.includes(each));
   if (!tone) return { tone: "good", label: "Healthy" };
-  return { tone, label: alerts.length ? plural(alerts.length, "alert") : "Degraded" };
+  const isDegraded = troubledWithoutAlert(snapshot).length > 0;
+  const parts = [isDegraded && "Degraded", alerts.length > 0 && plural(alerts.length, "alert")];
+  return { tone, label: parts.filter(Boolean).join(" · ") };
 }
 
 const absenceOf = (alert) =>
@@ -73,25 +83,28 @@ function limitNotices(limits) {
   return notices;
 }
 
-/** An alert waits until its condition has lasted, so a node can be in trouble without one. */
-function quietNotice(members) {
-  const troubled = members.filter((member) => TROUBLE.includes(stateOf(member).tone)).length;
-  if (!troubled) return html("p", { class: "notice good" }, "No active alerts");
+function troubleNotice(troubled) {
+  const named = troubled.slice(0, TROUBLED_SHOWN).map((member, index) =>
+    [index > 0 && ", ", html("bdi", {}, member.node), ` (${stateOf(member).label.toLowerCase()})`]);
   return html("p", { class: "notice warning" },
-    html("strong", {}, `Trouble on ${plural(troubled, "node")}`),
-    html("span", {}, "No alert has been raised yet. See the table of nodes."));
+    html("strong", {}, `Trouble on ${plural(troubled.length, "node")}`),
+    html("span", {}, named, troubled.length > TROUBLED_SHOWN && " and others", ". No alert has been raised yet."));
 }
 
-export function showAlerts({ machine_alerts: alerts, limits = [], members, timestamp }) {
+export function showAlerts(snapshot) {
+  const { machine_alerts: alerts, limits = [], members, timestamp } = snapshot;
   // The notices about limits say what a SizeLimit alert says, and also name the keys.
   const shown = alerts.filter((alert) => alert.name !== "SizeLimit" || !limits.length);
   const groups = Map.groupBy(shown, (alert) => absenceOf(alert) || alert.name);
-  const notices = [...[...groups.values()].map((same) => alertNotice(same, timestamp)), ...limitNotices(limits)];
+  const notices = [...groups.values()].map((same) => alertNotice(same, timestamp));
+  const troubled = troubledWithoutAlert(snapshot);
+  if (troubled.length) notices.push(troubleNotice(troubled));
+  notices.push(...limitNotices(limits));
   const unmeasured = members.filter(hasMetricsOff).length;
   if (unmeasured) {
     notices.push(html("p", { class: "notice info" },
       html("strong", {}, `Metrics are off on ${plural(unmeasured, "node")}`),
       html("span", {}, "Totals and alerts leave out nodes that have observability.metrics = false.")));
   }
-  render(byId("alerts"), notices.length ? notices : quietNotice(members));
+  render(byId("alerts"), notices.length ? notices : html("p", { class: "notice good" }, "No active alerts"));
 }

@@ -14,9 +14,11 @@ export class ApiError extends Error {
 
 export const setSecret = (secret) => sessionStorage.setItem(SECRET, secret);
 
+export const hasSecret = () => sessionStorage.getItem(SECRET) !== null;
+
 /** Forget the secret, and return whether there was one. */
 export function forgetSecret() {
-  const known = sessionStorage.getItem(SECRET) !== null;
+  const known = hasSecret();
   sessionStorage.removeItem(SECRET);
   return known;
 }

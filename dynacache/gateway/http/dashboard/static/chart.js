@@ -18,12 +18,16 @@ export const binaryTicks = (highest) => ticks(highest, 2 ** Math.ceil(Math.log2(
 const ticks = (highest, step) =>
   Array.from({ length: Math.max(2, Math.ceil(highest / step)) + 1 }, (_, index) => index * step);
 
-/** Split samples into unbroken runs. Two samples are joined if they are within the `gapMs` of either. */
-function runs(samples, value) {
+/**
+ * Split samples into unbroken runs. Two samples are joined if they are within the `gapMs` of either. Totals that lack
+ * a node are not joined to complete ones, because the step between them never happened.
+ */
+function runs(samples) {
   const found = [];
-  for (const sample of samples.filter((each) => value(each.totals) != null)) {
+  for (const sample of samples) {
     const previous = found.at(-1)?.at(-1);
-    if (!previous || sample.time - previous.time > Math.max(sample.gapMs, previous.gapMs)) found.push([]);
+    const isNear = previous && sample.time - previous.time <= Math.max(sample.gapMs, previous.gapMs);
+    if (!isNear || sample.isPartial !== previous.isPartial) found.push([]);
     found.at(-1).push(sample);
   }
   return found;
@@ -94,16 +98,22 @@ export class Chart {
 
     const lines = series.map(({ color, value, hidesZero }) => {
       if (hidesZero && !samples.some(({ totals }) => value(totals))) return null;
-      const paths = runs(samples, value).map((run) => {
+      const paths = runs(samples.filter((sample) => value(sample.totals) != null)).map((run) => {
         const line = `M${run.map((sample) => `${x(sample.time)},${y(value(sample.totals))}`).join("L")}h0`;
         const area = `${line}V${bottom}H${x(run[0].time)}Z`;
+        if (run[0].isPartial) return svg("path", { class: "line partial", d: line });
         return [svg("path", { class: "area", d: area }), svg("path", { class: "line", d: line })];
       });
       const selected = cursor && value(cursor.totals);
       const dot = selected != null && svg("circle", { cx: x(cursor.time), cy: y(selected), r: 3.5 });
       return svg("g", { class: color }, paths, dot);
     });
+    const bands = runs(samples).filter(([first]) => first.isPartial).map((run) => {
+      const [from, to] = [Number(x(run[0].time)), Number(x(run.at(-1).time))];
+      return svg("path", { class: "lacking", d: `M${from - 1},${MARGIN.top}H${to + 1}V${bottom}H${from - 1}Z` });
+    });
     render(this.plot, svg("svg", {},
+      bands,
       levels.map((level) => [
         svg("path", { class: "grid", d: `M${left},${y(level)}H${right}` }),
         text(left - 8, Number(y(level)) + 4, "end", tick(level)),
@@ -117,6 +127,7 @@ export class Chart {
 
     const totals = (cursor ?? samples.at(-1))?.totals;
     render(this.legend, series.map(({ name, color, value }) =>
-      html("li", {}, html("i", { class: `swatch ${color}` }), name, html("b", {}, format(totals && value(totals))))));
+      html("li", {}, html("i", { class: `swatch ${color}` }), name, html("b", {}, format(totals && value(totals))))),
+    bands.length > 0 && html("li", {}, html("i", { class: "swatch lacking" }), "Lacks a restarted or absent node"));
   }
 }

@@ -2,9 +2,24 @@
 
 import { ApiError, get } from "./api.js";
 import { byId, facts, html, render, table } from "./dom.js";
-import { MISSING, clock, duration, keyParameter, sentence } from "./format.js";
+import { MISSING, clock, duration, keyParameter, plural, sentence } from "./format.js";
+import { memberLines, valueOf } from "./values.js";
 
 const VALUE_CHARACTERS = 10000;
+const MEMBER_CHARACTERS = 400;
+const COLLECTIONS = {
+  set: ["A set of", "member"],
+  hash: ["A hash of", "field"],
+  list: ["A list of", "value"],
+  sorted_set: ["A sorted set of", "member"],
+  bitmap: ["A bitmap with", "set bit"],
+  hyperloglog: ["A HyperLogLog of about", "item"],
+};
+/** The misses that do not show that a key is absent. */
+const DOUBTS = {
+  unknown: "The key's owners are unreachable, so it may have a value.",
+  unrepaired: "The owners that can be reached are still being repaired, so the key may have a value.",
+};
 const COLUMNS = {
   node: "Node",
   role: "Role",
@@ -38,22 +53,47 @@ async function explanation(key, query) {
   ];
 }
 
+function excerpt(text) {
+  return [
+    html("pre", { tabindex: 0 }, text.slice(0, VALUE_CHARACTERS)),
+    text.length > VALUE_CHARACTERS && html("p", { class: "muted" }, "The rest of the value is not shown."),
+  ];
+}
+
+function plainValue(entry) {
+  const shown = valueOf(entry);
+  const wasBytes = typeof shown === "string" && typeof entry.value !== "string";
+  return [excerpt(JSON.stringify(shown, null, 2)), wasBytes && html("p", { class: "muted" }, "Bytes, shown as UTF-8.")];
+}
+
+async function collection(type, query) {
+  const preview = await get(`preview?${query}&type=${type}`, exactNumbers);
+  const [name, noun] = COLLECTIONS[type];
+  const lines = memberLines(type, preview);
+  const shortened = (line) => (line.length > MEMBER_CHARACTERS ? `${line.slice(0, MEMBER_CHARACTERS)}…` : line);
+  return [
+    html("p", { class: "verdict" }, `${name} ${plural(preview.size, noun)}`,
+      lines.length > 0 && lines.length < preview.size && `. The first ${lines.length}:`),
+    lines.length > 0 && excerpt(lines.map(shortened).join("\n")),
+  ];
+}
+
+function miss(reason) {
+  if (DOUBTS[reason]) return html("p", { class: "notice warning" }, DOUBTS[reason]);
+  return html("p", { class: "verdict" }, `No value: ${reason.replaceAll("_", " ")}`);
+}
+
 async function value(key, query) {
   let entry;
   try {
     entry = await get(`cache?${query}`, exactNumbers);
   } catch (error) {
     if (!error.problem?.reason) throw error;
-    const reason = error.problem.reason.replaceAll("_", " ");
-    return [heading(key, "miss"), html("p", { class: "verdict" }, `No value: ${reason}`)];
+    return [heading(key, "miss"), miss(error.problem.reason)];
   }
-  const text = JSON.stringify(entry.value, null, 2);
   return [
     heading(key, "hit"),
-    entry.type
-      ? html("p", { class: "verdict" }, `A collection of type ${entry.type}`)
-      : html("pre", { tabindex: 0 }, text.slice(0, VALUE_CHARACTERS)),
-    text.length > VALUE_CHARACTERS && html("p", { class: "muted" }, "The rest of the value is not shown."),
+    entry.type ? await collection(entry.type, query) : plainValue(entry),
     html("dl", { class: "facts" }, facts({
       TTL: entry.ttl === null ? "none" : duration(entry.ttl),
       Updated: entry.last_updated ?? MISSING,

@@ -1,21 +1,23 @@
 // Polls the node while the page is visible, and shows the cluster, an outage or the request for the secret.
 
 import { healthOf, showAlerts } from "./alerts.js";
-import { ApiError, forgetSecret, get, setSecret } from "./api.js";
+import { ApiError, forgetSecret, get, hasSecret, setSecret } from "./api.js";
 import { badge, byId, html, render } from "./dom.js";
 import { clock, sentence } from "./format.js";
 import { showHotKeys } from "./hot.js";
-import { showNodes } from "./nodes.js";
+import { isUncounted, showNodes } from "./nodes.js";
 import { drawTrends, fillGap, hasGap, showTotals } from "./trends.js";
 
 const INTERVAL_MS = 1000;
 const NO_TOTALS = { latency_ms: {} };
+const MALFORMED = [400, 431];
 const THEME = "dynacache.theme";
 
 const [board, outage, signIn, secret, theme] = ["board", "outage", "sign-in", "secret", "theme"].map(byId);
 let timer;
 let isPolling = false;
 let updated = null;
+let isSecretNew = false;
 
 function showHealth({ tone, label }) {
   render(byId("health"), badge(tone, label));
@@ -24,6 +26,7 @@ function showHealth({ tone, label }) {
 
 function showCluster(snapshot) {
   updated = Date.now();
+  isSecretNew = false;
   outage.hidden = true;
   board.hidden = false;
   board.classList.remove("stale");
@@ -32,7 +35,8 @@ function showCluster(snapshot) {
     ` · ${clock(updated)}`);
   showHealth(healthOf(snapshot));
   showAlerts(snapshot);
-  showTotals(snapshot.members.some((member) => member.metrics) ? snapshot.totals : NO_TOTALS);
+  const totals = snapshot.members.some((member) => member.metrics) ? snapshot.totals : NO_TOTALS;
+  showTotals(totals, snapshot.members.some(isUncounted));
   showNodes(snapshot);
   showHotKeys(snapshot.hot_keys);
 }
@@ -50,9 +54,17 @@ function showOutage(error) {
 function askForSecret(reason) {
   outage.hidden = board.hidden = true;
   signIn.hidden = false;
+  isSecretNew = false;
   showHealth({ tone: "info", label: "Locked" });
   render(byId("sign-in-error"), forgetSecret() && reason);
   secret.focus();
+}
+
+/** Why the form must come back, if it must. A secret that cannot be a header fails before it is checked. */
+function rejectionOf({ status, problem }) {
+  if (problem.error === "PermissionDenied") return "This token cannot read all keys.";
+  if (status === 401 || (hasSecret() && MALFORMED.includes(status))) return "The node did not accept the secret.";
+  return isSecretNew && !status ? "The node did not answer, or did not accept the secret." : null;
 }
 
 async function poll() {
@@ -65,8 +77,8 @@ async function poll() {
     showCluster(snapshot);
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
-    if (error.status === 401) askForSecret("The node did not accept the secret.");
-    else if (error.problem.error === "PermissionDenied") askForSecret("This token cannot read all keys.");
+    const rejection = rejectionOf(error);
+    if (rejection) askForSecret(rejection);
     else showOutage(error);
   } finally {
     isPolling = false;
@@ -78,6 +90,7 @@ async function poll() {
 signIn.addEventListener("submit", (event) => {
   event.preventDefault();
   setSecret(secret.value.trim());
+  isSecretNew = true;
   signIn.reset();
   signIn.hidden = true;
   poll();

@@ -14,6 +14,10 @@ let latest;
 export const hasMetricsOff = (member) => Boolean(member.error?.includes("observability.metrics"));
 
 const isUp = (member) => member.metrics !== null || hasMetricsOff(member);
+
+/** Whether the totals lack a member that may be serving requests. */
+export const isUncounted = (member) => !isUp(member) && !["dead", "left"].includes(member.state);
+
 const sum = (members, field) => members.reduce((total, member) => total + (member[field] ?? 0), 0);
 const rank = (state) => WORST_FIRST.indexOf(state.tone);
 const isTroubled = (group) => ["critical", "warning"].includes(group.state.tone);
@@ -87,9 +91,29 @@ function ring(machines, noun) {
     svg("text", { y: 15 }, `${noun}s up`));
 }
 
+/** With several zones, the colors of the ring stand for them. */
+function zoneLegend(machines) {
+  const zones = Map.groupBy(machines, (machine) => machine.zone);
+  if (zones.size < 2) return [];
+  return [...zones].map(([zone, [{ colorIndex }]]) =>
+    html("li", {}, html("i", { class: `swatch color-${colorIndex % COLORS}` }),
+      zone ? ["Zone ", html("bdi", {}, zone)] : "No zone"));
+}
+
+/** As in `dynacache cluster status`. A cluster that has neither zones nor the setting needs no note. */
+function localReads({ local_reads: { on, requested, prevented_by: lacking }, members }) {
+  const listed = (nodes) => nodes.map((node, index) => [index > 0 && ", ", html("bdi", {}, node)]);
+  const zoneless = members.filter((member) => !member.zone).map((member) => member.node);
+  if (on && zoneless.length) return ["Local reads are on, but these members lack --zone: ", listed(zoneless)];
+  if (on) return "Local reads are on.";
+  if (!requested) return zoneless.length < members.length && "Local reads are off.";
+  if (lacking.length) return ["Local reads are off, because these members lack --local-reads: ", listed(lacking)];
+  return "Local reads are off, until this node has heard from another member.";
+}
+
 function heading({ id, name, zone, workers, color }) {
   const [{ address }] = workers;
-  const where = [address === name ? "" : address, zone].filter(Boolean).join(" · ");
+  const where = [address === name ? "" : address, zone && `zone ${zone}`].filter(Boolean).join(" · ");
   return html("div", id ? {} : { class: "worker" },
     html("i", { class: `swatch ${color}` }),
     html("bdi", {}, name),
@@ -144,6 +168,8 @@ export function showNodes(snapshot) {
     hasWorkers && `${members.filter(isUp).length} of ${members.length} workers up · `,
     `${count(cluster.partition_count)} partitions · replication factor ${cluster.replication_factor}`);
   render(byId("ring"), ring(machines, noun));
+  render(byId("zones"), zoneLegend(machines));
+  render(byId("local-reads"), localReads(snapshot));
   const hasDisks = members.some((member) => member.metrics?.disk_bytes);
   const disk = ({ metrics }) => (metrics?.disk_bytes ? bytes(metrics.disk_bytes) : MISSING);
   const troubledFirst = machines.toSorted((one, other) => isTroubled(other) - isTroubled(one));

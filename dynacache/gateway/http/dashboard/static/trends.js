@@ -82,14 +82,15 @@ export const hasGap = () => !history.length || Date.now() - history.at(-1).time 
 export function fillGap(past) {
   const [since, aheadMs] = [history.at(-1)?.time ?? 0, Date.now() - Date.parse(past.timestamp)];
   const gapMs = GAP_MS + 1000 * past.interval_s;
-  for (const { timestamp, totals } of past.samples) {
+  for (const { timestamp, totals, missing_nodes: missing } of past.samples) {
     const time = Date.parse(timestamp) + aheadMs;
-    if (time > since) history.push({ time, totals, gapMs });
+    if (time > since) history.push({ time, totals, gapMs, isPartial: missing > 0 });
   }
 }
 
-export function showTotals(totals) {
-  history.push({ time: Date.now(), totals, gapMs: GAP_MS });
+/** `isPartial`: the totals lack a node that is running. */
+export function showTotals(totals, isPartial) {
+  history.push({ time: Date.now(), totals, gapMs: GAP_MS, isPartial });
   while (history[0].time < Date.now() - HISTORY_MS) history.shift();
   for (const { card, headline, details } of cards) {
     const [figure, caption] = card.headline(totals);
