@@ -5,7 +5,6 @@ from collections.abc import Callable
 from dynacache.bench.aged.run import measure_aged
 from dynacache.bench.application import measure_application
 from dynacache.bench.capacity.run import measure_capacity
-from dynacache.bench.churn import measure_churn
 from dynacache.bench.failover.run import measure_failover
 from dynacache.bench.hit_ratio import measure_hit_ratio
 from dynacache.bench.options import BenchOptions
@@ -21,7 +20,6 @@ from dynacache.parsing import parse_size
 BENCHMARKS: dict[str, Callable[[BenchOptions], Result]] = {
     "hit_ratio": measure_hit_ratio,
     "memory": measure_overhead,
-    "churn": measure_churn,
     "capacity": measure_capacity,
     "application": measure_application,
     "aged": measure_aged,

@@ -44,11 +44,6 @@ class BenchOptions:
     """
     fault: Annotated[tuple[_Fault, ...], Parameter(negative=(), show_default=False)] = ()
     """The fault for --failover; repeatable. Default: all. The last three need Linux, root and iproute2."""
-    churn: _Benchmark = False
-    """Errors, stale reads, peak memory and hit ratio of three full nodes of --limit under sets, short TTLs, deletes,
-    tag invalidations and collection writes. Runs for --seconds (600) at --rate (2,000), with one node down for 30 % of
-    the time.
-    """
     aged: _Benchmark = False
     """Latency, hit ratio and CPU time of nodes of --limit that have long been full, under skewed cache-aside requests
     at --rate (1,000) for --seconds (20). Includes nodes with free memory, and Redis if installed.
