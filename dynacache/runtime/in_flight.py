@@ -10,6 +10,7 @@ from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.timeline import Timeline, timeout_class_ms
 from dynacache.runtime.turn import Turn
+from dynacache.storage.changes import Repair
 
 
 class Promotion(enum.Enum):
@@ -70,6 +71,8 @@ class InFlight:
     """When to call ``slow``."""
     last_id: int = 0
     on_promotion: Callable[[Pending, Promotion], None] = lambda request, cause: None
+    on_repair: Callable[[Message, Repair], None] = lambda write, repair: None
+    """Called with each WRITE that repairs a peer, to which it looks like any other."""
 
     def add(self, request: Pending, timeout_ms: int, slow_ms: int | None = None) -> int:
         """Register a request and return its id. The timeout is rounded up to a timeout class."""

@@ -51,8 +51,21 @@ class Cause(enum.Enum):
 Listener = Callable[[int, bytes, bytes | None, bytes | None, Cause], None]
 
 
+class Repair(enum.StrEnum):
+    """A mechanism that brings a replica what it has missed."""
+
+    HINT = "hint"
+    READ = "read repair"
+    ANTI_ENTROPY = "anti-entropy"
+    TRANSFER = "state transfer"
+
+
 class Hooks:
-    """Reports the rare outcomes that change no record. These do nothing; the simulator sets a subclass."""
+    """Reports the rare events that a listener cannot see. These do nothing; the simulator sets a subclass."""
+
+    def repairing(self, repair: Repair, source: str = "") -> AbstractContextManager[None]:
+        """Enclose the merges of a repair. ``source`` is the node that the records come from, if there is only one."""
+        return nullcontext()
 
     def invalid_write(self, partition: int, key: bytes, record: bytes, cause: Cause) -> AbstractContextManager[None]:
         """Enclose the storing of what is left of a record that was invalidated before it arrived."""

@@ -8,6 +8,8 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
+from dynacache.storage.changes import Repair
+
 from . import updates
 from .history import History
 from .jobs import Jobs
@@ -67,6 +69,10 @@ class Totals(NamedTuple):
     lost_to_concurrent: int = 0
     concurrent_versions: int = 0
     hints: int = 0
+    hint_repairs: int = 0
+    read_repairs: int = 0
+    anti_entropy_repairs: int = 0
+    transfer_repairs: int = 0
 
 
 class Figures(NamedTuple):
@@ -143,6 +149,7 @@ class Run:
     def totals(self) -> Totals:
         """Return the counts."""
         failed = Counter(call.kind.failures for call in self.calls if call.error)
+        repairs = Counter(each.repair for each in self.history.changes if not each.place and each.at_s >= 0)
         return Totals(
             calls=len(self.calls),
             failed_calls=failed.total(),
@@ -165,6 +172,10 @@ class Run:
             lost_to_concurrent=len(self.hidden),
             concurrent_versions=len(self.versions.concurrent),
             hints=self.history.hints,
+            hint_repairs=repairs[Repair.HINT],
+            read_repairs=repairs[Repair.READ],
+            anti_entropy_repairs=repairs[Repair.ANTI_ENTROPY],
+            transfer_repairs=repairs[Repair.TRANSFER],
         )
 
     def agreed_after_s(self) -> float | None:

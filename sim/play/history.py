@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 import attrs
 
-from ..recording.history import StoreEvent
+from ..recording.history import KeyHint, StoreEvent
 from .load import Call
 from .ring_changes import RingChange
 
@@ -33,7 +33,7 @@ class History:
     """At the end, for each key of a plain value."""
     remains: Remains
     hints: int = 0
-    """As the nodes counted them. Hints that hold only a key are not among the changes."""
+    """As the nodes counted them. Those that hold only a key are in ``key_hints``, and not among the changes."""
     unfinished: str = ""
     """What the cluster still had to do when the wait for it ended."""
     had_hot_keys: bool = False
@@ -41,6 +41,7 @@ class History:
     ring_changes: Sequence[RingChange] = ()
     warnings: Sequence[str] = ()
     """About faults that probably do not test what the file means."""
+    key_hints: Sequence[KeyHint] = ()
 
 
 def encode_value(number: int, size: int) -> bytes:

@@ -54,6 +54,10 @@ _COUNTS: Final = (
     _Count("lost_to_concurrent", "Lost to a concurrent write", "kept as a sibling, but get returns the other value"),
     _Count("concurrent_versions", "Concurrent versions", "values that a replica held side by side"),
     _Count("hints", "Hints", "writes kept for an owner that was away"),
+    _Count("hint_repairs", "Repairs by hints", "replicas updated by hinted handoff"),
+    _Count("read_repairs", "Repairs by reads", "replicas that a read found outdated"),
+    _Count("anti_entropy_repairs", "Repairs by anti-entropy", "replicas whose Merkle trees differed"),
+    _Count("transfer_repairs", "Repairs by state transfer", "replicas copied to a new or restarted owner"),
 )
 _PHASE_COLUMNS: Final = {
     "calls": "Calls",

@@ -134,6 +134,7 @@ class _Stage:
         keys = dict.fromkeys(call.key for call in self._calls if call.stores_value)
         owners = {key: placement.owners(partition_of_key(key.encode(), placement.shift)) for key in keys}
         changes = [attrs.evolve(change, at_s=change.at_s - self._start_s) for change in world.recorder.store_events]
+        key_hints = [attrs.evolve(hint, at_s=hint.at_s - self._start_s) for hint in world.recorder.key_hints]
         hints = sum(counters.hints_stored for counters in self._counters)
         unfinished = world.unfinished()
         with self._patient_client("(audit)") as auditor:
@@ -149,6 +150,7 @@ class _Stage:
             trace=world.recorder.digest(),
             ring_changes=ring_changes(self._scenario, world.recorder.notes, self._start_s),
             warnings=[*self._low_limits(), *self._delayed_stops()],
+            key_hints=key_hints,
         )
 
     def _delayed_stops(self) -> list[str]:

@@ -1,17 +1,19 @@
-"""The story of one key: its calls, and what each node held with which vector clock."""
+"""The story of one key: its calls, and what each node held, with which vector clock and why."""
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from dynacache.terminal.tables import Table
-from dynacache.versioning.actors import Actor
-from dynacache.versioning.kernel import resolve
+from dynacache.versioning.actors import Actor, Dot
+from dynacache.versioning.kernel import State, resolve
+from dynacache.versioning.records import packed
 
 from ..faults.wording import counted, seconds
-from ..recording.history import HINT, StoreCause, StoreEvent
+from ..recording.history import HINT, KeyHint, StoreCause, StoreEvent
 from ..recording.states import decode
 from .counts import Run
+from .history import History
 from .load import Call, Kind
 from .versions import value_of
 
@@ -39,8 +41,8 @@ def timeline(run: Run, key: str) -> list[Entry]:
     is_tagged = key in run.scenario.keys or any(call.key == key for call in run.of_kind(Kind.CACHED))
     names = {key, run.scenario.load.tag_of(key)} if is_tagged else {key}
     calls = [Entry(call.begin_s, call.client, _call_text(run, call)) for call in run.calls if call.key in names]
-    events = [each for each in run.history.changes if each.key == key.encode()] if key in run.history.owners else []
-    entries = sorted([*_changes(key, events), *_faults(run), *calls], key=lambda entry: entry.at_s)
+    changes = _joined(_changes(run.history, key)) if key in run.history.owners else []
+    entries = sorted([*_faults(run), *calls, *changes], key=lambda entry: entry.at_s)
     if remains := _remains_text(run, key):
         entries.append(Entry(max([run.scenario.duration_s, *(entry.at_s for entry in entries)]), "END", remains))
     return entries
@@ -96,19 +98,67 @@ def _call_text(run: Run, call: Call) -> str:
     return f"{action} -> {outcome} in {seconds(round(call.end_s - call.begin_s, 4))}{notes}"
 
 
-def _changes(key: str, changes: Sequence[StoreEvent]) -> list[Entry]:
-    names = _actor_names(changes)
+def _changes(history: History, key: str) -> Iterator[Entry]:
+    """Yield what happened to the replicas and hints of a key, in order."""
+    events = [each for each in history.changes if each.key == key.encode() and not packed.same(each.before, each.after)]
+    key_hints = [each for each in history.key_hints if each.key == key.encode()]
+    clocks = _Clocks(events)
+    targets: dict[str, set[str]] = defaultdict(set)
+    for each in sorted([*events, *key_hints], key=_order):
+        at_s = max(0.0, each.at_s)
+        if isinstance(each, KeyHint):
+            held = "refers to the replica" if each.is_held else "removed"
+            yield Entry(at_s, each.node_id, f"hint for {each.target}: {held}")
+            (targets[each.node_id].add if each.is_held else targets[each.node_id].discard)(each.target)
+            continue
+        yield Entry(at_s, each.node_id, _change_text(key, each, clocks))
+        if each.cause is StoreCause.LOST:
+            for target in sorted(targets.pop(each.node_id, ())):
+                yield Entry(at_s, each.node_id, f"hint for {target}: {_REMOVALS[each.cause]}")
+
+
+def _order(change: StoreEvent | KeyHint) -> tuple[int, bool]:
+    return (change.after_sequence, True) if isinstance(change, KeyHint) else (change.sequence, False)
+
+
+def _joined(changes: Iterable[Entry]) -> list[Entry]:
     entries: list[Entry] = []
     latest: dict[str, int] = {}
     for change in changes:
-        what = _change_text(key, change, names)
-        index = latest.get(what)
+        index = latest.get(change.what)
         if index is None or change.at_s - entries[index].at_s > _TOGETHER_S:
-            latest[what] = len(entries)
-            entries.append(Entry(max(0.0, change.at_s), change.node_id, what))
-        elif change.node_id not in entries[index].who.split():
-            entries[index] = entries[index]._replace(who=f"{entries[index].who} {change.node_id}")
+            latest[change.what] = len(entries)
+            entries.append(change)
+        elif change.who not in entries[index].who.split():
+            entries[index] = entries[index]._replace(who=f"{entries[index].who} {change.who}")
     return entries
+
+
+class _Clocks:
+    """Shows the vector clocks of one key.
+
+    A record has one clock for all its versions. That of a sibling is the clock of the record that its write made.
+    """
+
+    def __init__(self, changes: Sequence[StoreEvent]) -> None:
+        self._names = _actor_names(changes)
+        self._first_states: dict[Dot, State] = {}
+        for state in (decode(change.after) for change in changes if change.after):
+            for dot in state.dots:
+                self._first_states.setdefault(dot, state)
+
+    def text(self, clock: Mapping[Actor, int]) -> str:
+        counts = sorted(f"{self._names[actor]}:{count}" for actor, count in clock.items() if count)
+        return f"{{{', '.join(counts)}}}"
+
+    def of_version(self, dot: Dot) -> dict[Actor, int]:
+        """A write has not replaced the versions that it left beside it, although its record's clock covers them."""
+        state = self._first_states[dot]
+        clock = dict(state.context)
+        for actor, count in state.dots:
+            clock[actor] = min(clock.get(actor, 0), count - 1)
+        own_actor, own_count = dot
+        return clock | {own_actor: own_count}
 
 
 def _actor_names(changes: Sequence[StoreEvent]) -> dict[Actor, str]:
@@ -117,19 +167,35 @@ def _actor_names(changes: Sequence[StoreEvent]) -> dict[Actor, str]:
     counts: Counter[str] = Counter()
     for change in changes:
         node = change.node_id
-        for actor in decode(change.after).context if change.after else ():
+        state = decode(change.after) if change.after else None
+        for actor in (*state.context, *(actor for actor, _ in state.dots)) if state else ():
             if actor not in names:
                 counts[node] += 1
                 names[actor] = node if counts[node] == 1 else f"{node}.{counts[node]}"
     return names
 
 
-def _change_text(key: str, change: StoreEvent, names: dict[Actor, str]) -> str:
+def _change_text(key: str, change: StoreEvent, clocks: _Clocks) -> str:
     place = f"hint for {change.place.removeprefix(HINT)}" if change.place else "replica"
     if change.after is None:
         return f"{place}: {_REMOVALS.get(change.cause, 'removed')}"
     state = decode(change.after)
     seen = resolve(state.dots, None)
-    values = [f"v{value_of(key, state.dots[dot]).number}" for dot in (seen.winner, *seen.losers) if dot is not None]
-    clock = ", ".join(sorted(f"{names[actor]}:{count}" for actor, count in state.context.items()))
-    return f"{place}: {', sibling '.join(values) or 'no value'} {{{clock}}}"
+    values = {
+        dot: f"v{value_of(key, state.dots[dot]).number}" for dot in (seen.winner, *seen.losers) if dot is not None
+    }
+    if len(values) > 1:
+        held = ", sibling ".join(f"{value} {clocks.text(clocks.of_version(dot))}" for dot, value in values.items())
+    else:
+        held = f"{next(iter(values.values()), 'no value')} {clocks.text(state.context)}"
+    return f"{place}: {held} ({_cause_text(change)})"
+
+
+def _cause_text(change: StoreEvent) -> str:
+    if change.source:
+        return f"{change.repair or 'loaded'} from {change.source}"
+    if change.repair is not None:
+        return change.repair
+    if change.cause in (StoreCause.PUT, StoreCause.MERGE):
+        return "write"
+    return _REMOVALS.get(change.cause, "older versions removed")

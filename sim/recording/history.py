@@ -11,10 +11,13 @@ from typing import Any
 import attrs
 
 from dynacache.datatypes.operations import OPERATIONS
+from dynacache.storage.changes import Repair
 
 WRITING_CALLS = frozenset(operation.name for operation in OPERATIONS.values() if operation.writes)
 """Names of the operations on collections that may change something."""
 
+DISK = "disk"
+"""The source of what a restarted node has loaded."""
 HINT = "hint:"
 """The ``place`` of a hint is this prefix and its target. That of an owner's record is empty."""
 
@@ -113,6 +116,22 @@ class StoreEvent:
     """Empty for the store; ``hint:`` and the target for a record kept for an absent owner."""
     is_ordered: bool = False
     """A read or repair ordered this eviction, and not the store's policy."""
+    repair: Repair | None = None
+    """The mechanism that made this merge. None for the replication of a write, and for every other cause."""
+    source: str = ""
+    """The node from which that mechanism had the record, if there was only one, or `DISK`."""
+
+
+@attrs.frozen
+class KeyHint:
+    """An owner stored or removed a hint that holds only a key, and stands for its own replica of that key."""
+
+    after_sequence: int
+    at_s: float
+    node_id: str
+    target: str
+    key: bytes
+    is_held: bool
 
 
 @attrs.frozen

@@ -114,7 +114,7 @@ def _change(event: StoreEvent, names: dict[Dot, str], ledger: Ledger) -> str:
     over = f" over {', '.join(gone)}" if gone else ""
     seen = ", ".join(names[dot] for dot in names if state.context.get(dot[0], 0) >= dot[1] and dot not in state.dots)
     beside = f" [has seen {seen}]" if seen else ""
-    verb = "mints" if minted else event.cause.value
+    verb = "mints" if minted else event.repair or event.cause.value
     return f"{place} {verb}{over}: holds {held or 'nothing alive'}{beside}"
 
 

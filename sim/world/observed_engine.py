@@ -5,13 +5,13 @@ only witnessed, a sibling is discarded, or a write is invalidated on arrival. Th
 """
 
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 
 import attrs
 
 from dynacache.namespaces.names import without_factor
 from dynacache.storage.absence import Absence
-from dynacache.storage.changes import Cause, Hooks
+from dynacache.storage.changes import Cause, Hooks, Repair
 from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT, GHOST_TIME_AT, Ghost
 from dynacache.storage.merkle.listing import NEAR_MS, ListedGhost
@@ -19,6 +19,7 @@ from dynacache.storage.records import deleted_s, is_tombstone
 
 from ..recording.history import StoreCause
 from .observer import Observer
+from .repairs import attributed
 
 _CAUSES = {
     Cause.WRITE: StoreCause.PUT,
@@ -96,6 +97,9 @@ class _Hooks(Hooks):
             self.observer.replaced(key, record, _CAUSES[cause])
             yield
         self.observer.changed("", key, self.engine.peek(partition, key), StoreCause.INVALIDATE)
+
+    def repairing(self, repair: Repair, source: str = "") -> AbstractContextManager[None]:
+        return attributed(self.observer.recorder, repair, source)
 
     def merge_refused(self, key: bytes) -> None:
         self.observer.refused.add(key)

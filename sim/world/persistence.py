@@ -23,11 +23,12 @@ from dynacache.versioning.records import packed
 from dynacache.wire.messages import WRITE, WRITE_ACK
 from dynacache.wire.positions import ACK_EXCEPTIONS_AT
 
-from ..recording.history import HINT, StoreCause
+from ..recording.history import DISK, HINT, StoreCause
 from .disks import Disk, PowerCut
 from .heap import Heap
 from .observer import Observer
 from .recorder import Recorder
+from .repairs import attributed
 
 __all__ = ["Logged", "report_restored"]
 
@@ -221,7 +222,8 @@ def report_restored(former: Observer, observer: Observer) -> None:
         else:
             is_evicted = after is None and not place and has_evicted
             former.changed(place, key, None, StoreCause.EVICT if is_evicted else StoreCause.LOST)
-    for (place, key), record in held.items():
-        observer.changed(place, key, record, StoreCause.MERGE)
+    with attributed(observer.recorder, None, DISK):
+        for (place, key), record in held.items():
+            observer.changed(place, key, record, StoreCause.MERGE)
     for name, (stamp, value) in node.catalogue.entries.items():
         observer.catalogued(name, stamp, value)

@@ -24,6 +24,7 @@ from .observer import Observer
 from .peering import Peering
 from .recorder import Recorder
 from .redis_listener import RedisListener
+from .repairs import observe_repairs
 
 
 @attrs.frozen
@@ -100,6 +101,7 @@ class Process:
         """Install the node, with its observer, counts and admission control."""
         self.node = node
         self.observer = observe(self.hellos.settings.name, node, recorder)
+        observe_repairs(self.hellos.settings.name, node, recorder)
         self.observer.counts = follow(node)
         if self.hellos.settings.has_admission:
             self.admitting = Admitting(node, self.connections, recorder)

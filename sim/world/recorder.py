@@ -13,6 +13,7 @@ from typing import Any
 import attrs
 
 from dynacache.events import Note
+from dynacache.storage.changes import Repair
 from dynacache.versioning.actors import Dot
 
 from ..recording.crowds import CrowdWrite
@@ -29,7 +30,7 @@ from ..recording.evidence import (
     Traffic,
     VersionChange,
 )
-from ..recording.history import StoreEvent
+from ..recording.history import KeyHint, StoreEvent
 from ..recording.memory import Declined, DroppedGhost, Forgetting
 from .heap import Heap
 
@@ -44,6 +45,9 @@ class Recorder:
     heap: Heap
     sequence: int = 0
     store_events: list[StoreEvent] = attrs.field(factory=list)
+    key_hints: list[KeyHint] = attrs.field(factory=list)
+    repair_writes: dict[tuple[str, int, int], Repair] = attrs.field(factory=dict)
+    """The WRITE messages of repairs, by sender, request id and clock."""
     membership: list[MembershipEvent] = attrs.field(factory=list)
     tables: list[TableEvent] = attrs.field(factory=list)
     catalogue: list[CatalogueEvent] = attrs.field(factory=list)

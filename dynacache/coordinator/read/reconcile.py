@@ -19,6 +19,7 @@ from dynacache.errors import DynacacheError
 from dynacache.runtime.cluster_view import ClusterView
 from dynacache.runtime.routes import Route
 from dynacache.runtime.turn import NO_CLIENT, Turn
+from dynacache.storage.changes import Repair
 from dynacache.types import Level, NodeId
 
 VERIFY_LIMIT: Final = 256
@@ -106,5 +107,5 @@ class Reconciler:
             return
         record = self.local.not_superseded(partition, operation.key, outcome.record)
         if record is not None:
-            with suppress(DynacacheError):
+            with suppress(DynacacheError), self.local.store.store.hooks.repairing(Repair.READ):
                 self.local.store.merge_cold(partition, operation.key, record, self.turn.now_ms)

@@ -18,6 +18,7 @@ from dynacache.runtime.in_flight import InFlight, Pending
 from dynacache.runtime.routes import Route, Target
 from dynacache.runtime.tally import Tally
 from dynacache.runtime.turn import Turn
+from dynacache.storage.changes import Repair
 from dynacache.types import Level, NodeId
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.page_diff import gain, is_large
@@ -43,6 +44,7 @@ class RepairGroup(Pending):
     """What the targets hold. For a large collection, they receive only the difference."""
     confirmed_at: int = 0
     """The start of the read, if a majority has confirmed the record (``LocalStore.restore``)."""
+    repair: Repair = Repair.READ
     waiting: dict[ConnectionId, Target] = attrs.field(factory=dict)
     _request_id: int = 0
 
@@ -93,6 +95,7 @@ class RepairGroup(Pending):
             payload=[self.key, self._record_for(target)],
             **confirmation,
         )
+        self.in_flight.on_repair(message, self.repair)
         self.turn.effects.send(connection, message)
 
     def _record_for(self, target: Target) -> bytes:
@@ -145,7 +148,8 @@ class ReadRepair:
         if not is_counted and self.local.store.absence.doubts(self.partition, self.key, self.record):
             return
         try:
-            self.local.merge(self.partition, self.key, self.record)
+            with self.local.store.store.hooks.repairing(Repair.READ):
+                self.local.merge(self.partition, self.key, self.record)
         except DynacacheError:
             return
         if is_counted:
@@ -171,7 +175,7 @@ class ReadRepair:
         own = self.cluster.node_id
         evicted = [node_id for node_id in self.answers.evicted if node_id in self.route.owners]
         if own in evicted and self._is_still_owner():
-            with suppress(DynacacheError):
+            with suppress(DynacacheError), self.local.store.store.hooks.repairing(Repair.READ):
                 self.local.restore(self.partition, self.key, self.record, confirmed_at)
         targets = incomplete + [self.answers.asked[node_id] for node_id in evicted if node_id != own]
         if targets:

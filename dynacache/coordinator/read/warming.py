@@ -16,6 +16,7 @@ from dynacache.coordinator.read.batch import FastItem, Item, ReadBatch
 from dynacache.coordinator.read.operation import ReadOperation
 from dynacache.datatypes.reading import read
 from dynacache.errors import DynacacheError
+from dynacache.storage.changes import Repair
 from dynacache.versioning.layout import KIND_AT
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import MISS, PAYLOAD_FLAGS, VALUE
@@ -49,7 +50,8 @@ class WarmingBatch(ReadBatch):
         record = packed.strip_local(answer)
         if store.absence.doubts(partition, key, record) or not self._hit(item, record):
             return False
-        with suppress(DynacacheError):  # only reads of this replica count as uses, which the other owners hear of
+        # Only reads of this replica count as uses, which the other owners hear of.
+        with suppress(DynacacheError), store.store.hooks.repairing(Repair.READ):
             self.local.merge(partition, key, record)
         return True
 

@@ -18,6 +18,7 @@ from dynacache.runtime.routes import Route, Target
 from dynacache.runtime.tally import Tally
 from dynacache.runtime.timeline import timeout_class_ms
 from dynacache.runtime.turn import Turn
+from dynacache.storage.changes import Repair
 from dynacache.types import Level, NodeId
 from dynacache.versioning.records import packed
 from dynacache.wire.peers import BELOW_WATERMARK, WHOLE_GROUP, Write, exceptions_of
@@ -62,7 +63,8 @@ class Offer(Pending):
     def start(self) -> None:
         """Send the records."""
         if self.route.is_owner:
-            self._merge_locally()
+            with self.local.store.store.hooks.repairing(Repair.HINT, self.cluster.node_id):
+                self._merge_locally()
         timeout_ms = timeout_class_ms(self.in_flight.settings.write_timeout_ms)
         request_id = self.in_flight.add(self, timeout_ms)
         payload = [part for each in self.hints for part in (each.key, packed.wire(each.record))]
@@ -75,6 +77,7 @@ class Offer(Pending):
             hint_for=None,
             payload=payload,
         )
+        self.in_flight.on_repair(message, Repair.HINT)
         for target in self.route.others:
             link = self.cluster.links.link(target.node_id)
             connection = link.bulk_connection or link.connection

@@ -98,6 +98,8 @@ class HintStore:
     """Called with the target, the key and the hint, or None, after each change."""
     on_merge: Callable[[NodeId, bytes, bytes | None, bool, int], None] | None = None
     """Called after a merge with the target, the key, the old record, whether the new one was minted here, and now."""
+    on_key_only: Callable[[NodeId, bytes], None] | None = None
+    """Called instead, with the target and the key, if the hint holds only the key."""
     on_drop: Callable[[NodeId, bytes, bytes | None, bool], None] | None = None
     """Called with the target, the key, what is left of the record, and whether the rest was invalidated."""
 
@@ -147,6 +149,8 @@ class HintStore:
         if self.on_merge is not None and not by_key:
             before = None if known is None or known.by_key else known.record
             self.on_merge(target, key, before, bool(record[LOCAL_AT] & packed.OWN_BASE), now_ms)
+        if self.on_key_only is not None and by_key:
+            self.on_key_only(target, key)
         return True
 
     def admits(self, target: NodeId, records: Sequence[tuple[bytes, bytes]], now_ms: int) -> bool:
