@@ -155,8 +155,9 @@ def _build_app(*, lists_maintainers_tools: bool) -> cyclopts.App:
         built.command(estimate, group=estimates)
 
     tools = cyclopts.Group.create_ordered("For the maintainers of dynacache", show=lists_maintainers_tools)
-    for name, tool in {"run": many, "explain": explain, "scale": scale, "speed": speed}.items():
-        built.command(tool, name=name, group=tools)
+    built.command(many, name="run", group=tools)
+    for tool in (explain, scale, speed):
+        built.command(tool, group=tools)
     built.default(one)
     built.group_parameters = cyclopts.Group.create_ordered("Options of a single seed", show=lists_maintainers_tools)
     return built

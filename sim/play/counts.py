@@ -11,7 +11,7 @@ import attrs
 from dynacache.storage.changes import Repair
 
 from . import updates
-from .history import History
+from .history import History, is_visible
 from .jobs import Jobs
 from .load import KEYS_AT_REST, QUEUEING, Call, Kind, Load
 from .reads import Reads, judged
@@ -149,7 +149,8 @@ class Run:
     def totals(self) -> Totals:
         """Return the counts."""
         failed = Counter(call.kind.failures for call in self.calls if call.error)
-        repairs = Counter(each.repair for each in self.history.changes if not each.place and each.at_s >= 0)
+        repaired = (each for each in self.history.changes if each.repair and not each.place and each.at_s >= 0)
+        repairs = Counter(each.repair for each in repaired if is_visible(each))
         return Totals(
             calls=len(self.calls),
             failed_calls=failed.total(),

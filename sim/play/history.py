@@ -4,6 +4,9 @@ from collections.abc import Mapping, Sequence
 
 import attrs
 
+from dynacache.versioning.records import packed
+from dynacache.versioning.records.ttl_extension import marked
+
 from ..recording.history import KeyHint, StoreEvent
 from .load import Call
 from .ring_changes import RingChange
@@ -42,6 +45,12 @@ class History:
     warnings: Sequence[str] = ()
     """About faults that probably do not test what the file means."""
     key_hints: Sequence[KeyHint] = ()
+
+
+def is_visible(change: StoreEvent) -> bool:
+    """Return whether a change does more than set local flags, or the mark that allows the extension of a TTL."""
+    before = change.before
+    return before is None or not (packed.same(before, change.after) or packed.same(marked(before), change.after))
 
 
 def encode_value(number: int, size: int) -> bytes:

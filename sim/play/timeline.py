@@ -7,13 +7,12 @@ from typing import NamedTuple
 from dynacache.terminal.tables import Table
 from dynacache.versioning.actors import Actor, Dot
 from dynacache.versioning.kernel import State, resolve
-from dynacache.versioning.records import packed
 
 from ..faults.wording import counted, seconds
 from ..recording.history import HINT, KeyHint, StoreCause, StoreEvent
 from ..recording.states import decode
 from .counts import Run
-from .history import History
+from .history import History, is_visible
 from .load import Call, Kind
 from .versions import value_of
 
@@ -100,11 +99,12 @@ def _call_text(run: Run, call: Call) -> str:
 
 def _changes(history: History, key: str) -> Iterator[Entry]:
     """Yield what happened to the replicas and hints of a key, in order."""
-    events = [each for each in history.changes if each.key == key.encode() and not packed.same(each.before, each.after)]
+    events = [each for each in history.changes if each.key == key.encode() and is_visible(each)]
     key_hints = [each for each in history.key_hints if each.key == key.encode()]
     clocks = _Clocks(events)
     targets: dict[str, set[str]] = defaultdict(set)
-    for each in sorted([*events, *key_hints], key=_order):
+    changes: list[StoreEvent | KeyHint] = [*events, *key_hints]
+    for each in sorted(changes, key=_order):
         at_s = max(0.0, each.at_s)
         if isinstance(each, KeyHint):
             held = "refers to the replica" if each.is_held else "removed"
