@@ -54,11 +54,6 @@ class RepairPort(Protocol):
         ...
 
     @property
-    def version(self) -> int:
-        """The protocol version that every member speaks."""
-        ...
-
-    @property
     def placement(self) -> Placement: ...
 
     @property

@@ -122,15 +122,19 @@ def _order(change: StoreEvent | KeyHint) -> tuple[int, bool]:
 
 
 def _joined(changes: Iterable[Entry]) -> list[Entry]:
+    """Let nodes share a line, unless that would put a node's change before one that it has made earlier."""
     entries: list[Entry] = []
-    latest: dict[str, int] = {}
+    last_of_text: dict[str, int] = {}
+    last_of_node: dict[str, int] = {}
     for change in changes:
-        index = latest.get(change.what)
-        if index is None or change.at_s - entries[index].at_s > _TOGETHER_S:
-            latest[change.what] = len(entries)
+        index = last_of_text.get(change.what, -1)
+        is_in_order = index >= last_of_node.get(change.who, 0)
+        if not is_in_order or change.at_s - entries[index].at_s > _TOGETHER_S:
+            index = last_of_text[change.what] = len(entries)
             entries.append(change)
         elif change.who not in entries[index].who.split():
             entries[index] = entries[index]._replace(who=f"{entries[index].who} {change.who}")
+        last_of_node[change.who] = index
     return entries
 
 

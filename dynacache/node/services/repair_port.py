@@ -99,11 +99,6 @@ class NodeRepairPort:
         return self.cluster.digest
 
     @property
-    def version(self) -> int:
-        """The protocol version that every member speaks."""
-        return self.cluster.version
-
-    @property
     def placement(self) -> Placement:
         """The owners under our table."""
         return self.cluster.routes.placement

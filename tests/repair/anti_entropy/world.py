@@ -17,7 +17,6 @@ from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTa
 from dynacache.config.repair import RepairConfig
 from dynacache.config.storage import StorageSettings
 from dynacache.events import Message
-from dynacache.features import NEWEST_VERSION
 from dynacache.repair.anti_entropy.core import AntiEntropy
 from dynacache.repair.ports import Waiter
 from dynacache.storage.engine import Engine
@@ -50,7 +49,6 @@ class Owner:
     engine: Engine
     issuer: ActorIssuer
     random: Random
-    version: int = NEWEST_VERSION
     placement: Placement = attrs.field(init=False)
     anti_entropy: AntiEntropy = attrs.field(init=False)
     notes: list[tuple[str, dict[str, object]]] = attrs.field(factory=list)

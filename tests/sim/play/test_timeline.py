@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from sim.play.command import examples
-from sim.play.timeline import timeline
+from sim.play.timeline import Entry, _joined, timeline
 from tests.sim.play.scenarios import CALM, played
 
 GUIDE = Path(__file__).parents[3] / "docs/guides/partition-testing.md"
@@ -25,6 +25,11 @@ def test_a_healthy_cluster_only_writes():
     run = played(CALM)
     assert repairs(run) == {}
     assert {line.rpartition(" ")[2] for line in lines(run) if line.startswith("replica")} == {"(write)"}
+
+
+def test_a_shared_line_keeps_the_order_of_each_node():
+    changes = [Entry(1.0, "n1", "new"), Entry(1.0, "n2", "new"), Entry(1.0, "n3", "old"), Entry(1.0, "n3", "new")]
+    assert [(each.who, each.what) for each in _joined(changes)] == [("n1 n2", "new"), ("n3", "old"), ("n3", "new")]
 
 
 def test_a_node_that_restarts_empty_is_filled_by_state_transfer():
