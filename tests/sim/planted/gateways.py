@@ -69,7 +69,7 @@ def _through_a_load_balancer() -> Scenario:
 
 def _in_order(original: Callable[..., Any]) -> Callable[..., Any]:
     def run_isolated(client: Client, commands: Any, keys: Any, watched: Any) -> Any:
-        return transactions._run_in_order(client, commands)
+        return transactions.run_in_order(client, commands)
 
     return run_isolated
 
