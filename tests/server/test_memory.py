@@ -13,7 +13,6 @@ from dynacache.config import Config, HintConfig, MemoryConfig
 from dynacache.errors import InvalidOption
 from dynacache.events import Note
 from dynacache.server.memory import (
-    MAPPED_ABOVE_BYTES,
     TRIM_NOTICE_S,
     MeasurementFilter,
     ResidentMemory,
@@ -74,12 +73,16 @@ class FakeLibrary:
         return self.now_s
 
 
-def test_the_allocator_keeps_one_arena_and_maps_large_blocks() -> None:
+@pytest.mark.parametrize(
+    ("store_mib", "mapped_kib", "kept_kib"), [(8, 128, 1_024), (256, 2_048, 8_192), (65_536, 4_096, 16_384)]
+)
+def test_the_allocator_has_one_arena_and_keeps_more_for_a_larger_store(store_mib, mapped_kib, kept_kib) -> None:
     library = FakeLibrary()
-    assert calm_allocator(library)
+    assert calm_allocator(store_mib * 2**20, library)
     assert library.settings[-8] == 1
-    assert library.settings[-3] == MAPPED_ABOVE_BYTES
-    assert calm_allocator(object()) is False
+    assert library.settings[-3] == mapped_kib * 1024
+    assert library.settings[-1] == kept_kib * 1024
+    assert calm_allocator(2**20, object()) is False
 
 
 def test_trims_take_a_thousandth_of_the_time_at_most() -> None:
@@ -171,7 +174,7 @@ def test_compressed_pages_count_on_macos(monkeypatch):
 
 def test_huge_pages_are_turned_off_without_glibc():
     calls = []
-    calm_allocator(SimpleNamespace(prctl=lambda option, flag, *_: calls.append((option, flag.value))))
+    calm_allocator(2**20, SimpleNamespace(prctl=lambda option, flag, *_: calls.append((option, flag.value))))
     assert calls == [(41, 1)]
 
 
