@@ -124,9 +124,9 @@ class BulkLoader:
         for counted in (store.live, queue):
             counted.count += len(run)
             counted.size_bytes += size_bytes
-        for key, record, _, _, _ in run:
+        for key, record, hashed, partition, _ in run:
             if not key[0]:
-                store.census.count(key, 1, stored_bytes(key, record))
+                store.census.count(partition, store.trees.prefix(hashed), key, 1, stored_bytes(key, record))
         size_bytes += self._add_to_trees(run)
         size_bytes += self._add_to_policy(run)
         store.budget.used_bytes += size_bytes

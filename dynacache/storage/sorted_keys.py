@@ -161,8 +161,7 @@ class SortedKeys:
         """Return a way to read a partition's keys and the work that it took, or None if its order is not ready."""
         if self._live.shards[partition].count <= small_count:
             keys = self._live.keys(partition)
-            keys.sort()
-            return lambda first: keys[bisect_left(keys, first) :], len(keys)
+            return _sorted_reader(keys), len(keys)
         order = self.kept.pop(partition, None)
         if order is None:
             self._begin(partition, now_ms)
@@ -210,6 +209,16 @@ class SortedKeys:
             self.dropped.append(self.kept.pop(spare[0]))
         unread = self._live.batches(partition, min(RUN_COUNT, BATCH_COUNT))
         self.kept[partition] = _Order(self._live.log, unread, self._live.shards[partition].count, now_ms)
+
+
+def keys_behind(keys: list[bytes], prefix: bytes, after: bytes) -> Iterator[bytes]:
+    """Return those of some keys that have a prefix and follow ``after``, in order."""
+    return _behind(_sorted_reader(keys), prefix, after)
+
+
+def _sorted_reader(keys: list[bytes]) -> _Since:
+    keys.sort()
+    return lambda first: keys[bisect_left(keys, first) :]
 
 
 def _behind(since: _Since, prefix: bytes, after: bytes) -> Iterator[bytes]:

@@ -19,6 +19,8 @@ class PartitionPage(NamedTuple):
 
     cursor: bytes
     keys: Sequence[bytes]
+    key_count: int
+    """The number of keys, also of those that ``FLAG_COUNT`` has left out."""
 
 
 def has_counts(reply: Sequence[Any]) -> bool:
@@ -29,6 +31,11 @@ def has_counts(reply: Sequence[Any]) -> bool:
 def reached_count(reply: Sequence[Any]) -> int:
     """Return how many of the listed partitions a node has reached."""
     return len(reply[SCANNED_COUNTS_AT]) if has_counts(reply) else 1
+
+
+def key_count(reply: Sequence[Any]) -> int:
+    """Return how many keys a reply lists or counts."""
+    return sum(filter(None, reply[SCANNED_COUNTS_AT])) if has_counts(reply) else len(reply[SCANNED_KEYS_AT])
 
 
 def partition_pages(listed: Sequence[int], reply: Sequence[Any]) -> dict[int, PartitionPage]:
@@ -45,6 +52,6 @@ def partition_pages(listed: Sequence[int], reply: Sequence[Any]) -> dict[int, Pa
         partition = listed[position]
         is_last = position == len(counts) - 1
         cursor = reply[SCANNED_CURSOR_AT] if is_last else pack_cursor(partition + 1)
-        pages[partition] = PartitionPage(cursor, keys[start : start + count])
+        pages[partition] = PartitionPage(cursor, keys[start : start + count], count)
         start += count
     return pages

@@ -10,6 +10,7 @@ def check(evidence: Evidence) -> list[Violation]:
         at = f"at {gauge.at_s:.3f} s"
         _compare(found, gauge.node_id, "bytes of the store", gauge.used_bytes, gauge.recounted_bytes, at)
         _compare(found, gauge.node_id, "bytes of hints", gauge.hint_bytes, gauge.hint_recounted_bytes, at)
+        _compare(found, gauge.node_id, "missing keys that count", 0, gauge.miscounted_keys, at)
         _compare(found, gauge.node_id, "trees that equal a rebuild", gauge.trees, gauge.trees_right, at)
     for snapshot in evidence.snapshots.values():
         used, recounted = snapshot.used_bytes, snapshot.recounted_bytes

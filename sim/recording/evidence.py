@@ -43,6 +43,8 @@ class Gauge:
     limit_bytes: int
     recounted_bytes: int | None = None
     """The same figure from a full recount, or None if there was none."""
+    miscounted_keys: int | None = None
+    """The records that read as missing, but would be counted as keys."""
     tombstone_bytes: int = 0
     tombstone_limit_bytes: int = 0
     hint_bytes: int = 0

@@ -11,6 +11,7 @@ from dynacache.cluster.metadata.catalogue import ENTRIES_LIMIT
 from dynacache.cluster.metadata.namespaces import SETTINGS_KIND
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.push.key_events import SUBSCRIPTIONS_LIMIT
+from dynacache.datatypes.reading import read
 from dynacache.namespaces.names import namespace_of, with_factor, without_factor
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.node import Node
@@ -37,6 +38,7 @@ def gauge(machine: Machine, node: Node, at_s: float, *, recount: bool) -> Gauge:
         used_bytes=statistics.usage.total_bytes,
         limit_bytes=statistics.limit_bytes,
         recounted_bytes=engine.store.recount().total_bytes if recount else None,
+        miscounted_keys=_miscounted_keys(engine) if recount else None,
         tombstone_bytes=_deleted_bytes(engine, statistics),
         # Where nothing is evicted, a delete that frees more than it takes is never refused: the store's limit counts.
         tombstone_limit_bytes=0 if engine.settings.eviction == "noeviction" else statistics.tombstone_limit_bytes,
@@ -120,6 +122,12 @@ def _deleted_bytes(engine: Engine, statistics: StorageStatistics) -> int:
         for key, record in engine.store.tombstones.items(partition)
         if not any(is_spent(version) for version in decode(record).dots.values())
     )
+
+
+def _miscounted_keys(engine: Engine) -> int:
+    store = engine.store
+    items = (item for shard in chain(*store.partitions) for item in store.live.items(shard))
+    return sum(key not in store.hidden and not read(record, now_ms=0).found for key, record in items)
 
 
 def _largest_bytes(engine: Engine) -> int:

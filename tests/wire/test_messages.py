@@ -115,6 +115,7 @@ def test_flags_are_single_bits() -> None:
     assert flags.pop("FLAG_RECORD") == flags.pop("FLAG_EXPORT") == flags["FLAG_APPEND"]  # of GET, SCAN and SET
     assert flags.pop("FLAG_RETRY") == flags.pop("FLAG_MAY_MISS") == flags["FLAG_ONE_PARTITION"]  # writes, GET, SCAN
     assert flags.pop("FLAG_NEAR") == flags["FLAG_PREVIOUS"]  # of GET, and of writes
+    assert flags.pop("FLAG_COUNT") == flags["FLAG_LENGTH"]  # of SCAN and GET
     # Coordinators use bits 8 to 15 for their own reads.
     assert (flags.pop("FLAG_UNCOUNTED"), flags.pop("FLAG_STATES")) == (1 << 16, 1 << 17)
     assert sorted(flags.values()) == [1 << position for position in range(len(flags))]

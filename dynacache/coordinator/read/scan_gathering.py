@@ -6,7 +6,7 @@ its cursor means what any other does.
 """
 
 from collections.abc import Iterator, Mapping
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from typing import Final
 
 import attrs
@@ -14,7 +14,7 @@ import attrs
 from dynacache.coordinator.request.ask_once import is_responsive
 from dynacache.events import ConnectionId
 from dynacache.runtime.cluster_view import ClusterView
-from dynacache.storage.engine import Engine
+from dynacache.storage.namespace_keys import NamespaceKeys
 from dynacache.wire.cursors import pack_cursor, unpack_cursor
 from dynacache.wire.partition_pages import PARTITIONS_LIMIT, PartitionPage
 
@@ -38,9 +38,15 @@ class Window:
         return min(count, 2 * count * len(listed) // len(self.partitions) + _SPARE_KEYS)
 
 
-def plan_window(cluster: ClusterView, store: Engine, partitions: range, first: int, count: int) -> Window | None:
-    """Return a window from ``first`` with about ``count`` keys, or None if it is narrow or needs no other node."""
-    width = _width(cluster, store, chain(range(first, partitions.stop), range(partitions.start, first)), count)
+def plan_window(
+    cluster: ClusterView, namespace: NamespaceKeys, partitions: range, first: int, count: int | None
+) -> Window | None:
+    """Return a window from ``first``, or None if it is narrow or needs no other node.
+
+    It has about ``count`` keys, or with None as many as possible.
+    """
+    from_first = chain(range(first, partitions.stop), range(partitions.start, first))
+    width = PARTITIONS_LIMIT if count is None else _width(cluster, namespace, from_first, count)
     if width < _LEAST_PARTITIONS:
         return None
     local = []
@@ -60,10 +66,10 @@ def plan_window(cluster: ClusterView, store: Engine, partitions: range, first: i
     return Window(range(first, stop), local, by_peer) if by_peer else None
 
 
-def _width(cluster: ClusterView, store: Engine, partitions: Iterator[int], count: int) -> int:
+def _width(cluster: ClusterView, namespace: NamespaceKeys, partitions: Iterator[int], count: int) -> int:
     """Return how many partitions hold about ``count`` keys, or 0 if this node has no keys to sample."""
     local = (partition for partition in partitions if cluster.routes.route(partition).complete)
-    sizes = [store.store.live.shards[partition].count for partition in islice(local, _SAMPLE_COUNT)]
+    sizes = [namespace.most_in(partition) for partition in islice(local, _SAMPLE_COUNT)]
     if not sizes:
         return 0
     if not any(sizes):
@@ -86,10 +92,25 @@ def join_pages(
             break
         if len(keys) + len(page.keys) > count:
             keys += page.keys[: count - len(keys)]
-            return PartitionPage(pack_cursor(partition, keys[-1]), keys)
+            return PartitionPage(pack_cursor(partition, keys[-1]), keys, len(keys))
         keys += page.keys
         cursor = page.cursor
-        next_partition, _ = unpack_cursor(cursor)
-        if not cursor or next_partition == partition:
+        if _stops_in(partition, cursor):
             break
-    return PartitionPage(cursor, keys)
+    return PartitionPage(cursor, keys, len(keys))
+
+
+def join_counts(partitions: range, pages: Mapping[int, PartitionPage], cursor: bytes) -> PartitionPage:
+    """Return the number of keys from ``cursor`` up to the first gap in ``pages``."""
+    total = 0
+    for partition in takewhile(pages.__contains__, partitions):
+        total += pages[partition].key_count
+        cursor = pages[partition].cursor
+        if _stops_in(partition, cursor):
+            break
+    return PartitionPage(cursor, [], total)
+
+
+def _stops_in(partition: int, cursor: bytes) -> bool:
+    next_partition, _ = unpack_cursor(cursor)
+    return not cursor or next_partition == partition

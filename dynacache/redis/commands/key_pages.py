@@ -13,9 +13,9 @@ import attrs
 from dynacache.namespaces.names import qualify
 from dynacache.redis.client import Client
 from dynacache.redis.plans import Ask, Script
-from dynacache.wire.cursors import pack_cursor, unpack_cursor
-from dynacache.wire.messages import SCAN, USER_KEY_LIMIT_BYTES
-from dynacache.wire.partition_pages import PARTITIONS_LIMIT, partition_pages
+from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
+from dynacache.wire.messages import FLAG_COUNT, SCAN, USER_KEY_LIMIT_BYTES
+from dynacache.wire.partition_pages import PARTITIONS_LIMIT, PartitionPage, key_count, partition_pages
 from dynacache.wire.patterns import literal_prefix
 from dynacache.wire.positions import SCANNED_CURSOR_AT, SCANNED_KEYS_AT
 from dynacache.wire.requests import build
@@ -69,6 +69,30 @@ class KeyPages:
             page = Page(page.cursor, [key for key in page.keys if partition_of(key) in covered])
         return Page(page.cursor and self.align(page.cursor), page.keys)
 
+    def count(self) -> Script[int]:
+        """Return the number of keys. The nodes list them only where they cannot count them."""
+        if not self.partitions:
+            return 0
+        cursor = self.align(b"") if self.client.is_cluster else b""
+        total = 0
+        while True:
+            cursor, count = yield from self._count_page(cursor)
+            total += count
+            if not cursor:
+                return total
+
+    def _count_page(self, cursor: bytes) -> Script[tuple[bytes, int]]:
+        """Return the next cursor, and the number of keys before it."""
+        if not self.client.is_cluster:
+            reply = yield self._ask(cursor, PAGE_LIMIT_COUNT, listed=None, flags=FLAG_COUNT)
+            return reply[SCANNED_CURSOR_AT], key_count(reply)
+        pages = yield from self._local_pages(cursor, PAGE_LIMIT_COUNT, FLAG_COUNT)
+        if not pages:
+            page = yield from self.read(cursor, PAGE_LIMIT_COUNT)
+            return page.cursor, len(page.keys)
+        cursor = pages[-1].cursor
+        return cursor and self.align(cursor), sum(each.key_count for each in pages)
+
     def align(self, cursor: bytes) -> bytes:
         """Advance a cursor until it points into one of the partitions. Return an empty one if none is left."""
         at = bisect_left(self.partitions, partition_at(cursor))
@@ -84,17 +108,23 @@ class KeyPages:
 
     def _read_locally(self, cursor: bytes, count: int) -> Script[Page | None]:
         """Read from this node's replicas. Return None if it has no up-to-date replica of the cursor's partition."""
-        at = bisect_left(self.partitions, partition_at(cursor))
-        listed = list(self.partitions[at : at + PARTITIONS_LIMIT])
-        by_partition = partition_pages(listed, (yield self._ask(cursor, count, listed)))
-        pages = [by_partition[partition] for partition in takewhile(by_partition.__contains__, listed)]
+        pages = yield from self._local_pages(cursor, count)
         if not pages:
             return None
         return Page(pages[-1].cursor, [key for page in pages for key in page.keys])
 
-    def _ask(self, cursor: bytes, count: int, listed: list[int] | None) -> Ask:
+    def _local_pages(self, cursor: bytes, count: int, flags: int = 0) -> Script[list[PartitionPage]]:
+        """Return the pages from a cursor on, as far as this node has up-to-date replicas."""
+        at = bisect_left(self.partitions, partition_at(cursor))
+        listed = list(self.partitions[at : at + PARTITIONS_LIMIT])
+        by_partition = partition_pages(listed, (yield self._ask(cursor, count, listed, flags)))
+        return [by_partition[partition] for partition in takewhile(by_partition.__contains__, listed)]
+
+    def _ask(self, cursor: bytes, count: int, listed: list[int] | None, flags: int = 0) -> Ask:
         literal = literal_prefix(self.pattern or b"")
         prefix = qualify(self.client.namespace, literal[:USER_KEY_LIMIT_BYTES])
         pattern = None if self.pattern == b"*" else self.pattern
-        request = build(SCAN, cursor=cursor, prefix=prefix, pattern=pattern, count=count, partitions=listed)
+        request = build(
+            SCAN, cursor=cursor, prefix=prefix, pattern=pattern, count=count, flags=flags, partitions=listed
+        )
         return Ask([request], lambda reply: reply)

@@ -4,11 +4,13 @@ Namespaces are found by their key prefix (``namespaces.names``). The default nam
 the store's minus all others. Namespaces beyond ``TENANTS_LIMIT`` are counted together under ``OTHER``.
 """
 
+from array import array
 from typing import Final
 
 import attrs
 
 from dynacache.namespaces.names import LAYOUTS, NAME_AT, NAME_LENGTH_AT
+from dynacache.storage.memory.spread import Spread
 
 TENANTS_LIMIT: Final = 1_000
 OTHER: Final = b""
@@ -24,16 +26,24 @@ class Tenant:
     prefix: bytes
     entries: int = 0
     size_bytes: int = 0
+    spread: Spread | None = None
+    """Only a named namespace that is counted separately has one."""
 
 
 @attrs.define(eq=False)
 class NamespaceUsage:
     """All tenants by prefix."""
 
+    partition_count: int
     tenants: dict[bytes, Tenant] = attrs.field(factory=dict)
     other: Tenant = attrs.field(factory=lambda: Tenant(OTHER))
     evictions: dict[bytes, int] = attrs.field(factory=dict)
     """Evicted entries by prefix. The node takes them at each tick."""
+    named_counts: "array[int]" = attrs.field(init=False)
+    """For each partition of the default namespace, the entries of all others."""
+
+    def __attrs_post_init__(self) -> None:
+        self.named_counts = array("I", [0]) * self.partition_count
 
     def tenant(self, key: bytes) -> Tenant:
         """Return the tenant of a qualified key that begins with byte 0, or ``other`` if there is no room for one."""
@@ -43,6 +53,8 @@ class NamespaceUsage:
             if len(self.tenants) >= TENANTS_LIMIT and not self._make_room():
                 return self.other
             tenant = self.tenants[prefix] = Tenant(prefix)
+            if len(prefix) > NAME_AT:
+                tenant.spread = Spread(self.partition_count)
         return tenant
 
     @property
@@ -61,11 +73,26 @@ class NamespaceUsage:
         """Return False if no live entry has this namespace prefix."""
         return self.tenants.get(prefix, self.other).entries > 0
 
-    def count(self, key: bytes, entries: int, size_bytes: int) -> None:
-        """Count entries and bytes more, or fewer, of the namespace of a qualified key that begins with byte 0."""
-        tenant = self.tenants.get(key[: NAME_AT + key[NAME_LENGTH_AT]] if len(key) > 1 else key) or self.tenant(key)
-        tenant.entries += entries
-        tenant.size_bytes += size_bytes
+    def spread_of(self, prefix: bytes) -> Spread | None:
+        """Return where the entries of a named namespace are, or None if they may be counted under ``OTHER``."""
+        if prefix in self.tenants:
+            return self.tenants[prefix].spread
+        return None if self.other.entries else Spread(self.partition_count)
+
+    def count(self, shard: int, position: int, key: bytes, change: int, size_bytes: int) -> None:
+        """Count an entry whose key begins with byte 0. ``change`` is 1 if it has arrived, and -1 if it has gone."""
+        prefix = key[: NAME_AT + key[NAME_LENGTH_AT]] if len(key) > 1 else key
+        tenant = self.tenants.get(prefix) or self.tenant(key)
+        tenant.entries += change
+        tenant.size_bytes += change * size_bytes
+        if len(prefix) > NAME_AT and shard < self.partition_count:
+            self.named_counts[shard] += change
+        if tenant.spread is None:
+            return
+        if change > 0:
+            tenant.spread.add(shard, position)
+        else:
+            tenant.spread.remove(shard, position, not tenant.entries)
 
     def count_eviction(self, key: bytes) -> None:
         """Count the eviction of a qualified key that begins with byte 0."""
