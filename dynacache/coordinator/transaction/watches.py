@@ -174,7 +174,9 @@ def _last_change(members: Members, arguments: Sequence[Any], call: Call) -> Outc
 
 def _is_no_op(operate: Operate, members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return whether an operation writes only what the members hold already."""
-    result, changes, _ = operate(members, arguments, call)
+    result, changes, _, only = operate(members, arguments, call)
+    if only is not None:
+        return Outcome(len(only) == len(members))
     if operate is sorted_sets.increment:
         return Outcome(sorted_sets.scores(members, [arguments[:1]], call).result == [result])
     return Outcome(all({cell.payload for cell in members.cells(each.member)} == {each.payload} for each in changes))
