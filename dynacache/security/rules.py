@@ -143,6 +143,7 @@ REPORTS: Final[dict[str, Rule]] = {
     **dict.fromkeys(("history", "hot", "misses", "rotation", "summary"), Rule(READ, EVERYTHING)),
     "invalidations": Rule(READ, _invalidated_namespaces),
     **dict.fromkeys(("activity", "namespaces"), Rule(READ, _reported_namespace)),
+    "sizes": Rule(READ, keys_at(3)),
     "tokens": _OPERATOR,
 }
 

@@ -4,6 +4,7 @@ import itertools
 import json
 import sys
 import time
+from collections.abc import Iterable
 from typing import Annotated, Any, Literal
 
 from cyclopts import Parameter
@@ -13,6 +14,7 @@ from dynacache.cli.members import warn_of_missing_addresses
 from dynacache.cli.options import (
     DURATION,
     LEVEL,
+    Flag,
     check_minimum,
     encode_key,
 )
@@ -38,8 +40,12 @@ def scan(
     pattern: str | None = None,
     level: Annotated[Literal["one", "quorum", "all"] | None, LEVEL] = None,
     limit: int = 0,
+    sizes: Flag = False,
+    count: int = 20,
 ) -> Result:
-    """List the keys of a namespace, in no particular order.
+    """List the keys of a namespace, or find what fills its memory.
+
+    The keys have no particular order. A scan does not change what is evicted.
 
     Parameters
     ----------
@@ -51,16 +57,30 @@ def scan(
         How many replicas to scan; a key found on any of them is listed. Default: one.
     limit
         Stop after this many keys; 0 for no limit.
+    sizes
+        Show the memory by prefix and the largest keys. Below a given prefix, keys are grouped by their next part.
+    count
+        With --sizes, the number of rows in each table.
     """
+    check_minimum("--count", count, 1)
     check_minimum("--limit", limit, 0)
     if level in ("quorum", "all"):
         warn_of_missing_addresses(context)
     keys = context.client.scan(
         encode_key(prefix), pattern=None if pattern is None else encode_key(pattern), level=level
     )
+    keys = itertools.islice(keys, min(limit, sys.maxsize) or None)
+    if not sizes:
+        return _listed(context, keys, prefix)
+    from dynacache.cli.sizes import Tally, sizes_of
+
+    return sizes_of(context, keys, Tally(encode_key(prefix), count), is_whole=not (prefix or pattern or limit))
+
+
+def _listed(context: Context, keys: Iterable[bytes], prefix: str) -> Result:
     found: list[bytes] = []
     count = 0
-    for key in itertools.islice(keys, min(limit, sys.maxsize) or None):
+    for key in keys:
         count += 1
         if context.output == "json":
             found.append(key)

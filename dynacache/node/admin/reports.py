@@ -27,6 +27,7 @@ from dynacache.node.admin.explanation import Explainer
 from dynacache.node.admin.namespaces import NamespaceAdmin
 from dynacache.node.admin.neighbors import Neighbors
 from dynacache.node.admin.release import RELEASE
+from dynacache.node.admin.sizes import measure
 from dynacache.node.admin.tokens import TokenAdmin
 from dynacache.node.catalogue.invalidation_log import InvalidationLog
 from dynacache.node.health.quarantine import Quarantine
@@ -131,6 +132,7 @@ class Reports:
             "owners": lambda: self.owners(_check_key("owners", argument)),
             "ready": self.ready,
             "repair": self.repair,
+            "sizes": lambda: self.sizes(argument),
             "statistics": self.statistics,
             "status": self.status,
             "strong": self.namespaces.strong.report,
@@ -192,6 +194,11 @@ class Reports:
         if self.members.namespaces.of(placed).is_strong:
             raise InvalidRequest("explain: the key is in a strong namespace; use `fetch` or `dynacache strong status`")
         return self.explainer.explain(placed)
+
+    def sizes(self, keys: object) -> dict[str, Any]:
+        """Return the size and type of the leading keys, and the delimiter by which to group them."""
+        sizes = measure(keys, self._placed, self.engine, self.cluster.partition_shift, self.turn.now_ms)
+        return {"sizes": sizes, "delimiter": self.sampling.settings.prefix_delimiter}
 
     def _placed(self, key: bytes) -> bytes:
         """Return a client's key with its replication factor. Raises ``InvalidRequest`` or ``NotReady``."""

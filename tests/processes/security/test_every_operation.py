@@ -73,7 +73,7 @@ def operations(admin):
         if kind not in (m.REPORT, m.COMMAND):
             found[row.name.upper()] = [kind, 1, *FIELDS.get(row.name.upper(), [KEY.encode()])], KINDS.get(kind)
     for topic in admin.ask(m.REPORT, 1, "?")[3].partition("one of ")[2].split(", "):
-        argument = [[b""], None] if topic == "invalidations" else KEY.encode()
+        argument = {"invalidations": [[b""], None], "sizes": [KEY.encode()]}.get(topic, KEY.encode())
         found[f"report {topic}"] = [m.REPORT, 1, topic, argument], REPORTS.get(topic)
     for name in admin.ask(m.COMMAND, 1, "?")[3].partition("one of ")[2].split(", "):
         # The unknown argument keeps an allowed command from running.

@@ -1,0 +1,96 @@
+"""`dynacache scan --sizes` against node cores."""
+
+import pytest
+
+from dynacache.cli import sizes
+from dynacache.cli.measuring import Measured
+from dynacache.datatypes.operations import OPERATIONS
+from dynacache.errors import InvalidRequest
+from dynacache.namespaces.names import qualify
+from dynacache.node.admin import sizes as node_sizes
+from dynacache.node.admin.reports import Reports
+from dynacache.wire.messages import CALL, COMMAND, DONE, RESULT
+from tests.cli.core_client import CoreClient, acquainted
+from tests.messages import set_message
+
+VALUES = {b"user:%d:cart" % number: 100 for number in range(30)}
+VALUES |= {b"user:7:photo": 9_000, b"shop.page('a:b')": 20_000, b"{plain}\x1b": 5}
+
+
+def fill(client, namespace=""):
+    for key, size in VALUES.items():
+        assert client.cluster.ask("n1", set_message(qualify(namespace, key), bytes(size), level=4))[0] == DONE
+    client.values |= VALUES
+
+
+@pytest.mark.parametrize("settings", [{}, {"replication_factor": 1}, {"colocated": True}])
+def test_the_largest_keys_and_the_bytes_by_prefix(command, use_client, monkeypatch, settings):
+    monkeypatch.setattr(node_sizes, "MEASURED_LIMIT_BYTES", 300)
+    client = use_client(CoreClient(cluster=acquainted(5)))
+    namespace = "web" if settings else ""
+    if settings:
+        client.cluster.ask("n1", [COMMAND, "namespace_set", {"name": "web", "options": settings}], 1.0)
+    fill(client, namespace)
+    ran = command("scan", "--sizes", "--count", "2", "--namespace", namespace)
+    assert [row[:2] for row in ran.rows.values()] == [
+        ("shop.page(...)", "1"),
+        ("user", "31"),
+        ("(all others)", "1"),
+        ("all", "33"),
+    ]
+    assert [row["key"] for row in ran.record["largest"]] == [b"shop.page('a:b')", b"user:7:photo"]
+    stored = command("stats", "--namespace", namespace).record["namespaces"][0]
+    assert ran.record["bytes"] * stored["entries"] == stored["bytes"] * 33
+
+
+def test_a_prefix_is_divided_further_and_nothing_counts_as_used(command, cores):
+    fill(cores)
+    add = next(number for number, each in OPERATIONS.items() if each.name == "set.add")
+    assert cores.cluster.ask("n1", [CALL, b"user:8:seen", add, [b"\xa1f"]])[0] == RESULT
+    cores.values[b"user:8:seen"] = 0
+    before = [(node.engine.hits, node.turn.counters.hits) for node in cores.cluster.nodes.values()]
+    ran = command("scan user: --sizes --count 99")
+    assert list(ran.rows)[:2] == ["user:7", "user:8"]
+    assert {row["key"]: row["type"] for row in ran.record["largest"]}[b"user:8:seen"] == "set"
+    assert [(node.engine.hits, node.turn.counters.hits) for node in cores.cluster.nodes.values()] == before
+
+
+def test_one_owner_that_is_up_and_current_is_enough(command, use_client, monkeypatch):
+    client = use_client(CoreClient(cluster=acquainted(4)))
+    fill(client)
+    older = {"n2"}
+    own_state = Reports.own_state
+    monkeypatch.setattr(
+        Reports, "own_state", lambda self: own_state(self) | ({"protocol": 12} if self.cluster.node_id in older else {})
+    )
+    client.cluster.kill("n4")
+    ran = command("scan --sizes")
+    assert (ran.code, ran.record["count"]) == (0, 33)
+    older.add("n3")
+    ran = command("scan --sizes")
+    assert (ran.code, ran.record["count"] + ran.record["unmeasured"]) == (4, 33)
+    assert "n3: runs an older release" in ran.err
+    older.add("n1")
+    assert "no node of release 0.14.0" in command("scan --sizes").err
+
+
+def test_the_table_of_prefixes_is_bounded(monkeypatch):
+    monkeypatch.setattr(sizes, "PREFIXES_LIMIT", 10)
+    tally = sizes.Tally(b"", 99)
+    for number in range(100):
+        tally.add(Measured(10, b"%d:profile" % number, "value"), b":")
+        tally.add(Measured(50, b"page:%d" % number, "value"), b":")
+    found = tally.to_json()
+    assert len(found["prefixes"]) <= 10
+    assert found["prefixes"][0] == {"prefix": b"page", "count": 100, "bytes": 5000}
+    assert found["other"]["bytes"] + sum(row["bytes"] for row in found["prefixes"]) == 6000
+
+
+@pytest.mark.parametrize("argument", [None, b"k", [b""], ["k"], [b"\0\x09short"]])
+def test_a_node_refuses_what_is_not_a_list_of_keys(cores, argument):
+    with pytest.raises(InvalidRequest):
+        cores.report("sizes", argument)
+
+
+def test_a_node_measures_a_bounded_number_of_keys(cores):
+    assert cores.report("sizes", [b"k"] * 999)["sizes"] == [None] * node_sizes.KEYS_LIMIT
