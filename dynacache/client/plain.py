@@ -33,7 +33,7 @@ def plain_set(requests: Requests, key: Key, value: Any, ttl: Duration | None, ta
     if level == _STRONG or requests.namespace in requests.strong or UNSETTLED:
         return None
     encoded = encode_key(key, requests.head)
-    payload_flags, payload = requests.codec.encode(value)
+    payload_flags, payload = requests.encode(value)
     if requests.namespace in requests.compressions:
         payload_flags, payload = compress(payload_flags, payload)
     message = set_request(encoded, payload_flags, payload, level, ttl_ms_of(ttl), requests.next_id())

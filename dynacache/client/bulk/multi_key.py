@@ -82,6 +82,12 @@ def read_many(
     return {key: value for key, value in values if value is not _MISSING}
 
 
+def only_fitting(fits: Callable[[Any], bool], read: Steps[dict[Key, Any]]) -> Steps[dict[Key, Any]]:
+    """Return the steps of a read without the values that fail a test."""
+    found = yield from read
+    return {key: value for key, value in found.items() if fits(value)}
+
+
 def _read_locally_first(requests: Requests, near: NearView, keys: list[Key]) -> Steps[dict[Key, Any]]:
     """Take what the near cache holds without building a call, and read the other keys as one batch."""
     values = [near.peek(key, _MISSING) for key in keys]
@@ -172,7 +178,7 @@ def set_calls(
     keys, others = zip(*items[1:], strict=True)
     if not first.repeatable:
         return [first, *map(build, keys, others)]
-    payloads = map(requests.codec.encode, others)
+    payloads = map(requests.encode, others)
     return [first, *first.for_values(encode_keys(keys, requests.head), payloads)]
 
 

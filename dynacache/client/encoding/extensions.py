@@ -17,7 +17,7 @@ from dynacache.errors import ProtocolError
 
 JSON, PICKLE, CUSTOM = 16, 17, 18
 TYPED: Final = 19
-"""A result that only its function's return annotation can decode (`dynacache.client.patterns.results.codec`)."""
+"""Objects that only an annotation can decode (`dynacache.client.patterns.results.typed_values`)."""
 
 _TIMEDELTA: Final = struct.Struct(">iii")
 
@@ -73,7 +73,7 @@ def decode_extension(code: int, data: bytes) -> Any:
         needed = 'serializer="pickle"' if code == PICKLE else "a custom serializer"
         raise ProtocolError(f"the value was written with {needed}, which this client does not use")
     if code == TYPED:
-        raise ProtocolError("the value holds objects that only the function that returned it can read")
+        raise ProtocolError("the value holds objects; name their class, as in get(key, type=User)")
     if code not in _TYPES:
         raise ValueError(f"unknown extension type {code}")
     try:

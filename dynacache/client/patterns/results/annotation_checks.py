@@ -33,7 +33,7 @@ class Expectation:
         if self._function is not None:  # the annotation is read late, when its classes have been defined
             function = self._function
             with contextlib.suppress(Exception):  # it can be any expression
-                self._test = _test_for(evaluated(signature_of(function).return_annotation, function))
+                self._test = check_for(evaluated(signature_of(function).return_annotation, function))
             self._function = None
         test = self._test
         return test is None or test(value)
@@ -44,7 +44,8 @@ class Expectation:
             self._test = None
 
 
-def _test_for(annotation: Any) -> _Test | None:
+def check_for(annotation: Any) -> _Test | None:
+    """Return the test of whether a value fits an evaluated annotation, or None if every value does."""
     tests = [_test_for_one(each) for each in alternatives(annotation) if each is not type(None)]
     if not tests or None in tests:
         return None
@@ -59,7 +60,7 @@ def _test_for_one(annotation: Any) -> _Test | None:
         return lambda value: isinstance(value, kind)
     if has_fields(kind):
         return _test_for_fields(kind)
-    tests = [_test_for(each) for each in get_args(annotation) if each is not ...]
+    tests = [check_for(each) for each in get_args(annotation) if each is not ...]
 
     def fits(value: Any) -> bool:
         parts = next(iter(value.items()), ()) if isinstance(value, dict) else value

@@ -1,33 +1,29 @@
 """Stores results that hold the application's own classes, as their function's return annotation describes them.
 
-The stored value is MessagePack extension type 19 around ``[digest, data]``. The data is plain and names no class: the
-reader's own annotation decides what is built. The digest covers the annotation's classes and their fields, so a value
-from a release with other fields is never returned.
+`typed_values` has the format. A result is returned only to a function whose annotation has the same classes and fields.
 """
 
 import contextlib
 import functools
 import inspect
-import re
 import weakref
 from collections.abc import Sequence
 from typing import Any, Final
 
 import attrs
-import msgpack
 
 from dynacache.client.calls import Call
-from dynacache.client.encoding.extensions import TYPED
-from dynacache.client.encoding.values import Key, decode_value, is_too_large, pack_checked
+from dynacache.client.encoding.values import Key, decode_value, is_too_large
 from dynacache.client.patterns.annotations import evaluated, signature_of
 from dynacache.client.patterns.loading.invocations import Invocation
 from dynacache.client.patterns.results.annotation_outlines import result_digest
-from dynacache.client.patterns.results.builtin_types import encode_checked, encode_exact
+from dynacache.client.patterns.results.builtin_types import encode_checked
 from dynacache.client.patterns.results.entries import SHAPE
-from dynacache.client.patterns.results.object_encoding import Shape, shape_of
+from dynacache.client.patterns.results.object_encoding import Shape, UnnamedClass, shape_of
+from dynacache.client.patterns.results.typed_values import NO_ANNOTATION, TYPED_HEADER, decompressed, pack_typed
 from dynacache.client.requests import Requests
 from dynacache.client.results import Written
-from dynacache.client.serializers import Codec
+from dynacache.client.serializers import BUILT_IN, Codec
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, PAYLOAD_RAW
 
@@ -39,9 +35,7 @@ _shapes: Final["weakref.WeakKeyDictionary[Any, tuple[bytes, Shape]]"] = weakref.
 """By function. An annotation is read at its first use, when the classes that it names have been defined."""
 _VERBATIM: Final = Codec(lambda encoded: encoded)
 _WRAPPERS: Final = (Invocation, functools.partial)
-_TYPED_HEADER: Final = re.compile(rb"(?:[\xd4-\xd8]|\xc7.|\xc8..|\xc9....)%c" % TYPED, re.DOTALL)
-"""The MessagePack headers of extension type 19, for each size."""
-_ADVICE: Final = 'annotate the function\'s return type with its classes, or pass serializer="pickle"'
+_PICKLE: Final = 'pass serializer="pickle"'
 
 
 class OtherShape(ProtocolError):
@@ -115,19 +109,37 @@ def encode_result(codec: Codec, loader: object, value: Any) -> Encoded:
     except InvalidRequest as refusal:
         if is_too_large(refusal):
             raise
-        return _encode(loader, value, refusal, str(refusal) if codec.is_pickle else _ADVICE)
+        return _encode(codec, loader, value, refusal)
 
 
-def _encode(loader: object, value: Any, refusal: InvalidRequest, advice: str) -> Encoded:
+def _encode(codec: Codec, loader: object, value: Any, refusal: InvalidRequest) -> Encoded:
     try:
         digest, shape = _shape_for(loader)
-        return PAYLOAD_MSGPACK, pack_checked(msgpack.ExtType(TYPED, encode_exact([digest, shape.encode(value)])[1]))
-    except _NotAnnotated:
-        raise InvalidRequest(f"{refusal}, or a function whose return annotation describes it") from refusal.__cause__
+        return pack_typed(digest, shape, value)
     except Exception as error:
         if isinstance(error, InvalidRequest) and is_too_large(error):
             raise
-        raise InvalidRequest(f"cannot store this {type(value).__name__}: {error!s:.300}; {advice}") from error
+        if codec.is_pickle:
+            raise refusal from refusal.__cause__
+        cause = _cause_without_annotation(value) if isinstance(error, _NotAnnotated) else error
+        raise InvalidRequest(f"cannot store this {type(value).__name__}: {_advice(cause, codec, refusal)}") from cause
+
+
+def _cause_without_annotation(value: Any) -> Exception:
+    """Return why a value cannot be stored. It is an `UnnamedClass` if an annotation may cure that."""
+    try:
+        shape_of(None)[1].encode(value)
+    except Exception as error:
+        if not isinstance(error, UnnamedClass):
+            return error
+    return UnnamedClass("its function has no return annotation")
+
+
+def _advice(cause: Exception, codec: Codec, refusal: InvalidRequest) -> str:
+    """Return the cause of a failure, and only the remedies that can work."""
+    if isinstance(cause, UnnamedClass):
+        return f"{cause}; annotate the function's return type with its classes, or {_PICKLE}"
+    return f"{cause if codec is BUILT_IN else refusal!s:.300}; {_PICKLE}, or return built-in types"
 
 
 def set_encoded(requests: Requests, key: Key, encoded: Encoded, *, timeout: float, **options: Any) -> Call[Written]:
@@ -140,9 +152,8 @@ def set_encoded(requests: Requests, key: Key, encoded: Encoded, *, timeout: floa
 def decode_result(codec: Codec, loader: object, flags: int, payload: bytes) -> Any:
     """Return a stored result of a loader. Raises ProtocolError, which may be `OtherShape`."""
     if flags & PAYLOAD_COMPRESSED:
-        payload = decode_value(PAYLOAD_COMPRESSED | PAYLOAD_RAW, payload)
-        flags ^= PAYLOAD_COMPRESSED
-    if not flags & PAYLOAD_RAW and (header := _TYPED_HEADER.match(payload)):
+        flags, payload = decompressed(flags, payload)
+    if not flags & PAYLOAD_RAW and (header := TYPED_HEADER.match(payload)):
         return _decode(loader, payload[header.end() :])
     value = codec.decode(flags, payload)
     if isinstance(loader, Invocation) and not loader.expectation.accepts(value):
@@ -159,6 +170,10 @@ def _decode(loader: object, payload: bytes) -> Any:
         stored_digest, data = decode_value(PAYLOAD_MSGPACK, payload)
         if read := shape.reader_for(stored_digest):
             return read(data)
+        if stored_digest == NO_ANNOTATION:
+            with contextlib.suppress(UnnamedClass):
+                if shape.fits(value := shape.decode(data)):
+                    return value
     except Exception as error:
         raise ProtocolError(f"the stored value does not fit the return annotation: {error!r:.200}") from error
     raise OtherShape("the value was stored with other classes or fields")

@@ -19,6 +19,7 @@ from dynacache.client.encoding.values import pack_checked
 from dynacache.client.patterns.annotations import with_subclasses
 from dynacache.client.patterns.keys.descriptions import PLAIN, is_model
 from dynacache.client.patterns.results import legacy_results
+from dynacache.client.patterns.results.annotation_checks import check_for
 from dynacache.client.patterns.results.annotation_outlines import Outline, is_standard
 from dynacache.client.patterns.results.object_state import CONTAINERS, Form, form_of
 from dynacache.client.patterns.results.pydantic_models import Adapter
@@ -29,6 +30,10 @@ _DUMP: Final = 21
 """The extension type of the marker before Pydantic's dump of a model (``results.pydantic_models``)."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _NESTING_LIMIT: Final = 250
+
+
+class UnnamedClass(ValueError):
+    """A value holds a class that the annotation does not name."""
 
 
 def shape_of(annotation: Any) -> tuple[bytes, "Shape"]:
@@ -76,6 +81,11 @@ class Shape:
         """Return a result."""
         return msgpack.unpackb(data, strict_map_key=False, ext_hook=self._extension, list_hook=_restore, timestamp=3)
 
+    @functools.cached_property
+    def fits(self) -> Callable[[Any], bool]:
+        """Tests a value that was stored without this annotation."""
+        return check_for(self._annotation) or (lambda value: True)
+
     def reader_for(self, digest: bytes) -> Callable[[Any], Any] | None:
         """Return the decoder of data that was stored with a digest, or None if that is another annotation's."""
         if digest == self.digest:
@@ -116,7 +126,7 @@ class Shape:
             raise ValueError(f"the type {kind.__name__} needs a serializer")
         self._allow_subclasses()
         if kind not in self._by_kind:
-            raise ValueError(f"the return annotation does not name {kind.__name__} or one of its base classes")
+            raise UnnamedClass(f"the annotation does not name {kind.__name__} or one of its base classes")
         return self._by_kind[kind]
 
     def _extension(self, code: int, data: bytes) -> Any:
@@ -125,7 +135,7 @@ class Shape:
         if data not in self._by_digest:
             self._allow_subclasses()
             if data not in self._by_digest:
-                raise ValueError("it holds a subclass that is not defined here, or has other fields")
+                raise UnnamedClass("it holds a subclass that is not defined here, or has other fields")
         known = self._by_digest[data]
         return known.form if code == _STATE else known.dump_form
 

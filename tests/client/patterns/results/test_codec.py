@@ -154,7 +154,7 @@ def test_a_hit_returns_what_the_miss_did(cache, annotation, value):
     function = cache.cached(returning(annotation, value))
     assert function() is value
     assert (function(), repr(function()), function.__wrapped__.calls) == (value, repr(value), 1)
-    with pytest.raises(ProtocolError, match="only the function"):
+    with pytest.raises(ProtocolError, match="holds objects"):
         cache.get(function.key())
 
 

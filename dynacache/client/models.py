@@ -1,0 +1,86 @@
+"""Dataclasses, attrs classes and Pydantic models as the values of ``set``, and the ``type=`` of reads.
+
+They are stored as the results of cached functions are. That codec is imported at its first use, so a program without
+models does not load it.
+
+A value of other classes or fields, as after a deploy, is a miss. An operation that has removed it raises instead.
+"""
+
+import functools
+from types import ModuleType
+from typing import TYPE_CHECKING, Any
+
+import attrs
+
+from dynacache.client import results
+from dynacache.client.encoding.values import encode_item, encode_value
+from dynacache.client.results import Decoder, Fetched, Reply
+from dynacache.client.serializers import Codec
+from dynacache.errors import InvalidRequest
+from dynacache.imports import IMPORTING
+from dynacache.types import MissReason
+from dynacache.wire.messages import PAYLOAD_MSGPACK, PAYLOAD_RAW, VALUE_LIMIT_BYTES
+
+if TYPE_CHECKING:
+    from dynacache.client.patterns.results.typed_values import ModelReader
+
+_COMMON = frozenset({str, int, float, dict, list})
+
+
+def encode_with_models(value: object) -> tuple[int, bytes]:
+    """Like `encode_value`, whose common cases it repeats to spare every ``set`` a call."""
+    if type(value) is bytes and len(value) <= VALUE_LIMIT_BYTES:
+        return PAYLOAD_RAW, value
+    try:
+        return (PAYLOAD_MSGPACK, encode_item(value, 0)) if type(value) in _COMMON else encode_value(value)
+    except InvalidRequest as error:
+        refusal = error
+    encoded: tuple[int, bytes] | None = _typed_values().encode_models(value)
+    if encoded is None:
+        raise refusal
+    return encoded
+
+
+def reader_of(annotation: Any, codec: Codec) -> "ModelReader":
+    """Return the reader for the ``type=`` of a client with this codec. Raises InvalidRequest."""
+    reader: ModelReader = _typed_values().reader_of(annotation, codec)
+    return reader
+
+
+def value_decoder(annotation: Any, codec: Codec) -> Decoder:
+    """Return the decoder of ``get``."""
+    reader = reader_of(annotation, codec)
+
+    def read_value(reply: Reply, default: Any, wall_ms: int) -> Any:
+        value = reader.codec.read_value(reply, default, wall_ms)
+        return value if value is default or reader.fits(value) else default
+
+    return read_value
+
+
+def fetched_decoder(annotation: Any, codec: Codec) -> Decoder:
+    """Return the decoder of ``fetch``. The miss of a value that does not fit has the version to replace it with."""
+    reader = reader_of(annotation, codec)
+
+    def read_fetched(reply: Reply, default: Any, wall_ms: int) -> Fetched:
+        found: Fetched = reader.codec.read_fetched(reply, default, wall_ms)
+        if found.found and not reader.fits(found.value):
+            return Fetched(default, False, found.version, receipt=found.receipt, miss_reason=MissReason.UNKNOWN)
+        return attrs.evolve(found, siblings=tuple(each for each in found.siblings if reader.fits(each.value)))
+
+    return read_fetched
+
+
+def previous_decoder(annotation: Any, codec: Codec) -> Decoder:
+    """Return the decoder of ``get_and_set`` and ``get_and_delete``. The annotation may be None."""
+    if annotation is None:
+        return codec.bind(results.read_previous)
+    return functools.partial(results.read_previous, decode=reader_of(annotation, codec).decode_or_refuse)
+
+
+@functools.cache
+def _typed_values() -> ModuleType:
+    with IMPORTING:
+        from dynacache.client.patterns.results import typed_values
+
+    return typed_values

@@ -1,0 +1,208 @@
+"""``set`` stores the models that cached functions store, and ``type=`` reads them."""
+
+import asyncio
+import dataclasses
+import enum
+import logging
+import pathlib
+import threading
+import uuid
+from datetime import UTC, datetime
+from typing import Annotated, Any, Generic, TypeVar
+
+import attrs
+import numpy
+import pydantic
+import pytest
+
+import dynacache
+from dynacache import Client, InvalidRequest, NearCache, ProtocolError, UncertainError
+
+T = TypeVar("T")
+
+
+class Role(enum.Enum):
+    ADMIN = "admin"
+
+
+@dataclasses.dataclass
+class User:
+    name: str
+    role: Role | None = None
+    extra: Any = None
+
+
+@dataclasses.dataclass
+class Admin(User):
+    pass
+
+
+@attrs.frozen
+class Point:
+    place: tuple[int, int]
+
+
+class Order(pydantic.BaseModel):
+    buyer: User
+    placed: datetime = datetime(2026, 5, 4, tzinfo=UTC)
+
+
+@dataclasses.dataclass
+class Page(Generic[T]):
+    items: list[T]
+
+
+ADA = User("Ada", Role.ADMIN)
+
+
+@pytest.fixture
+def url():
+    return f"memory://models/{uuid.uuid4().hex}?timeout=60s"
+
+
+@pytest.fixture(params=["plain", "compressed", "near", "pickle"])
+def cache(url, request):
+    options = {"near": {"near_cache": NearCache(max_staleness=600)}, "pickle": {"serializer": "pickle"}}
+    with Client(url, **options.get(request.param, {})) as client:
+        if request.param == "compressed":
+            client.configure({"compression": "zstandard"})
+        yield client
+
+
+@pytest.fixture
+def plain(url):
+    with Client(url) as client:
+        yield client
+
+
+@pytest.mark.parametrize(
+    ("value", "kind"),
+    [
+        (ADA, User),
+        (User("a" * 10_000), Annotated[User, "large"]),
+        (Admin("Grace"), User | None),
+        (None, User | None),
+        (Point((1, 2)), Point),
+        (Order(buyer=ADA), Order),
+        ([ADA, Admin("Grace")], list[User]),
+        ([], list[User]),
+        ({"a": (ADA, Point((1, 2)))}, dict[str, tuple[User, Point]]),
+        (Page([ADA]), Page[User]),
+    ],
+    ids=lambda each: type(each).__name__,
+)
+def test_every_read_returns_the_model(cache, value, kind):
+    keys = [f"k{number}" for number in range(10)]
+    cache.set_many(dict.fromkeys(keys, value))
+    for _ in range(2):
+        assert cache.get("k0", "none", type=kind) == cache.fetch("k0", "none", type=kind).value == value
+        assert cache.get_many([*keys, "absent"], type=kind) == dict.fromkeys(keys, value)
+    assert cache.get_and_set("k0", value, type=kind) == cache.get_and_delete("k0", type=kind) == value
+    assert cache.get("k0", "none", type=kind) == "none"
+
+
+@pytest.mark.parametrize("stored", [{"name": "Ada"}, b"raw", "text", Point((1, 2)), [ADA], Order(buyer=ADA)], ids=str)
+def test_a_value_of_another_type_is_a_miss_that_can_be_replaced(cache, stored):
+    keys = [f"k{number}" for number in range(10)]
+    cache.set_many(dict.fromkeys(keys, stored))
+    for _ in range(2):
+        assert [cache.get("k0", "none", type=User), cache.get_many(keys, type=User)] == ["none", {}]
+    missed = cache.fetch("k0", "none", type=User)
+    assert [missed.found, missed.value] == [False, "none"]
+    assert cache.compare_and_set("k0", missed.version, ADA)
+    with pytest.raises(UncertainError, match="was applied") as caught:
+        cache.get_and_delete("k1", type=User)
+    assert caught.value.payload
+
+
+def test_a_model_with_other_fields_is_a_miss(plain):
+    old, new, again = (dataclasses.make_dataclass("Product", fields) for fields in (["a"], ["a", "b"], ["a"]))
+    plain.set("k", old(1))
+    assert [plain.get("k", type=new), plain.get("k", type=again)] == [None, again(1)]
+
+
+def test_cached_functions_and_plain_calls_read_each_others_models(plain):
+    @plain.cached(key="user:{name}", ttl=60, strict=True)
+    def user(name) -> User | None:
+        return User(name)
+
+    assert user("Alan") == plain.get("user:Alan", type=User)
+    plain.set_many({"user:Ada": ADA, "user:Grace": Point((1, 2)), "user:Linus": [ADA]})
+    assert [user("Ada"), user("Grace"), user("Linus")] == [ADA, User("Grace"), User("Linus")]
+
+
+def test_pipelines_batches_and_the_async_client(plain, url):
+    async def main():
+        async with dynacache.connect(url) as cache:
+            await cache.set("k", ADA, ttl=60)
+            return await cache.get("k", type=User), await cache.get_many(["k"], type=User)
+
+    assert asyncio.run(main()) == (ADA, {"k": ADA})
+    for queue in (plain.pipeline(), plain.atomic()):
+        with queue:
+            queue.replace("k", Point((1, 2)))
+            queue.get("k", type=Point)
+        assert queue.results[1] == Point((1, 2))
+
+
+def test_a_read_without_a_type_says_what_to_pass(plain):
+    plain.set("k", ADA)
+    with pytest.raises(ProtocolError, match="type="):
+        plain.get("k")
+
+
+@pytest.mark.parametrize("kind", [int, list[str], Role, "User", ADA, [User], 7])
+def test_a_type_must_name_a_model(plain, kind):
+    plain.set("k", ADA)
+    for read in (plain.get, plain.fetch, plain.get_and_delete):
+        with pytest.raises(InvalidRequest, match="expected a dataclass"):
+            read("k", type=kind)
+    assert plain.exists("k")
+
+
+def circular():
+    users = [User("Ada")]
+    users[0].extra = users
+    return users
+
+
+@pytest.mark.parametrize(
+    ("value", "cause"),
+    [
+        (User("Ada", extra=threading.Lock()), "lock needs a serializer"),
+        (User("Ada", extra=Point((1, 2))), "does not name Point"),
+        (User("a" * 2**24), "at most"),
+        (circular(), "refers to itself"),
+        (pathlib.Path(), "other types need a serializer"),
+        (User, "got type"),
+    ],
+    ids=lambda each: each if isinstance(each, str) else "",
+)
+def test_a_value_that_could_not_be_read_is_refused(plain, value, cause):
+    with pytest.raises(InvalidRequest, match=cause):
+        plain.set("k", value)
+
+
+def test_collections_and_messages_refuse_models_because_they_have_no_type(plain):
+    for store in (plain.list("l").push_left, lambda value: plain.hash("h").set("f", value)):
+        with pytest.raises(InvalidRequest, match="got User"):
+            store(ADA)
+    with pytest.raises(InvalidRequest, match="got User"):
+        plain.publish("news", ADA)
+
+
+def annotated_array() -> numpy.ndarray:
+    return numpy.zeros(3)
+
+
+@pytest.mark.parametrize(
+    ("function", "may_annotate"),
+    [(annotated_array, False), (lambda: {"a": numpy.zeros(3)}, False), (lambda: [ADA], True), (pathlib.Path.cwd, True)],
+)
+def test_a_cached_function_gets_only_advice_that_works(plain, caplog, function, may_annotate):
+    caplog.set_level(logging.WARNING)
+    plain.cached(key="k", ttl=60)(function)()
+    assert ["annotate the" in caplog.text, 'serializer="pickle"' in caplog.text] == [may_annotate, True]
+    pickled = plain.cached(key="k", ttl=60, serializer="pickle", strict=True)(function)
+    assert repr(pickled()) == repr(pickled())
+    assert pickled.statistics().hits == 1
