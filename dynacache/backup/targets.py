@@ -18,7 +18,7 @@ import attrs
 from dynacache.backup.uploads import Uploader, UploadRefused
 from dynacache.errors import InvalidOption
 from dynacache.server.syncing import sync
-from dynacache.server.text_files import read_text
+from dynacache.text_files import read_text
 
 _ENDPOINTS = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
 _CREDENTIALS = (

@@ -14,7 +14,7 @@ from dynacache.cli.options import DURATION
 from dynacache.errors import InvalidOption, InvalidRequest
 from dynacache.parsing import format_address, parse_bool, parse_duration, parse_target
 from dynacache.server.credential_files import read_secret_file
-from dynacache.server.text_files import read_text
+from dynacache.text_files import read_text
 from dynacache.wire.credentials import is_token
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from dynacache.server.text_files import as_text
+from dynacache.text_files import as_text
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 
 _OPENERS: dict[str, Callable[[Path, str], Any]] = {".xz": lzma.open, ".gz": gzip.open}

@@ -6,10 +6,9 @@ from typing import Final
 
 from dynacache.errors import InvalidOption, InvalidRequest
 from dynacache.security.grants import Grant, parse_grant
-from dynacache.server.text_files import read_text, read_toml
+from dynacache.text_files import read_text, read_toml
+from dynacache.wire.credentials import secret_in
 
-_SECRET_LIMIT_BYTES: Final = 4096
-"""A longer first line is truncated, in the same way in every release."""
 _ACCEPTED: Final = re.compile(r"accept(?:\s*[:=]\s*|\s+)(\S.*)", re.IGNORECASE)
 _MARK: Final = r"(?:#|//|;|--|/\*|<!--|\{#|```)"
 _COMMENT: Final = re.compile(rf"(?={_MARK})(?:.*[^\S\n].*|[\W_]+|\W+[a-z]+)")
@@ -32,9 +31,9 @@ def read_secrets(path: Path, option: str) -> tuple[str, ...]:
 
 def read_secret_file(path: Path, option: str) -> tuple[tuple[str, ...], bool]:
     """Return a file's secrets, and whether its first line is a comment, such as a former secret behind a ``#``."""
-    content = read_text(path, f"{option}: cannot read {path}").encode()
-    first = content[:_SECRET_LIMIT_BYTES].strip().partition(b"\n")[0].strip().decode(errors="ignore")
-    others = [line.strip().decode() for line in content.strip().split(b"\n")[1:]]
+    text = read_text(path, f"{option}: cannot read {path}")
+    first = secret_in(text)
+    others = [line.strip().decode() for line in text.encode().strip().split(b"\n")[1:]]
     if not first:
         raise InvalidOption(f"{option}: {path} is empty, expected a secret or token on its first line")
     accepted = [found[1] for line in others if (found := _ACCEPTED.fullmatch(line))]

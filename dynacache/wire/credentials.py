@@ -12,6 +12,7 @@ from typing import Final
 
 VERIFIER_BYTES: Final = 32
 _TOKEN: Final = re.compile(r"dct_[a-z2-7]{52}")
+_SECRET_LIMIT_BYTES: Final = 4096
 
 
 def format_token(random_bytes: bytes) -> str:
@@ -37,3 +38,8 @@ def verifier_of(credential: str) -> bytes:
 def token_id(verifier: bytes) -> str:
     """Return the public name of a token."""
     return verifier[:8].hex()
+
+
+def secret_in(text: str) -> str:
+    """Return the first non-blank line of a secret file. A longer one is cut, in the same way in every release."""
+    return text.encode()[:_SECRET_LIMIT_BYTES].strip().partition(b"\n")[0].strip().decode(errors="ignore")

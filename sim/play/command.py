@@ -17,8 +17,8 @@ from cyclopts import Parameter
 from rich.console import Console
 
 from dynacache.errors import InvalidOption
-from dynacache.server.text_files import parse_toml, read_text
 from dynacache.terminal.tables import Table
+from dynacache.text_files import parse_toml, read_text
 from dynacache.types import Level
 
 from ..faults.values import choices

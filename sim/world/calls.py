@@ -10,7 +10,7 @@ from typing import Any
 from dynacache.client.bulk.batches import batch_call
 from dynacache.client.bulk.bulk_writes import pack
 from dynacache.client.calls import Call
-from dynacache.client.requests import Requests
+from dynacache.client.requests import LevelName, Requests
 from dynacache.client.results import read_applied, read_report
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import InvalidRequest, Overloaded, ProtocolError
@@ -25,7 +25,7 @@ from ..recording.history import OperationKind
 from ..workload.batches import Write, writes_of
 from ..workload.operations import Operation
 
-LEVELS = {1: "one", 2: "quorum", 3: "strict_quorum", 4: "all", 5: "strong"}
+LEVELS: dict[int, LevelName] = {1: "one", 2: "quorum", 3: "strict_quorum", 4: "all", 5: "strong"}
 """Levels by number, as the client names them."""
 
 _EPOCHS = {

@@ -1,5 +1,6 @@
 """Calls that invalidate: their messages, what may be repeated, and bad arguments."""
 
+import contextlib
 from typing import Any
 
 import pytest
@@ -20,6 +21,8 @@ from dynacache.wire.metadata import (
     META_TAGS,
     META_UPDATED_MS,
 )
+from sim.cluster import SimulatedCluster
+from tests.client.io.shells import SHELLS, run
 
 REQUESTS = Requests(Options(), b"client-1")
 SHOP = REQUESTS.of_namespace("shop")
@@ -104,3 +107,30 @@ def test_what_a_fetch_tells() -> None:
         0,
     )
     assert (found.tags, found.fill) == ((b"a",), None)
+
+
+@pytest.mark.parametrize("shell", SHELLS)
+def test_several_tags_in_one_call(shell):
+    async def scenario(cache):
+        for tag in "abcdefgh":
+            await cache.set(tag, 1, tags=[tag])
+        with pytest.raises(InvalidRequest):
+            await cache.invalidate_tag("h", 7)
+        assert await cache.invalidate_tag("a", b"b") is await cache.invalidate_tag({"c", "d"}, level="all") is True
+        assert await cache.invalidate_tag([]) is await cache.invalidate_tag(tag="e") is True
+        async with cache.pipeline() as pipeline:
+            pipeline.invalidate_tag("f", "g")
+        assert await cache.get_many(list("abcdefgh")) == {"h": 1}
+
+    run(shell, [f"memory://several-tags/{shell}"], scenario, timeout=60)
+
+
+def test_several_tags_take_as_long_as_one():
+    with contextlib.closing(SimulatedCluster.start(1)) as cluster:
+        cache = cluster.client()
+        took_s = []
+        for tags in (["a"], list("bcdefghijk")):
+            began_s = cluster.now_s
+            assert cache.invalidate_tag(*tags)
+            took_s.append(cluster.now_s - began_s)
+    assert took_s[1] < 3 * took_s[0]

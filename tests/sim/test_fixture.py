@@ -42,23 +42,17 @@ def examples(name: str = "testing.md") -> list[str]:
 
 
 @pytest.mark.slow
-def test_the_examples_without_a_cluster(pytester: pytest.Pytester) -> None:
-    first, shop, conftest, test = examples()[:4]
-    pytester.makepyfile(test_first=first, shop=shop, conftest=conftest, test_shop=test)
-    pytester.runpytest_subprocess().assert_outcomes(passed=1)
-
-
-@pytest.mark.slow
 def test_the_example_of_the_documentation(pytester: pytest.Pytester) -> None:
     (example,) = examples("../reference/testing.md")
     ran(pytester, example).assert_outcomes(passed=1)
 
 
 @pytest.mark.slow
-def test_the_example_with_an_application(pytester: pytest.Pytester) -> None:
-    conftest, test = examples("partition-testing.md")
-    pytester.makepyfile(shop=examples()[1], conftest=conftest, test_partitions=test)
-    pytester.runpytest_subprocess("--sim-seeds", "2").assert_outcomes(passed=6)
+def test_both_guides_share_an_application_and_its_conftest(pytester: pytest.Pytester) -> None:
+    first, shop, conftest, plain = examples()[:4]
+    (partitions,) = examples("partition-testing.md")
+    pytester.makepyfile(shop=shop, conftest=conftest, test_a=first + plain, test_b=partitions, test_c=plain)
+    pytester.runpytest_subprocess("--sim-seeds", "2").assert_outcomes(passed=8)
 
 
 def test_a_test_gets_a_cluster(pytester: pytest.Pytester) -> None:

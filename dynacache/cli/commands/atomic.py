@@ -18,7 +18,7 @@ from dynacache.errors import (
     InvalidRequest,
 )
 from dynacache.parsing import parse_duration
-from dynacache.server.text_files import read_text
+from dynacache.text_files import read_text
 
 
 def _seconds(word: str) -> float:

@@ -19,7 +19,7 @@ from dynacache.errors import InvalidRequest
 from dynacache.security.grants import Grant, parse_grant
 from dynacache.security.tls.files import editing, replace_file
 from dynacache.server.credential_files import read_token_file
-from dynacache.server.text_files import read_text
+from dynacache.text_files import read_text
 from dynacache.wire.credentials import format_token, is_token, token_id, verifier_of
 
 _File = Annotated[Path | None, Parameter(help="Work on this file for `serve --tokens-file`, without connecting.")]

@@ -189,6 +189,13 @@ def delete_calls(
     return [requests.delete(key, level=level, timeout=timeout) for key in listed("keys", keys)]
 
 
+def tags_given(first: Key | Iterable[Key], more: Iterable[Key]) -> list[Key]:
+    """Return the tags of ``invalidate_tag``, whose first argument may be a list."""
+    if isinstance(first, str | bytes) or not isinstance(first, Iterable):
+        return [first, *more]
+    return [*first, *more]
+
+
 def found_values(keys: Sequence[Key], calls: Sequence[Call[object]]) -> dict[Key, Any]:
     """Return the keys that exist with their values, in order. Raises as `raise_failed` does."""
     raise_failed(calls)

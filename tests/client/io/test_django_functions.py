@@ -175,6 +175,16 @@ def test_with_default_keys_the_backend_and_the_client_share_tags(backend, tag):
         assert list(cache.client.scan()) == []
 
 
+def test_the_backend_takes_several_tags(backend):
+    cache = backend(KEY_PREFIX="site")
+    cached = cache.cached(tags=["{text}"], **OPTIONS)(double)
+    list(map(cached, "abcde"))
+    assert cache.invalidate_tag(("a", "b")) is cache.invalidate_tag(["c", "d"], version=1) is True
+    assert list(cache.client.scan()) == [cached.key("e").encode()]
+    with pytest.raises(InvalidRequest, match="as a list"):
+        cache.invalidate_tag("e", "f")
+
+
 def test_tags_reach_results_and_processes_of_0_8_0(backend):
     """That release knows only the scoped tag."""
     cache = backend()

@@ -38,9 +38,12 @@ def test_the_url_stands_for_its_clients_that_no_side_names(cluster):
             dynacache.Client(cluster.url)
 
 
-def test_a_client_of_another_url_is_refused(cluster):
-    with dynacache.Client("memory://", lazy=True) as other, pytest.raises(ValueError, match="expected one of n1"):
-        cluster.partition(["n1", other], ["n2"])
+@pytest.mark.parametrize("create", [dynacache.Client, dynacache.connect, lambda url: DynacacheCache(url, {})])
+def test_a_client_of_another_url_is_refused(cluster, create):
+    other = create("memory://?lazy=true")
+    for sides in ([["n1", other], ["n2"]], [other, cluster.nodes]):
+        with pytest.raises(ValueError, match="create it with the URL memory://simulated"):
+            cluster.partition(*sides)
 
 
 @pytest.mark.parametrize("query", ["", "?near_cache=1s"])
