@@ -9,6 +9,10 @@ a longer TTL, and must then be able to merge back. This is why members have thei
 return, because the tombstone of the last write hides them by timestamp (``expiry.expire``).
 
 A later change of the TTL wins against that tombstone, until a quorum has confirmed it (``ttl_changes``).
+
+Forgetting those dots also forgets which members were removed. A mere read renews a sliding collection, so a replica
+that has missed a removal would bring the member back. The tombstone of a sliding collection that has ever lost a cell
+is therefore marked HAD_REMOVALS, and wins against every replica that has not seen its write.
 """
 
 from collections.abc import Callable
@@ -33,7 +37,19 @@ from dynacache.versioning.collections.pages import DIGEST_BYTES, NO_PAGES, Pages
 from dynacache.versioning.collections.record import Collection
 from dynacache.versioning.hybrid_clock import timestamp_at
 from dynacache.versioning.invalidation_rules import ALIVE, DEAD, Fate
-from dynacache.versioning.kernel import BLIND, COLLECTION, EXPIRED, LEGACY, TAGGED, TOMBSTONE, UNEVEN, State, Version
+from dynacache.versioning.kernel import (
+    BLIND,
+    COLLECTION,
+    EXPIRED,
+    HAD_REMOVALS,
+    LEGACY,
+    SLIDING,
+    TAGGED,
+    TOMBSTONE,
+    UNEVEN,
+    State,
+    Version,
+)
 from dynacache.versioning.layout import closed
 
 _ANY_BLOCK: Final = join_tags((ANY_TAG,))
@@ -76,8 +92,26 @@ def expire(collection: Collection, now_ms: int) -> Collection:
         return collection
     if any(version.kind == COLLECTION for version in state.dots.values()):
         return attrs.evolve(collection, state=state)
-    state = State(state.context, frozenset(dot for dot in state.cloud if dot in state.dots), state.dots)
+    dots = dict(state.dots)
+    for dot, version in collection.state.dots.items():
+        if version.kind == COLLECTION and version.flags & SLIDING and _has_lost_cells(collection):
+            dots[dot] = attrs.evolve(dots[dot], flags=dots[dot].flags | HAD_REMOVALS)
+    state = State(state.context, frozenset(dot for dot in state.cloud if dot in dots), dots)
     return Collection(_without_members(state), is_partial=collection.is_partial)
+
+
+def _has_lost_cells(collection: Collection) -> bool:
+    """Return whether a member may have been removed or overwritten, in this collection or an expired one before it."""
+    state = collection.state
+    if any(map(_had_removals, state.dots.values())):
+        return True
+    written_count = sum(n for actor, n in state.context.items() if may_write_members(actor))
+    written_count += sum(may_write_members(actor) for actor, _ in state.cloud)
+    return written_count > collection.pages.count
+
+
+def _had_removals(version: Version) -> bool:
+    return version.kind == TOMBSTONE and version.flags & HAD_REMOVALS == HAD_REMOVALS
 
 
 def is_extended_by(collection: Collection, other: Collection) -> bool:
@@ -272,12 +306,17 @@ def _with_missed_expiry(collection: Collection, other: Collection) -> Collection
     current = [dot for dot in live if dot in known.dots or not kernel.covers(known, dot)]
     if len(current) == len(live):
         return collection
-    expired = {dot: known.dots[dot] for dot in current if known.dots.get(dot) == expiry.remains(dots[dot])}
+    expired = {dot: known.dots[dot] for dot in current if _is_tombstone_of(known.dots.get(dot), dots[dot])}
     end_ms = max([dots[dot].expire_ms for dot in expired], default=0)
     # Another version may have extended the TTL, unless it belongs to a collection created after the expiry.
     if not end_ms or any(dots[dot].created_ms < end_ms for dot in current if dot not in expired):
         return collection
     return attrs.evolve(collection, state=attrs.evolve(collection.state, dots={**dots, **expired}))
+
+
+def _is_tombstone_of(tombstone: Version | None, version: Version) -> bool:
+    plain = expiry.remains(version)
+    return tombstone in (plain, attrs.evolve(plain, flags=plain.flags | HAD_REMOVALS))
 
 
 def _extensions(tombstone: Version, own: State, other: State) -> dict[Dot, Version]:
@@ -293,7 +332,7 @@ def _without_undone_expiry(merged: State, dot: Dot, own: State, other: State) ->
     """Drop a tombstone of ``own`` if ``other`` has extended the collection, whose older members it would hide."""
     tombstone = own.dots[dot]
     extensions = _extensions(tombstone, own, other)
-    if not extensions:
+    if not extensions or _had_removals(tombstone):
         return merged
     dots = {each: version for each, version in merged.dots.items() if each != dot}
     if extensions.keys().isdisjoint(dots):  # the expired write has superseded the renewed version, and takes its place
@@ -321,7 +360,7 @@ def _without_legacy_dots(collection: Collection, other: Collection) -> Collectio
         return collection
     own = collection.state
     for dot, version in own.dots.items():
-        if version.kind != TOMBSTONE or not version.flags & LEGACY or ttl_changes.is_confirmed(version):
+        if version.kind != TOMBSTONE or version.flags & (BLIND | LEGACY) != LEGACY or ttl_changes.is_confirmed(version):
             continue
         is_outlasted = any(ttl_changes.outlasts(each, version) for each in other.state.dots.values())
         if is_outlasted and (kernel.covers(other.state, dot) or _extensions(version, own, other.state)):

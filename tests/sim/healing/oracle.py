@@ -88,6 +88,7 @@ def fault_of(history, tokens, end_s, *, has_fallback_nodes=True, evicts=False):
         return None
     lost = (whole.tokens & (majority.tokens | minority.tokens)) - tokens
     is_expiry_final = majority.has_seen_expiry and not has_fallback_nodes
+    is_expiry_final |= _has_expired_after_removal(history, sides)
     if lost and not (_may_erase_increments(history) or _may_end_sliding(history) or is_expiry_final):
         return f"tokens {sorted(lost)} are lost"
     has_one_ttl = whole.tokens and not (may_follow_either_side or _may_end_sliding(history))
@@ -113,8 +114,18 @@ def _may_miss_shorter_ttl(history, token, sides):
 
 
 def _may_forget_removal(history, side):
-    """A member's removal expires with the collection on its side."""
-    return side.has_expired and "remove" in _verbs(history) and "delete" not in _verbs(history)
+    """A member's removal expires with the collection on its side, unless that is sliding."""
+    is_forgotten = side.has_expired and history.start != "sliding"
+    return is_forgotten and "remove" in _verbs(history) and "delete" not in _verbs(history)
+
+
+def _has_expired_after_removal(history, sides):
+    """A sliding collection stays expired, so that a removed member cannot return. A new bit replaces its chunk."""
+    replacing = {step.side for step in history.steps if step.verb == "add" and history.kind == "bitmap"}
+    return history.start == "sliding" and any(
+        cache.has_expired and (cache.removed or side in replacing)
+        for side, cache in zip((MAJORITY, MINORITY), sides, strict=True)
+    )
 
 
 def _may_follow_either_side(history, caches):

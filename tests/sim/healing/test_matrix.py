@@ -45,6 +45,7 @@ EXAMPLES = (
     DELETED,
     history("hash", "sliding", reader=MINORITY),
     history("hash", "sliding", (FIRST_S, MAJORITY, "delete"), reader=MINORITY),
+    history("set", "sliding", (FIRST_S, MAJORITY, "remove"), reader=MINORITY),
     history("set", "recreated", (FIRST_S, MINORITY, "add"), (SECOND_S, MAJORITY, "add long")),
     history("list", "default", (FIRST_S, MAJORITY, "touch long"), (SECOND_S, MINORITY, "add")),
     history("hash", "sliding", (FIRST_S, MINORITY, "add")),
