@@ -74,7 +74,7 @@ class FakeLibrary:
 
 
 @pytest.mark.parametrize(
-    ("store_mib", "mapped_kib", "kept_kib"), [(8, 128, 1_024), (256, 2_048, 8_192), (65_536, 4_096, 16_384)]
+    ("store_mib", "mapped_kib", "kept_kib"), [(127, 128, 1_024), (256, 2_048, 8_192), (65_536, 4_096, 16_384)]
 )
 def test_the_allocator_has_one_arena_and_keeps_more_for_a_larger_store(store_mib, mapped_kib, kept_kib) -> None:
     library = FakeLibrary()
