@@ -167,8 +167,8 @@ class Information:
             "evicted_keys": node.engine.evicted,
             "keyspace_hits": node.counters.hits,
             "keyspace_misses": node.counters.misses,
-            "pubsub_channels": len(node.push.channels.subscribed(channels_of, are_patterns=False)),
-            "pubsub_patterns": len(node.push.channels.subscribed(channels_of, are_patterns=True)),
+            "pubsub_channels": node.push.channels.subscribed_count(channels_of, are_patterns=False),
+            "pubsub_patterns": node.push.channels.subscribed_count(channels_of, are_patterns=True),
         }
 
     def _quota(self, namespace: str) -> _Quota:

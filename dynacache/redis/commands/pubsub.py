@@ -193,4 +193,4 @@ def _numpat(client: Client) -> int:
     _authorize(client, patterns=[b"*"])
     if client.is_cluster:
         return len(_local_counts(client, are_patterns=True))
-    return len(client.shared.host.channels().subscribed(client.namespace_of_channels, are_patterns=True))
+    return client.shared.host.channels().subscribed_count(client.namespace_of_channels, are_patterns=True)
