@@ -91,3 +91,20 @@ def pages_taken_apart(patch: pytest.MonkeyPatch) -> Iterator[list[int]]:
     with patch.context() as patched:
         patched.setattr(pages, "_unpack", counting)
         yield taken
+
+
+@contextmanager
+def pages_per_turn(cluster: Any, patch: pytest.MonkeyPatch) -> Iterator[list[int]]:
+    """Yield a list that gains the number of pages decoded in each turn of a `FakeCluster`'s nodes."""
+    counts: list[int] = []
+    with pages_taken_apart(patch) as taken, patch.context() as patched:
+        for node in cluster.nodes.values():
+
+            def handle(*arguments: Any, node: Any = node) -> Any:
+                before = len(taken)
+                effects = type(node).handle(node, *arguments)
+                counts.append(len(taken) - before)
+                return effects
+
+            patched.setattr(node, "handle", handle)
+        yield counts
