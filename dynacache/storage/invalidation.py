@@ -13,6 +13,7 @@ A node that has missed retired markers *distrusts* its records below their water
 (``node.catalogue.marker_retirement``). It evicts them with a purge of every shard.
 """
 
+import sys
 from array import array
 from collections.abc import Iterator, Mapping
 from typing import Final
@@ -21,6 +22,7 @@ import attrs
 
 from dynacache.storage.absence import Absence
 from dynacache.storage.changes import Cause
+from dynacache.storage.formats import ENTRY_KEY_AT, ENTRY_LENGTH_AT
 from dynacache.storage.markers import PAGES_COUNT, Markers
 from dynacache.storage.merkle.contributions import CONTRIBUTION_MASK, PLAIN_HEADS
 from dynacache.storage.primitives import read_times
@@ -32,6 +34,7 @@ from dynacache.storage.sweep_filter import SweepFilter
 from dynacache.storage.tables import BATCH_COUNT, Table
 from dynacache.storage.walks import advance
 from dynacache.types import MissReason
+from dynacache.versioning.collections.record import Collected
 from dynacache.versioning.layout import HEAD_END, KIND_AT, RECORD_FLAGS_AT
 from dynacache.versioning.records import packed
 from dynacache.versioning.records.packed import MANY, TAGGED
@@ -59,6 +62,12 @@ _LIMIT_BYTES_PER_PAGE: Final = 8_192
 
 _FULL_SHARE: Final = 0.75
 """Entries that cannot be evicted cut the rest short when they take this share of the limit."""
+
+STEP_PAGES: Final = 96
+"""The pages of a large collection that lose their invalidated members in one step, which takes about 3 ms."""
+
+_PAGE_COST: Final = 8
+"""Work units for such a page."""
 
 REMOVAL_COST: Final = 3
 """Work units for removing an entry. Examining one costs at least 1."""
@@ -234,6 +243,22 @@ class Invalidation:
             self._reduce(shard, key, remainder)
         return remainder
 
+    def check_in_steps(self, shard: int, key: bytes) -> Iterator[int]:
+        """Remove the invalidated members of a large collection, and yield the work of each step that has found some.
+
+        That leaves little for `check`, which takes a single turn. The steps go backwards, because pages may vanish.
+        """
+        stop = sys.maxsize
+        while isinstance(record := self._store.live.get(shard, key), Collected):
+            stop = min(stop, len(record.content.pages.starts))
+            if stop <= STEP_PAGES or not self.markers.may_affect(key, record):
+                return
+            left = self.markers.without_members(key, record, range(stop - STEP_PAGES, stop))
+            stop -= STEP_PAGES
+            if left is not record:
+                self._store.reduce(shard, key, left, Cause.INVALIDATE, marked=False)
+                yield _PAGE_COST * STEP_PAGES
+
     def _reduce(self, shard: int, key: bytes, remainder: bytes | None) -> None:
         if self._store.live.get(shard, key) is not None:
             self.invalidated += 1
@@ -334,7 +359,12 @@ class Invalidation:
         for table in tables:
             for entries, skipped in self._filter.batches(table, shard, BATCH_COUNT // self.markers.check_cost):
                 before = self.invalidated
-                checking = self._sweep_entries(shard, table, entries)
+                large_keys = [entry[ENTRY_KEY_AT] for entry in entries if not entry[ENTRY_LENGTH_AT]]  # held as objects
+                checking = self._sweep_entries(shard, table, [entry for entry in entries if entry[ENTRY_LENGTH_AT]])
+                for key in large_keys:
+                    yield from self.check_in_steps(shard, key)
+                    entry = table.find(shard, key)  # entries may move between two steps
+                    checking += self._sweep_entries(shard, table, [entry] if entry else [])
                 kept_share = 1 - (self.invalidated - before) / max(1, len(entries))
                 skipping = skipped // _SKIPS_PER_UNIT
                 if not (self._running_generation and self._is_awaited()):

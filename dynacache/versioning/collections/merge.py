@@ -1,4 +1,4 @@
-"""Merge, expiry and invalidation of collections: the kernel's rules, extended to members.
+"""Merge and expiry of collections: the kernel's rules, extended to members.
 
 ``merge`` treats each cell as the kernel treats a version: it survives if both sides have it, or if the other side has
 not seen its dot. A delta affects only the members it lists. Equal pages are skipped, so the cost follows the
@@ -15,28 +15,22 @@ that has missed a removal would bring the member back. The tombstone of a slidin
 is therefore marked HAD_REMOVALS, and wins against every replica that has not seen its write.
 """
 
-from collections.abc import Callable
-from itertools import starmap
 from typing import Final
 
 import attrs
 
-from dynacache.versioning import expiry, invalidation_rules, kernel, ttl_changes
+from dynacache.versioning import expiry, kernel, ttl_changes
 from dynacache.versioning.actors import WRITER_LIMIT, Dot, may_write_members
-from dynacache.versioning.attachments import ANY_TAG, join_tags, tags_of
 from dynacache.versioning.collections.cells import (
-    NEVER_OLD,
     Cells,
-    cell_dated_tags,
     cell_dot,
     cell_origin,
     cell_time,
     listed,
 )
-from dynacache.versioning.collections.pages import DIGEST_BYTES, NO_PAGES, Pages, pages_of, unpack_page
+from dynacache.versioning.collections.pages import DIGEST_BYTES, NO_PAGES, Pages, pages_of, unpack_page, without_cells
 from dynacache.versioning.collections.record import Collection
 from dynacache.versioning.hybrid_clock import timestamp_at
-from dynacache.versioning.invalidation_rules import ALIVE, DEAD, Fate
 from dynacache.versioning.kernel import (
     BLIND,
     COLLECTION,
@@ -44,18 +38,11 @@ from dynacache.versioning.kernel import (
     HAD_REMOVALS,
     LEGACY,
     SLIDING,
-    TAGGED,
     TOMBSTONE,
-    UNEVEN,
     State,
     Version,
 )
 from dynacache.versioning.layout import closed
-
-_ANY_BLOCK: Final = join_tags((ANY_TAG,))
-_TAGS_LIMIT: Final = 1_024
-"""After this many tag invalidations, the cache of checked pages is cleared."""
-_UNKNOWN: Final = -1
 
 NOTHING_HIDDEN: Final = (-1, ((0, 0), 0))
 """The result of `hidden_until` if no member is hidden."""
@@ -121,136 +108,6 @@ def is_extended_by(collection: Collection, other: Collection) -> bool:
     return all(_extensions(expiry.remains(version), own, other.state) for version in versions)
 
 
-@attrs.define(eq=False)
-class CheckedPages:
-    """A cache of pages and whole collections, by digest, that have no member with an invalidated tag.
-
-    ``invalidated_tags`` has those since the first entry, encoded as in pages. Each entry records how many of them
-    it was checked against, so that only later ones are searched for.
-    """
-
-    pages: dict[bytes, int] = attrs.field(factory=dict)
-    wholes: dict[int, int] = attrs.field(factory=dict)
-    invalidated_tags: list[bytes] = attrs.field(factory=list)
-
-    def rise(self, tag: bytes) -> None:
-        """Record that a tag was invalidated."""
-        if len(self.invalidated_tags) >= _TAGS_LIMIT:
-            self.clear()
-        elif self.pages or self.wholes:
-            self.invalidated_tags.append(bytes((len(tag),)) + tag)
-
-    def clear(self) -> None:
-        self.pages.clear()
-        self.wholes.clear()
-        self.invalidated_tags.clear()
-
-    def has(self, page: bytes) -> bool:
-        """Return whether a page is known to have no invalidated member."""
-        met = self.pages.get(page[:DIGEST_BYTES], _UNKNOWN)
-        count = len(self.invalidated_tags)
-        if met == count:
-            return True
-        if met == _UNKNOWN or any(tag in page for tag in self.invalidated_tags[met:]):
-            return False
-        self.pages[page[:DIGEST_BYTES]] = count
-        return True
-
-    def add(self, page: bytes, members: dict[bytes, Cells]) -> None:
-        """Record a page with no invalidated member, unless a cell has ANY_TAG, which the next invalidation matches.
-
-        ``members`` may be empty if the page has no such cell.
-        """
-        if not any(cell_origin(cell)[1] == _ANY_BLOCK for cells in members.values() for cell in listed(cells)):
-            self.pages[page[:DIGEST_BYTES]] = len(self.invalidated_tags)
-
-
-def invalidate(collection: Collection, fate: Fate, outlasting: CheckedPages | None = None) -> Collection:
-    """Apply invalidations to versions and members. Returns the argument if nothing changes.
-
-    A member has the tags of its own cells. A tag removes the collection itself once no member is left, or at once if
-    all members have the same tags. ``outlasting`` is read and updated.
-    """
-    versions = [version for version in collection.state.dots.values() if version.kind == COLLECTION]
-    if not versions:
-        state = invalidation_rules.invalidate(collection.state, fate)
-        return collection if state is collection.state else attrs.evolve(collection, state=state, pages=NO_PAGES)
-
-    def is_partly_invalidated(version: Version) -> bool:
-        """Return whether a version is invalidated by a tag that only some members have."""
-        return version.kind == COLLECTION and version.flags & UNEVEN != 0 and fate(version) == DEAD
-
-    if any(fate(version) == ALIVE or is_partly_invalidated(version) for version in versions):
-        pages = _valid_pages(collection, versions, fate, CheckedPages() if outlasting is None else outlasting)
-    else:
-        pages = NO_PAGES
-    # If this replica missed a delta, members with other tags may exist elsewhere.
-    has_more = pages.count > 0 or collection.is_partial or bool(collection.state.cloud)
-    state = invalidation_rules.invalidate(
-        collection.state, lambda each: ALIVE if has_more and is_partly_invalidated(each) else fate(each)
-    )
-    if state is collection.state and pages is collection.pages:
-        return collection
-    return attrs.evolve(collection, state=state, pages=pages)
-
-
-def _valid_pages(collection: Collection, versions: list[Version], fate: Fate, outlasting: CheckedPages) -> Pages:
-    """Return the pages without invalidated members, or the same pages if there are none."""
-    pages = collection.pages
-    if not pages.count:
-        return pages
-    is_dead = _invalidated_predicate(fate)
-    if fate(_with_tags(pages.oldest, b"")) != ALIVE:
-        return _kept(pages, is_dead, collection.is_partial)
-    if outlasting.wholes.get(pages.digest) == len(outlasting.invalidated_tags):
-        return pages
-    # The collection has all the tags of its members, and tags appear literally in the bytes of a page. Most pages
-    # therefore need no decoding.
-    tags = {tag for version in versions for tag in tags_of(version.flags, version.payload)}
-    ended = [tag for tag in sorted(tags) if fate(_with_tags(pages.oldest, join_tags((tag,)))) != ALIVE]
-    ended = [bytes((len(tag),)) + tag for tag in ended]
-    changes: dict[bytes, Cells | None] = {}
-    for page in pages.pages if ended else ():
-        if not outlasting.has(page):
-            count = len(changes)
-            members = unpack_page(page) if any(tag in page for tag in ended) else {}
-            for member, cells in members.items():
-                left = [cell for cell in listed(cells) if not is_dead(cell)]
-                if len(left) < len(listed(cells)):
-                    changes[member] = left[0] if len(left) == 1 else left or ([] if collection.is_partial else None)
-            if len(changes) == count:
-                outlasting.add(page, members)
-    if not changes:
-        outlasting.wholes[pages.digest] = len(outlasting.invalidated_tags)
-    return pages.updated(changes) if changes else pages
-
-
-def _invalidated_predicate(fate: Fate) -> Callable[[bytes], bool]:
-    """Return a predicate for invalidated cells.
-
-    Among cells with the same tags, those older than an invalidated one are invalidated too, which saves most calls of
-    ``fate``.
-    """
-    bounds: dict[bytes, tuple[int, int]] = {}
-
-    def is_invalidated(oldest: int, tags: bytes) -> bool:
-        ended, alive = bounds.get(tags, (-1, NEVER_OLD))
-        if ended < oldest < alive:
-            if fate(_with_tags(oldest, tags)) == ALIVE:
-                alive = oldest
-            else:
-                ended = oldest
-            bounds[tags] = ended, alive
-        return oldest <= ended
-
-    return lambda cell: any(starmap(is_invalidated, cell_dated_tags(cell)))
-
-
-def _with_tags(time: int, tags: bytes) -> Version:
-    """Return a version that represents a cell for ``fate``."""
-    return Version(COLLECTION, TAGGED if tags else 0, time, 0, 0, tags)
-
-
 def newer(collection: Collection, time: int) -> Collection | None:
     """Return the part written at or after ``time``, with a context of exactly its dots, or None if it is empty.
 
@@ -264,7 +121,7 @@ def newer(collection: Collection, time: int) -> Collection | None:
         return collection
     if not versions:
         return None
-    pages = _kept(collection.pages, lambda cell: cell_time(cell) < time, False)
+    pages = without_cells(collection.pages, lambda cell: cell_time(cell) < time, False)
     if len(versions) == len(state.dots) and pages.digest == collection.pages.digest:
         return collection
     dots = {cell_dot(cell) for _, cells in pages.items() for cell in listed(cells)}
@@ -478,23 +335,13 @@ def without_hidden(collection: Collection) -> Collection:
     until = hidden_until(collection.state)
     if pages.oldest > until[0]:
         return collection
-    seen = _kept(pages, lambda cell: is_hidden(cell, until), False)
+    seen = without_cells(pages, lambda cell: is_hidden(cell, until), False)
     return collection if seen.digest == pages.digest else attrs.evolve(collection, pages=seen)
 
 
 def uncovered(pages: Pages, seen: State) -> Pages:
     """Return the pages without the cells whose dots a context covers."""
-    return _kept(pages, lambda cell: kernel.covers(seen, cell_dot(cell)), False)
-
-
-def _kept(pages: Pages, is_gone: Callable[[bytes], bool], keeps_empty: bool) -> Pages:
-    """Return the pages without the cells that match ``is_gone``."""
-    kept: dict[bytes, Cells] = {}
-    for member, cells in pages.items():
-        left = [cell for cell in listed(cells) if not is_gone(cell)]
-        if left or keeps_empty:
-            kept[member] = left[0] if len(left) == 1 else left
-    return pages_of(kept)
+    return without_cells(pages, lambda cell: kernel.covers(seen, cell_dot(cell)), False)
 
 
 def _includes(larger: State, smaller: State) -> bool:

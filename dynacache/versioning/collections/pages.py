@@ -186,6 +186,22 @@ class Pages:
         """Return the pages with new cells for some members. None removes a member."""
         return self.changed(changes, lambda member, _: changes[member])
 
+    def rewritten(self, contents_by_index: Iterable[tuple[int, dict[bytes, Cells]]]) -> "Pages":
+        """Return the pages after some have lost cells, given what is left of those."""
+        fresh: dict[int, list[tuple[bytes, bytes]]] = {}
+        count = self.count
+        digest = self.digest
+        for index, contents in contents_by_index:
+            its_digest = digest_of(contents)
+            fresh[index] = self._repacked(index, contents, its_digest)
+            digest ^= its_digest ^ int.from_bytes(self.pages[index][:DIGEST_BYTES])
+            count += len(contents) - self.counts[index]
+        if not fresh:
+            return self
+        if len(self.starts) == 1 and count:  # it may be packed, and so lack a list of pages to change
+            return assembled(fresh[0], count, digest, self.oldest)
+        return self._with(fresh, count, digest, self.oldest) if count else NO_PAGES
+
     def _repacked(self, index: int, contents: dict[bytes, Cells], digest: int) -> list[tuple[bytes, bytes]]:
         """Return the (start, page) pairs that replace a page whose contents changed."""
         if not contents and index:
@@ -228,6 +244,16 @@ def pages_of(members: dict[bytes, Cells]) -> Pages:
     for _, page in parts:
         digest ^= int.from_bytes(page[:DIGEST_BYTES], "big")
     return assembled(parts, len(members), digest, oldest_of(members))
+
+
+def without_cells(pages: Pages, is_gone: Callable[[bytes], bool], keeps_empty: bool) -> Pages:
+    """Build pages without the cells that match ``is_gone``. ``keeps_empty``: a member without cells stays listed."""
+    kept: dict[bytes, Cells] = {}
+    for member, cells in pages.items():
+        left = [cell for cell in listed(cells) if not is_gone(cell)]
+        if left or keeps_empty:
+            kept[member] = left[0] if len(left) == 1 else left
+    return pages_of(kept)
 
 
 def assembled(parts: list[tuple[bytes, bytes]], count: int, digest: int, oldest: int) -> Pages:

@@ -8,8 +8,8 @@ whichever invalidation removed the version.
 from typing import Final
 
 from dynacache.versioning import invalidation_rules, kernel
-from dynacache.versioning.collections.merge import CheckedPages
-from dynacache.versioning.collections.merge import invalidate as invalidate_collection
+from dynacache.versioning.collections.invalidation import CheckedPages
+from dynacache.versioning.collections.invalidation import invalidate as invalidate_collection
 from dynacache.versioning.collections.record import decode_collection, encode_collection, is_collected
 from dynacache.versioning.invalidation_rules import Fate
 from dynacache.versioning.kernel import BLIND, EXPIRED, MAY_BE_OUTLIVED

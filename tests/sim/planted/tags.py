@@ -9,7 +9,7 @@ from typing import Any, Final
 from dynacache.datatypes import collections
 from dynacache.types import Level
 from dynacache.versioning import invalidation_rules
-from dynacache.versioning.collections import merge as collection_merge
+from dynacache.versioning.collections import invalidation as collection_invalidation
 from dynacache.versioning.collections import write as collection_write
 from dynacache.versioning.collections.cells import cell_time, make_cell
 from dynacache.versioning.kernel import Version
@@ -99,7 +99,7 @@ BUGS = (
     Bug(
         "any tag ends every member", "I5",
         "invalidating any tag of a collection removes all its members",
-        (Patch(collection_merge, "cell_dated_tags", _any_tag),),
+        (Patch(collection_invalidation, "cell_dated_tags", _any_tag),),
         lambda: _unheard(
             [("hash.set", [b"f", 1, b"1"]), ("hash.set", [b"h", 1, b"1"])], [("hash.set", [b"g", 1, b"2"])], b"b"
         ),
