@@ -37,7 +37,7 @@ class Measurer:
     addresses: dict[str, str]
     """Of the nodes that can measure."""
     obstacles: dict[str, str]
-    """Why each of the others cannot."""
+    """Why each of the other running nodes cannot."""
     expected_count: int
     """About how many keys the namespace has."""
     delimiter: bytes = b":"
@@ -51,7 +51,7 @@ class Measurer:
     @classmethod
     def of(cls, context: Context) -> "Measurer":
         """Survey the cluster. Raises InvalidRequest or UnavailableError if nothing can be measured."""
-        members = cluster_view(context, any_node=True).present
+        members = [member for member in cluster_view(context, any_node=True).present if not member.is_down]
         states = report_from_all(context, "node", members=members)
         older = [node for node, state in states.reports.items() if state.get("protocol") not in features.SIZES_REPORT]
         obstacles = states.errors | dict.fromkeys(older, "runs an older release")

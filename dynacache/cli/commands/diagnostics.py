@@ -95,6 +95,8 @@ def alerts(context: Context) -> Result:
 def hot(context: Context, *, count: int = 20) -> Result:
     """Show the most frequently read keys.
 
+    A newly hot key shows about half its rate after ten seconds.
+
     Parameters
     ----------
     count

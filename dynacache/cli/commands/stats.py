@@ -47,8 +47,8 @@ class _Survey:
 def stats(context: Context, *, watch: Flag = False) -> Result:
     """Show recent requests, hit ratio, misses, evictions and memory, for each namespace.
 
-    Rates cover about the last minute. Entries, sizes and evictions include all replicas. `misses` names the keys that
-    miss, and `scan --sizes` those that fill the memory.
+    Rates cover about the last minute. Above 500 requests per second and node, the requests and a namespace's hit ratio
+    are estimates. `misses` names the keys that miss, and `scan --sizes` those that fill the memory.
 
     Parameters
     ----------

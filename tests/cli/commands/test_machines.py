@@ -137,7 +137,9 @@ def test_status_has_a_row_for_each_machine(command, cores, machines):
     assert (ran.rows["b"][3], ran.rows["b"][-1]) == ("1 alive, 1 left", "n4: left, not contacted")
     assert (ran.rows["c"][3], ran.rows["c"][-1]) == ("left", "left, not contacted")
     assert len(ran.record["members"]) == len(command("cluster status --workers").rows) == 6
-    assert command("misses").result.notes == tuple(f"no reply from {name}: left, not contacted" for name in ("n4", "c"))
+    assert command("misses --since-start").result.notes == tuple(
+        f"no reply from {name}: left, not contacted" for name in ("n4", "c")
+    )
 
 
 def test_an_alert_is_shown_once_for_each_machine(command, machines):

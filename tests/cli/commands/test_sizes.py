@@ -4,6 +4,7 @@ import pytest
 
 from dynacache.cli import sizes
 from dynacache.cli.measuring import Measured
+from dynacache.client.encoding.members import encode_member
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import qualify
@@ -46,7 +47,7 @@ def test_the_largest_keys_and_the_bytes_by_prefix(command, use_client, monkeypat
 def test_a_prefix_is_divided_further_and_nothing_counts_as_used(command, cores):
     fill(cores)
     add = next(number for number, each in OPERATIONS.items() if each.name == "set.add")
-    assert cores.cluster.ask("n1", [CALL, b"user:8:seen", add, [b"\xa1f"]])[0] == RESULT
+    assert cores.cluster.ask("n1", [CALL, b"user:8:seen", add, [[encode_member("f")]]])[0] == RESULT
     cores.values[b"user:8:seen"] = 0
     before = [(node.engine.hits, node.turn.counters.hits) for node in cores.cluster.nodes.values()]
     ran = command("scan user: --sizes --count 99")

@@ -141,6 +141,8 @@ def example(name, schema):
     kind = schema.get("type")
     if name in ("key", "channel", "keys"):
         return [KEY] if name == "keys" else KEY
+    if name == "type":
+        return schema["enum"][0]
     return [1] if kind == "array" else {"a": 1} if kind == "object" else 1
 
 
