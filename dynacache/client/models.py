@@ -8,7 +8,7 @@ A value of other classes or fields, as after a deploy, is a miss. An operation t
 
 import functools
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
@@ -24,7 +24,7 @@ from dynacache.wire.messages import PAYLOAD_MSGPACK, PAYLOAD_RAW, VALUE_LIMIT_BY
 if TYPE_CHECKING:
     from dynacache.client.patterns.results.typed_values import ModelReader
 
-_COMMON = frozenset({str, int, float, dict, list})
+_COMMON: Final = frozenset({str, int, float, bool, type(None), dict, list})
 
 
 def encode_with_models(value: object) -> tuple[int, bytes]:

@@ -159,6 +159,11 @@ class NamespaceSettings:
         maximum_ms = self.maximum_ttl_ms
         return maximum_ms if maximum_ms and not 0 < ttl_ms <= maximum_ms else ttl_ms
 
+    def kept_expiry_ms(self, expire_ms: int, now_ms: int) -> int:
+        """Return the expiry time that a write keeps, or 0 for none. The key may be older than the maximum TTL."""
+        latest_ms = now_ms + self.maximum_ttl_ms
+        return latest_ms if self.maximum_ttl_ms and not 0 < expire_ms <= latest_ms else expire_ms
+
     def changed(self, options: Mapping[str, Any]) -> Self:
         """Return these settings with some options changed; raises ``InvalidRequest``."""
         for option in options:

@@ -28,6 +28,7 @@ from dynacache.wire.messages import (
     DELETE,
     DONE,
     FLAG_APPEND,
+    FLAG_KEEP_TTL,
     FLAG_METADATA,
     FLAG_NO_PAYLOAD,
     FLAG_PREVIOUS,
@@ -204,6 +205,8 @@ class KeyOperation(_Answered):
     def _set(self, state: State, expire_ms: int) -> bool | int:
         if self.request.flags & FLAG_APPEND:
             return self._append(state, expire_ms)
+        if self.request.flags & FLAG_KEEP_TTL and state.found:
+            expire_ms = self.namespace.kept_expiry_ms(state.expire_ms, self.group.turn.now_ms)
         self._store(state, self.request.payload_flags, self.request.payload, expire_ms)
         return True
 
@@ -240,9 +243,7 @@ class KeyOperation(_Answered):
             raise WrongType("cannot increment: the value is not a number")
         total = bounded(number + request.delta)
         if state.found and (request.ttl_on_create or not (request.ttl_ms or namespace.default_ttl_ms)):
-            latest_ms = self.group.turn.now_ms + namespace.maximum_ttl_ms
-            is_too_long = namespace.maximum_ttl_ms and not 0 < state.expire_ms <= latest_ms
-            expire_ms = latest_ms if is_too_long else state.expire_ms
+            expire_ms = namespace.kept_expiry_ms(state.expire_ms, self.group.turn.now_ms)
         self._store(state, PAYLOAD_MSGPACK, msgpack.packb(total), expire_ms)
         return total
 

@@ -57,7 +57,7 @@ def appendix(tags: Iterable[Key], fill: object, *, conditional: bool) -> list[An
     """Return the optional last fields of a SET: operation id, tags and fill token."""
     encoded = tags_field(tags)
     if fill is not None and conditional:
-        raise InvalidRequest("fill: got a condition or previous=True as well, expected neither")
+        raise InvalidRequest("fill: got a condition, previous=True or keep_ttl=True as well, expected none of them")
     if not isinstance(fill, bytes | None):
         raise InvalidRequest(f"fill: got {type(fill).__name__}, expected the token of a miss")
     if encoded is None and fill is None:
