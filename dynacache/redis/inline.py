@@ -12,6 +12,7 @@ import attrs
 
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
+from dynacache.redis import outdated
 from dynacache.redis.client import Client
 from dynacache.redis.expiring_additions import (
     EXPIRE_UNITS_MS,
@@ -25,12 +26,14 @@ from dynacache.redis.expiring_additions import (
 )
 from dynacache.redis.expiring_sets import EXPIRING_SETS, value_and_ttl_ms
 from dynacache.redis.pins import LARGE_BYTES, Pins
-from dynacache.redis.plans import Ask, Plan, Request
+from dynacache.redis.plans import Ask, Plan, Request, Script
 from dynacache.redis.read_keys import ESCAPED, GET_NAMES
-from dynacache.redis.replies import CommandError, encode
+from dynacache.redis.replies import CommandError, Encoded, encode
 from dynacache.redis.slots import Slots
 from dynacache.redis.table import lookup
+from dynacache.wire.limits import is_size_refusal
 from dynacache.wire.messages import (
+    BATCHED,
     ERROR,
     GET,
     PAYLOAD_RAW,
@@ -39,9 +42,13 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import RESULT_AT
 
+FAILURES: Final = (ERROR, BATCHED)
+"""The replies to an addition that has failed. After the second, the ``EXPIRE`` that it carries has still run."""
+
 _EXACT: Final = 1 << 63
 _SET: Final = frozenset((b"SET", b"set"))
 _HMSET: Final = frozenset((b"HMSET", b"hmset"))
+_HSET: Final = _HMSET | {b"HSET", b"hset"}
 _ADDITIONS: Final = frozenset(
     spelling
     for name in b"INCR INCRBY DECR DECRBY LPUSH RPUSH SADD HSET HMSET HINCRBY ZADD ZINCRBY".split()
@@ -157,10 +164,17 @@ class InlineCommands:
             return joined_replies(reply, partial(self._encode, words), is_transaction=self._joined.pop(slot))
         return self._encode(words, reply)
 
-    def fail_addition(self, slot: int, error: Message) -> None:
-        """Answer an addition, and the commands that it has carried, with an error."""
-        expand = partial(joined_errors, is_transaction=self._joined.pop(slot)) if slot in self._joined else None
-        self._slots.write(slot, self._encode(self._take_addition(slot), error), expand)
+    def fail_addition(self, slot: int, failure: Message) -> Script[Encoded] | None:
+        """Answer an addition whose reply is one of `FAILURES`. Or return the script that does, after an eviction."""
+        _, words = self.additions[slot]
+        expand = None
+        if failure[0] == ERROR and slot in self._joined:
+            expand = partial(joined_errors, is_transaction=self._joined.pop(slot))
+        text = self.finish_addition(slot, failure)
+        if is_size_refusal(text.decode(errors="replace")):
+            return outdated.evict_before(self.client, words, Encoded(expand(text) if expand else text))
+        self._slots.write(slot, text, expand)
+        return None
 
     def _take_addition(self, slot: int) -> Sequence[bytes]:
         key, words = self.additions.pop(slot)
@@ -189,7 +203,7 @@ class InlineCommands:
 
     def _addition(self, slot: int, words: Sequence[bytes]) -> Request | None:
         """Return the request of a write that is one request and has a short reply, or None for any other."""
-        if self.client.shared.blocked:
+        if self.client.shared.blocked or (words[0] in _HSET and outdated.is_large(self.client, words)):
             return None
         try:
             ask = plan_of(self.client, words)

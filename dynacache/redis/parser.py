@@ -1,7 +1,7 @@
 """Parses a byte stream into Redis commands: arrays of bulk strings, or inline commands as typed into telnet.
 
 The commands do not depend on how the stream was divided into reads. Memory grows only with the bytes that have
-arrived. A command that turns out larger than the limit is discarded as it arrives, and `Skipped` takes its place.
+arrived. A command that turns out larger than the limit is not held whole, but passed on in portions.
 
 Most reads hold whole commands with no CRLF inside an argument. Those are split by one call into C, and each announced
 length is then compared with the real one. Input that fails this check is parsed by position.
@@ -23,8 +23,12 @@ ARGUMENT_BYTES: Final = 128
 PROTOCOL_LIMIT_BYTES: Final = 512 * 1024 * 1024
 """As in Redis, a longer argument is malformed. Nobody waits for it to arrive."""
 
+DISCARDED: Final = bytes(USER_KEY_LIMIT_BYTES + 1)
+"""Stands for a word of an oversized command that is too long to be a key."""
+
 _KEPT_WORDS_COUNT: Final = 8
-"""The words of a skipped command among which its first key is looked for."""
+"""The words of an oversized command among which its first key and its options are looked for."""
+_PORTION_COUNT: Final = 1_024
 _SPLIT_LIMIT_COUNT: Final = 64
 """The most words of a command that is parsed by splitting."""
 _LINE_COUNTS: Final = {b"*%d" % count: 2 * count + 1 for count in range(1, _SPLIT_LIMIT_COUNT + 1)}
@@ -51,13 +55,29 @@ class _Malformed(Exception):
     """The input violates the protocol, so the start of the next command is unknown."""
 
 
-class Skipped(list[bytes]):
-    """Stands for a command that was too large. Its only word is empty, so it matches no command."""
+@attrs.define(eq=False)
+class Oversized:
+    """A command that is larger than the limit."""
 
-    def __init__(self, words: Sequence[bytes]) -> None:
-        """``words`` are those that arrived before the limit was reached."""
+    first_words: list[bytes] = attrs.field(factory=list)
+    word_count: int = 0
+    """The words that have arrived."""
+    size_bytes: int = 0
+    """The sum of their lengths."""
+    is_malformed: bool = False
+    """The stream ends within it."""
+
+
+class Portion(list[bytes]):
+    """Takes the place of some words of an oversized command. As a list it has one empty word, which is no command."""
+
+    def __init__(self, command: Oversized) -> None:
         super().__init__([b""])
-        self.first_words = [word[:USER_KEY_LIMIT_BYTES] for word in words[:_KEPT_WORDS_COUNT]]
+        self.command = command
+        self.start = command.word_count
+        """The position of its first word in the command."""
+        self.words: list[bytes] = []
+        self.is_last = False
 
 
 @attrs.define(eq=False)
@@ -79,8 +99,10 @@ class Parser:
     """The number of arguments that the incomplete command still needs."""
     pending_bytes: int = attrs.field(default=0, init=False)
     """What the incomplete command holds so far, or 0 between commands."""
-    skipped: Skipped | None = attrs.field(default=None, init=False)
-    """The incomplete command, if it is being discarded."""
+    portion: Portion | None = attrs.field(default=None, init=False)
+    """The latest words of the incomplete command, if that is oversized."""
+    _portions: list[Portion] = attrs.field(factory=list, init=False)
+    """The full portions before it that have not been returned yet."""
     _discarding_bytes: int | None = attrs.field(default=None, init=False)
     """What has yet to arrive of an argument that is being discarded, without its CRLF."""
 
@@ -103,8 +125,9 @@ class Parser:
         try:
             self._parse(data, commands)
         except _Malformed as error:
-            if self.skipped:  # it is refused and reported like one that has ended
-                commands.append(self.skipped)
+            if self.portion:  # it is refused and reported like one that has ended
+                self.portion.command.is_malformed = True
+                commands += self._end_portions(self.portion)
             self.error = f"Protocol error: {error}"
             self._arguments = []
             self.pending_bytes = 0
@@ -157,8 +180,7 @@ class Parser:
                     break
                 at = argument_end
                 if not self._missing_count:
-                    commands.append(self.skipped or self._arguments)
-                    self.skipped = None
+                    commands += self._end_portions(self.portion) if self.portion else [self._arguments]
                     self._arguments = []
                     self._arguments_bytes = 0
                     if may_split:  # the command that an earlier read began is complete
@@ -173,6 +195,8 @@ class Parser:
                 if words:
                     commands.append(words)
             at = end + 1
+        commands += self._portions
+        self._portions.clear()
         self._buffer += memoryview(data)[at:]
         self.pending_bytes = self._arguments_bytes + len(self._buffer)
 
@@ -192,7 +216,9 @@ class Parser:
         size = _parse_length(data, at, end, "bulk")
         if size < 0:
             raise _Malformed("invalid bulk length")
-        if self.skipped or self._arguments_bytes + size + ARGUMENT_BYTES > self.limit_bytes:
+        if not self.portion and self._arguments_bytes + size + ARGUMENT_BYTES > self.limit_bytes:
+            self._begin_portions()
+        if self.portion and size > USER_KEY_LIMIT_BYTES:
             self._discard_argument(size)
             return end + 1
         stop = end + 1 + size
@@ -201,18 +227,47 @@ class Parser:
             return at
         if data[stop : stop + 2] != b"\r\n":
             raise _Malformed("expected CRLF after a bulk string")
-        self._arguments.append(data[end + 1 : stop])
-        self._arguments_bytes += size + ARGUMENT_BYTES
+        if self.portion:
+            self._add_to_portion([data[end + 1 : stop]], size)
+        else:
+            self._arguments.append(data[end + 1 : stop])
+            self._arguments_bytes += size + ARGUMENT_BYTES
         self._missing_count -= 1
         return stop + 2
 
     def _discard_argument(self, size: int) -> None:
         if size > PROTOCOL_LIMIT_BYTES:
             self._refuse_length(f"bulk length: a command can have at most {self.limit_bytes} bytes")
-        self.skipped = self.skipped or Skipped(self._arguments)
+        self._add_to_portion([DISCARDED], size)
+        self._discarding_bytes = size
+
+    def _begin_portions(self) -> None:
+        """Turn the arguments so far into portions."""
+        self.portion = Portion(Oversized())
+        for at in range(0, len(self._arguments), _PORTION_COUNT):
+            words = self._arguments[at : at + _PORTION_COUNT]
+            kept = [word if len(word) <= USER_KEY_LIMIT_BYTES else DISCARDED for word in words]
+            self._add_to_portion(kept, sum(map(len, words)))
         self._arguments = []
         self._arguments_bytes = 1
-        self._discarding_bytes = size
+
+    def _add_to_portion(self, words: list[bytes], size_bytes: int) -> None:
+        assert self.portion is not None
+        command = self.portion.command
+        if len(self.portion.words) >= _PORTION_COUNT:
+            self._portions.append(self.portion)
+            self.portion = Portion(command)
+        self.portion.words += words
+        command.first_words += words[: _KEPT_WORDS_COUNT - len(command.first_words)]
+        command.word_count += len(words)
+        command.size_bytes += size_bytes
+
+    def _end_portions(self, last: Portion) -> list[Portion]:
+        last.is_last = True
+        portions = [*self._portions, last]
+        self._portions.clear()
+        self.portion = None
+        return portions
 
     def _end_discarded_argument(self, data: bytes, at: int, end: int) -> int:
         if data[at:end] != b"\r":
@@ -223,7 +278,8 @@ class Parser:
 
     def _refuse_length(self, reason: str) -> NoReturn:
         """End the stream at a command that is too large even to discard."""
-        self.skipped = self.skipped or Skipped(self._arguments)
+        if not self.portion:
+            self._begin_portions()
         raise _Malformed(f"invalid {reason}")
 
 

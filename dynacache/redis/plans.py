@@ -10,7 +10,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 import attrs
 
-from dynacache.errors import DynacacheError, LevelNotAvailable, WrongType, error_from_code
+from dynacache.errors import DynacacheError, LevelNotAvailable, TransactionTooLarge, WrongType, error_from_code
 from dynacache.events import Message
 from dynacache.redis.replies import CommandError, Encoded, Rows, encoded_slices, translated, uncertain
 from dynacache.runtime.costs import VALUE_COPIES
@@ -37,11 +37,16 @@ class Ask:
     finish: Callable[..., Any]
     """Called with one native reply per request."""
     fallback: Callable[[], Script[Any]] | None = None
-    """Runs instead if the stored type or the namespace lacks the native operation, such as ``APPEND`` on a counter."""
+    """Runs instead if the stored type or the namespace lacks the native operation, such as ``APPEND`` on a counter.
+
+    It also runs instead of a transaction that is too large for one turn.
+    """
     takes_errors: bool = False
     """``finish`` is also called if a request failed."""
     is_read: bool = False
     """Its request is a transaction that only reads, so it may be repeated."""
+    after_failure: "Callable[[CommandError], Script[Any] | None] | None" = None
+    """Given the error of a whole command, it may return a script that answers instead. Later commands do not wait."""
 
     def outcome(self, replies: Sequence[Message]) -> Any:
         """Return the reply, which may be a `CommandError`."""
@@ -69,7 +74,7 @@ class Ask:
         """Return whether an outcome calls for the fallback."""
         if self.fallback is None or type(outcome) is not CommandError:
             return False
-        return isinstance(outcome.cause, WrongType | LevelNotAvailable)
+        return isinstance(outcome.cause, WrongType | LevelNotAvailable | TransactionTooLarge)
 
     def then(self, convert: Callable[[Any], Any]) -> "Ask":
         """Return an Ask whose reply is this one's, converted."""

@@ -186,6 +186,16 @@ def uncertain(error: CommandError) -> CommandError:
     return CommandError(f"UNCERTAIN the command was applied in part: {error.text}", error.cause)
 
 
+def sum_of_replies(replies: Sequence[bytes]) -> bytes:
+    """Return the reply to a delete that has run in parts, given their encoded replies."""
+    errors = [data for data in replies if data.startswith(b"-")]
+    if not errors:
+        return b":%d\r\n" % sum(int(data.removeprefix(b":")) for data in replies)
+    if len(errors) == len(replies) and not any(data.startswith(b"-UNCERTAIN") for data in errors):
+        return errors[0]
+    return encode(uncertain(CommandError(errors[0][1:-2].decode(errors="surrogateescape"))), 2)
+
+
 def reply_too_large(limit_bytes: int) -> CommandError:
     """Return the error of a command that reads too much."""
     return CommandError(f"ERR the reply would be larger than {limit_bytes} bytes; ask for less at once")

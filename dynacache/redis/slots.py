@@ -6,7 +6,7 @@ from typing import Final
 import attrs
 
 from dynacache.redis.client import Client
-from dynacache.redis.replies import CommandError, Encoded
+from dynacache.redis.replies import CommandError
 
 _UNCERTAIN: Final = b"-UNCERTAIN "
 _TRYAGAIN: Final = b"-TRYAGAIN "
@@ -23,7 +23,7 @@ def fails_as_one_server(client: Client) -> bool:
     return bool(client.head) and client.shared.host.may_be_colocated(client.namespace)
 
 
-def inside_exec(client: Client, replies: list[Encoded]) -> list[Encoded]:
+def inside_exec(client: Client, replies: list[bytes]) -> list[bytes]:
     """Return the replies of a transaction's commands, with their errors translated as `Slots.write` does.
 
     If one is ``UNCERTAIN``, raise it as the reply of the whole transaction, which closes the connection.
@@ -31,9 +31,9 @@ def inside_exec(client: Client, replies: list[Encoded]) -> list[Encoded]:
     if not fails_as_one_server(client):
         return replies
     for reply in replies:
-        if reply.data.startswith(_UNCERTAIN):
+        if reply.startswith(_UNCERTAIN):
             raise CommandError("UNCERTAIN a command of the transaction may have been applied")
-    return [Encoded(_as_loading(reply.data)) if reply.data.startswith(_OUTAGES) else reply for reply in replies]
+    return [_as_loading(reply) if reply.startswith(_OUTAGES) else reply for reply in replies]
 
 
 def _as_loading(error: bytes) -> bytes:

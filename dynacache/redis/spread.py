@@ -13,7 +13,15 @@ from dynacache.redis.execution import in_slices, may_fit_one_turn, plan_of, tran
 from dynacache.redis.key_steps import Part, Step
 from dynacache.redis.plans import Ask, Plan, Script, Sleep, each, encoded, is_script
 from dynacache.redis.programs import SHORT_BYTES
-from dynacache.redis.replies import CommandError, Encoded, encode, reply_too_large, rows_of, translated, uncertain
+from dynacache.redis.replies import (
+    CommandError,
+    encode,
+    reply_too_large,
+    rows_of,
+    sum_of_replies,
+    translated,
+    uncertain,
+)
 from dynacache.redis.slots import inside_exec
 from dynacache.redis.table import WRITE, Command
 
@@ -26,13 +34,13 @@ _SLICED: Final = object()
 """The plan of a transaction that is too long for one turn."""
 
 
-def run_by_key(client: Client, commands: Sequence[Queued]) -> Script[list[Encoded]]:
+def run_by_key(client: Client, commands: Sequence[Queued]) -> Script[list[bytes]]:
     """Run commands so that the steps on each key are isolated."""
     rounds = yield from key_steps.by_key(commands)
     return (yield from _Run(client, commands).all_of(rounds))
 
 
-def run_in_order(client: Client, commands: Sequence[Queued]) -> Script[list[Encoded]]:
+def run_in_order(client: Client, commands: Sequence[Queued]) -> Script[list[bytes]]:
     """Run one command after the other, without isolation."""
     return _Run(client, commands).all_of(key_steps.in_order(commands))
 
@@ -49,12 +57,12 @@ class _Run:
     _size_bytes: int = 0
     _paused_bytes: int = 0
 
-    def all_of(self, rounds: Iterable[list[Step]]) -> Script[list[Encoded]]:
+    def all_of(self, rounds: Iterable[list[Step]]) -> Script[list[bytes]]:
         for steps in rounds:
             yield from self._round(steps)
         for at, by_key in self._divided.items():
             self._replies[at] = _joined(*self.commands[at], by_key)
-        return inside_exec(self.client, [Encoded(self._replies[at]) for at in range(len(self.commands))])
+        return inside_exec(self.client, [self._replies[at] for at in range(len(self.commands))])
 
     def _round(self, steps: list[Step]) -> Script[None]:
         for planned in self._batches(steps):
@@ -132,15 +140,12 @@ class _Run:
 def _joined(command: Command, words: Sequence[bytes], by_key: list[tuple[bytes, bytes]]) -> bytes:
     """Return the reply of an ``MGET`` or a delete, given those for its keys."""
     replies = [data for _, data in by_key]
-    errors = [data for data in replies if data.startswith(b"-")]
-    if command.name == "MGET":
-        values = {key: data.removeprefix(b"*1\r\n") for key, data in by_key}
-        return errors[0] if errors else b"*%d\r\n%b" % (len(replies), b"".join(map(values.__getitem__, words[1:])))
-    if not errors:
-        return encode(sum(int(data.removeprefix(b":")) for data in replies), 2)
-    if len(errors) == len(replies) and not any(data.startswith(b"-UNCERTAIN") for data in errors):
+    if command.name != "MGET":
+        return sum_of_replies(replies)
+    if errors := [data for data in replies if data.startswith(b"-")]:
         return errors[0]
-    return encode(uncertain(CommandError(errors[0][1:-2].decode(errors="surrogateescape"))), 2)
+    values = {key: data.removeprefix(b"*1\r\n") for key, data in by_key}
+    return b"*%d\r\n%b" % (len(replies), b"".join(map(values.__getitem__, words[1:])))
 
 
 def _is_too_large(outcome: Any) -> bool:

@@ -1,6 +1,7 @@
 """The limits that a node reports to operators, because libraries hide their errors (``node.admin.refusals``)."""
 
 import enum
+import re
 from typing import Final
 
 from dynacache.errors import InvalidRequest
@@ -14,7 +15,9 @@ STRONG_VALUE_LIMIT_BYTES: Final = 64 * 1024
 
 STRONG_VALUE_REMEDY: Final = "store it in a namespace that is not strong"
 KEY_REMEDY: Final = "use a shorter one, such as its hash"
+ARGUMENTS_REMEDY: Final = "send fewer keys, members or commands at once"
 BODY_REMEDY: Final = "send less at once, or raise http.body_limit_bytes"
+_ABOVE_LIMIT: Final = re.compile(r"would take \d+ bytes, expected at most")
 
 
 class Limit(enum.StrEnum):
@@ -34,6 +37,8 @@ class Limit(enum.StrEnum):
     """A value was refused for the lower limit of a strong namespace."""
     KEY_TOO_LONG = "key_too_long"
     """A request was refused for the length of a key or a channel's name."""
+    TOO_MANY_ARGUMENTS = "too_many_arguments"
+    """A Redis command or transaction was refused for the number of its arguments."""
     BODY_TOO_LARGE = "body_too_large"
     """An HTTP request was refused for the size of its body."""
 
@@ -61,6 +66,11 @@ def collection_full(size_bytes: int, limit_bytes: int, key: bytes) -> TooLarge:
     """Return the error for a write that would fit in an empty collection, but not in this one."""
     text = f"the collection would take {size_bytes} bytes, expected at most {limit_bytes}"
     return TooLarge(f"{text}; {collection_remedy(limit_bytes)}", Limit.COLLECTION_FULL, key)
+
+
+def is_size_refusal(text: str) -> bool:
+    """Return whether an error is that of `too_large` or `collection_full`. Only its text reaches a client."""
+    return _ABOVE_LIMIT.search(text) is not None
 
 
 def strong_value_too_large(size_bytes: int, key: bytes) -> TooLarge:

@@ -57,7 +57,7 @@ def test_every_protocol_reports_what_it_refuses_for_size(nodes, capsys):
             client.set("native", large)
         link("SET", "redis", "old")
         assert "raise the node's --memory" in str(link("SET", "redis", large))
-        assert link("GET", "redis") == b"old"
+        assert link("EXISTS", "redis") == 0
         link("SELECT", "locks")
         assert "not strong" in str(link("SET", "strong", bytes(70_000)))
         assert "not strong" in str(link("EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", 1, "lua", bytes(70_000)))

@@ -49,7 +49,7 @@ def counts(local):
         ["RPUSH k small", ["RPUSH", "k", LARGE]],
         [["RPUSH", "k", LARGE], "EXPIRE k 60"],
         [["HSET", "k", "f", HALF], ["HSET", "k", "f", LARGE]],
-        [["SADD", "k", *range(20_000)]],
+        [["SADD", "k", *range(10_000)]],
         ["MULTI", ["SET", "k", LARGE], "EXEC"],
         ["MULTI", ["SET", "k", HUGE], "EXEC"],
         ["MULTI", *[["SET", "k", HALF]] * 40, "EXEC"],
@@ -74,10 +74,39 @@ def test_an_oversized_message_is_reported_under_its_channel(local, message):
     assert reported(local) == [("value_too_large", "", "news")]
 
 
-@pytest.mark.parametrize("value", [LARGE, HUGE], ids=["large", "huge"])
-def test_a_refused_overwrite_leaves_the_old_value(local, value):
-    replies = local.ask(local.open(), "SET k old", ["SET", "k", value], "GET k")
-    assert replies.endswith(b"$3\r\nold\r\n")
+@pytest.mark.parametrize(
+    "commands",
+    [[["SADD", "k", *range(20_000)]], [["MGET", *range(20_000)]], ["MULTI", *["INCR k"] * 7_000, "EXEC"]],
+    ids=["SADD", "MGET", "MULTI"],
+)
+def test_too_many_arguments_are_named_as_the_cause(local, commands):
+    session = local.open()
+    local.send(session, *commands)
+    replies = local.settle(session, 10_000)
+    assert replies.count(b"-ERR too many arguments: got ") == 1
+    assert reported(local) == [("too_many_arguments", "", "")]
+    (note,) = limit_notes(merge_limits({"a": report(local)}))
+    assert "too many arguments" in note
+    assert "compress" not in note + replies.decode()
+
+
+@pytest.mark.parametrize("name", ["DEL", "unlink"])
+@pytest.mark.parametrize("tag", ["", "{t}"])
+def test_a_delete_can_have_any_number_of_keys(name, tag):
+    local = Local(value_limit_bytes=20_000)
+    keys = [f"{tag}{number}" for number in range(4_000)]
+    session = local.open()
+    local.ask(session, ["SET", name, "kept"], *(["SET", key, 1] for key in keys[::333]))
+    assert local.ask(session, [name, *keys], "DBSIZE") == b":13\r\n:1\r\n"
+    assert local.ask(session, [name, *keys, LONG]).startswith(b"-UNCERTAIN the command was applied in part: ERR a key")
+    assert local.ask(session, "MULTI", [name, *keys], "EXEC").count(b"\n-") == 2
+    assert reported(local) == [("too_many_arguments", "", "")]
+
+
+def test_a_delete_can_remove_more_than_one_turn_may_read(local):
+    keys = [f"{{t}}{number}" for number in range(20)]
+    local.ask(session := local.open(), *(["SET", key, HALF] for key in keys))
+    assert local.ask(session, ["DEL", *keys], "SET {t}0 1", "DBSIZE") == b":20\r\n+OK\r\n:1\r\n"
 
 
 def test_a_skipped_command_fails_its_transaction(local):

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.bench.load.resp import encode_command
-from dynacache.redis.parser import LINE_LIMIT_BYTES, Parser, Skipped
+from dynacache.redis.parser import LINE_LIMIT_BYTES, Parser, Portion
 
 LIMIT_BYTES = 1024 * 1024
 WORDS = st.lists(st.sampled_from([b"\r\n", b"$1", b"*1", b"a", b"\n"]), max_size=3).map(b"".join)
@@ -78,7 +78,7 @@ def test_an_announced_length_allocates_nothing(header):
 def test_an_oversized_command_that_cannot_be_skipped_stops_the_parser(data, error):
     parser = Parser(LIMIT_BYTES)
     ping, refused = parser.feed(b"PING\r\n" + data)
-    assert (ping, type(refused)) == ([b"PING"], Skipped)
+    assert (ping, type(refused)) == ([b"PING"], Portion)
     assert (parser.error, parser.feed(b"PING\r\n")) == (f"Protocol error: {error}", [])
 
 
@@ -101,5 +101,5 @@ def test_an_oversized_command_is_skipped_and_its_neighbors_arrive(words, step):
         assert parser.pending_bytes <= 3_000
     before, first, second, after = commands
     assert (list(before), list(after)) == ([b"GET", b"a"], [b"GET", b"b"])
-    assert first.first_words[:2] == second.first_words[:2] == words[:2]
+    assert first.command.first_words[:2] == second.command.first_words[:2] == words[:2]
     assert (parser.error, parser.pending_bytes) == (None, 0)

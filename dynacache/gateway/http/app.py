@@ -69,6 +69,8 @@ def respond(
         except BodyTooLarge:
             if not endpoint.public:
                 gateway.count_refusal(Limit.BODY_TOO_LARGE, key_in_url(request))
+            if endpoint.evict is not None:
+                yield from endpoint.evict(gateway, request)
             raise
         _check_body(request)
         check_access_again(gateway)  # the body may have taken long

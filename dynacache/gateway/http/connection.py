@@ -13,6 +13,7 @@ SHORT_BODY  The body of a possible shortcut, which  REPLIES. The first step if t
 REPLIES     The node's replies to native requests   IDLE after a shortcut's usual reply, or else the next step.
 BODY        The request's body                      The next step, with an error if the body is late or too large.
                                                     SENDING if it is malformed or cut short.
+SKIM        The end of a body that is too large     The next step, also if a piece is a second late.
 TURN        The next turn of the data loop          The next step.
 ROOM        Buffer memory                           The next step.
 TASK        The result of a Trio task               The next step.
@@ -23,8 +24,8 @@ STREAMING   The end of the task that writes a       IDLE, or SENDING if the task
             stream
 =========== ======================================= ==================================================================
 
-A step leads to REPLIES, BODY, TURN, ROOM or TASK. The last one gives the response, and leads to SKIP, SENDING or
-STREAMING. The connection can close in any state.
+A step leads to REPLIES, BODY, SKIM, TURN, ROOM or TASK. The last one gives the response, and leads to SKIP, SENDING
+or STREAMING. The connection can close in any state.
 """
 
 import enum
@@ -51,7 +52,7 @@ from dynacache.gateway.http.messages import Request, Response, bare_response, pi
 from dynacache.gateway.http.parser import HEAD_LIMIT_BYTES, SLICE_BYTES, Parser
 from dynacache.gateway.http.problems import BodyTooLarge, Problem, drop_frames, problem_of
 from dynacache.gateway.http.shortcuts import Started, usual_response
-from dynacache.gateway.http.steps import Room, Steps
+from dynacache.gateway.http.steps import Room, Skim, Steps
 from dynacache.security.tls.session import HANDSHAKE_BYTE
 from dynacache.server.connections import Connection
 from dynacache.server.tls_stream import HANDSHAKE_LIMIT_BYTES
@@ -66,6 +67,7 @@ class _State(enum.Enum):
     SHORT_BODY = enum.auto()
     REPLIES = enum.auto()
     BODY = enum.auto()
+    SKIM = enum.auto()
     TURN = enum.auto()
     ROOM = enum.auto()
     TASK = enum.auto()
@@ -77,6 +79,7 @@ class _State(enum.Enum):
 _IDLE: Final = _State.IDLE
 _REPLIES: Final = _State.REPLIES
 """Every shortcut passes through these two, and a global is faster to read than an enum member."""
+_READING: Final = (_State.BODY, _State.SKIM, _State.SKIP)
 
 _TURN_BYTES: Final = 64 * 1024
 """The most that a connection parses or renders in one turn."""
@@ -150,6 +153,7 @@ class HttpConnection:
         self._started_s = 0.0
         self._steps: Steps[Response] | None = None
         self._body_limit_bytes = 0
+        self._skim: Skim | None = None
         self._calls: dict[int, Call[Any]] = {}
         """The unanswered calls of the current step, by id."""
         self._outgoing: list[Message] = []
@@ -280,7 +284,7 @@ class HttpConnection:
         elif connection.output_bytes:
             self._seen_s = max(self._seen_s, connection.progress_s)
         limit_s = config.http.client_timeout_s
-        if state in (_State.SKIP, _State.SHORT_BODY):
+        if state in (_State.SKIP, _State.SKIM, _State.SHORT_BODY):
             limit_s = min(limit_s, _SKIP_S)
         elif self._server.access.tls is not None and not self._progress and self._is_shaking_hands():
             limit_s = config.network.hello_timeout_s
@@ -294,6 +298,9 @@ class HttpConnection:
             self.close()
         elif state is _State.SKIP:
             self._send_response()
+        elif state is _State.SKIM:
+            self._step()
+            self._owner.call_soon(self)
         elif state is _State.SHORT_BODY:
             assert self._request is not None
             self._route(self._request)
@@ -322,7 +329,7 @@ class HttpConnection:
         if self._state is _State.STREAMING and self._response is None:
             return self._chunk(failure_event(error)) + self._chunk(b"")
         is_write = request is not None and request.method not in (b"GET", b"HEAD")
-        may_have_applied = is_write and self._state not in (_State.BODY, _State.SHORT_BODY, _State.SKIP)
+        may_have_applied = is_write and self._state not in (*_READING, _State.SHORT_BODY)
         if isinstance(error, TlsFailed) and self.connection.tls is None:
             problem = Problem(400, "TlsFailed", f"{error}; use https://")
         elif isinstance(error, AuthenticationFailed):
@@ -471,7 +478,7 @@ class HttpConnection:
         connection = self.connection
         if not connection.open:
             return []
-        if self._state in (_State.BODY, _State.SKIP):
+        if self._state in _READING:
             self._read_body()
         elif self._state is _State.SHORT_BODY:
             self._read_short_body(now_s)
@@ -509,7 +516,7 @@ class HttpConnection:
         connection.reader.pending_bytes = (
             len(request.body) if request is not None and state in (_State.BODY, _State.TURN) else 0
         )
-        if self._unread and state in (_State.BODY, _State.SKIP):
+        if self._unread and state in _READING:
             self._owner.call_soon(self)
         self._transport.watch(connection)
         return outgoing
@@ -545,7 +552,9 @@ class HttpConnection:
             request.body.clear()
             if request.is_complete or is_broken:
                 self._send_response()
-        elif size_bytes > self._body_limit_bytes:
+        elif self._state is _State.SKIM and not self._pass_body(request):
+            self._step()
+        elif self._state is _State.BODY and size_bytes > self._body_limit_bytes:
             self._step(error=BodyTooLarge(self._body_limit_bytes))
         elif is_broken:
             self._respond(bare_response(parser.failure or 400))
@@ -553,6 +562,14 @@ class HttpConnection:
             self._step()
         elif request.version == "1.1" and request.headers.pop("expect", "").lower() == "100-continue":
             self._transport.send(self.connection, b"HTTP/1.1 100 Continue\r\n\r\n")
+
+    def _pass_body(self, request: Request) -> bool:
+        """Give what has arrived to the current `Skim`, and return whether to go on."""
+        assert self._skim is not None
+        piece = bytes(request.body)
+        request.body.clear()
+        self._progress += bool(piece)
+        return self._skim.take(piece) and not (self._parser.failure or (self._has_hung_up and not self._unread))
 
     # Running a request
 
@@ -631,6 +648,10 @@ class HttpConnection:
         if isinstance(step, int):
             self._state = _State.BODY
             self._body_limit_bytes = step
+            self._read_body()
+        elif isinstance(step, Skim):
+            self._state = _State.SKIM
+            self._skim = step
             self._read_body()
         elif isinstance(step, list):
             self._submit(step)
@@ -790,7 +811,7 @@ class HttpConnection:
             self._hold(0)
             self._request.body = bytearray()
         self._state = _IDLE
-        self._request = self._steps = self.started = None
+        self._request = self._steps = self._skim = self.started = None
         self._pieces = iter(())
 
     def _chunk(self, data: bytes) -> bytes:

@@ -93,3 +93,5 @@ class Endpoint:
     """It changes nothing, although its method is not GET."""
     rule: Rule | None = None
     """What a token needs, besides the rules of the messages that the handler sends. Without it, tokens are denied."""
+    evict: "Callable[[Gateway, Request], Steps[None]] | None" = None
+    """Evicts what a request was to replace, after its body has turned out to be too large to read."""

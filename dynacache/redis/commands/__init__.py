@@ -30,8 +30,9 @@ from dynacache.redis.commands import (
     transactions,
 )
 from dynacache.redis.execution import plan_of
-from dynacache.redis.oversized import refuse_oversized
-from dynacache.redis.parser import Skipped
+from dynacache.redis.outdated import OVERWRITES, with_eviction
+from dynacache.redis.oversized import plan_of_portion
+from dynacache.redis.parser import Portion
 from dynacache.redis.plans import Plan
 from dynacache.redis.programs import Interpreter
 from dynacache.redis.replies import CommandError, Several
@@ -76,13 +77,14 @@ def dispatch(client: Client, words: Sequence[bytes]) -> Plan:
     except CommandError as error:
         if transaction is not None:
             transaction.has_failed = True
-        if type(words) is Skipped and client.is_authenticated:
-            return refuse_oversized(client, "a command", words.first_words)
+        if type(words) is Portion and client.is_authenticated:
+            return plan_of_portion(client, words, dispatch)
         if words[0][:6].upper() in _HTTP:
             client.is_closing = True
             return Several()
         return error
-    return plan_of(client, command, words)
+    plan = plan_of(client, command, words)
+    return with_eviction(client, words, plan) if command.name in OVERWRITES else plan
 
 
 def _uses_data(command: Command) -> bool:

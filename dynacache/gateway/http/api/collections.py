@@ -28,7 +28,7 @@ from dynacache.gateway.http.api.arguments import (
     list_of,
     map_of,
 )
-from dynacache.gateway.http.api.operations import Invocation, endpoint, success_schema, success_with
+from dynacache.gateway.http.api.operations import Invocation, endpoint, remove_key, success_schema, success_with
 from dynacache.gateway.http.api.rendering import InParts
 from dynacache.gateway.http.endpoints import Endpoint
 from dynacache.gateway.http.messages import Response
@@ -63,6 +63,15 @@ def _field(parameter: inspect.Parameter) -> Field:
     return BOOLEAN if parameter.annotation is bool else _FIELDS[parameter.name]
 
 
+def _remove_fields(call: Invocation) -> Steps[object]:
+    """Remove the fields that a request sets, or the whole hash if their names were in a body that was not kept."""
+    arguments = call.arguments
+    fields = [arguments["field"]] if "field" in arguments else list(arguments.get("values", ()))
+    if not fields:
+        return remove_key(call)
+    return cast(Steps[object], Hash(cast(Any, call), arguments["key"]).remove(*fields, **call.options))
+
+
 def _route(handle: type[Handle[Any]], name: str, is_read: bool) -> Endpoint:
     method = getattr(handle, name)
     _, *parameters, options = inspect.signature(method).parameters.values()
@@ -91,7 +100,8 @@ def _route(handle: type[Handle[Any]], name: str, is_read: bool) -> Endpoint:
     summary = " ".join(method.__doc__.split()).replace("``", "`").partition(". ")[0].rstrip(".")
     summary = summary.removesuffix(", or `default`")
     response = success_schema(result=VALUE.schema, **({"found": BOOLEAN.schema} if default else {}))
-    return endpoint("POST", path, summary, perform, required, optional, response, is_read=is_read)
+    removal = _remove_fields if handle is Hash and name in ("set", "set_many") else None
+    return endpoint("POST", path, summary, perform, required, optional, response, is_read=is_read, removal=removal)
 
 
 ENDPOINTS: Final = tuple(

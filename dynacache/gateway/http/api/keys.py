@@ -32,6 +32,7 @@ from dynacache.gateway.http.api.operations import (
     endpoint,
     json_content,
     object_schema,
+    remove_key,
     success,
     success_schema,
 )
@@ -290,7 +291,15 @@ def _key_routes(path: str) -> list[Endpoint]:
         ),
         _described(
             endpoint(
-                "PUT", path, "Set a key to the request body", _put, _KEY, _SET_OPTIONS, _STORED, is_conditional=True
+                "PUT",
+                path,
+                "Set a key to the request body",
+                _put,
+                _KEY,
+                _SET_OPTIONS,
+                _STORED,
+                is_conditional=True,
+                removal=remove_key,
             ),
             requestBody={"content": any_value},
         ),
@@ -308,7 +317,15 @@ def _key_routes(path: str) -> list[Endpoint]:
 
 
 _SET: Final = endpoint(
-    "POST", "", "Set a value", _set, {**_KEY, "value": VALUE}, _SET_OPTIONS, _STORED, is_conditional=True
+    "POST",
+    "",
+    "Set a value",
+    _set,
+    {**_KEY, "value": VALUE},
+    _SET_OPTIONS,
+    _STORED,
+    is_conditional=True,
+    removal=remove_key,
 )
 
 ENDPOINTS: Final = (

@@ -1,6 +1,7 @@
 """Makes an `Endpoint` from a function, the fields of its arguments and the schema of its response."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final, TypeVar, cast
 
@@ -13,23 +14,26 @@ from dynacache.client.requests import Requests
 from dynacache.client.retries import attempt_deadline_s, settle_all
 from dynacache.datatypes.listings import Listing
 from dynacache.entropy import draw_random, monotonic_now, wall_ms_now
-from dynacache.errors import InvalidRequest
+from dynacache.errors import DynacacheError, InvalidRequest
 from dynacache.gateway.http.api.arguments import COMMON, ENCODING, Field, key_in_url, read_arguments
 from dynacache.gateway.http.api.conditions import CONDITIONS, check_conditions
 from dynacache.gateway.http.api.rendering import InParts, with_value
+from dynacache.gateway.http.api.skimming import SKIM_LIMIT_BYTES, ShortMembers
 from dynacache.gateway.http.endpoints import Endpoint, Gateway
 from dynacache.gateway.http.messages import JSON, Request, Response, json_response
-from dynacache.gateway.http.steps import Steps
+from dynacache.gateway.http.problems import Problem
+from dynacache.gateway.http.steps import Skim, Steps
 from dynacache.namespaces.names import qualify
 from dynacache.security.rules import NO_KEYS, READ, Rule
 from dynacache.wire.busy import is_busy, is_removal
 from dynacache.wire.deadlines import without_margin_ms
-from dynacache.wire.limits import Limit, key_too_long, value_remedy
+from dynacache.wire.limits import Limit, is_size_refusal, key_too_long, value_remedy
 from dynacache.wire.messages import ERROR, RESULT, USER_KEY_LIMIT_BYTES, VALUE_LIMIT_BYTES
 from dynacache.wire.requests import RESULT_AT
 
 PREFIX: Final = "/api/v1/cache"
 _KEY_ARGUMENTS: Final = ("key", "keys", "channel")
+_SKIM_TURN_BYTES: Final = 64 * 1024
 _RANDOM: Final = draw_random()
 T = TypeVar("T")
 
@@ -98,6 +102,11 @@ def _requests(base: Requests, name: str, compression: str | None, is_strong: boo
     return attrs.evolve(base, namespace=name, compressions=compressions, strong=(name,) if is_strong else ())
 
 
+def remove_key(call: Invocation) -> Steps[object]:
+    """Delete the key that a request names."""
+    return call.execute(call.requests.delete(call.arguments["key"], **call.options))
+
+
 def success(headers: Mapping[str, str] | None = None, /, **members: object) -> Response:
     """Return the response to a write."""
     return json_response({"status": "success", **members}, headers=headers)
@@ -136,35 +145,31 @@ def endpoint(
     is_read: bool = False,
     is_conditional: bool = False,
     prefix: str = PREFIX,
+    removal: Callable[[Invocation], Steps[object]] | None = None,
 ) -> Endpoint:
     """Return a route under a prefix. Only a POST has arguments in its body.
 
     ``is_conditional``: ``perform`` evaluates the conditional headers, which other routes refuse.
+    ``removal`` removes what the route overwrites, after a value has been refused for its size.
     """
     fields = {**required, **optional, **COMMON}
     if any(field.holds_values for field in fields.values()):
         fields["encoding"] = ENCODING
 
+    eviction = None if removal is None else _Eviction(fields, removal)
+
     def handle(gateway: Gateway, request: Request) -> Steps[Response]:
         check_conditions(request.headers, is_conditional=is_conditional)
         try:
-            return (yield from parse_and_perform(gateway, request))
+            result = perform((yield from _invocation(gateway, request, fields, required)))
+            return result if isinstance(result, Response) else (yield from result)
         except InvalidRequest as error:
+            if eviction is not None and (is_too_large(error) or is_size_refusal(str(error))):
+                yield from eviction.run(gateway, request)
             if not is_too_large(error):
                 raise
             gateway.count_refusal(Limit.VALUE_TOO_LARGE, key_in_url(request))
             raise InvalidRequest(f"{error}; {value_remedy(VALUE_LIMIT_BYTES)}") from None
-
-    def parse_and_perform(gateway: Gateway, request: Request) -> Steps[Response]:
-        arguments = yield from read_arguments(request, fields, required)
-        name = arguments.pop("namespace", "")
-        _check_key_lengths(gateway, name, arguments)
-        settings = gateway.node.namespaces.named(name)
-        requests = _requests(gateway.root.requests, name, settings.compression, settings.is_strong)
-        options = {"level": arguments.pop("consistency_level", None), "timeout": arguments.pop("timeout", None)}
-        is_extended = bool(arguments.pop("encoding", None))
-        result = perform(Invocation(gateway, request, requests, arguments, options, is_extended))
-        return result if isinstance(result, Response) else (yield from result)
 
     operation: dict[str, Any] = {
         "summary": summary,
@@ -186,7 +191,64 @@ def endpoint(
         ]
     if is_conditional:
         operation["parameters"] += [{"name": name, "in": "header", "schema": {"type": "string"}} for name in CONDITIONS]
-    return Endpoint(method, prefix + path, handle, operation, is_read=is_read, rule=Rule(READ, NO_KEYS))
+    evict = None if eviction is None else eviction.run_without_body
+    return Endpoint(method, prefix + path, handle, operation, is_read=is_read, rule=Rule(READ, NO_KEYS), evict=evict)
+
+
+def _invocation(
+    gateway: Gateway, request: Request, fields: Mapping[str, Field], required: Collection[str]
+) -> Steps[Invocation]:
+    """Parse a request. Raises InvalidRequest."""
+    arguments = yield from read_arguments(request, fields, required)
+    name = arguments.pop("namespace", "")
+    _check_key_lengths(gateway, name, arguments)
+    settings = gateway.node.namespaces.named(name)
+    requests = _requests(gateway.root.requests, name, settings.compression, settings.is_strong)
+    options = {"level": arguments.pop("consistency_level", None), "timeout": arguments.pop("timeout", None)}
+    is_extended = bool(arguments.pop("encoding", None))
+    return Invocation(gateway, request, requests, arguments, options, is_extended)
+
+
+@attrs.frozen
+class _Eviction:
+    """Evicts what a write was to replace, because that is outdated. A write with a condition evicts nothing."""
+
+    fields: Mapping[str, Field]
+    removal: Callable[[Invocation], Steps[object]]
+
+    def run_without_body(self, gateway: Gateway, request: Request) -> Steps[None]:
+        """Follow the refusal of a body that was too large to read. That of a POST names the key."""
+        if request.method == b"POST" and _is_unconditional(request):
+            arguments = yield from _short_arguments(request)
+            if arguments is None:
+                return
+            request.body = bytearray(arguments)
+        yield from self.run(gateway, request)
+
+    def run(self, gateway: Gateway, request: Request) -> Steps[None]:
+        """Follow the refusal of a value."""
+        if gateway.server.node is None or not _is_unconditional(request):
+            return
+        with suppress(DynacacheError, Problem):
+            call = yield from _invocation(gateway, request, self.fields, ("key",))
+            if gateway.node.namespace_admin.evicts(call.requests.namespace):
+                yield from self.removal(call)
+
+
+def _is_unconditional(request: Request) -> bool:
+    return request.headers.keys().isdisjoint(map(str.lower, CONDITIONS))
+
+
+def _short_arguments(request: Request) -> Steps[bytes | None]:
+    """Return the JSON body of a request without its long members, or None if it does not arrive whole."""
+    members = ShortMembers()
+    body, request.body = request.body, bytearray()
+    for at in range(0, len(body), _SKIM_TURN_BYTES):
+        members.take(bytes(body[at : at + _SKIM_TURN_BYTES]))
+        yield None
+    if not request.is_complete and request.length <= SKIM_LIMIT_BYTES:
+        yield Skim(members.take)
+    return members.document()
 
 
 def _check_key_lengths(gateway: Gateway, namespace: str, arguments: Mapping[str, Any]) -> None:

@@ -13,6 +13,7 @@ const LIMIT_TITLES = {
   value_too_large: "Value too large",
   strong_value_too_large: "Value too large",
   key_too_long: "Key too long",
+  too_many_arguments: "Too many arguments",
   body_too_large: "HTTP body too large",
   cross_partition: "Colocation needed",
 };
