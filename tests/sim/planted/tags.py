@@ -11,7 +11,7 @@ from dynacache.types import Level
 from dynacache.versioning import invalidation_rules
 from dynacache.versioning.collections import invalidation as collection_invalidation
 from dynacache.versioning.collections import write as collection_write
-from dynacache.versioning.collections.cells import cell_time, make_cell
+from dynacache.versioning.collections.cells import make_cell
 from dynacache.versioning.kernel import Version
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
@@ -75,8 +75,8 @@ def _latest(original: Callable[[Version], int]) -> Callable[[Version], int]:
     return lambda version: version.time
 
 
-def _any_tag(original: Callable[..., Any]) -> Callable[..., Any]:
-    return lambda cell: [(cell_time(cell), b"\0\1\0")]
+def _every_member(original: Callable[..., Any]) -> Callable[..., Any]:
+    return lambda members, names, is_dead, keeps_empty: original(members, list(members), lambda _: True, keeps_empty)
 
 
 BUGS = (
@@ -99,7 +99,7 @@ BUGS = (
     Bug(
         "any tag ends every member", "I5",
         "invalidating any tag of a collection removes all its members",
-        (Patch(collection_invalidation, "cell_dated_tags", _any_tag),),
+        (Patch(collection_invalidation, "_remove_cells", _every_member),),
         lambda: _unheard(
             [("hash.set", [b"f", 1, b"1"]), ("hash.set", [b"h", 1, b"1"])], [("hash.set", [b"g", 1, b"2"])], b"b"
         ),
