@@ -19,6 +19,7 @@ from dynacache.coordinator.read.operation import ReadOperation, ReadResult
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.read.reply import note_miss
 from dynacache.coordinator.read.sessions import follow, level_for, mark_of
+from dynacache.coordinator.request.forward import keep_waiting
 from dynacache.coordinator.request.parse import Request
 from dynacache.datatypes.collections import inspect
 from dynacache.datatypes.emptiness import is_emptied
@@ -27,7 +28,7 @@ from dynacache.datatypes.members import Call, NotYet
 from dynacache.datatypes.operations import OPERATIONS, Operation
 from dynacache.datatypes.reading import read
 from dynacache.datatypes.sorted_views import SORTING_TIMED_OUT
-from dynacache.errors import DynacacheError, NotEnoughReplicas, TimedOut
+from dynacache.errors import DynacacheError, NotEnoughReplicas, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.costs import LISTING_COPIES
 from dynacache.runtime.jobs import Deadline, Job, Jobs, Pause
@@ -128,12 +129,17 @@ class CollectionReader:
     def _reply_when_sorted(
         self, connection: ConnectionId, request: Request, record: bytes | None, is_miss: bool
     ) -> Job[None]:
+        """Wait for the sorted view as long as the caller does. One that has set no timeout gets the longest."""
+        timeout_ms = request.timeout_ms
+        if not request.names_timeout:
+            timeout_ms = self.settings.longest_timeout_ms
+            keep_waiting(self.turn, connection, request.rid)
         deadline = None
         while True:
             self.jobs.in_flight.require_room()
             is_making_room = not self.jobs.workspace.has_room()  # that time does not count as sorting
             if deadline is None or is_making_room:
-                deadline = Deadline(self.turn.now_s + request.timeout_ms / 1000, TimedOut, SORTING_TIMED_OUT)
+                deadline = Deadline(self.turn.now_s + timeout_ms / 1000, Overloaded, SORTING_TIMED_OUT)
             yield Pause(deadline=deadline)
             if self._try_reply(connection, request, record, is_miss):
                 return

@@ -97,6 +97,8 @@ class Request:
     """An increment sets the TTL only if it creates the key."""
     names_ttl: bool = False
     """The client gave the TTL. Otherwise ``ttl_ms`` comes from the namespace."""
+    names_timeout: bool = False
+    """The client gave the timeout. Otherwise ``timeout_ms`` is the default, and the client waits for any reply."""
     then_touch: bool = False
     """The TTL is set even if the addition fails because of what the key holds."""
     entry: bytes = b""
@@ -143,7 +145,9 @@ def parse(
     if operation == CALL:
         fields["arguments"] = OPERATIONS[fields["call"]].check(fields["arguments"])
     level = fields.pop("level", 0) or default_level
-    timeout_ms = fields.pop("timeout_ms", 0) or default_timeout_ms
+    timeout_ms = fields.pop("timeout_ms", 0)
+    fields["names_timeout"] = timeout_ms != 0
+    timeout_ms = timeout_ms or default_timeout_ms
     if timeout_ms > longest_timeout_ms:
         raise InvalidRequest(f"timeout_ms: got {timeout_ms}, expected at most {longest_timeout_ms}")
     if "part" in fields:

@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 
 from dynacache.datatypes.listings import Listing
 from dynacache.errors import InvalidRequest, WrongType
+from dynacache.features import PARTIAL_READS
 from dynacache.redis import native
 from dynacache.redis.arguments import (
     at_least,
@@ -22,7 +23,6 @@ from dynacache.redis.commands.bulk import call_in_parts
 from dynacache.redis.commands.common import POLLED, SEVERAL_KEYS, MultiPop, hand_over, parse_multi_pop
 from dynacache.redis.execution import in_one_step
 from dynacache.redis.mapping import element_bytes, stored_element
-from dynacache.redis.native import PARTIAL_READS
 from dynacache.redis.plans import Ask, Plan, Script, converted, each, gather, run
 from dynacache.redis.replies import NULL_ARRAY, OK, CommandError, Encoded, Reply, encode, in_rows
 from dynacache.redis.table import ADDS, BLOCKS, KEYS_BEFORE_TIMEOUT, NO_KEYS, POPS, READ, TWO_KEYS, WRITE, Group

@@ -6,11 +6,11 @@ from typing import Any, Final, NamedTuple
 
 from dynacache.datatypes.listings import Listing
 from dynacache.datatypes.operations import CURSOR_LIMIT
+from dynacache.features import PARTIAL_READS
 from dynacache.redis import native
 from dynacache.redis.client import Caller
 from dynacache.redis.commands.bulk import LISTED_BYTES, content_bytes
 from dynacache.redis.commands.scans import parse_options
-from dynacache.redis.native import PARTIAL_READS
 from dynacache.redis.plans import Ask, Cost, Plan, Script
 from dynacache.redis.replies import SLICE_COUNT, Reply, in_rows, slices_of
 from dynacache.wire.patterns import compile_pattern, match_cost
