@@ -90,6 +90,10 @@ class BitCounts:
         for block in self._blocks[index + 1 :]:
             yield from block.numbers
 
+    def last(self) -> int | None:
+        """Return the number of the last non-empty chunk, or None."""
+        return self._blocks[-1].numbers[-1] if self._blocks else None
+
     def first_not_full(self, start: int) -> int:
         """Return the first chunk from ``start`` that is missing or has a clear bit."""
         for block in self._blocks[max(bisect_right(self._firsts, start) - 1, 0) :]:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from pyroaring import BitMap
 
-from dynacache.datatypes.bit_chunks import CHUNK_BITS, OFFSET_LIMIT, inverted, pack_bits, unpack_bits
+from dynacache.datatypes.bit_chunks import CHUNK_BITS, OFFSET_LIMIT, inverted, pack_bits, plain_bits, unpack_bits
 from dynacache.datatypes.bit_counts import BY_NUMBER
 from dynacache.datatypes.bit_layers import applied, bits_of, is_plain, is_settled, rewritten
 from dynacache.datatypes.members import Call, MemberChange, Members, Outcome, removed
@@ -20,6 +20,8 @@ from dynacache.versioning.collections.cells import Cells, cell_payload
 
 POSITIONS_LIMIT: Final = 1 << 20
 """The maximum number of offsets in one reply. A bitmap of a few megabytes can have billions of set bits."""
+WINDOW_LIMIT_BYTES: Final = 64 * 1024
+_CHUNK_BYTES: Final = CHUNK_BITS // 8
 
 
 def set_bit(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
@@ -101,6 +103,25 @@ def list_chunks(members: Members, arguments: Sequence[Any], call: Call) -> Outco
     packed, _ = members.part(None, len(members))
     chunks = [(int.from_bytes(name, "big"), chunk_of(packed[name])) for name in sorted(packed)]
     return Outcome([part for chunk in chunks if chunk[1] for part in chunk])
+
+
+def get_window(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
+    """Return the number of bytes up to the last set bit, and up to `count` of them from `start`.
+
+    A negative `start` counts from the end. The lowest bit of a byte comes first.
+    """
+    start, count = arguments
+    last = members.kept(BY_NUMBER).last()
+    length = 0 if last is None else (last * CHUNK_BITS + _bits(members, _name(last)).max()) // 8 + 1
+    if start < 0:
+        start = max(start + length, 0)
+    stop = min(start + count, length)
+    if start >= stop:
+        return Outcome([length, b""])
+    first, skipped = divmod(start, _CHUNK_BYTES)
+    numbers = range(first, (stop - 1) // _CHUNK_BYTES + 1)
+    chunks = b"".join([plain_bits(pack_bits(_bits(members, _name(number)))) for number in numbers])
+    return Outcome([length, chunks[skipped : skipped + stop - start]])
 
 
 def merge_in(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:

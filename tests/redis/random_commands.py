@@ -99,6 +99,7 @@ ZRANGEBYLEX|ZREVRANGEBYLEX <lex> <lexbound> <lexbound> [LIMIT <count> <count>]
 ZRANGE <lex> <lexbound> <lexbound> BYLEX [REV]
 SETBIT <bits> <offset> 0|1; GETBIT <bitsource> <offset>; BITCOUNT <bitsource> [<bitindex> <bitindex> [BIT|BYTE]]
 BITPOS <bits> 0|1 [<bitindex> [<bitindex> [BIT|BYTE]]]; BITPOS missing 0|1; GETRANGE <bits> 0 -1; STRLEN|TYPE <bits>
+GETRANGE <bits> <bitindex> <bitindex>
 BITOP AND|OR|XOR|NOT bitresult <bitsource> [<bitsource>]; GET bitresult; BITFIELD_RO <bitsource> GET <fieldtype> #1
 BITFIELD bitstring [OVERFLOW WRAP|SAT|FAIL] SET|INCRBY <fieldtype> <offset> <int> [GET <fieldtype> <offset>]
 PFADD <sketch> <member> [<member>]; PFCOUNT <sketch> [<sketch>]

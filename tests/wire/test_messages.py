@@ -118,5 +118,5 @@ def test_flags_are_single_bits() -> None:
     assert flags.pop("FLAG_COUNT") == flags["FLAG_LENGTH"]  # of SCAN and GET
     # Coordinators use bits 8 to 15 for their own reads.
     assert (flags.pop("FLAG_UNCOUNTED"), flags.pop("FLAG_STATES")) == (1 << 16, 1 << 17)
-    assert flags.pop("FLAG_KEEP_TTL") == 1 << 18
+    assert flags.pop("FLAG_KEEP_TTL") == flags.pop("FLAG_RAW_PART") == 1 << 18  # of SET and GET
     assert sorted(flags.values()) == [1 << position for position in range(len(flags))]

@@ -72,14 +72,18 @@ class FieldOperation:
         """The length of the shortest string that contains the field."""
         return (self.offset + self.width + 7) // 8
 
+    def read(self, value: bytes | bytearray) -> int:
+        """Return the field's number in a string."""
+        number = read_bits(value, self.offset, self.width)
+        is_negative = self.is_signed and number >> self.width - 1
+        return number - (1 << self.width) if is_negative else number
+
     def apply(self, value: bytearray) -> int | None:
         """Run the operation on a string, which must be long enough for a write. Return its reply."""
         modulus = 1 << self.width
         minimum = -modulus // 2 if self.is_signed else 0
         maximum = minimum + modulus - 1
-        old = read_bits(value, self.offset, self.width)
-        if old > maximum:  # two's complement
-            old -= modulus
+        old = self.read(value)
         if not self.writes:
             return old
         new = self._unbounded_result(old)

@@ -12,14 +12,17 @@ from dynacache.redis.client import Caller, Client
 from dynacache.redis.commands.bit_fields import FieldOperation, bit_offset, ones, parse_operations, read_bits
 from dynacache.redis.commands.bulk import mapped
 from dynacache.redis.commands.common import SEVERAL_KEYS, overwrite, string_cost, string_length
-from dynacache.redis.commands.strings import fetch_string, read
-from dynacache.redis.plans import Ask, Script, run
+from dynacache.redis.commands.substrings import substring
+from dynacache.redis.commands.whole_strings import fetch_string, read
+from dynacache.redis.plans import Ask, Plan, Script, run
 from dynacache.redis.replies import CommandError
 from dynacache.redis.table import READ, WRITE, Group, KeyRange
 
 command = Group("Bitmaps")
 
 _SPAN_BITS: Final = 8 * 64 * 1024
+_FEW_FIELDS: Final = 1_024
+"""More fields than this are read over several turns."""
 _OPERATORS: Final[dict[bytes, Callable[[int, int], int]]] = {
     b"AND": operator.and_,
     b"OR": operator.or_,
@@ -32,14 +35,24 @@ def _spans(start: int, stop: int) -> list[tuple[int, int]]:
     return [(offset, min(_SPAN_BITS, stop - offset)) for offset in range(start, stop, _SPAN_BITS)]
 
 
-def _with_string_fallback(client: Caller, key: bytes, ask: Ask, compute: Callable[[bytes], int]) -> Ask:
-    """Make a native read of a bitmap ``compute`` its result from the value if the key is a string."""
-
-    def read_string() -> Script[int]:
-        return run(read(client, key).then(lambda value: compute(value or b"")))
-
-    ask.fallback = read_string
+def _or_of_string(ask: Ask, of_string: Callable[[], Ask]) -> Ask:
+    """Give a native read of a bitmap the read that replaces it if the key is a string."""
+    ask.fallback = lambda: run(of_string())
     return ask
+
+
+def _count_bits(value: bytes, start: int, stop: int) -> int:
+    return sum(read_bits(value, offset, width).bit_count() for offset, width in _spans(start, stop))
+
+
+def _count_in_string(client: Caller, key: bytes, start: int, stop: int) -> Ask:
+    """Count the set bits of a string in [start, stop), and read only their bytes."""
+    first_byte, skipped = divmod(start, 8)
+
+    def count(part: bytes) -> int:
+        return _count_bits(part, skipped, min(stop - 8 * first_byte, 8 * len(part)))
+
+    return substring(client, key, first_byte, (stop + 7) // 8).then(count)
 
 
 @command("SETBIT", 4, WRITE, note="On a string, it rewrites the whole value.")
@@ -64,7 +77,7 @@ def _getbit(client: Caller, key: bytes, offset: bytes) -> Ask:
     position = bit_offset(offset)
     key = client.key(key)
     ask = native.call(key, "bitmap.get", position)
-    return _with_string_fallback(client, key, ask, lambda value: read_bits(value, position, width=1))
+    return _or_of_string(ask, lambda: _count_in_string(client, key, position, position + 1))
 
 
 @attrs.frozen
@@ -89,6 +102,11 @@ class _Range:
         """Whether the bounds depend on the length of the value."""
         return self.first < 0 or self.last < -1
 
+    @property
+    def tail_start(self) -> int:
+        """The negative index of a byte from which on the range is the same as in the whole value, or else 0."""
+        return self.first * self.unit_bits // 8 if max(self.first, self.last) < 0 else 0
+
     def bits(self, length_bits: int) -> tuple[int, int]:
         """Return the first bit and the one after the last, in a value of this length."""
         length = length_bits // self.unit_bits
@@ -108,16 +126,16 @@ def _bitcount(client: Caller, key: bytes, *rest: bytes) -> Ask:
     bounds = _Range.parse(*rest)
     key = client.key(key)
 
-    def count_in_string(value: bytes | None) -> int:
-        if value is None or bounds.last < bounds.first < 0:
+    def count_in_tail(tail: bytes) -> int:
+        if bounds.last < bounds.first < 0:
             return 0
-        start, stop = bounds.bits(8 * len(value))
-        return sum(read_bits(value, offset, width).bit_count() for offset, width in _spans(start, stop))
+        return _count_bits(tail, *bounds.bits(8 * len(tail)))
 
     if bounds.needs_length:
-        return read(client, key).then(count_in_string)
-    ask = native.call(key, "bitmap.count", *bounds.bits(INTEGER_MAX))
-    return _with_string_fallback(client, key, ask, count_in_string)
+        return substring(client, key, bounds.tail_start, None).then(count_in_tail)
+    start, stop = bounds.bits(INTEGER_MAX)
+    ask = native.call(key, "bitmap.count", start, stop)
+    return _or_of_string(ask, lambda: _count_in_string(client, key, start, stop))
 
 
 @command("BITPOS", -3, READ)
@@ -142,7 +160,7 @@ def _bitpos(client: Caller, key: bytes, bit: bytes, *rest: bytes) -> Ask:
         return position
 
     ask = native.call(key, "bitmap.find", bool(wanted_bit), start).then(to_reply)
-    return _with_string_fallback(client, key, ask, find_in_string)
+    return _or_of_string(ask, lambda: read(client, key).then(find_in_string))
 
 
 def _find_bit(value: bytes | None, bit: int, bounds: _Range, *, has_end: bool) -> int:
@@ -189,12 +207,23 @@ def _bitop(client: Caller, name: bytes, target: bytes, *keys: bytes) -> Script[i
 
 @command("BITFIELD", -2, WRITE, may_write=True, note="Rewrites the whole value, as a string.")
 @command("BITFIELD_RO", -2, READ, may_write=False)
-def _bitfield(client: Caller, key: bytes, *arguments: bytes, may_write: bool) -> Script[list[int | None]]:
+def _bitfield(client: Caller, key: bytes, *arguments: bytes, may_write: bool) -> Plan:
     operations = parse_operations(arguments)
     key = client.key(key)
-    if not may_write and any(operation.writes for operation in operations):
+    writes = any(operation.writes for operation in operations)
+    if writes and not may_write:
         raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")
-    return _apply_to_string(client, key, operations)
+    if may_write or len(operations) > _FEW_FIELDS:
+        return _apply_to_string(client, key, operations)
+    return _read_fields(client, key, operations)
+
+
+def _read_fields(client: Caller, key: bytes, operations: Sequence[FieldOperation]) -> Ask:
+    """Read only the bytes from the first field to the last."""
+    start = min((operation.offset // 8 for operation in operations), default=0)
+    stop = max((operation.end_bytes for operation in operations), default=0)
+    shifted = [attrs.evolve(operation, offset=operation.offset - 8 * start) for operation in operations]
+    return substring(client, key, start, stop).then(lambda part: [operation.read(part) for operation in shifted])
 
 
 def _apply_to_string(client: Caller, key: bytes, operations: Sequence[FieldOperation]) -> Script[list[int | None]]:

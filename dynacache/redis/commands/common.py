@@ -11,11 +11,17 @@ from dynacache.redis.plans import Ask, Cost, Script
 from dynacache.redis.replies import CommandError, reply_too_large
 from dynacache.runtime.costs import REWRITTEN_VALUE_COPIES
 from dynacache.wire.limits import Limit, TooLarge, value_remedy
-from dynacache.wire.messages import PAYLOAD_RAW
+from dynacache.wire.messages import FLAG_NO_PAYLOAD, GET, PAYLOAD_RAW, VALUE
+from dynacache.wire.requests import build
 
 # Notes for the manual's table of commands.
 SEVERAL_KEYS: Final = "Atomic if its keys [share a partition](../guides/redis.md#transactions)."
 POLLED: Final = "Sees a push through another node within 50 ms."
+
+
+def exists(key: bytes) -> Ask:
+    """Read whether a key of any type exists."""
+    return Ask([build(GET, key=key, flags=FLAG_NO_PAYLOAD)], lambda reply: reply[0] == VALUE)
 
 
 def overwrite(client: Caller, key: bytes, entry: Entry, payload: bytes, *, payload_flags: int = PAYLOAD_RAW) -> Ask:

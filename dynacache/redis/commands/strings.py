@@ -2,23 +2,23 @@
 
 import math
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 import msgpack
 
-from dynacache.datatypes.bit_chunks import CHUNK_BITS, plain_bits, unpack_bits
-from dynacache.datatypes.operations import BITMAP
 from dynacache.events import Message
 from dynacache.namespaces.settings import NEVER_MS
 from dynacache.redis import native
 from dynacache.redis.arguments import INTEGER_MAX, double, integer, pairs, syntax_error
 from dynacache.redis.client import Caller
-from dynacache.redis.commands.common import SEVERAL_KEYS, overwrite, string_cost, string_length
+from dynacache.redis.commands.common import SEVERAL_KEYS, exists, overwrite, string_cost
 from dynacache.redis.commands.expiry import ttl_ms_of
+from dynacache.redis.commands.substrings import length, substring
+from dynacache.redis.commands.whole_strings import fetch_string, read
 from dynacache.redis.mapping import number_text
 from dynacache.redis.native import Entry
-from dynacache.redis.plans import Ask, Cost, Plan, Script, each, gather, or_none, run
-from dynacache.redis.replies import OK, CommandError, Reply, slices_of
+from dynacache.redis.plans import Ask, Plan, Script, each, gather, or_none, run
+from dynacache.redis.replies import OK, CommandError, Reply
 from dynacache.redis.table import ALL_KEYS, READ, WRITE, Group, KeyRange
 from dynacache.types import WriteCondition
 from dynacache.wire.messages import FLAG_APPEND, FLAG_METADATA, FLAG_PREVIOUS, PAYLOAD_MSGPACK
@@ -28,61 +28,7 @@ command = Group("Strings")
 FLOATS: Final = "Adds 64-bit floats, so `0.1` and `0.2` make `0.30000000000000004`."
 _EXPIRIES: Final = (b"EX", b"PX", b"EXAT", b"PXAT")
 _KEYS_AND_VALUES: Final = KeyRange(first=1, last=-1, step=2)
-_REVERSED_BITS: Final = bytes(int(f"{byte:08b}"[::-1], 2) for byte in range(256))
-"""A table that reverses the bits of each byte, because Redis counts them from the most significant."""
 _NOT_FINITE: Final = "ERR increment would produce NaN or Infinity"
-
-
-def fetch_string(client: Caller, key: bytes) -> Script[tuple[Entry, bytes | None]]:
-    """Read a key's `Entry` and its value. The value of a bitmap is its bytes up to the last set bit."""
-    entry: Entry = yield native.fetch(key, with_value=True)
-    if entry.type_code == BITMAP:
-        value = yield from _bitmap_as_string(client, key)
-    else:
-        value = entry.string()
-        yield Cost(size_bytes=min(string_length(value), client.reply_limit_bytes))
-    return entry, value
-
-
-def _bitmap_as_string(client: Caller, key: bytes) -> Script[bytes | None]:
-    chunks = yield native.call(key, "bitmap.chunks")
-    if not chunks:
-        return None
-    length = _bitmap_length(chunks)
-    yield string_cost(client, key, length, copies=4)
-    pieces = []
-    end = 0
-    for part in slices_of(chunks, width=2):
-        yield Cost(items=4 * len(part))
-        for number, payload in zip(part[::2], part[1::2], strict=True):
-            start = number * CHUNK_BITS // 8
-            gap = bytes(start - end)
-            chunk = plain_bits(payload).translate(_REVERSED_BITS)
-            pieces.append(gap)
-            pieces.append(chunk[: length - start])
-            end = start + CHUNK_BITS // 8
-    return b"".join(pieces)
-
-
-def _bitmap_length(chunks: Sequence[Any]) -> int:
-    """Return the length in bytes of a bitmap that is given as ``[chunk number, payload, ...]``."""
-    if not chunks:
-        return 0
-    number, payload = chunks[-2:]
-    last_set_bit = int(number * CHUNK_BITS + unpack_bits(payload).max())
-    return last_set_bit // 8 + 1
-
-
-def read(client: Caller, key: bytes) -> Ask:
-    """Read a string, or a bitmap as a string."""
-
-    def read_any_type() -> Script[bytes | None]:
-        _entry, value = yield from fetch_string(client, key)
-        return value
-
-    ask = native.get(key)
-    ask.fallback = read_any_type
-    return ask
 
 
 @command("GET", 2, READ)
@@ -98,28 +44,24 @@ def _mget(client: Caller, *keys: bytes) -> Ask:
 
 @command("STRLEN", 2, READ)
 def _strlen(client: Caller, key: bytes) -> Ask:
-    key = client.key(key)
-
-    def measure_bitmap() -> Script[int]:
-        return run(native.call(key, "bitmap.chunks").then(_bitmap_length))
-
-    ask = native.get(key).then(string_length)
-    ask.fallback = measure_bitmap
-    return ask
+    return length(client, client.key(key))
 
 
 @command("GETRANGE SUBSTR", 4, READ)
 def _getrange(client: Caller, key: bytes, start: bytes, end: bytes) -> Ask:
     first = integer(start)
     last = integer(end)
+    key = client.key(key)
+    if last < first < 0:
+        return substring(client, key, 0, 0)
+    if last >= 0:
+        return substring(client, key, first, last + 1)
 
-    def substring(value: bytes | None) -> bytes:
-        if value is None or last < first < 0:
-            return b""
-        last_index = last if last >= 0 else max(last + len(value), 0)
-        return value[first : last_index + 1]
+    def cut_end(tail: bytes) -> bytes:
+        least_count = 1 if first <= 0 else 0  # an end before the string means its first byte
+        return tail[: max(len(tail) + last + 1, least_count)]
 
-    return read(client, client.key(key)).then(substring)
+    return substring(client, key, first, None).then(cut_end)
 
 
 def _parse_options(
@@ -243,8 +185,8 @@ def _mset(client: Caller, *arguments: bytes) -> Ask:
 @command("MSETNX", -3, WRITE, keys=_KEYS_AND_VALUES, note=SEVERAL_KEYS)
 def _msetnx(client: Caller, *arguments: bytes) -> Script[int]:
     values = {client.key(key): value for key, value in pairs("msetnx", arguments)}
-    entries: list[Entry] = yield gather([native.fetch(key) for key in values])
-    if any(entry.found for entry in entries):
+    are_found: list[bool] = yield gather([exists(key) for key in values])
+    if any(are_found):
         return 0
     outcomes = yield each([_create(key, value) for key, value in values.items()])
     created = {key: version for key, version in zip(values, outcomes, strict=True) if type(version) is bytes}
