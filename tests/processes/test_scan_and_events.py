@@ -177,6 +177,9 @@ def test_the_asynchronous_client_scans_and_listens(servers: list[str], backend: 
             team = client.namespace(backend)
             await team.set("a:other", 1)
             assert [key async for key in team.scan(level="quorum")] == [b"a:other"]
+            await team.set_of("members").add(*range(300))
+            assert sorted([each async for each in team.set_of("members").scan(count=50)]) == list(range(300))
+            await team.delete("members")
             async with team.subscribe() as events:
                 await team.set("b", 1)
                 event = await anext(events)
