@@ -9,12 +9,12 @@ from typing import Final
 
 from dynacache.datatypes.bitmaps import WINDOW_LIMIT_BYTES
 from dynacache.events import Message
+from dynacache.features import PARTIAL_READS
 from dynacache.redis import native
 from dynacache.redis.client import Caller
 from dynacache.redis.commands.common import string_length
 from dynacache.redis.commands.whole_strings import REVERSED_BITS, bitmap_length, read
 from dynacache.redis.mapping import value_bytes
-from dynacache.redis.native import PARTIAL_READS
 from dynacache.redis.plans import Ask, Script, run
 from dynacache.wire.messages import FLAG_LENGTH, FLAG_RAW_PART, GET, MISS, NUMBER, PAYLOAD_RAW
 from dynacache.wire.requests import build
