@@ -72,13 +72,9 @@ _MERGING_AFTER_READ: Final = frozenset(
         "LPUSHX",
         "RPUSHX",
         "SMOVE",
-        "LMOVE",
-        "RPOPLPUSH",
-        "BLMOVE",
-        "BRPOPLPUSH",
     )
 )
-"""Commands that read before they change a TTL or a collection. A stale read does them no more harm than a pop."""
+"""Commands that read before they change a TTL or a collection. What they write merges, even after a stale read."""
 _RUN_NAMES: Final = frozenset(
     ["INCR", "INCRBY", "DECR", "DECRBY", "LPUSH", "RPUSH", "SADD", "HSET", "HMSET", "ZADD", "SETBIT"]
 )
@@ -425,10 +421,13 @@ def is_read_only_program(language: str, body: Any) -> bool:
     try:
         _, _, sent, *_ = body
         one_per_name = {words[0]: words for words in sent}
-        commands = map(lookup, one_per_name.values())
-        return all(READ in command.flags or command.name in _HARMLESS_NAMES for command in commands)
+        return all(_changes_nothing(lookup(words)) for words in one_per_name.values())
     except (AttributeError, CommandError, LookupError, TypeError, ValueError):
         return False
+
+
+def _changes_nothing(command: Command) -> bool:
+    return READ in command.flags or command.name in _HARMLESS_NAMES
 
 
 @attrs.define(eq=False)
@@ -468,6 +467,8 @@ class Interpreter:
         is_alone = watched is None and len(commands) == 1 and not is_sliced
         watched = watched or ()
         scope.let_lone_owner_read(False)
+        if all(_changes_nothing(command) for command, _ in commands):
+            scope.expect_only_reads()
         versions = [scope.version(key) for key, _ in watched]
         if any(version is None for _, version in watched):
             return [versions, []]

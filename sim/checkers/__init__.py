@@ -50,6 +50,7 @@ from . import (
     i38_oldest_ghosts,
     i39_renewals,
     i40_local_reads,
+    i41_one_winner,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -97,6 +98,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I38": i38_oldest_ghosts.check,
     "I39": i39_renewals.check,
     "I40": i40_local_reads.check,
+    "I41": i41_one_winner.check,
 }
 """Invariant to its checker."""
 

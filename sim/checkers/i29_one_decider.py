@@ -1,6 +1,6 @@
-"""I29: under one fault, no pop or sum is repeated, and a race of conditional writes has one winner.
+"""I29: under one fault, no two increments return the same sum. I41 covers the writes on which owners vote.
 
-It applies to the calls of ``workload.single_faults``, whose queues, counters and contested keys are never deleted.
+It applies to the calls of ``workload.single_faults``, whose contested counters are never deleted.
 Two calls must not have the same result if any of these holds:
 
 - Each ran on a healthy cluster, or under one fault outside its window. One node has then decided both.
@@ -14,7 +14,6 @@ from ..recording.history import OperationKind, OperationRecord, Outcome
 from ..workload.single_faults import CONTESTED
 from .case import Case
 from .exemptions import Exemption, exempt
-from .i27_restarts import unique_results
 from .incidents import CUT_OFF, WINDOWS_S
 from .ordering import is_earlier, named
 
@@ -37,9 +36,7 @@ def check(evidence: Evidence) -> list[Violation]:
 
 
 def _results(call: OperationRecord) -> list[object]:
-    if call.kind is OperationKind.SET_IF_ABSENT:
-        return [True] if call.result else []
-    return unique_results(call)
+    return [call.result] if call.kind is OperationKind.INCREMENT else []
 
 
 def _is_excused(case: Case, first: OperationRecord, second: OperationRecord) -> bool:

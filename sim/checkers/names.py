@@ -31,7 +31,7 @@ NAMES: Final = {
     "I26": "Redis commands lose no job",
     "I27": "planned restarts fail no call",
     "I28": "scripts finish and run once",
-    "I29": "a race has one winner",
+    "I29": "one fault repeats no sum",
     "I30": "late writes undo nothing",
     "I31": "eviction brings no old value back",
     "I32": "a busy refusal is never applied",
@@ -43,6 +43,7 @@ NAMES: Final = {
     "I38": "the oldest ghosts are forgotten",
     "I39": "the later TTL survives healing",
     "I40": "every zone sees each write",
+    "I41": "a race has one winner",
     "P10": "no node raises an exception",
 }
 

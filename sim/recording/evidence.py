@@ -321,6 +321,8 @@ class Evidence:
     """Each node that has started a request that it had refused as busy, and that request."""
     races: tuple[Race, ...] = attrs.field(default=(), kw_only=True)
     store_events: tuple[StoreEvent, ...] = ()
+    replaced_events: tuple[StoreEvent, ...] = ()
+    """The real changes for which ``store_events`` has supposed ones."""
     snapshots: dict[str, NodeSnapshot] = attrs.field(factory=dict)
     """The nodes that run at the end, by id."""
     gauges: tuple[Gauge, ...] = ()

@@ -120,6 +120,8 @@ class StoreEvent:
     """The mechanism that made this merge. None for the replication of a write, and for every other cause."""
     source: str = ""
     """The node from which that mechanism had the record, if there was only one, or `DISK`."""
+    is_supposed: bool = False
+    """It is about a proposal, which is recorded as if its coordinator had stored it first."""
 
 
 @attrs.frozen

@@ -32,6 +32,7 @@ from ..workload import (
     collection_calls,
     consensus,
     counter_ttls,
+    decided_races,
     full_restarts,
     hot_keys,
     http,
@@ -170,6 +171,7 @@ def scenario_of(options: Options) -> Scenario:
     schedule = renewed_ttls.with_partition(options, draws, faults)
     operations += ttls_in_faults.draw(options, draws, schedule)
     operations += carried_ttls.draw(options, draws, schedule)
+    operations += decided_races.draw(options, draws, schedule)
     if options.production:
         operations = list(map(production.without_receipt, operations))
     operations.sort(key=lambda each: each.at_s)

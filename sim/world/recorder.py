@@ -45,6 +45,7 @@ class Recorder:
     heap: Heap
     sequence: int = 0
     store_events: list[StoreEvent] = attrs.field(factory=list)
+    replaced_events: list[StoreEvent] = attrs.field(factory=list)
     key_hints: list[KeyHint] = attrs.field(factory=list)
     repair_writes: dict[tuple[str, int, int], Repair] = attrs.field(factory=dict)
     """The WRITE messages of repairs, by sender, request id and clock."""

@@ -484,6 +484,7 @@ class World:
             started_refusals=tuple(recorder.started_refusals),
             races=tuple(self.races),
             store_events=tuple(recorder.store_events),
+            replaced_events=tuple(recorder.replaced_events),
             snapshots=snapshots,
             witnessed=self.witnessed(),
             without_context=dict(recorder.without_context),

@@ -127,7 +127,7 @@ def test_the_scripts_of_a_transaction_find_their_keys_in_one_run(cluster):
     interpreter.run = lambda *arguments, **options: runs.append(None) or run(*arguments, **options)
     reply = answer(cluster, send(cluster, "n1", [TRANSACT, [qualify("1", b"next")], LANGUAGE, program, ""]))
     assert reply.result[0] == [b":1\r\n"] * 40
-    assert len(runs) == 2 * 40
+    assert len(runs) == 1 + 2 * 40, "the first attempt ends when it meets the absent counter"
 
 
 def test_a_lagging_coordinator_lists_what_it_has_missed(cluster, monkeypatch):

@@ -18,8 +18,8 @@ from dynacache.coordinator.read.flags import FLAG_CREATE, FLAG_EXTEND
 from dynacache.coordinator.read.operation import ReadOperation, ReadResult
 from dynacache.coordinator.request.key_order import Queued
 from dynacache.coordinator.request.parse import Request
+from dynacache.coordinator.transaction.context import Read
 from dynacache.coordinator.transaction.read_policy import carries_ttl, level_of_read, read_need
-from dynacache.coordinator.transaction.transaction import Read
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId, Message
 from dynacache.runtime.routes import Route
@@ -112,6 +112,7 @@ class ReadAhead:
 
     def _send(self, connection: ConnectionId, early: EarlyRead) -> None:
         read = early.read
+        read.began_at = self.dispatcher.turn.clock.last
         self.dispatcher.reader.start(
             connection,
             early.request.rid,

@@ -17,9 +17,10 @@ import attrs
 from dynacache.coordinator.request.forward import Forwarder, keep_waiting
 from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction.batches import ProgramTransaction, WorkingCopyScope
+from dynacache.coordinator.transaction.context import TransactionContext
 from dynacache.coordinator.transaction.key_listing import PeerPages
 from dynacache.coordinator.transaction.programs import FixedInputs, KeyPage, KeyQuery, Program
-from dynacache.coordinator.transaction.transaction import Interrupted, TransactionContext
+from dynacache.coordinator.transaction.transaction import Interrupted
 from dynacache.coordinator.transaction.update import Update
 from dynacache.errors import DynacacheError, Overloaded
 from dynacache.events import ConnectionId, Message

@@ -11,7 +11,7 @@ import attrs
 
 from dynacache.coordinator.request.parse import Request
 from dynacache.coordinator.transaction.acknowledgements import ITSELF
-from dynacache.coordinator.transaction.transaction import TransactionContext
+from dynacache.coordinator.transaction.context import TransactionContext
 from dynacache.datatypes.members import Operate
 from dynacache.errors import UncertainError, error_from_code
 from dynacache.events import ConnectionId, Message

@@ -39,6 +39,7 @@ cdef class DirectWrites:
     cdef bint _take_acknowledgement(self, connection, message, double now_s, wall_ms) except -1
     cdef bint _take_forward(self, connection, message, double now_s, wall_ms, bint is_alone) except -1
     cdef bint _take_write(self, connection, peer, message, double now_s, wall_ms) except -1
+    cdef bint _take_proposals(self, connection, peer, message, double now_s, wall_ms) except -1
     cdef bint _observe(self, clock, wall_ms) except -1
     cdef bint _begin(self, double now_s, wall_ms) except -1
     cdef _begin_call(self, double now_s)

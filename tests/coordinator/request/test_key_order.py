@@ -128,7 +128,7 @@ def test_a_read_does_not_take_the_result_of_one_that_began_before_it_arrived():
 def test_a_request_that_timed_out_in_the_queue_is_not_run():
     cluster = FakeCluster()
     cluster.delay_s = 0.2
-    first, second = cluster.ask_many(cluster.owners(b"k")[0], [append(b"k"), append(b"k", timeout_ms=300)], 1)
+    first, second = cluster.ask_many(cluster.owners(b"k")[0], [[m.INCREMENT, b"k", 1], append(b"k", timeout_ms=300)], 1)
     assert (first.value, second[0], second.code) == (1, m.ERROR, Overloaded.code)
 
 
@@ -137,9 +137,9 @@ def test_queues_are_bounded_and_dropped_with_their_connection():
     name = cluster.owners(b"k")[0]
     order = cluster.nodes[name].key_order
     order.limit_bytes = 500
-    replies = cluster.ask_many(name, [append(b"k") for _ in range(3)], 0)
+    replies = cluster.ask_many(name, [[m.INCREMENT, b"k", 1], append(b"k"), append(b"k")], 0)
     assert [reply and reply.code for reply in replies] == [None, None, Overloaded.code]
     cluster.tell(name, Disconnected(CLIENT))
     cluster.run(0.1)
     assert order.queued_bytes == 0
-    assert cluster.ask(name, [m.GET, b"k"]).payload == b"x"
+    assert cluster.ask(name, [m.GET, b"k"]).payload == msgpack.packb(1)

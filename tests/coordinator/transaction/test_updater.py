@@ -312,7 +312,7 @@ def test_a_fallback_whose_owner_returned_during_its_read_writes_nothing() -> Non
             cluster.cut_link(name, owner)
     assert cluster.ask(others[0], _set(b"key", b"old"))[0] == DONE
     cluster.paused = set(others[1:])
-    cluster.ask(others[0], _set(b"key", b"new", condition=WriteCondition.IF_PRESENT), 0.05)
+    cluster.ask(others[0], set_message(b"key", b"new", level=Level.ONE, condition=WriteCondition.IF_PRESENT), 0.05)
     rid = cluster.next_rid - 1
     cluster.heal()
     cluster.paused = set()

@@ -48,6 +48,7 @@ from tests.sim.planted import (
     tags,
     transactions,
     versions,
+    votes,
 )
 from tests.sim.planted.bug import Bug, active
 from tests.sim.planted.hunting import Caught, Chunk, Hunts, Searched, catches, search
@@ -65,6 +66,7 @@ BUGS: Final[Mapping[str, Bug]] = {
         *first_owner.BUGS,
         *local_reads.BUGS,
         *handover.BUGS,
+        *votes.BUGS,
         *partial_faults.BUGS,
         *late_writes.BUGS,
         *admission.BUGS,

@@ -35,24 +35,25 @@ def _reads_behind_a_broken_link() -> Scenario:
 
 
 def _races_across_a_broken_link() -> Scenario:
-    """Both ends of a broken link are asked at once to create the same key."""
+    """Both ends of a broken link are asked at once to increment the same counter."""
     script = Script.of(**_UNHURRIED)
     script.between(1.0, 10.0, ["n1"], ["n2"])
     for index, key in enumerate(_keys(script, 12)):
+        script.at(0.5, OperationKind.INCREMENT, key, delta=1)
         for owner in (0, 1):
-            script.at(6.5 + index / 5, OperationKind.SET_IF_ABSENT, key, client=owner, owner=owner, size=0)
+            script.at(6.5 + index / 5, OperationKind.INCREMENT, key, client=owner, owner=owner, delta=1)
     return script.scenario(10.0)
 
 
 def _cut_off_link_by_link() -> Scenario:
-    """The first owner's last pops reach only the third. Then it loses that link too, and the second takes over."""
+    """The first owner's last increments reach only the third. Then it loses that link too, and the second takes over."""
     script = Script.of(**_UNHURRIED)
     script.between(1.0, 10.0, ["n1"], ["n2"])
     script.between(1.1, 10.0, ["n1"], ["n3"])
     for key in _keys(script, 4):
-        script.call(0.5, "list.push_right", [b"u1", b"u2"], key=key)
-        script.call(1.02, POP, 1, key=key)
-        script.call(7.0, POP, 1, key=key, owner=1)
+        script.at(0.5, OperationKind.INCREMENT, key, delta=1)
+        script.at(1.02, OperationKind.INCREMENT, key, delta=1)
+        script.at(7.0, OperationKind.INCREMENT, key, delta=1, owner=1)
     return script.scenario(10.0)
 
 
@@ -63,7 +64,7 @@ def _restart_with_large_queues() -> Scenario:
     for index, key in enumerate(_keys(script, 24)):
         script.call(0.5, "list.push_right", [b"u%d" % job for job in range(16)], key=key)
         script.call(4.0, POP, 1, key=key)
-        script.call(7.0 + index / 4, POP, 1, key=key)
+        script.call(7.0 + index / 4, "list.range", key=key, level=Level.ONE.value)
     return script.scenario()
 
 
@@ -90,12 +91,12 @@ BUGS = (
     ),
     Bug(
         "a substitute trusts its replica", "I29",
-        "a node that has taken over from the first owner pops without reading a quorum",
+        "a node that has taken over from the first owner increments without reading a quorum",
         (Patch(read_policy, "is_substitute", lambda original: lambda *_: False),),
         _cut_off_link_by_link, _has_cuts,
     ),
     Bug(
-        "lag ends before large collections are repaired", "I29",
+        "lag ends before large collections are repaired", "I5",
         "a round of anti-entropy counts as complete although it has left the large collections out",
         (Patch(leaf_repair, "_reconcile_large", lambda original: lambda *_: iter(())),),
         _restart_with_large_queues, _has_large_collections,
