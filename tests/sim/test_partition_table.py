@@ -67,13 +67,13 @@ CALLS = {
         (nothing, lambda cache, key, **level: cache.set_of(key).add("c", **level), has("c")),
         (members, lambda cache, key, **level: cache.set_of(key).add("c", **level), has("a", "b", "c")),
     ],
-    "Pops, removals, `touch` of a collection": [
-        (queue, lambda cache, key, **level: cache.list(key).pop_left(**level), lambda c, k: not c.exists(k, **ALL)),
+    "Removals, `touch` of a collection": [
         (members, lambda cache, key, **level: cache.set_of(key).remove("a", **level), has("b")),
         (members, lambda cache, key, **level: cache.touch(key, 600, **level), expires_within(600)),
         (counter, lambda cache, key, **level: cache.touch(key, 600, **level), expires_within(600)),
     ],
-    "`add`, `replace`, `append`, writes with a version": [
+    "Pops, `add`, `replace`, `append`, writes with a version, scripts that read": [
+        (queue, lambda cache, key, **level: cache.list(key).pop_left(**level), lambda c, k: not c.exists(k, **ALL)),
         (nothing, lambda cache, key, **level: cache.add(key, "new", **level), holds("new")),
         (value, lambda cache, key, **level: cache.replace(key, "new", **level), holds("new")),
         (value, lambda cache, key, **level: cache.append(key, "er", **level), holds("older")),

@@ -93,8 +93,7 @@ def set_value(
 ) -> Result:
     """Store a value.
 
-    Exits with 3 if a condition is not met. During a node failure or a network partition, two callers can both pass the
-    same condition.
+    Exits with 3 if a condition is not met.
 
     Parameters
     ----------

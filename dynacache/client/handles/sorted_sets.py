@@ -215,8 +215,7 @@ class SortedSet(Handle[ModeT]):
     def pop_min(self, **options: Unpack[Reading]) -> Call[Scored | None]:
         """Remove and return the member with the lowest score, and its score.
 
-        Returns None if the set is empty. During a node failure or network partition, two callers may get the same
-        member. O(log n).
+        Returns None if the set is empty. O(log n).
         """
         return self._call("pop_min", [1], _one, **options)
 

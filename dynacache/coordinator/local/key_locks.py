@@ -64,6 +64,11 @@ class KeyLocks:
         """Lock a key for the running transaction."""
         self._running.add(without_factor(key))
 
+    def release_running(self) -> None:
+        """Unlock the keys of the running transaction, which stays at the head of the queue."""
+        self._running = set()
+        self._released()
+
     def is_running(self, key: bytes) -> bool:
         """Return whether the running transaction has locked a key."""
         return without_factor(key) in self._running

@@ -195,8 +195,13 @@ class Ballot:
         links = self.ballots.cluster.links
         return self.outstanding > 0 and all(links.link(peer).health.rules.is_awaited for peer in self.quorum.others)
 
+    @property
+    def elapsed_s(self) -> float:
+        """How long ago it began."""
+        return self.ballots.turn.now_s - self._began_s
+
     def _remaining_ms(self) -> int:
-        return max(1, self.timeout_ms - int((self.ballots.turn.now_s - self._began_s) * 1000))
+        return max(1, self.timeout_ms - int(self.elapsed_s * 1000))
 
     # What the owners say
 

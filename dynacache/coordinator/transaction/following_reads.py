@@ -37,6 +37,9 @@ class FollowingRead(Steps):
         self._request = request
         self._read_alone = read_alone
 
+    def may_depend_on_earlier(self) -> bool:
+        return False
+
     def find_route(self) -> None:
         if self.proposal is None:
             self.level = self._request.level

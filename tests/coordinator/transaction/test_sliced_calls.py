@@ -8,7 +8,7 @@ import pytest
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.removals import LOOKED_AT
 from dynacache.datatypes.sorted_views import SortedViews
-from dynacache.errors import InvalidRequest, Overloaded, TimedOut, UncertainError, error_from_code
+from dynacache.errors import InvalidRequest, Overloaded, TimedOut, TransactionTooLarge, UncertainError, error_from_code
 from dynacache.types import Level
 from dynacache.versioning.collections.cells import CELL_BYTES, listed
 from dynacache.versioning.collections.pages import PAGE_MEMBERS, unpack_page
@@ -135,7 +135,7 @@ def test_a_batch_refuses_what_cannot_be_done_at_once() -> None:
     cluster = filled()
     push = [CALL, KEY + b"list", NUMBERS["list.push_left"], [[b"x"] * COUNT]]
     reply = cluster.ask("n1", [BATCH, [*[push] * 7, [*push[:2], NUMBERS["list.trim"], [0, ITEMS_LIMIT + 1]]]], 0.5)
-    assert (reply[0], reply.code) == (ERROR, InvalidRequest.code)
+    assert (reply[0], reply.code) == (ERROR, TransactionTooLarge.code)
     assert "outside the transaction" in reply.text
     assert cluster.holders(push[1]) == []
     assert cluster.ask("n1", [BATCH, [REMOVAL[:4]]], 0.5).answers == [[RESULT, 5_000]]

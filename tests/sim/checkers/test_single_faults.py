@@ -5,8 +5,9 @@ from collections import Counter
 import attrs
 import pytest
 
+from dynacache.datatypes import counter
 from dynacache.types import Level
-from sim.checkers import i21_history, i29_one_decider, shares
+from sim.checkers import i21_history, i29_one_decider, i41_one_winner, shares
 from sim.checkers.exemptions import counting, used
 from sim.checkers.shares import Faults
 from sim.faults.schedule import Fault
@@ -65,32 +66,42 @@ def test_the_table_has_a_row_for_each_invariant_and_their_sum():
     ]
 
 
-def same_result(kind, at_s, second_node="a", overlap=False):
+def same_result(kind, at_s, second_node="a", overlap=False, checker=i29_one_decider):
     """Return the violations of two calls with one result, of which the first owner decided the first."""
     story = Story(now_s=at_s)
     together = story.step()
     for node in ("a", second_node):
         begun = together if overlap else story.step()
-        story.mint(node, b"%d:" % begun + node.encode(), KEY)
+        if kind is OperationKind.INCREMENT:
+            counted, *_ = counter.increment(
+                None, story.issuers[node], 1, (story.now_ms() << 16) + begun, 0, story.now_ms()
+            )
+            story.put(node, counted, KEY)
+        else:
+            story.mint(node, b"%d:" % begun + node.encode(), KEY)
         story.call(kind, KEY, begun=begun, value=b"%d:" % begun + node.encode())
-    return i29_one_decider.check(story.evidence(faults=(LINK,)))
+    return checker.check(story.evidence(faults=(LINK,)))
 
 
-@pytest.mark.parametrize("kind", [OperationKind.SET_IF_ABSENT, OperationKind.INCREMENT])
 @pytest.mark.parametrize(("at_s", "is_found"), [(1.0, True), (22.0, False), (26.0, True)])
-def test_two_winners_and_a_repeated_sum_are_found_outside_the_window(kind, at_s, is_found):
-    assert bool(same_result(kind, at_s, "b", overlap=True)) == is_found
+def test_a_repeated_sum_is_found_outside_the_window(at_s, is_found):
+    assert bool(same_result(OperationKind.INCREMENT, at_s, "b", overlap=True)) == is_found
+
+
+@pytest.mark.parametrize("at_s", [1.0, 20.5, 22.0, 26.0])
+def test_two_winners_are_found_in_any_network_fault(at_s):
+    assert len(same_result(OperationKind.SET_IF_ABSENT, at_s, "b", overlap=True, checker=i41_one_winner)) == 1
 
 
 @pytest.mark.parametrize(("node", "is_found"), [("a", False), ("b", True)])
 def test_a_node_that_takes_over_has_no_window(node, is_found):
-    assert bool(same_result(OperationKind.SET_IF_ABSENT, 22.0, node)) == is_found
+    assert bool(same_result(OperationKind.INCREMENT, 22.0, node)) == is_found
 
 
 def test_a_call_that_lost_the_race_is_no_winner():
     story = Story()
     for result in (True, False, False):
         story.call(OperationKind.SET_IF_ABSENT, KEY, result=result, value=b"1:")
-    assert i29_one_decider.check(story.evidence()) == []
+    assert i41_one_winner.check(story.evidence()) == []
     story.history[-1] = attrs.evolve(story.history[-1], result=True)
-    assert len(i29_one_decider.check(story.evidence())) == 1
+    assert len(i41_one_winner.check(story.evidence())) == 1

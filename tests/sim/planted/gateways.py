@@ -8,6 +8,7 @@ import attrs
 from dynacache.coordinator.request.routing import Router
 from dynacache.coordinator.transaction.transaction import Transaction
 from dynacache.events import HTTP_ROUTING, RoutingPolicy
+from dynacache.redis import spread
 from dynacache.redis.client import Client
 from dynacache.redis.commands import lists, transactions
 from dynacache.redis.pins import Pins
@@ -69,7 +70,7 @@ def _through_a_load_balancer() -> Scenario:
 
 def _in_order(original: Callable[..., Any]) -> Callable[..., Any]:
     def run_isolated(client: Client, commands: Any, keys: Any, watched: Any) -> Any:
-        return transactions.run_in_order(client, commands)
+        return spread.run_in_order(client, commands)
 
     return run_isolated
 

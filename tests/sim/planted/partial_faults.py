@@ -46,7 +46,7 @@ def _races_across_a_broken_link() -> Scenario:
 
 
 def _cut_off_link_by_link() -> Scenario:
-    """The first owner's last increments reach only the third. Then it loses that link too, and the second takes over."""
+    """The first owner's last increments reach only the third. It then loses that link, and the second takes over."""
     script = Script.of(**_UNHURRIED)
     script.between(1.0, 10.0, ["n1"], ["n2"])
     script.between(1.1, 10.0, ["n1"], ["n3"])

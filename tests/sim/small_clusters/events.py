@@ -193,6 +193,12 @@ def zone_returns(app):
         yield from sleep(6)
 
 
+def race_after_cut_off(app):
+    """One of three zones returns, and its node reaches one peer before the other. Callers race through all."""
+    yield from cut_off(app, "n1")
+    yield from rush(app, app.cluster.nodes, 3)
+
+
 BATCHES = {
     "a canary and then the rest": ([["n1"], ["n2", "n3"]], {}),
     "two and then one": ([["n1", "n2"], ["n3"]], {}),
@@ -231,6 +237,7 @@ def cases():
     yield Case(3, "joint returns, with disks", joint_returns, {"fsync": "everysec"})
     yield Case(5, "joint returns, with disks", joint_returns, {"fsync": "everysec"})
     yield Case(9, "a zone returns", zone_returns, {"zones": 3})
+    yield Case(3, "races after the cut-off of a zone", race_after_cut_off, {"zones": 3})
     yield Case(5, "uneven healing", uneven_healing, {})
     yield Case(
         5, "cut-off for longer than hints last", partial(cut_off, node="n1", seconds=30), {"hint_lifetime_ms": 3000}

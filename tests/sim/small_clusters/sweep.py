@@ -1,11 +1,11 @@
 """Counts the harm that ordinary events do to an application, and compares it with earlier releases.
 
     python -m tests.sim.small_clusters.sweep [WORD...]                    prints the table of this checkout
-    python -m tests.sim.small_clusters.sweep --against 0.12.0 [WORD...]   prints the cells that are worse than there
+    python -m tests.sim.small_clusters.sweep --against 0.13.0 [WORD...]   prints the cells that are worse than there
     python -m tests.sim.small_clusters.sweep --local-reads [WORD...]      prints those that local reads make worse
 
 Words select the cases that contain them all. A case with a worse cell is played with more seeds, and the totals decide.
-A worse cell that `trades.py` does not explain makes it exit with 1. The same code runs on release 0.9.0 and later.
+A worse cell that `trades.py` does not explain makes it exit with 1. The same code runs on each supported release.
 """
 
 import argparse
@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from sim.cluster import SimulatedCluster
 from sim.world import network
-from tests.acceptance.releases import RELEASES, ROOT, unpack
+from tests.acceptance.releases import ROOT, SUPPORTED, unpack
 from tests.sim.small_clusters import events
 from tests.sim.small_clusters.application import HARMS, STEP_S, Application
 from tests.sim.small_clusters.trades import reason_for
@@ -35,7 +35,7 @@ FAILURES = {"python", "redis", "counts", "locks"}
 MORE_SEEDS = (2, 3, 4)
 ZONES = 3
 SILENT_STREAM_S = 8.0
-"""Simulators up to 0.12.0 have one limit for all streams, and it is not that of a node's links. Both sides get this."""
+"""The streams of clients close after the same silence as the links of nodes."""
 
 
 class Setup(NamedTuple):
@@ -62,7 +62,7 @@ class Cell(NamedTuple):
 
     def is_worse(self):
         noise = self.before // 10 + (3 if self.harm in FAILURES else min(self.before, 3))
-        is_damage = self.harm in ("lost", "returned")
+        is_damage = self.harm in ("lost", "returned", "winners")
         return self.now > self.before + (0 if is_damage else noise)
 
     def plus(self, other):
@@ -166,7 +166,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, epilog=columns, formatter_class=argparse.RawTextHelpFormatter)
     comparison = parser.add_mutually_exclusive_group()
     comparison.add_argument("--local-reads", action="store_true")
-    comparison.add_argument("--against", choices=list(RELEASES)[list(RELEASES).index("0.9.0") :])
+    comparison.add_argument("--against", choices=SUPPORTED)
     parser.add_argument("words", nargs="*")
     arguments = parser.parse_args()
     cases = [case for case in events.cases() if all(word in str(case) for word in arguments.words)]

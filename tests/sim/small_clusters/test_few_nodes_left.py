@@ -120,3 +120,46 @@ def test_a_node_explains_that_the_clocks_were_set_back(start):
     assert "ahead of this node's clock" in node_of(cluster, "n1").reports.ready()["reason"]
     assert len(logged(cluster, "clock.behind_cluster")) == 1
     assert cluster.wait_until(lambda: node_of(cluster, "n1").reports.ready()["ready"], 90)
+
+
+@pytest.fixture
+def one_owner(start):
+    """A Django backend whose cluster has lost two of five nodes, and keys that have one owner left."""
+    cluster = start(nodes=5)
+    backend = django.DynacacheCache(cluster.url, {})
+    backend.get("first")
+    for name in ("n4", "n5"):
+        cluster.world.machines[name].crash()
+    cluster.advance(15)
+
+    def key(prefix):
+        keys = (f"{prefix}{number}" for number in range(100))
+        return next(each for each in keys if {"n4", "n5"} < set(backend.client.owners(f":1:{each}")["owners"]))
+
+    return backend, key
+
+
+def test_django_takes_no_lock_with_one_owner(one_owner):
+    backend, key = one_owner
+    with pytest.raises(dynacache.NotEnoughReplicas):
+        backend.add(key("lock"), "mine")
+    assert backend.add(key("lock"), 1) is False
+    assert backend.get(key("lock")) is None
+    backend.set(key("page"), "old")
+    with pytest.raises(dynacache.NotEnoughReplicas):
+        backend.set(key("page"), "new", xx=True)
+
+
+def test_django_creates_sessions_with_one_owner(one_owner):
+    backend, key = one_owner
+    assert backend.add(key("django.contrib.sessions.cache"), {"user": 7}) is True
+
+
+@pytest.mark.parametrize(("added", "delta", "counts"), [(1, 1, [1, 2]), (0, 1, [1, 2]), (10, -1, [9, 8])])
+def test_a_django_rate_limiter_counts_with_one_owner(one_owner, added, delta, counts):
+    backend, key = one_owner
+    name = key("attempts")
+    for count in counts:
+        assert backend.add(name, added, 60) is False
+        assert backend.incr(name, delta) == count
+    assert 50 < backend.ttl(name) <= 60
