@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from dynacache.datatypes.reading import read
+from dynacache.errors import WrongType
 from dynacache.persistence.snapshot import snapshot_slices
 from dynacache.server.transport import Transport
 from dynacache.storage.memory.workspace import Use, Workspace
@@ -152,6 +153,13 @@ def test_a_call_with_a_short_reply_makes_few_copies(call, copies):
         with at_most(copies):
             assert call(cache)
         assert cache.get("large") == LARGE
+
+
+def test_a_collection_call_refuses_a_plain_value_without_decoding_it():
+    with lockstep(1) as (_, cache):
+        cache.set("large", LARGE)
+        with at_most(copies=2), pytest.raises(WrongType):
+            cache.bitmap("large").get(7)
 
 
 def test_a_ttl_change_copies_the_value_once():
