@@ -171,3 +171,17 @@ def test_a_read_that_the_heap_refuses_leaves_the_store_consistent():
     assert engine.evicted == 1
     assert engine.peek(0, large) == record
     assert engine.replica.check_trees(0)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs mremap")
+def test_a_large_value_that_grows_reuses_the_mappings_that_it_has_left():
+    engine = engine_of(limit_bytes=256 * 2**20)
+    mapped = []
+    engine.store.log.on_mapped = mapped.append
+    record = None
+    for size in range(900_000, 900_010):
+        record = value(size, old=record)
+        engine.put(0, b"k", record)
+        engine.store.live.forget()
+        assert engine.peek(0, b"k") == record
+    assert len(mapped) == 2
