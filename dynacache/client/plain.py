@@ -10,11 +10,12 @@ from typing import Any, Final
 from dynacache.client.calls import Call
 from dynacache.client.encoding.compression import compress
 from dynacache.client.encoding.tags import appendix
-from dynacache.client.encoding.values import Key, encode_key
+from dynacache.client.encoding.values import Key, encode_key, is_too_large
 from dynacache.client.options import Duration, ttl_ms_of
 from dynacache.client.patterns.transactions.unsettled import UNSETTLED
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
+from dynacache.errors import InvalidRequest
 from dynacache.types import Level
 from dynacache.wire.messages import GET, SET
 from dynacache.wire.requests import TIMEOUT_AT, position, set_request
@@ -27,13 +28,18 @@ _STRONG: Final = int(Level.STRONG)
 def plain_set(requests: Requests, key: Key, value: Any, ttl: Duration | None, tags: Iterable[Key]) -> list[Any] | None:
     """Return the message that `Requests.set` builds without further options.
 
-    Return None if the write is strong, or a database transaction may have to see it.
+    Return None if the write is strong or too large, or a database transaction may have to see it.
     """
     level = requests.options.write_level
     if level == _STRONG or requests.namespace in requests.strong or UNSETTLED:
         return None
     encoded = encode_key(key, requests.head)
-    payload_flags, payload = requests.encode(value)
+    try:
+        payload_flags, payload = requests.encode(value)
+    except InvalidRequest as error:
+        if is_too_large(error):
+            return None
+        raise
     if requests.namespace in requests.compressions:
         payload_flags, payload = compress(payload_flags, payload)
     message = set_request(encoded, payload_flags, payload, level, ttl_ms_of(ttl), requests.next_id())

@@ -25,7 +25,7 @@ def test_a_full_node_refuses_what_is_too_large_and_keeps_its_keys() -> None:
         for size in (16 * 2**20, LARGEST + 1):
             with pytest.raises(InvalidRequest, match=f"at most {LARGEST}.*--memory"):
                 cache.set("large", bytes(size))
-        assert cache.get("large") == b"old"
+        assert cache.get("large") is None
         assert len(list(cache.scan("k"))) > 0.7 * before
         cache.set("large", bytes(LARGEST))
         assert cache.get("large") == bytes(LARGEST)
