@@ -30,6 +30,7 @@ def counts(engine, head, now_ms=START_MS):
 @pytest.mark.parametrize("seed", range(3))
 def test_counts_and_keys_equal_those_of_a_scan(seed, monkeypatch):
     monkeypatch.setattr(spread, "LISTED_LIMIT", 20)
+    monkeypatch.setattr(spread, "_FEW_COUNT", 1)
     draw = random.Random(seed)
     engine = engine_of(limit_bytes=300_000, seed=seed)
     now_ms = START_MS

@@ -14,8 +14,10 @@ import attrs
 from dynacache.storage.merkle.contributions import PREFIX_BITS
 
 LISTED_LIMIT = 16_384
-"""The entries up to which positions are kept. A change moves half of them, which takes under a microsecond."""
+"""The entries up to which positions are kept. A removal moves half of them, which takes under a microsecond."""
 
+_FEW_COUNT: Final = 1_024
+"""Inserting more places one by one would take longer than sorting all."""
 _POSITION_MASK: Final = (1 << PREFIX_BITS) - 1
 
 
@@ -25,25 +27,32 @@ class Spread:
 
     _partition_count: int
     _places: "array[int]" = attrs.field(factory=lambda: array("I"))
-    """The sorted ``partition << PREFIX_BITS | position`` of all entries, unless there are ``_counts``."""
+    """The ``partition << PREFIX_BITS | position`` of all entries, unless there are ``_counts``."""
+    _sorted_count: int = 0
+    """The first so many are in order. The others are sorted when that is needed, so that a write only appends."""
     _counts: "array[int] | None" = None
 
     def add(self, shard: int, position: int) -> None:
         """Take note of a new entry."""
-        partition = shard % self._partition_count
         if self._counts is not None:
-            self._counts[partition] += 1
+            self._counts[shard % self._partition_count] += 1
             return
-        insort(self._places, partition << PREFIX_BITS | position)
-        if len(self._places) > LISTED_LIMIT:
-            self._counts = array("I", map(self.count, range(self._partition_count)))
+        places = self._places
+        places.append(shard % self._partition_count << PREFIX_BITS | position)
+        if len(places) > LISTED_LIMIT:
+            self._counts = array("I", [0]) * self._partition_count
+            for place in places:
+                self._counts[place >> PREFIX_BITS] += 1
             self._places = array("I")
+            self._sorted_count = 0
 
     def remove(self, shard: int, position: int, is_last: bool) -> None:
         """Take note that an entry has gone."""
         partition = shard % self._partition_count
         if self._counts is None:
-            del self._places[bisect_left(self._places, partition << PREFIX_BITS | position)]
+            places = self._sorted_places()
+            del places[bisect_left(places, partition << PREFIX_BITS | position)]
+            self._sorted_count -= 1
         elif is_last:
             self._counts = None
         else:
@@ -62,7 +71,19 @@ class Spread:
             return None
         return sorted({place & _POSITION_MASK for place in self._places_in(shard % self._partition_count)})
 
-    def _places_in(self, partition: int) -> "array[int]":
+    def _sorted_places(self) -> "array[int]":
         places = self._places
+        if len(places) - self._sorted_count > _FEW_COUNT:
+            places[:] = array("I", sorted(places))
+        elif len(places) > self._sorted_count:
+            added = places[self._sorted_count :]
+            del places[self._sorted_count :]
+            for place in added:
+                insort(places, place)
+        self._sorted_count = len(places)
+        return places
+
+    def _places_in(self, partition: int) -> "array[int]":
+        places = self._sorted_places()
         first = bisect_left(places, partition << PREFIX_BITS)
         return places[first : bisect_left(places, partition + 1 << PREFIX_BITS, first)]
