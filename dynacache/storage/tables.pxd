@@ -14,7 +14,7 @@ cdef class Table:
     cdef readonly Log log
     cdef readonly ExpiryWheel wheel
     cdef readonly list shards
-    cdef readonly object partition_count, span, _heap
+    cdef readonly object partition_count, span, _heap, _heap_keys
     cdef public int64_t count, size_bytes, hashed
     cdef list _segments
     cdef object _key, _found

@@ -68,6 +68,14 @@ def collection_full(size_bytes: int, limit_bytes: int, key: bytes) -> TooLarge:
     return TooLarge(f"{text}; {collection_remedy(limit_bytes)}", Limit.COLLECTION_FULL, key)
 
 
+def backlog_full(size_bytes: int, limit_bytes: int, key: bytes) -> TooLarge:
+    """Return the error for a push that would fit in its list, but perhaps not where a worker moves it."""
+    most_bytes = int(NEARLY_FULL_SHARE * limit_bytes)
+    text = f"the database's lists and hashes would take at least {size_bytes} bytes, expected at most {most_bytes}"
+    remedy = _with_more_memory("let workers catch up, or split the queues over several databases", limit_bytes)
+    return TooLarge(f"{text}; {remedy}", Limit.COLLECTION_FULL, key)
+
+
 def is_size_refusal(text: str) -> bool:
     """Return whether an error is that of `too_large` or `collection_full`. Only its text reaches a client."""
     return _ABOVE_LIMIT.search(text) is not None

@@ -18,7 +18,6 @@ pytestmark = [pytest.mark.processes, pytest.mark.slow, pytest.mark.timeout(600)]
 APPLICATIONS = Path(__file__).with_name("task_queues")
 CELERY = "celery -A celery_backlog_app worker --concurrency 1 --without-mingle"
 DRAMATIQ = "dramatiq dramatiq_backlog_app --processes 1"
-ETA_LIMIT = 100
 PREFETCH = 200
 DELAYED = "dramatiq:default.DQ"
 HEARTBEATS = "dramatiq:__heartbeats__"
@@ -44,7 +43,7 @@ class Queue:
 
     def produce(self, library, *numbers):
         command = [sys.executable, f"{library}_backlog_app.py", *map(str, numbers)]
-        subprocess.run(command, cwd=APPLICATIONS, env=self.environment, check=True)
+        return subprocess.check_output(command, cwd=APPLICATIONS, env=self.environment)
 
     def start(self, command, **variables):
         options = {"cwd": APPLICATIONS, "env": self.environment | variables, "start_new_session": True}
@@ -77,14 +76,12 @@ def queue(missing, tmp_path):
     with nodes_in(tmp_path) as nodes, contextlib.ExitStack() as stack:
         (node,) = nodes.found(free_ports(1), "--resp-port", "0", *PATIENT_NODE)
         with dynacache.Client(f"{HOST}:{node.port}", timeout=30) as cache:
-            cache.namespace("1").configure({"colocated": True, "eviction": "noeviction"})
+            cache.namespace("1").configure({"colocated": True})
         yield Queue(node, libraries, tmp_path, stack)
 
 
 def test_the_guide_has_these_settings():
     guide = (ROOT / "docs/guides/redis.md").read_text()
-    for text in (guide, (APPLICATIONS / "celery_backlog_app.py").read_text()):
-        assert f"worker_eta_task_limit = {ETA_LIMIT}\n" in text
     assert f"dramatiq_delay_queue_prefetch={PREFETCH} " in guide
 
 
@@ -138,21 +135,15 @@ def test_recovery_of_many_dramatiq_workers_is_refused_and_works_by_hand(queue):
     until(queue.runs, 120, "the messages run", 0.2)
 
 
-def test_celery_keeps_scheduled_tasks_beyond_what_one_collection_holds(queue):
-    worker = queue.start(CELERY)
-    queue.produce("celery", ETA_LIMIT, 100_000)
-    until(lambda: queue.ask("HLEN unacked") == ETA_LIMIT, 200, "the worker holds its share", 0.2)
-    queue.produce("celery", 50, 100_000)
-    assert (queue.ask("HLEN unacked"), queue.ask("LLEN celery")) == (ETA_LIMIT, 50)
-    assert worker.poll() is None
-    assert queue.refusals() == []
-
-
-def test_a_long_celery_backlog_that_fits_one_collection_survives_a_stop(queue):
-    queue.produce("celery", 120, 100_000)
-    worker = queue.start(CELERY)
-    until(lambda: queue.ask("HLEN unacked") == ETA_LIMIT, 200, "the worker holds its share", 0.2)
+@pytest.mark.parametrize("has_worker", [True, False], ids=["running worker", "late worker"])
+def test_celery_loses_no_accepted_task_of_a_long_backlog(queue, has_worker):
+    worker = queue.start(CELERY) if has_worker else None
+    accepted = int(queue.produce("celery", 130, 100_000))
+    assert 90 < accepted < 110
+    worker = worker or queue.start(CELERY)
+    until(lambda: queue.ask("HLEN unacked") == accepted, 200, "the worker holds them all", 0.2)
+    assert int(queue.produce("celery", 1, 200_000)) == 0
     worker.terminate()
     assert worker.wait(200) == 0
-    assert (queue.ask("HLEN unacked"), queue.ask("LLEN celery")) == (0, 120)
-    assert queue.refusals() == []
+    assert (queue.ask("HLEN unacked"), queue.ask("LLEN celery")) == (0, accepted)
+    assert queue.refusals() == [("collection_full", "celery")]

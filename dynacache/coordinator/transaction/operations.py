@@ -15,6 +15,7 @@ from dynacache.coordinator.local.store import LocalStore
 from dynacache.coordinator.read.reply import metadata_of
 from dynacache.coordinator.read.sessions import mark_of
 from dynacache.coordinator.request.parse import Request
+from dynacache.coordinator.transaction.backlogs import Backlogs
 from dynacache.coordinator.transaction.mutations import MUTATIONS, Mutations
 from dynacache.coordinator.transaction.update import OperationResult, Update
 from dynacache.datatypes.reading import View, read
@@ -64,9 +65,11 @@ class Operations:
     namespaces: Namespaces
     random: Random
     fill_limits: FillLimits
+    backlogs: Backlogs = attrs.field(init=False)
     _mutations: Mutations = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self.backlogs = Backlogs(self.turn, self.local, self.namespaces)
         self._mutations = Mutations(self.turn, self.cluster, self.local, self.namespaces, self.random)
 
     def prepare(self, request: Request, partition: int) -> Update:
