@@ -162,6 +162,11 @@ class Invalidation:
         """Whether a sweep is running, and is not resting."""
         return self._running_generation > 0 and self._rested_ms() <= self._store.now_ms
 
+    def is_unswept(self, namespace: bytes) -> bool:
+        """Return whether a namespace may still have an invalidated record."""
+        marked = self._filter.namespaces
+        return self.unswept and (namespace in marked or b"" in marked)
+
     def without_invalidated(self, key: bytes, record: bytes) -> bytes | None:
         """Return what the markers leave of any record: itself, a smaller record, or None."""
         return self.markers.without_invalidated(key, record) if self.active else record

@@ -2,7 +2,7 @@
 
 The store knows how many entries a namespace has in each partition (``memory.namespace_usage``). A read may miss some of
 them: those that have expired and await their removal, and those in ``Store.hidden``. Both kinds are few, so they are
-examined and subtracted. While a sweep or a purge is removing entries, only a scan can count the keys.
+examined and subtracted. While a sweep or a purge removes its entries, only a scan can count the keys.
 """
 
 from collections import Counter
@@ -12,7 +12,7 @@ from typing import Final
 import attrs
 
 from dynacache.datatypes.reading import read
-from dynacache.namespaces.names import NAME_AT, NAME_LENGTH_AT
+from dynacache.namespaces.names import NAME_AT, NAME_LENGTH_AT, bare
 from dynacache.storage.engine import Engine
 from dynacache.storage.memory.spread import Spread
 from dynacache.storage.primitives import read_expiry
@@ -86,7 +86,10 @@ class NamespaceKeys:
         engine = self._engine
         store = engine.store
         is_counted = self._spread is not None or not self._head
-        if self._prefix != self._head or not is_counted or engine.invalidation.unswept:
+        if self._prefix != self._head or not is_counted:
+            return 0
+        if engine.invalidation.is_unswept(bare(self._head[NAME_AT:])):
+            engine.invalidation.hurry()  # the sweep costs less than this scan, and saves the next one
             return 0
         expiring = store.wheel.due_by(self._now_ms, DOUBTFUL_LIMIT)
         if expiring is None or len(expiring) + len(store.hidden) > DOUBTFUL_LIMIT:

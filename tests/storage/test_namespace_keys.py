@@ -9,6 +9,7 @@ from dynacache.storage.memory import namespace_usage, spread
 from dynacache.storage.namespace_keys import NamespaceKeys, live_record
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.records import packed
+from dynacache.wire.marker_names import FLUSH
 from tests.storage.builders import START_MS, engine_of, tombstone, value
 
 SMALL, LARGE = b"\x00\x01a", b"\x00\x03web"
@@ -101,5 +102,10 @@ def test_only_a_scan_counts_while_many_keys_expire_or_a_sweep_is_due(monkeypatch
         engine.put(0, b"k%d" % number, value(ttl_ms=5_000))
     assert counts(engine, b"") == [3, 0, 0, 0]
     assert counts(engine, b"", START_MS + 5_000) == [None] * 4
+    engine.invalidation.markers.raise_to(FLUSH, b"a", b"", START_MS << 16)
+    engine.invalidation.schedule_sweep()
+    assert counts(engine, SMALL) == counts(engine, b"\x00\x02a\x02") == [None] * 4  # also with a layout
+    assert counts(engine, b"") == [3, 0, 0, 0]
+    engine.invalidation.markers.raise_to(FLUSH, b"", b"", START_MS << 16)
     engine.invalidation.schedule_sweep()
     assert counts(engine, b"") == [None] * 4

@@ -51,6 +51,18 @@ def test_keys_that_a_read_would_miss_do_not_count():
     assert [count(cluster, name)[0] for name in cluster.nodes] == [1, 1, 1]
 
 
+def test_a_count_ends_the_rest_between_two_sweeps():
+    cluster = FakeCluster(1)
+    fill(cluster, [b"kept"])
+    for tag in (b"first", b"second"):
+        cluster.ask("n1", [INVALIDATE, TAG, b"", tag], 1.0)
+    invalidation = cluster.nodes["n1"].engine.invalidation
+    assert invalidation.unswept
+    assert count(cluster, "n1")[0] == 1
+    cluster.run(1.0)
+    assert not invalidation.unswept
+
+
 def test_a_small_namespace_is_gathered_in_one_page_beside_a_large_one():
     cluster = FakeCluster(5)
     keys = [TEAM + b"%d" % number for number in range(5)]
