@@ -35,6 +35,8 @@ class NodeState:
     knows_namespaces: bool = attrs.field(default=True, on_setattr=_changed)
     why_behind: str | None = attrs.field(default=None, on_setattr=_changed)
     """Set while the node cannot get those settings, because the cluster's hybrid time is ahead of its clock."""
+    is_finishing_writes: bool = False
+    """It is about to enter standby. Its clients stay until then, because the next owner may lack its last writes."""
     disk_failed: bool = False
     """The log cannot be written. The node serves, but its replica counts toward no write."""
     disk_is_slow: bool = False

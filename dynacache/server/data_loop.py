@@ -397,16 +397,14 @@ class DataLoop:
 
     def _receive_all(self, events: Sequence[tuple[int, int]], now_s: float) -> list[Received]:
         received: list[Received] = []
-        transport = self.transport
         budget_bytes = self.network.turn_limit_bytes
         for descriptor, mask in events:
-            connection = transport.by_descriptor.get(descriptor)
+            connection = self.transport.by_descriptor.get(descriptor)
             if connection is None:
-                transport.attempt(None, self._serve_special, descriptor)
+                self.transport.attempt(None, self._serve_special, descriptor)
                 continue
             try:
                 if mask & WRITABLE:
-                    self._require_turn()
                     self._serve_writable(connection, received)
                     if mask == WRITABLE:
                         continue
@@ -428,21 +426,21 @@ class DataLoop:
                     except OSError:
                         count = 0
                     if not count:
-                        transport.hang_up(connection)
+                        self.transport.hang_up(connection)
                         continue
                     data = buffer[:count]
                     connection.traffic.received_bytes += count
                     if monotonic_now() > self.gossip_due_s:
                         self.read_gossip()
                 if now_s < self.backlog_until_s and connection.is_client and connection.has_ended():
-                    transport.lose(connection)
+                    self.transport.lose(connection)
                     continue
                 budget_bytes -= count
                 connection.heard_s = now_s
                 try:
-                    messages = connection.feed(data) if connection.open else transport.greet(connection, bytes(data))
+                    messages = connection.feed(data) if connection.open else self._greet(connection, data)
                 except DynacacheError as error:
-                    transport.refuse(connection, error)
+                    self.transport.refuse(connection, error)
                     continue
                 if not connection.is_client:
                     self.direct = None
@@ -465,8 +463,11 @@ class DataLoop:
                 if messages:
                     received.append((connection.number, messages))
             except Exception as error:
-                transport.abort(connection, error)
+                self.transport.abort(connection, error)
         return received
+
+    def _greet(self, connection: Connection, data: Buffer) -> list[Message]:
+        return self.transport.greet(connection, bytes(data))
 
     def _take_unserved(self, peer: Connection, received: list[Received]) -> None:
         self.direct = None
@@ -547,6 +548,7 @@ class DataLoop:
     # Output
 
     def _serve_writable(self, connection: Connection, received: list[Received]) -> None:
+        self._require_turn()
         self.transport.flush(connection)
         if messages := self.admission.writable(connection, self._now.monotonic_s):
             received.append((connection.number, messages))

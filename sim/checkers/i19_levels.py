@@ -4,6 +4,7 @@ Its receipt must name a level that the coordinator's settings had between the ca
 missed writes raises a read from ``one`` to ``quorum``.
 """
 
+from collections.abc import Iterable
 from typing import Final
 
 from dynacache.types import Level
@@ -55,12 +56,17 @@ def check(evidence: Evidence) -> list[Violation]:
     return found
 
 
+def _was_set(changes: Iterable[tuple[float, str, bool]], node_id: str, begin_s: float, end_s: float) -> bool:
+    """Return whether a node's flag was set at some time in an interval."""
+    own = [(at_s, is_set) for at_s, node, is_set in changes if node == node_id and at_s <= end_s]
+    earlier = sum(at_s < begin_s for at_s, _ in own)
+    return any(is_set for _, is_set in own[max(0, earlier - 1) :])
+
+
 def _lags(evidence: Evidence, node_id: str, read: OperationRecord) -> bool:
     """Return whether a node took itself for lagging during a read, after a fault or where replicas can time out."""
     end_s, options = read.return_s or evidence.end_s, evidence.options
-    changes = [(at_s, lags) for at_s, node, lags in evidence.lag_changes if node == node_id and at_s <= end_s]
-    earlier = sum(at_s < read.call_s for at_s, _ in changes)
-    if not any(lags for _, lags in changes[max(0, earlier - 1) :]):
+    if not any(_was_set(each, node_id, read.call_s, end_s) for each in (evidence.lag_changes, evidence.doubt_changes)):
         return False
     is_slow = options.delay_mean_s > _QUICK_SHARE * min(options.replica_timeout_ms / 1000, _LEAST_PATIENCE_S)
     if is_slow or options.fsync == "always":  # an acknowledgement waits for several syncs

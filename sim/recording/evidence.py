@@ -382,6 +382,8 @@ class Evidence:
     """(at_s, node id, partition) of each replica that became stale."""
     lag_changes: tuple[tuple[float, str, bool], ...] = attrs.field(default=(), kw_only=True)
     """(at_s, node id, whether it takes itself for lagging from then on)."""
+    doubt_changes: tuple[tuple[float, str, bool], ...] = attrs.field(default=(), kw_only=True)
+    """(at_s, node id, whether a change of coordinator makes it read some keys with a quorum from then on)."""
     failovers: tuple[tuple[float, str, frozenset[str]], ...] = attrs.field(default=(), kw_only=True)
     """(at_s, node id, the peers that it takes for silent or unreachable from then on)."""
     avoided: tuple[tuple[str, float, float], ...] = attrs.field(default=(), kw_only=True)

@@ -77,6 +77,7 @@ class Recorder:
     lagging: set[str] = attrs.field(factory=set)
     """The nodes that lag now."""
     lag_changes: list[tuple[float, str, bool]] = attrs.field(factory=list)
+    doubt_changes: list[tuple[float, str, bool]] = attrs.field(factory=list)
     failovers: list[tuple[float, str, frozenset[str]]] = attrs.field(factory=list)
     avoided: list[tuple[str, float, float]] = attrs.field(factory=list)
     """As in ``Evidence``."""

@@ -466,11 +466,10 @@ class World:
         nodes = {name: machine for name, machine in self.machines.items() if machine.node is not None}
         snapshots = more.pop("snapshots", None) or self.snapshots()
         keys = sorted({record.key for record in history if record.key} | self.transactions.keys)
-        placement = next((m.node.members.placement for m in nodes.values() if m.node is not None), None)
         one = next((m.node for m in nodes.values() if m.node is not None), None)
         partitions = _partitions(one, keys)
         other_keys = sorted({event.key for event in recorder.store_events} - partitions.keys())
-        owners = {key: placement.owners(partition) for key, partition in partitions.items()} if placement else {}
+        owners = {key: one.members.placement.owners(partition) for key, partition in partitions.items()} if one else {}
         processes = [machine.process for machine in nodes.values() if machine.process is not None]
         observers = [process.observer for process in processes if process.observer is not None]
         return Evidence(
@@ -521,6 +520,7 @@ class World:
             forgettings=tuple(recorder.forgettings),
             stale_replicas=tuple(recorder.stale_replicas),
             lag_changes=tuple(recorder.lag_changes),
+            doubt_changes=tuple(recorder.doubt_changes),
             failovers=tuple(recorder.failovers),
             avoided=tuple(recorder.avoided),
             start_s=self.safety_began_s,

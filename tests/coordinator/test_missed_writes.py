@@ -102,13 +102,15 @@ def test_a_node_catches_up_from_the_others_when_the_coordinator_of_its_missed_wr
     assert value(cluster, away, Level.ONE, b"v") == b"new"
     assert cluster.ask(away, [INCREMENT, b"n", 1]).value == 102
     cluster.run(6)
+    assert not cluster.nodes[away].cluster.is_lagging
+    cluster.run(5)  # the third owner has taken its keys back, and their clients follow
     assert cluster.ask(away, [GET, b"w"], 0).payload == b"new", "it answers alone again"
 
 
-def test_a_node_that_has_missed_nothing_answers_alone_when_a_peer_fails():
+def test_a_node_that_has_missed_nothing_answers_alone_soon_after_a_peer_fails():
     cluster = FakeCluster()
     first, second, _ = cluster.owners(b"k")
     cluster.ask(first, [SET, b"k", 1, b"value"])
     cluster.kill(first)
-    cluster.run(0.01)
+    cluster.run(6)
     assert cluster.ask(second, [GET, b"k"], 0).payload == b"value"

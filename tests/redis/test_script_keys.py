@@ -140,7 +140,7 @@ def test_a_lagging_coordinator_lists_what_it_has_missed(cluster, monkeypatch):
     forget(cluster, b"v:missed")
     forget(cluster, b"v:deleted")
     store.insert(partition(cluster), key, old)
-    monkeypatch.setattr(ClusterView, "answers_alone", lambda self, route: self.node_id != first)
+    monkeypatch.setattr(ClusterView, "lists_alone", lambda self, route: self.node_id != first)
     assert evaluate(cluster, "return table.concat(redis.call('keys', 'v:*'), ' ')", node=first) == b"v:kept v:missed"
 
 
@@ -153,7 +153,7 @@ def test_a_script_lists_keys_while_its_first_owner_is_down_and_restarts(cluster,
         return count"""
     cluster.kill(first)
     assert evaluate(cluster, script, node=second) == b"300"
-    monkeypatch.setattr(ClusterView, "answers_alone", lambda self, route: self.node_id != first)
+    monkeypatch.setattr(ClusterView, "lists_alone", lambda self, route: self.node_id != first)
     cluster.restart(first)
     for _ in range(4):
         assert evaluate(cluster, script, node=first) == b"300"

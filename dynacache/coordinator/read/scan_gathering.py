@@ -54,7 +54,7 @@ def plan_window(
     stop = first
     for partition in range(first, min(first + width, partitions.stop)):
         route = cluster.routes.route(partition)
-        if cluster.answers_alone(route):
+        if cluster.lists_alone(route):
             local.append(partition)
         elif chosen := [peer for peer in route.forward_to if peer in by_peer]:
             by_peer[chosen[0]].append(partition)

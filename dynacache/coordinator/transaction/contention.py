@@ -115,7 +115,7 @@ class Contending(ProgramTransaction):
         pages = {} if self.program.fixed is None else self.program.fixed.pages
         if query in pages:
             return pages[query]
-        if self.context.cluster.answers_alone(self.route):
+        if self.context.cluster.lists_alone(self.route):
             pages[query] = super().list_stored(head, query)
         else:
             self._queue_once()  # or the next attempt might ask for another page

@@ -9,6 +9,7 @@ from dynacache.config import Config, CoordinationConfig
 from dynacache.errors import InvalidRequest, WrongType
 from dynacache.namespaces.names import qualify
 from dynacache.types import Level
+from dynacache.versioning.collections.record import member_count
 from dynacache.versioning.records import packed
 from dynacache.wire.messages import (
     BATCH,
@@ -111,7 +112,7 @@ def test_removing_the_last_known_member_leaves_missed_ones(is_batch: bool) -> No
     cluster.run(0.05)
     assert call(cluster, "n1", "set.add", [b"b"], level=Level.ONE) == 1
     assert call(cluster, "n2", "set.remove", [b"a"], level=Level.ALL) == 1
-    assert members(cluster, "n1", level=Level.ONE) == {b"b"}, "the hint has not come yet"
+    assert member_count(cluster.record("n1", KEY)) == 1, "the hint has not come yet"
     removal = [CALL, KEY, NUMBERS["set.remove"], [[b"b"]]]
     reply = cluster.ask("n1", [BATCH, [removal]] if is_batch else removal)
     assert reply[2:] == ([None, [[RESULT, 1]]] if is_batch else [1])

@@ -122,10 +122,12 @@ def test_a_peer_that_nobody_reaches_is_never_hidden(fault):
         cluster.kill(first)
     else:
         cluster.paused.add(first)
-    cluster.seen.clear()
     for _ in range(100):
         cluster.run(0.1)
         assert value(cluster, second) == b"value"
+        assert not cluster.nodes[second].cluster.is_lagging
+    cluster.seen.clear()  # it has read a quorum until it was compared with the third owner
+    assert value(cluster, second) == b"value"
     assert not [message for *_, message in cluster.seen if message[0] == READ]
 
 

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from dynacache.coordinator.write.replica import Replica
+from dynacache.node.health.lost_coordinators import LostCoordinators
 from dynacache.node.health.quarantine import Quarantine
 from dynacache.repair.anti_entropy.context import AntiEntropyContext
 from dynacache.repair.anti_entropy.core import AntiEntropy
@@ -151,7 +152,9 @@ BUGS = (
     Bug(
         "a value outlives its evicted successor", "I2",
         "an owner that missed a write keeps the older value, because the others have nothing to send",
-        (Patch(AntiEntropyContext, "evict_outdated", _nothing),), _overwritten_and_forgotten,
+        # The owner's own comparison after it has lost its peers would hide the bug.
+        (Patch(AntiEntropyContext, "evict_outdated", _nothing), Patch(LostCoordinators, "refresh", _nothing)),
+        _overwritten_and_forgotten,
     ),
     Bug(
         "a copy that was away too long is trusted", "I3",
