@@ -38,3 +38,16 @@ def test_the_sweep_takes_short_steps(monkeypatch, operation):
         cluster.ask("n1", [INVALIDATE, TAG, b"", b"gone"], 5.0)
     assert [member_count(cluster.record(name, KEY)) for name in cluster.nodes] == [COUNT // 2] * 3
     assert max(counts) <= 2 * STEP_PAGES
+
+
+def test_reads_wait_for_short_steps_and_keep_their_order(monkeypatch):
+    cluster = half_tagged(1)
+    cluster.ask("n1", [INVALIDATE, TAG, b"", b"other"], 1.0)  # the next sweep must rest first
+    cluster.ask("n1", [INVALIDATE, TAG, b"", b"gone"], 0.1)
+    assert member_count(cluster.record("n1", KEY)) == COUNT
+    size = [CALL, KEY, NUMBERS["set.size"], []]
+    requests = [*[list(size) for _ in range(20)], [CALL, KEY, NUMBERS["set.add"], [[b"new"]]], list(size)]
+    with pages_per_turn(cluster, monkeypatch) as counts:
+        replies = cluster.ask_many("n1", requests, 0.1)
+    assert [reply[2] for reply in replies] == [*[COUNT // 2] * 20, 1, COUNT // 2 + 1]
+    assert max(counts) <= 2 * STEP_PAGES

@@ -3,9 +3,10 @@
 At level ``one`` an operation runs on the local replica, and otherwise on the merged result of a quorum read. It
 needs the whole collection: the deltas in a fallback node's hints are not enough. A long result is packed over several
 turns, from the version that the operation found. A small collection can also be read between two turns (``local``).
+A large one first loses its invalidated members, in steps.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from operator import length_hint
 from random import Random
@@ -58,6 +59,26 @@ class CollectionReader:
 
     def read(self, connection: ConnectionId, request: Request, partition: int, route: Route) -> None:
         """Answer now, or once enough replicas have. Raises ``DynacacheError``."""
+        invalidation = self.local.store.invalidation
+        if invalidation.unswept and route.is_owner:
+            steps = invalidation.check_in_steps(partition, request.key)
+            if next(steps, None) is not None:
+                job = self._read_after(steps, connection, request, partition)
+                self.jobs.start_request(connection, request.rid, job)
+                return
+        self._read(connection, request, partition, route)
+
+    def _read_after(
+        self, steps: Iterator[int], connection: ConnectionId, request: Request, partition: int
+    ) -> Job[None]:
+        """Finish removing invalidated members. Other requests on the key wait, or each would add a step to the turn."""
+        with self.local.key_locks.storing([request.key]):
+            yield Pause()
+            for _ in steps:
+                yield Pause()
+        self._read(connection, request, partition, self.reader.cluster.routes.route(partition))
+
+    def _read(self, connection: ConnectionId, request: Request, partition: int, route: Route) -> None:
         answers_alone = self.reader.cluster.answers_alone(route)
         if request.seen is not None:
             digest = follow(self.turn, request.seen)
