@@ -8,7 +8,7 @@ import pytest
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.removals import LOOKED_AT
 from dynacache.datatypes.sorted_views import SortedViews
-from dynacache.errors import InvalidRequest, Overloaded, TimedOut, TransactionTooLarge, UncertainError, error_from_code
+from dynacache.errors import InvalidRequest, Overloaded, TransactionTooLarge, UncertainError, error_from_code
 from dynacache.types import Level
 from dynacache.versioning.collections.cells import CELL_BYTES, listed
 from dynacache.versioning.collections.pages import PAGE_MEMBERS, unpack_page
@@ -104,13 +104,13 @@ def test_an_undecodable_member_is_an_error_in_any_turn() -> None:
 
 def test_a_timed_out_call_is_answered_and_dropped() -> None:
     cluster = filled(1)
-    for request, error in (
-        ([*REMOVAL[:3], [0, 100], Level.ONE, 1], TimedOut),
-        ([CALL, KEY, NUMBERS["sorted_set.rank"], [b"1", False], 1, 1], Overloaded),
+    for request in (
+        [*REMOVAL[:3], [0, 100], Level.ONE, 1],
+        [CALL, KEY, NUMBERS["sorted_set.rank"], [b"1", False], 1, 1],
     ):
         cluster.nodes["n1"].local.sorted_views = SortedViews.standalone()
         reply = cluster.ask("n1", request, 0.1)
-        assert (reply[0], reply.code) == (ERROR, error.code)
+        assert (reply[0], reply.code) == (ERROR, Overloaded.code)
     assert not cluster.nodes["n1"].in_flight.pending
     assert call(cluster, "n1", "sorted_set.size") == COUNT
 
