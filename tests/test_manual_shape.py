@@ -6,13 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from docs.words import MAINTAINERS_CONTENTS, Words, contents, count, maintainers_pages, users_pages
 from tests.pages import PAGES, ROOT, each_page, read
 
 DOCS = ROOT / "docs"
 GUIDES = sorted(DOCS.glob("guides/*.md"))
 OPERATIONS = sorted([*DOCS.glob("operations/*.md"), *DOCS.glob("deploy/*.md")])
 SOURCE_SUFFIXES = {".py", ".pyx", ".c", ".js", ".html", ".json", ".yml", ".yaml", ".toml", ".cfg", ".service"}
-REMEDY = "move rare cases whole to docs/reference/"
+REMEDY = "put a rare case in the docstring or test of its code; `python -m docs.words` counts each page"
 
 
 def headings(page: Path) -> list[str]:
@@ -77,19 +78,14 @@ def test_sections_that_messages_name_exist() -> None:
 
 
 def test_every_page_is_in_one_table_of_contents() -> None:
-    listed = [
-        (page.parent / f"{name}.md").resolve()
-        for page in PAGES
-        for names in re.findall(r"```\{toctree\}.*?\n\n(.*?)```", read(page), re.DOTALL)
-        for name in names.split()
-    ]
+    listed = [each for page in PAGES for each in contents(page)]
     assert sorted([DOCS / "index.md", *listed]) == [page for page in PAGES if DOCS in page.parents]
 
 
-@pytest.mark.parametrize("folder", ["reference", "internals"])
-def test_an_index_links_to_every_page_of_its_folder(folder: str) -> None:
-    index = DOCS / folder / "index.md"
-    assert set(index.parent.glob("*.md")) - linked_files(index) == {index}
+@pytest.mark.parametrize("index", [DOCS / "reference/index.md", MAINTAINERS_CONTENTS], ids=["reference", "maintainers"])
+def test_an_index_links_to_every_page_of_its_contents(index: Path) -> None:
+    assert contents(index)
+    assert set(contents(index)) - linked_files(index) == set()
     assert index in linked_files(ROOT / "README.md")
 
 
@@ -106,9 +102,18 @@ def test_a_user_can_finish_the_manual() -> None:
     assert sum(words(read(page)) for page in GUIDES + OPERATIONS) <= 29_000, REMEDY
 
 
-def test_the_manual_does_not_grow() -> None:
-    total = sum(words(read(page)) for page in PAGES if DOCS in page.parents)
-    assert total <= 106_000, "give each rule one home, and let the code hold what only its maintainers need"
+def test_what_a_user_must_read_does_not_grow() -> None:
+    """Do not raise this limit."""
+    assert sum(count(read(page)).written for page in users_pages()) <= 44_000, REMEDY
+
+
+def test_the_maintainers_pages_do_not_take_what_users_are_spared() -> None:
+    assert sum(count(read(page)).written for page in maintainers_pages()) <= 16_000, REMEDY
+
+
+def test_only_the_blocks_that_a_program_writes_are_counted_apart() -> None:
+    text = "One <!-- generated: a -->\nb c\n<!-- end --> two <!-- measured: d -->\ne\n<!-- end --> three"
+    assert count(text) == Words(written=3, generated=17)
 
 
 @pytest.mark.parametrize("guide", GUIDES, ids=lambda guide: guide.name)
