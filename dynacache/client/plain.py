@@ -12,9 +12,9 @@ from dynacache.client.encoding.compression import compress
 from dynacache.client.encoding.tags import appendix
 from dynacache.client.encoding.values import Key, encode_key, is_too_large
 from dynacache.client.options import Duration, ttl_ms_of
-from dynacache.client.patterns.transactions.unsettled import UNSETTLED
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
+from dynacache.client.unsettled import UNSETTLED
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
 from dynacache.wire.messages import GET, SET

@@ -33,6 +33,12 @@ class Sleep:
     event: Any = None
 
 
+class CachedCall:
+    """Marks the function of an `Invoke` as the call of a cached function, whose caller takes whatever it returns."""
+
+    __slots__ = ()
+
+
 @attrs.define
 class Invoke:
     """Call a function, such as the application's loader. A task awaits the result if it is awaitable."""

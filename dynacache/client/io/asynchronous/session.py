@@ -23,11 +23,11 @@ from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.monitor import Monitor
 from dynacache.client.io.session import Session
 from dynacache.client.io.simulated import Route
-from dynacache.client.patterns.transactions.unsettled import UNSETTLED
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.routing.router import Router
 from dynacache.client.settings import Settings
 from dynacache.client.shortcuts import Shortcuts
+from dynacache.client.unsettled import UNSETTLED
 from dynacache.errors import InvalidRequest, UnavailableError
 
 _BLOCKING_CONNECTIONS: Final = 16

@@ -13,8 +13,8 @@ from dynacache.client.io.blocking.pool import BlockingPool, Lease
 from dynacache.client.io.monitor import Monitor
 from dynacache.client.io.session import Session
 from dynacache.client.io.simulated import Route
-from dynacache.client.patterns.transactions.unsettled import UNSETTLED
 from dynacache.client.settings import Settings
+from dynacache.client.unsettled import UNSETTLED
 
 
 class BlockingSession(Session):

@@ -35,7 +35,6 @@ from dynacache.client.watching import (
 )
 from dynacache.entropy import wall_ms_now
 from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError
-from dynacache.imports import IMPORTING
 
 ItemT = TypeVar("ItemT")
 _JOIN_S: Final = 1.0
@@ -71,10 +70,8 @@ class Subscription(BaseSubscription[AtOnce, ItemT]):
     _session: BlockingSession
 
     def _open(self) -> None:
-        with IMPORTING:
-            from dynacache.client.io.patterns.threads import BlockingRuntime
-
-        self._pool, self._links = self._session.pool, BlockingRuntime.of(self._session).subscription_pool
+        self._pool = self._session.pool
+        self._links = self._pool.for_subscriptions()
         self._lines: dict[Conversation[ItemT], _Line] = {}
         self._looked_s = -LOOK_S
 

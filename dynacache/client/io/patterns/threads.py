@@ -3,15 +3,11 @@
 import atexit
 import contextvars
 import os
-import sys
 import weakref
 from functools import partial
 from typing import Any
 
-import attrs
-
 from dynacache.client.io.blocking.driver import perform_here
-from dynacache.client.io.blocking.pool import BlockingPool
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.host import Event
 from dynacache.client.io.patterns.runtime import LOG, RealRuntime
@@ -29,10 +25,6 @@ class BlockingRuntime(RealRuntime):
         self.sending_limit = pool.settings.connections_per_node
         self.in_loops: weakref.WeakKeyDictionary[Any, Any] = weakref.WeakKeyDictionary()
         """The runtimes of this client's async functions, by event loop."""
-        self.subscription_pool = BlockingPool(
-            attrs.evolve(pool.settings, connections_per_node=sys.maxsize), pool.monitor
-        )
-        """Subscriptions hold connections for long, so they take none from calls. The nodes limit their number."""
 
     @classmethod
     def of(cls, session: BlockingSession) -> "BlockingRuntime":
@@ -62,7 +54,6 @@ class BlockingRuntime(RealRuntime):
     def finish(self) -> None:
         """Flush the write-behind queues, because the client is closing."""
         atexit.unregister(self._exit)
-        self.subscription_pool.close()
         perform_here(self.host, self._session.run, self.finish_queues())
 
     def _exit(self) -> None:

@@ -15,12 +15,13 @@ import attrs
 from dynacache.client.encoding.values import Key
 from dynacache.client.patterns.keys.call_keys import KeyMaker
 from dynacache.client.patterns.results.annotation_checks import Expectation
+from dynacache.client.steps import CachedCall
 
 _SESSIONS: Final = ("Session", "AsyncSession", "scoped_session", "async_scoped_session")
 
 
 @attrs.define(eq=False)
-class Invocation:
+class Invocation(CachedCall):
     """One call of a cached function, as a loader."""
 
     function: Callable[..., Any]
