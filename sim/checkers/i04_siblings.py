@@ -28,7 +28,20 @@ from .ordering import is_earlier, named
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each record with false siblings, and each read that shows too many."""
     case = Case.of(evidence)
-    return [*_false_siblings(case), *_minted_beside(case), *_shown(case)]
+    return [*_rivals(case), *_false_siblings(case), *_minted_beside(case), *_shown(case)]
+
+
+def _rivals(case: Case) -> Iterator[Violation]:
+    """Look only at what was really stored. A proposal is a working copy, from which the store drops the losers."""
+    for event in case.evidence.real_store_events:
+        if event.after is None or event.after[KIND_AT] != MANY:
+            continue
+        rivals = rivals_in(decode(event.after).dots)
+        is_stored = not event.place and event.cause in (StoreCause.PUT, StoreCause.MERGE)
+        is_stored = is_stored and len(rivals) > 1 and not _is_invalid_on_arrival(case, event)
+        if is_stored and case.last_writes.rules_at(event.node_id, event.key, event.sequence):
+            text = f"{event.node_id} holds {rivals[0]} and {rivals[1]}, where the last write wins"
+            yield Violation("I4", event.key, text, (event.sequence,))
 
 
 def _false_siblings(case: Case) -> Iterator[Violation]:
@@ -49,12 +62,6 @@ def _false_siblings(case: Case) -> Iterator[Violation]:
         if event.after is None or event.after[KIND_AT] != MANY:
             continue
         key, versions = event.key, decode(event.after).dots
-        rivals = rivals_in(versions)
-        is_stored = not event.place and event.cause in (StoreCause.PUT, StoreCause.MERGE)
-        is_stored = is_stored and len(rivals) > 1 and not _is_invalid_on_arrival(case, event)
-        if is_stored and case.last_writes.rules_at(event.node_id, key, event.sequence):
-            text = f"{event.node_id} holds {rivals[0]} and {rivals[1]}, where the last write wins"
-            yield Violation("I4", key, text, (event.sequence,))
         for newer, older in permutations(versions, 2):
             if versions[older].kind != REGISTER or (key, newer, older) in checked:
                 continue
@@ -70,7 +77,8 @@ def _false_siblings(case: Case) -> Iterator[Violation]:
 def _is_invalid_on_arrival(case: Case, write: StoreEvent) -> bool:
     """Such a record is reported as it was written, but only what is left of it is stored."""
     moment = (write.node_id, write.at_s, write.after, StoreCause.INVALIDATE)
-    return any((each.node_id, each.at_s, each.before, each.cause) == moment for each in case.events_of(write.key))
+    events = (*case.events_of(write.key), *case.evidence.replaced_events)
+    return any((each.node_id, each.at_s, each.before, each.cause) == moment for each in events)
 
 
 def _stripped(evidence: Evidence) -> dict[Dot, int]:

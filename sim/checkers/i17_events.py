@@ -120,7 +120,7 @@ def _unreported(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]
     for mint in case.ledger.mints.values():
         event = mint.event
         spans = listening.get((event.node_id, event.incarnation), [])
-        if mint.is_rewrite or not any(begin < event.sequence < end for begin, end in spans):
+        if mint.is_rewrite or event.is_undecided or not any(begin < event.sequence < end for begin, end in spans):
             continue
         change = _change(mint)
         if reported[(*_moment(event), change)]:

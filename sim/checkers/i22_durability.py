@@ -46,8 +46,7 @@ def _restart(
     starts = [each for each in evidence.machines if (each.node_id, each.kind) == (promiser.node_id, "started")]
     began = max((each.sequence for each in starts if each.sequence < promiser.sequence), default=0)
     events: dict[tuple[str, bytes], list[StoreEvent]] = {}
-    real = [each for each in evidence.store_events if not each.is_supposed]
-    for event in sorted([*real, *evidence.replaced_events], key=lambda each: each.sequence):
+    for event in evidence.real_store_events:
         if event.node_id == ended.node_id and event.sequence < restored.sequence:
             events.setdefault((event.place, event.key), []).append(event)
     for (place, key), changes in events.items():

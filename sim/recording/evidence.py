@@ -402,3 +402,9 @@ class Evidence:
     """What was left to do then."""
     stopped_early: str = ""
     """The exception from a node that ended the run early, or empty."""
+
+    @property
+    def real_store_events(self) -> list[StoreEvent]:
+        """The changes that really happened, in order. A proposal appears only where and when it was stored."""
+        real = [each for each in self.store_events if not each.is_supposed]
+        return sorted([*real, *self.replaced_events], key=lambda each: each.sequence)

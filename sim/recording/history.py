@@ -122,6 +122,8 @@ class StoreEvent:
     """The node from which that mechanism had the record, if there was only one, or `DISK`."""
     is_supposed: bool = False
     """It is about a proposal, which is recorded as if its coordinator had stored it first."""
+    is_undecided: bool = False
+    """It is a supposed put, and its coordinator's process ended before the votes were counted."""
 
 
 @attrs.frozen

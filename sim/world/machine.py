@@ -252,6 +252,8 @@ class Machine:
         logged, self._logged = self._logged, None
         if process.node is not None:
             self.recorder.ended_repair.update(repair_spent([process.node]))
+        if process.observer is not None:
+            process.observer.ended()
         detail: dict[str, Any] = {}
         if process.observer is not None and logged is not None:
             is_written = logged.end(is_clean=kind == "stopped")

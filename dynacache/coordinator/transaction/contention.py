@@ -68,7 +68,7 @@ class Contending(ProgramTransaction):
                 raise
             self._must_queue = False
             self._has_queued = True
-            self.copies = {}
+            self.discard_attempt()
             self.reads = {key: read for key, read in self.reads.items() if key not in self.wanted}
             self.context.jobs.start_request(self.connection, self.rid, self._run_reserving())
 

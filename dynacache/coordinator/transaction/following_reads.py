@@ -16,7 +16,8 @@ from dynacache.coordinator.write.group import SMALL_BYTES
 from dynacache.datatypes.operations import OPERATIONS, Reply
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId, Message
-from dynacache.wire.messages import CALL, FLAG_LENGTH, FLAG_METADATA, FLAG_NO_PAYLOAD, FLAG_UNCOUNTED, GET
+from dynacache.wire.messages import CALL, FLAG_LENGTH, FLAG_METADATA, FLAG_NO_PAYLOAD, FLAG_UNCOUNTED, GET, MISS
+from dynacache.wire.positions import MISS_REASON_AT
 
 _USUAL_FLAGS: Final = FLAG_LENGTH | FLAG_METADATA | FLAG_NO_PAYLOAD | FLAG_UNCOUNTED
 
@@ -66,8 +67,13 @@ class FollowingRead(Steps):
         return record is None or len(record) <= SMALL_BYTES
 
     def conclude(self, payload: list[bytes], reply: Message, callback: Callable[[], None] | None) -> None:
+        turn = self.context.turn
         if self._request.operation == GET:  # the dispatcher has counted it
-            self.context.turn.counters.reads -= self.hits + self.misses
+            turn.counters.reads -= self.hits + self.misses
+        if self.misses and reply[0] == MISS:
+            own = self.context.cluster.node_id
+            reason = reply[MISS_REASON_AT]
+            turn.misses.fresh.append((self.key, turn.now_ms, self._request.level, reason, own, {own: "had no value"}))
         super().conclude(payload, reply, callback)
 
     def abandoned(self, error: DynacacheError) -> None:

@@ -17,6 +17,7 @@ from dynacache.wire.messages import (
     INCREMENT,
     MISS,
     READ,
+    REPORT,
     RESULT,
     TRANSACT,
     VALUE,
@@ -230,3 +231,13 @@ def test_a_malformed_proposal_is_refused(proposal, is_batch):
     (reply,) = node.handle(cluster.instant("n1"), [(connection, [message])]).sends[connection]
     assert reply[3] == [[0, InvalidRequest.code]]
     assert cluster.holders(A) == []
+
+
+def test_a_miss_between_two_votes_of_a_pipeline_is_counted_with_its_reason():
+    cluster = FakeCluster()
+    first = cluster.owners(A)[0]
+    cluster.ask(first, put(A, b"token"))
+    _, read, _ = cluster.ask_many(first, [get_and_delete(), [GET, A], add(A, b"mine")])
+    assert read[0] == MISS
+    assert len(proposals(cluster)) == 2  # one for each other owner
+    assert cluster.ask(first, [REPORT, "misses"]).report["by_reason"]["deleted"] == 1
