@@ -1,7 +1,8 @@
 """The rules of a lock, without I/O. `dynacache.client.io.locks` makes a lock of them.
 
 Each acquisition has an owner id of its own, which makes every request safe to repeat. The holder counts its lease from
-the moment it sent the request, so it always considers the lease over before the cluster does.
+the moment it sent the request, so it always considers the lease over before the cluster does. The cluster adds
+the allowed clock skew to it. Waiters poll, so they are not served in order.
 """
 
 import contextlib

@@ -5,6 +5,8 @@ same invalidations therefore agree, whatever arrived first.
 
 A counter cell is dated by its first increment. An actor that missed an invalidation keeps adding to its subtotal, which
 would otherwise return under the time of the latest increment.
+
+A counter or member that gains more than 64 tags through merges is removed by any tag invalidation.
 """
 
 from collections.abc import Callable

@@ -8,7 +8,7 @@ from tests.soak.history import SLOW_S
 from tests.soak.stalls import ask_all, connected, race_for
 
 _NOTICED_S = 5.0
-"""docs/reference/fault-model.md: both ends of a broken link notice it within five seconds."""
+"""docs/reference/guarantees.md: both ends of a broken link notice it within five seconds."""
 _ROUNDS = 12
 _REPLICATED_S = 0.5
 _SLOW_DISK_S = 6.0

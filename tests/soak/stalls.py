@@ -18,7 +18,7 @@ from tests.soak.history import SILENT_S
 _STALLS_S = (0.7, 1.7)
 """Between the replica timeout and silence, and between silence and the write timeout."""
 _AWAITED_S = 2.7
-"""docs/reference/fault-model.md: how long a forwarded pop is awaited."""
+"""docs/reference/guarantees.md: how long a forwarded pop is awaited."""
 _QUEUES = 24
 _RACING_S = 1.0
 _SLOW_CYCLES = 10

@@ -2,7 +2,8 @@
 
 Each coordinator takes its answer from its own replica, so two of them can both find the value. Every owner therefore
 votes: it reports a delete if it already holds another tombstone for the same value. A delete answers true only if a
-majority of the owners has acknowledged it without such a report.
+majority of the owners has acknowledged it without such a report. If an owner does not answer, all rivals can therefore
+answer false. There is no such vote at ``one``, inside a batch, or while fallback nodes acknowledge for owners.
 
 A client that repeats its delete at a second owner is no rival of itself. That owner sends the operation id with the
 tombstone, and the coordinator of the first attempt, which remembers the id, does not report it.
