@@ -132,7 +132,6 @@ fuzz seconds="20":
     [ {{os()}} != linux ] || {{python}} -m dynacache.extensions --sanitized {{python}} -m tests.fuzz.compiled_mixed 3
     [ {{os()}} != linux ] || {{python}} -m dynacache.extensions --sanitized {{python}} -m tests.fuzz.compiled_http 4
     [ {{os()}} != linux ] || {{python}} -m dynacache.extensions --sanitized {{python}} -m tests.fuzz.primitives 3
-    [ {{os()}} != linux ] || {{python}} -m dynacache.extensions --sanitized {{python}} -m tests.fuzz.encoding 2
 
 [parallel]
 [private]

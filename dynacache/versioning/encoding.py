@@ -1,11 +1,9 @@
 """The byte primitives of records: MessagePack, and the fields of fixed size that ``layout`` describes.
 
-The compiled build uses ``encoding.pyx`` instead, and a test compares the two. No offset may be negative. A number that
-does not fit its field raises ``struct.error`` or OverflowError.
+No offset may be negative. A number that does not fit its field raises ``struct.error`` or OverflowError.
 """
 
 import struct
-from collections.abc import Callable
 from typing import Any
 
 import msgpack
@@ -13,22 +11,50 @@ import msgpack
 _HEADER = struct.Struct(">BBBBBQQQ")
 _ENTRY = struct.Struct(">QII")
 _COUNTS = struct.Struct(">III")
+_STAMP = struct.Struct(">QIIQ")
+_STAMP_TIME = struct.Struct(">16xQ")
 
-pack_header: Callable[[int, int, int, int, int, int, int, int], bytes] = _HEADER.pack
-read_header: Callable[[bytes], tuple[int, int, int, int, int, int, int, int]] = _HEADER.unpack_from
-"""``layout.HEADER``."""
 
-pack_dot: Callable[[int, int, int], bytes] = _ENTRY.pack
-read_dot: Callable[[bytes, int], tuple[int, int, int]] = _ENTRY.unpack_from
-"""``layout.ENTRY``."""
+def pack_header(
+    local: int, kind: int, flags: int, count: int, index: int, time: int, expire_ms: int, created_ms: int
+) -> bytes:
+    """Encode ``layout.HEADER``."""
+    return _HEADER.pack(local, kind, flags, count, index, time, expire_ms, created_ms)
 
-pack_counts: Callable[[int, int, int], bytes] = _COUNTS.pack
-read_counts: Callable[[bytes, int], tuple[int, int, int]] = _COUNTS.unpack_from
-"""``layout.COLLECTED_HEAD`` without its digest."""
 
-pack_stamp: Callable[[int, int, int, int], bytes] = struct.Struct(">QIIQ").pack
-read_stamp_time: Callable[[bytes], tuple[int]] = struct.Struct(">16xQ").unpack_from
-"""The dot and the time that a member's cell begins with."""
+def read_header(record: bytes) -> tuple[int, int, int, int, int, int, int, int]:
+    """Undo ``pack_header``."""
+    return _HEADER.unpack_from(record)
+
+
+def pack_dot(birth: int, writer: int, n: int) -> bytes:
+    """Encode ``layout.ENTRY``."""
+    return _ENTRY.pack(birth, writer, n)
+
+
+def read_dot(data: bytes, at: int) -> tuple[int, int, int]:
+    """Undo ``pack_dot``."""
+    return _ENTRY.unpack_from(data, at)
+
+
+def pack_counts(own_members: int, count: int, length: int) -> bytes:
+    """Encode ``layout.COLLECTED_HEAD`` without its digest."""
+    return _COUNTS.pack(own_members, count, length)
+
+
+def read_counts(data: bytes, at: int) -> tuple[int, int, int]:
+    """Undo ``pack_counts``."""
+    return _COUNTS.unpack_from(data, at)
+
+
+def pack_stamp(birth: int, writer: int, n: int, time: int) -> bytes:
+    """Encode the dot and the time that a member's cell begins with."""
+    return _STAMP.pack(birth, writer, n, time)
+
+
+def read_stamp_time(cell: bytes) -> tuple[int]:
+    """Return the time of a cell's stamp."""
+    return _STAMP_TIME.unpack_from(cell)
 
 
 def pack(value: object) -> bytes:
