@@ -236,9 +236,9 @@ class Parser:
         return stop + 2
 
     def _discard_argument(self, size: int) -> None:
+        self._add_to_portion([DISCARDED], size)  # first, because a refusal takes its cause from the sizes
         if size > PROTOCOL_LIMIT_BYTES:
             self._refuse_length(f"bulk length: a command can have at most {self.limit_bytes} bytes")
-        self._add_to_portion([DISCARDED], size)
         self._discarding_bytes = size
 
     def _begin_portions(self) -> None:
