@@ -84,7 +84,7 @@ def _check_types(value: Any, decoded: Any) -> None:
         is_container = isinstance(old, dict | list | tuple | set | frozenset)
         is_same_type = type(old) is type(new) or unfrozen(type(old)) is unfrozen(type(new))
         if not is_same_type or (is_container and len(old) != len(new)):
-            raise InvalidRequest(f'a {type(old).__name__} would lose its type in the cache; use serializer="pickle"')
+            raise InvalidRequest(f"a {type(old).__name__} would lose its type in the cache")
         if not is_container:
             continue
         if any(new is each for each in outer):

@@ -137,9 +137,10 @@ def _cause_without_annotation(value: Any) -> Exception:
 
 def _advice(cause: Exception, codec: Codec, refusal: InvalidRequest) -> str:
     """Return the cause of a failure, and only the remedies that can work."""
+    reason = f"{cause if codec is BUILT_IN else refusal!s:.300}"
     if isinstance(cause, UnnamedClass):
-        return f"{cause}; annotate the function's return type with its classes, or {_PICKLE}"
-    return f"{cause if codec is BUILT_IN else refusal!s:.300}; {_PICKLE}, or return built-in types"
+        return f"{reason}; annotate the function's return type with its classes, or {_PICKLE}"
+    return f"{reason}; {_PICKLE}, or return built-in types"
 
 
 def set_encoded(requests: Requests, key: Key, encoded: Encoded, *, timeout: float, **options: Any) -> Call[Written]:
