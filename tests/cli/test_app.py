@@ -38,17 +38,21 @@ def test_usage_errors_are_one_sentence_and_code_two(command, arguments: tuple[st
 
 
 @pytest.mark.slow
-def test_every_command_is_listed_and_has_help(command):
+def test_every_command_has_help_and_those_for_users_are_listed(command):
+    unlisted = set()
+
     def check(parent, path):
         listing = command(*path, "--help")
         assert (listing.code, " ".join(("dynacache", *path)) in listing.out) == (0, True)
         for name in parent:
             if not name.startswith("-"):
-                assert name in listing.out
+                if not re.search(rf"^│ ({name}|\S+ \({name}\)) ", listing.out, re.MULTILINE):
+                    unlisted.add((*path, name))
                 assert parent[name].help
                 check(parent[name], (*path, name))
 
     check(app.app, ())
+    assert unlisted == {("sim", tool) for tool in ("run", "explain", "scale", "speed")}
 
 
 def test_an_interrupt_is_no_traceback(command, fake_client):

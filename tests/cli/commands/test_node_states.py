@@ -25,6 +25,7 @@ STATES = [  # an input and its value, why health checks fail, and the error that
     ("disk_failed", False, None, None),
     ("disk_failed", True, None, None),
     ("disk_is_slow", True, None, None),
+    ("is_finishing_writes", True, None, None),
     ("is_starting", True, "the node is taking over its keys from its peers", None),
     ("knows_namespaces", False, "the node has not received the namespace settings yet", NotReady),
     ("why_behind", "shown only while the settings are missing", None, None),

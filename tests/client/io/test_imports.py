@@ -44,7 +44,7 @@ django.setup()
 django.core.cache.cache.get_or_set("k", lambda: 1)
 """
 
-NUMBERS = {"datatypes", "datatypes.arguments", "datatypes.codes", "datatypes.listings"}
+NUMBERS = {"datatypes", "datatypes.arguments", "datatypes.codes", "datatypes.listings", "datatypes.probing"}
 FORMATS = {
     *NUMBERS,
     *("datatypes.register", "versioning", "versioning.actors", "versioning.attachments", "versioning.fill_times"),

@@ -88,12 +88,13 @@ def test_a_sliced_operation_finishes_before_the_process_exits(monkeypatch: pytes
     monkeypatch.setattr("dynacache.datatypes.lists.TURN", 8)
     cluster = FakeCluster(3, repair=False, pinned=True)
     push, trim = [[CALL, b"key", NUMBERS[f"list.{name}"]] for name in ("push_right", "trim")]
-    cluster.ask("n1", [*push, [[b"value"] * 400], Level.ALL])
-    assert cluster.ask("n1", [*trim, [399, None], Level.ALL], 0.0) is None
+    cluster.ask("n1", [*push, [[b"value"] * 800], Level.ALL])
+    assert cluster.ask("n1", [*trim, [400, None], Level.ALL], 0.0) is None  # to keep less would take one step
     cluster.stop("n1", 30.0)
     node = cluster.nodes["n1"]
     for _ in range(10):  # the last acknowledgement of a part comes in a turn of housekeeping
         while not (acknowledged := [each for each in cluster._wire if each[2] != "n1" and each[5][0] == WRITE_ACK][1:]):
+            assert "n1" not in cluster.stopped
             cluster.run(0.0002)
         cluster._wire.remove(acknowledged[0])
         cluster.run(0.0015)
@@ -101,5 +102,5 @@ def test_a_sliced_operation_finishes_before_the_process_exits(monkeypatch: pytes
         cluster._turn("n1", [(acknowledged[0][4], [acknowledged[0][5]])], [])
     assert "n1" not in cluster.stopped
     cluster.run(5.0)
-    assert cluster.replies[cluster.next_rid - 1][0].result == 1
+    assert cluster.replies[cluster.next_rid - 1][0].result == 400
     assert "n1" in cluster.stopped

@@ -117,7 +117,7 @@ def test_a_release_stays_behind_the_cancelled_read_that_asks_for_the_lease(backe
     async def scenario(client: Any) -> None:
         load = client.get_or_load_many if is_batch else client.get_or_load
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(partial(load, ["k", "l"] if is_batch else "k", dict, timeout=60))
+            tasks.start_soon(partial(load, ["k", "l"] if is_batch else "k", dict, ttl=60, timeout=60))
             await arrival_of(GET)
             tasks.cancel_scope.cancel()
         await arrival_of(LEASE)
