@@ -1,6 +1,16 @@
 """Measures the tables of docs/benchmarks.md afresh: ``python -m docs.measure TRACES``. Run it on an idle machine.
 
 Each table is written as soon as it is complete, and the README's figures are then derived from that page.
+
+It needs the ``bench`` extra, ``redis-server``, ``redis-benchmark`` and ``valkey-server``. The zones and the network
+faults need root and ``iproute2``. The hit ratios need a folder of traces, whose file names ``--help`` gives.
+
+The systems take turns in several rounds, and a table gives the median of each. A ratio divides the medians before they
+are rounded. Ratios depend on the processor, so compare releases only on one machine.
+
+Unless a section says otherwise, values have 256 to 768 bytes and a TTL. The benchmarks of rates, latency and CPU time
+first invalidate one tag, so that the nodes check every write against a marker. One in ten of their increments and hash
+sets creates its key.
 """
 
 import argparse
@@ -104,7 +114,19 @@ def machine(_: Run) -> _Tables:
 
 
 def application(run: Run) -> _Tables:
-    """Single calls from Python."""
+    """Single calls from Python.
+
+    Calls use the default levels, and redis-py has hiredis. They go round 2,000 keys, 1,000 counters and 1,000 hashes of
+    20 fields, and each write changes a value's size. Skewed keys follow Zipf's law with exponent 1.4, so the most
+    popular one gets a third of the reads. Every ``add`` stores a new key, for which Redis gets ``SET NX EX``. Every
+    ``delete`` removes a stored one.
+
+    The row with a near cache compares that local hit with a network call to Redis. dogpile.cache has its distributed
+    lock, and Django's Redis backend its defaults. Waking another core takes much of a call's time.
+
+    In the last two rows, each server has filled its 128 MiB, and the client uses TLS with a token or Redis user that is
+    limited to a prefix. dynacache's nodes also use TLS among themselves, and Redis's replicas do not.
+    """
     options = run.options(rounds=15, seconds=0.3)
     for library in LIBRARIES:
         require("the table", library.package)
@@ -114,7 +136,10 @@ def application(run: Run) -> _Tables:
 
 
 def batches(run: Run) -> _Tables:
-    """Calls with several keys from Python."""
+    """Calls with several keys from Python.
+
+    Redis gets a pipeline for ``set_many``, because the much faster ``MSET`` takes no TTL.
+    """
     options = run.options(rounds=15, seconds=0.3)
     with plain_servers(options) as systems:
         found = run_rows(options, systems, _BATCHES)
@@ -129,7 +154,19 @@ def _call_rates(found: dict[str, dict[str, list[Calls]]], options: BenchOptions)
 
 
 def aged(run: Run) -> _Tables:
-    """A cache that has long been full."""
+    """A cache that has long been full.
+
+    An asyncio client gets keys, and sets those that miss. Of its requests, 4% are overwrites and 1% are deletes. Keys
+    follow Zipf's law with exponent 0.9, over eight times as much data as the limit, and a tenth of the gets are for new
+    keys. Values average 1 KiB. A fifth have a TTL of 10 seconds, and the rest an hour.
+
+    Each system first gets the same 716,000 requests in bulk. Then 1,000 requests a second start on a fixed schedule for
+    20 seconds, after a warm-up. A get's latency counts from when it was due, and CPU time is the sum over the servers.
+
+    Redis has ``allkeys-lfu``, and about the same resident memory as a full node. It holds more entries, because the
+    interpreter takes over half of so small a node. A request costs more CPU time than in `capacity`: it includes the
+    set after a miss, and at this low rate few requests share a turn or the background work.
+    """
     size = {"value_bytes": 32_768, "rate": (100,)} if run.is_quick else {}
     rows = measure_aged(run.options(limit="128MiB", **size)).record["aged"]
     systems = [TITLES.get(row["system"], row["system"]) for row in rows]
@@ -138,7 +175,11 @@ def aged(run: Run) -> _Tables:
 
 
 def latency(run: Run) -> _Tables:
-    """Latency of the native protocol at a fixed rate."""
+    """Latency of the native protocol at a fixed rate.
+
+    Requests go to all nodes over 50 connections. Latency counts from the time when a request was due, so it includes
+    queueing. Reads at ``quorum`` ask two replicas.
+    """
     options = run.options(rounds=3, seconds=1, against="redis")
     with filled_jobs(options) as (jobs, _):
         steady = changed(jobs, rate=500 if run.is_quick else 5000, read_share=0.8)
@@ -153,7 +194,16 @@ def latency(run: Run) -> _Tables:
 
 
 def hits(run: Run) -> _Tables:
-    """The latency of hits on a server with its own core."""
+    """The latency of hits on a server with its own core.
+
+    The server is one of three nodes, or the Redis primary. Requests arrive at random times, 80% of them gets, at the
+    default levels. The other nodes' gets are left out. There are 60,000 keys of skewed popularity, with values of 0.5
+    to 1.5 KB. A fifth of the sets expire after 4 seconds. A full server holds about half of the keys, and Redis then
+    has ``allkeys-lfu``.
+
+    Latency runs from the sending of a request until the kernel has the reply. The load generator never waits for a
+    server, so a stall delays every request that meets it. If the generator itself falls behind, its schedule slips.
+    """
     options = run.options()
     rows = measure_hits(options)
     cells = []
@@ -171,7 +221,12 @@ def hits(run: Run) -> _Tables:
 
 
 def zones(run: Run) -> _Tables:
-    """Three zones, with and without local reads."""
+    """Three zones, with and without local reads.
+
+    Each zone is a network namespace with a node, a Redis server and a Python caller, with no delay between them.
+    Callers take turns, with values of 1,000 bytes. For the tail of the hits, each zone then makes 300 calls per second
+    at random times, ten gets to a set.
+    """
     options = run.options(rounds=7, seconds=0.15)
     hits_s = 1 if run.is_quick else 15
     with zone_network() as network:
@@ -182,7 +237,11 @@ def zones(run: Run) -> _Tables:
 
 
 def features(run: Run) -> _Tables:
-    """The cost of TLS, a data directory, a strong namespace and the pure build."""
+    """The cost of TLS, a data directory, a strong namespace and the pure build.
+
+    CPU time is that of all nodes, at 2,000 native requests per second and the default levels, with 80% reads and values
+    of 1 KB. The rate of sets is the highest that 50 connections reach. Under ``always``, it depends on the disk.
+    """
     options = run.options(rounds=3, seconds=1.5, read_level="one", rate=(200,) if run.is_quick else (2000,))
     rows = []
     for name in FEATURES:
@@ -194,13 +253,23 @@ def features(run: Run) -> _Tables:
 
 
 def resp(run: Run) -> _Tables:
-    """The Redis protocol."""
+    """The Redis protocol.
+
+    ``SET EX`` and ``GET`` use 1,000 keys with 512 bytes each. Each round of ``INCR`` and ``HSET`` starts on new keys,
+    and lasts for at least 10,000 requests. ``LPUSH`` and ``ZADD`` write short values to one key. The commands run in
+    the order of the table, at the default levels.
+    """
     options = run.options(rounds=5, seconds=1)
     yield "resp", _with_release(_with_rounds(compared("Requests per second", measure_commands(options)), options))
 
 
 def capacity(run: Run) -> _Tables:
-    """The CPU time of a request, and the nodes that a rate needs."""
+    """The CPU time of a request, and the nodes that a rate needs.
+
+    It draws a load for the whole cluster, and sends only the requests that involve the node with its own core, at
+    random times. That node's time includes system calls, replication and background work. The CPU time in the table is
+    that of the lower estimate. The nodes have room, and use loopback without TLS or a data directory.
+    """
     options = run.options(rounds=3, seconds=2.0, read_level="one", nodes=4 if run.is_quick else 16, connections=200)
     rows = [
         (
@@ -215,7 +284,10 @@ def capacity(run: Run) -> _Tables:
 
 
 def memory(run: Run) -> _Tables:
-    """Bytes per entry."""
+    """Bytes per entry.
+
+    One server gets 1,000,000 entries with 39-byte keys, 64-byte values and a TTL.
+    """
     rows = measure_servers(run.options())
     names = [TITLES.get(name := row["server"].partition("-server")[0], name) for row in rows]
     table = markdown(["", *names], [["Bytes per entry", *(round(row["resident_overhead_bytes"]) for row in rows)]])
@@ -223,7 +295,10 @@ def memory(run: Run) -> _Tables:
 
 
 def hit_ratios(run: Run) -> _Tables:
-    """The eviction policies, at 5% of each trace's keys."""
+    """The eviction policies, at 5% of each trace's keys.
+
+    The libraries are cachetools, theine and moka. The traces are not in this repository.
+    """
     traces = ["web07"] if run.is_quick else list(_TRACES)
     options = run.options(hit_ratio=tuple(run.traces / f"{name}.txt.xz" for name in traces))
     shown = {"optimum": "Optimum", "exact lru": "Exact LRU", **{name: f"`{name}`" for name in _POLICIES}}
@@ -239,7 +314,17 @@ def hit_ratios(run: Run) -> _Tables:
 
 
 def failover(run: Run) -> _Tables:
-    """One failing host."""
+    """One failing host.
+
+    Four threads share a client with its default timeouts. Each makes 25 calls a second on its own keys: 60% gets, 25%
+    sets and 15% increments. A paused host gets SIGSTOP, and a slow one runs for 50 ms in every 400. In a rolling
+    restart, Redis primaries get a manual failover first.
+
+    The failing host has a Redis primary, because losing only a replica would cost Sentinel's clients nothing.
+    redis-py's ``master_for`` does not retry by default. With retries it outlasts a crash, but can keep writing to a
+    former primary. ``min-replicas-to-write`` trades lost writes for failed calls, and shorter timeouts would trade
+    waiting for needless failovers.
+    """
     runs = run.options(rounds=3).rounds_wanted
     rows = []
     for seed in range(1, runs + 1):
