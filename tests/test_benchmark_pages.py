@@ -99,12 +99,17 @@ def test_the_sizing_for_eviction_follows_the_full_cache(scratch_pages, full_us, 
     assert f"multiply the nodes by {factor}." in derived_blocks()["recommended"]
 
 
-def test_the_readme_gives_the_tail_of_hits_once_it_is_measured(scratch_pages):
-    write_block("hits", "")
-    assert "hit-summary" not in derived_blocks()
-    cases = {"dynacache, with room": 1, "Redis, with room": 2, "dynacache, full": 3, "Redis, full": 4}
-    write_block("hits", markdown(["Milliseconds", "p99"], list(cases.items())))
-    assert derived_blocks()["hit-summary"].endswith("within 1 ms, or 3 ms when it is full (Redis: 2 and 4 ms).")
+def test_a_figure_is_derived_only_once_its_table_is_measured(scratch_pages):
+    assert "failures" in derived_blocks()
+    write_block("failover", "")
+    assert "failures" not in derived_blocks()
+
+
+def test_the_readme_has_the_best_and_the_worst_ratio_of_a_network_call():
+    rows = [row for table in ("application", "batches", "resp") for row in read_rows(table)]
+    ratios = [value_of(row["Ratio to Redis"]) for row in rows if "get, near-cache hit" not in row.values()]
+    shown = [value_of(row["Ratio to Redis"]) for row in read_rows("speed")]
+    assert (shown[0], shown[-1]) == (max(ratios), min(ratios)), "choose other rows in docs/measure/headline.py"
 
 
 def test_a_cell_of_the_failover_table_has_every_median_that_is_not_zero(scratch_pages):

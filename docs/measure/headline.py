@@ -9,9 +9,7 @@ import math
 from docs.measure.failover import figures_in
 from docs.measure.features import CPU_COLUMN, PRODUCTION
 from docs.measure.tables import NotMeasured, Row, markdown, read_block, read_rows, value_of
-from docs.measure.zones.callers import GET, MIX, SET
 from dynacache.bench.application_calls import CACHED_MIX
-from dynacache.bench.application_libraries import CACHED_LOCKED, DJANGO_MIX
 from dynacache.bench.capacity.run import SKEW
 
 _EXAMPLE_RATE = 10_000
@@ -23,13 +21,7 @@ _PRODUCTION_SKEW = 1.35
 """The fullest worker over the mean, as the production guide gives it."""
 SPEEDS = {
     "Python asyncio `get`, 50 tasks": ("application", "asyncio get, 50 tasks"),
-    "Python `get`": ("application", "get"),
-    "Python `set`": ("application", "set"),
-    "Python `get_many` of five": ("batches", "get_many of 5"),
     "Cached function, 90% hits, against a bare `GET` and `SET`": ("application", CACHED_MIX),
-    "Cached function, 90% hits, against dogpile.cache with its lock": ("application", CACHED_LOCKED),
-    "Django `get_or_set`, 90% hits, against Django's Redis backend": ("application", DJANGO_MIX),
-    "Redis protocol `GET`": ("resp", "GET, depth 1"),
     "Redis protocol `HSET`, pipelines of 16": ("resp", "HSET, depth 16"),
 }
 """The table and row behind each row of the README. They include the best and the worst ratio of a network call."""
@@ -52,8 +44,6 @@ def derived_blocks() -> dict[str, str]:
     """Return the text of every derived table and sentence, by the name of its block, if its sources are measured."""
     writers = {
         "speed": _speed,
-        "hit-summary": _hit_latency,
-        "zone-summary": _zones,
         "failures": _failures,
         "recommended": _example,
         "production-rate": _production_rate,
@@ -82,22 +72,6 @@ def _speed() -> str:
         if _case_of(row) == case
     ]
     return markdown(["Calls per second", "dynacache", "Redis", "Ratio to Redis"], rows)
-
-
-def _hit_latency() -> str:
-    ours, theirs = (
-        [_row("hits", f"{system}, {state}")["p99"] for state in ("with room", "full")]
-        for system in ("dynacache", "Redis")
-    )
-    return (
-        f"A node with a core of its own answers [99% of hits](docs/benchmarks.md#hits) within {ours[0]} ms, "
-        f"or {ours[1]} ms when it is full (Redis: {theirs[0]} and {theirs[1]} ms)."
-    )
-
-
-def _zones() -> str:
-    rows = [_row("zones", call) for call in (GET, SET, MIX)]
-    return markdown(list(rows[0]), [list(row.values()) for row in rows])
 
 
 def _eviction_factor() -> float:

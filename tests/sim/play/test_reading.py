@@ -122,9 +122,9 @@ def test_a_mistake_names_its_line_and_the_choices(text, line, complaint):
         read(text)
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/guides/partition-testing.md"])
-def test_the_scenario_in_the_manual_is_the_example(page):
-    blocks = re.findall(r"```toml\n(.*?)```", (ROOT / page).read_text(encoding="utf-8"), re.DOTALL)
+def test_the_scenario_in_the_manual_is_the_example():
+    guide = (ROOT / "docs/guides/partition-testing.md").read_text(encoding="utf-8")
+    blocks = re.findall(r"```toml\n(.*?)```", guide, re.DOTALL)
     (shown,) = [read(block) for block in blocks if "[[fault]]" in block]
     example = load("split-brain")
     assert (shown.cluster, shown.load, shown.common_levels) == (example.cluster, example.load, example.common_levels)
