@@ -6,6 +6,11 @@ that other projects pay nothing for it and see none of its options.
 ``@pytest.mark.simulated(nodes=5, seeds=(3, 17))`` sets the cluster's options and the default seeds. ``--sim-seed
 K`` runs one seed, and ``--sim-seeds N`` the seeds 1 to N. The seed is part of the test's id, and a failure prints
 the story and the command that reproduces it.
+
+The marker also takes options of the simulator, such as ``storage_limit_bytes`` and ``loss_rate``. Its levels and
+timeout apply to ``client()`` and ``clients``, while the clients of the URL keep their own. A quarter of the crashes
+behave like ``unplug``. The fault ``upgrade`` needs the option ``first_version``. Without pytest, call
+``SimulatedCluster.start(seed=17, nodes=5)``, and ``close()`` at the end.
 """
 
 import argparse

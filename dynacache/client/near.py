@@ -17,6 +17,9 @@ That clock stands still while the machine is suspended or a snapshot, so a jump 
 Changes that arrive during a read also apply to its result.
 
 Entries are kept encoded, and only immutable values are shared between hits. Hits take no lock. Eviction is CLOCK.
+
+A client that falls more than 32,768 changes behind a node loses the entries which that node witnessed. Under uWSGI, the
+near cache starts only in the workers, so reads at import go to the cluster.
 """
 
 import math

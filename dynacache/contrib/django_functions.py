@@ -1,4 +1,11 @@
-"""Cached functions of Django's backend. Each call uses the backend that the function's alias has at that moment."""
+"""Cached functions of Django's backend. Each call uses the backend that the function's alias has at that moment.
+
+If that backend is of another kind, or is missing, the function runs uncached and its invalidations do nothing.
+
+With Django's default key settings, a result carries each tag twice, as ``product:7`` and as ``:1:product:7``, so that
+the client and the command line reach it too. A result has room for 62 tags. If it has more than 30 of its own, they may
+therefore miss the last ones.
+"""
 
 import copy
 import functools

@@ -1,6 +1,10 @@
 """The Django backend's ``lock``: the interface that django-redis has from redis-py, on a `dynacache.Lock`.
 
 A lock is not a cache entry, as it is in Redis, because an entry can be evicted, or added twice in a partition.
+
+It is freed half a second after its ``timeout``, which ``extend`` never shortens. Without a ``timeout``, it is freed at
+most 30.5 seconds after its process dies. Only that process can release it, so ``token`` has no effect. If redis-py is
+installed, ``LockError`` and ``LockNotOwnedError`` are its classes.
 """
 
 import contextlib

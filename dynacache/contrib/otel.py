@@ -1,4 +1,24 @@
-"""OpenTelemetry spans and metrics for every client in the process. Needs the ``otel`` extra."""
+"""OpenTelemetry spans and metrics for every client in the process. Needs the ``otel`` extra.
+
+The span of a request has these attributes:
+
+- ``db.system.name``: ``dynacache``.
+- ``db.operation.name``: the request, such as ``get``, ``hash.set`` or ``lock``. Methods that send the same request
+  share a name, so ``exists`` is ``get``. Operations on many keys are ``batch get`` and so on, or ``batch`` if they are
+  mixed.
+- ``db.namespace``: the namespace, unless it is the default one.
+- ``db.operation.batch.size``: the number of operations, if there is more than one.
+- ``server.address`` and ``server.port``: the node of the last attempt, unless a batch went to several.
+- ``error.type``: the error's class. A miss or a failed condition is not an error.
+- ``dynacache.hits`` and ``dynacache.misses``: how many keys a read found, and how many it did not.
+- ``db.query.text``: with ``record_keys``, the operation and its first ten keys.
+
+A cached function shows a ``get`` for a hit, and a ``get`` and a ``set`` for a miss. Only its first read counts as a hit
+or a miss. Pings, subscriptions and the hits of a near cache are not recorded.
+
+The histogram ``db.client.operation.duration`` has the system, operation, namespace, server and error type. The counter
+``dynacache.client.reads`` has the first three, and ``dynacache.result``, which is ``hit`` or ``miss``.
+"""
 
 import contextlib
 import importlib.metadata

@@ -3,6 +3,9 @@
 Values are stored as bytes. Names (members, fields and HyperLogLog items) are stored as text if they are valid UTF-8, so
 that ``HSET cart tea 2`` and ``cache.hash("cart").get("tea")`` mean the same field. Reading never fails on a type: a pop
 must be able to return whatever a native client has pushed.
+
+Lookups do not convert: ``SISMEMBER key 5`` finds the member ``"5"`` but not ``5``, and ``LREM`` and ``LPOS`` find only
+bytes.
 """
 
 import datetime

@@ -3,6 +3,11 @@
 A control, such as a rate of zero or an empty list of nodes, says that it does nothing, and is accepted.
 
 `requested` checks the arguments, and `inject` checks the state of the nodes when the fault begins.
+
+In a ``split``, clients reach both sides unless ``side`` names one. The other clients are then on the other side. If it
+names a zone, every client stays with its own zone. The duration of ``leave`` begins when the node has exited. The
+cluster accepts a ``remove`` only once it considers the node dead. An argument can have its unit in its name, as in
+``duration_s``.
 """
 
 import math

@@ -35,7 +35,18 @@ OPTIONAL: Final = {
 
 
 class Totals(NamedTuple):
-    """The counts of a run, by their names in JSON and under ``[expect]``."""
+    """The counts of a run, by their names in JSON and under ``[expect]``.
+
+    A call belongs to the phase in which it began, and its retries are part of it. A false result, a taken lock or an
+    empty list is no failure. A miss counts unless a delete, an invalidation or a TTL explains it.
+
+    A write is lost if no owner has its value at the end, and it was not replaced, deleted, invalidated or expired. A
+    later write that never saw the value does not hide the loss. An increment with an unknown outcome can hide a lost
+    one.
+
+    Only the first mechanism to bring a version counts as a repair, so a hint that arrives after anti-entropy repairs
+    nothing.
+    """
 
     calls: int = 0
     failed_calls: int = 0

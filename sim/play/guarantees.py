@@ -1,4 +1,17 @@
-"""Decides which guarantees of the manual cover a scenario, and checks those against a run's counts."""
+"""Decides which guarantees of the manual cover a scenario, and checks those against a run's counts.
+
+- *No acknowledged write is lost* covers scenarios in which no node evicts, no node loses data, and clocks stay within
+  the allowed skew. The last two are covered too if each fault hits fewer replicas than acknowledge a write, and the
+  faults are ``RECOVERY_S`` apart. Each pop with an unknown outcome may lose one job.
+- *A refused write changes nothing* covers every write whose error is definite.
+- *Reads are fresh before any fault* covers every level. Below ``strict_quorum``, it excludes slow links, and hot keys
+  unless reads are local.
+- *Reads stay fresh through faults* covers reads at ``strict_quorum`` or above, if all writes of their keys are too and
+  the first guarantee covers the scenario.
+- *The replicas agree in the end* covers every scenario without eviction.
+
+The checks of reads leave out what a write with an unknown outcome explains, because it may take effect later.
+"""
 
 import enum
 import math

@@ -1,4 +1,12 @@
-"""What the clients of a scenario do: the kinds of call, their keys, and the calls of a seed."""
+"""What the clients of a scenario do: the kinds of call, their keys, and the calls of a seed.
+
+Gets, sets, deletes and touches use the keys ``k1``, ``k2`` and so on, each of which has a value before the run begins.
+Counters are named in the same way with ``c``, sets with ``s``, cached results with ``f``, locks with ``l``, and lists
+with ``q``. With ``add``, every client claims ``job1``, then ``job2`` and so on. The keys have the tags ``t1`` to
+``t10`` in turn.
+
+Without a ``ttl``, a lock has 30 s. Counters and sets get at least a day, so that they can be checked at the end.
+"""
 
 import enum
 from collections.abc import Iterator, Mapping

@@ -1,4 +1,18 @@
-"""The results of runs, small enough to keep for many seeds, and their JSON."""
+"""The results of runs, small enough to keep for many seeds, and their JSON.
+
+The JSON is one object. Its top level has the counts, summed over the seeds, and these fields:
+
+- ``passed``: whether the exit code is 0.
+- ``local_reads``, ``clients`` and ``slowest_call_s``: whether reads were local, each client's zone and levels, and the
+  longest latency.
+- ``agreed_after_s``: the longest time until the replicas agreed, or null if they never did.
+- ``guarantees``: each ``guarantee`` with its ``status`` and ``detail``.
+- ``unmet_expectations``: the seeds that missed each bound.
+- ``seeds_without_success`` and ``warnings``: as in the report.
+- ``runs``: for each seed, its counts, latencies, ``errors`` and ``ring_changes``, and its figures by ``phases`` and
+  ``kinds``.
+- ``comparison`` and ``timeline``: on request, the results of each compared variant, and the key's history.
+"""
 
 from collections import Counter
 from collections.abc import Sequence

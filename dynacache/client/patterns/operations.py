@@ -1,6 +1,11 @@
 """The attributes that a cached function gains, such as ``invalidate``.
 
 Each is a real function or method, because ``mock.create_autospec`` drops a function's other attributes.
+
+If no form of its arguments gives a key, ``invalidate`` logs that and acts as ``invalidate_all``. With the decorator's
+``key`` it removes nothing, and with ``strict=True`` it raises. With ``ignore="self"``, it removes the results of every
+subclass that the process has imported. If another load or an invalidation overtakes ``refresh``, it runs the function
+once more.
 """
 
 from collections.abc import Callable

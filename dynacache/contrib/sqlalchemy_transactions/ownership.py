@@ -1,4 +1,9 @@
-"""Finds the transactions that a call belongs to, although its own thread or task has run no statement in them."""
+"""Finds the transactions that a call belongs to, although its own thread or task has run no statement in them.
+
+An invalidation belongs to the sessions that its thread or task has created, inherited or used. If none of them has
+written, every transaction of the process that has written repeats it, unless the caller itself has committed or has
+created an open transaction.
+"""
 
 import weakref
 from collections.abc import Hashable, Iterable, Iterator, Sequence

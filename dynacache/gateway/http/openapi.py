@@ -10,6 +10,31 @@ from dynacache.gateway.http.endpoints import Endpoint, Gateway
 from dynacache.gateway.http.messages import JSON, Request, Response, json_bytes
 from dynacache.security.rules import NO_KEYS, READ, Rule
 
+_KEY: Final = """\
+`?key=` works in place of a key in the path. In a query, `+` means a space, so write a plus sign as `%2B`.
+
+In JSON, a key or tag that is not UTF-8 is written as `{"$bytes": BASE64}`.
+"""
+_VALUE: Final = """\
+Any JSON value. Integers beyond 64 bits are kept. Numbers with a fraction or an exponent are 64-bit floats.
+
+With `Accept: application/octet-stream`, anything but bytes or a string gets status 406. To receive such values as JSON
+instead, send `Accept: application/octet-stream, application/json;q=0.5`.
+
+If JSON cannot express a value, the response has `"encoding": "extended"` beside it, and the value uses these forms at
+any depth. To write such a value, send the same field with it.
+
+| Python | Extended encoding |
+|---|---|
+| `bytes` | `{"$bytes": "AAE="}` |
+| Infinity, NaN | `{"$float": "inf"}` |
+| `Decimal`, `UUID` | `{"$decimal": "1.10"}`, `{"$uuid": "..."}` |
+| `datetime`, `date`, `time` | `{"$datetime": ...}`, `{"$date": ...}`, `{"$time": ...}` in ISO 8601 |
+| `timedelta` | `{"$timedelta": "1.5"}` in seconds |
+| `set`, `frozenset` | `{"$set": [1, 2]}` |
+| A dict with other keys than strings, or one that looks like these forms | `{"$map": [[1, "one"]]}` |
+| A pickle, a custom serializer's output, or what the node cannot decompress | `{"$opaque": REASON}`, read-only |
+"""
 _PROBLEM: Final = {
     "description": "An error, as an RFC 9457 problem document.",
     "content": {problems.MEDIA_TYPE: {"schema": problems.SCHEMA}},
@@ -46,6 +71,7 @@ def _document(endpoints: Sequence[Endpoint], has_secret: bool) -> dict[str, Any]
         "info": {"title": "dynacache", "version": "1", "description": "/cache is short for /api/v1/cache."},
         "paths": paths,
         "components": {
+            "schemas": {"Key": {"description": _KEY}, "Value": {"description": _VALUE}},
             "responses": {"Problem": _PROBLEM},
             "securitySchemes": {"bearer": {"type": "http", "scheme": "bearer"}},
         },

@@ -1,4 +1,9 @@
-"""Turns a connection's bytes into requests, with llhttp."""
+"""Turns a connection's bytes into requests, with llhttp.
+
+A request that is not valid HTTP gets 400, 431 or 501 with no body, and its connection is closed. Examples are an
+unknown method, a folded header, and ``Content-Length`` beside ``Transfer-Encoding``. An HTTP/1.0 ``PUT`` without
+``Content-Length`` gets 411 in the same way. ``Upgrade`` is ignored.
+"""
 
 from collections import deque
 from typing import Final

@@ -1,4 +1,16 @@
-"""The fields of ``INFO`` and ``CONFIG GET``. Settings are the selected database's, and counters the node's."""
+"""The fields of ``INFO`` and ``CONFIG GET``. Settings are the selected database's, and counters the node's.
+
+- ``maxmemory_policy`` is ``noeviction``, or ``allkeys-`` and the policy. ``s3fifo`` is reported as ``allkeys-lru``, and
+  ``eviction_policy`` has the exact name.
+- ``maxmemory`` and ``used_memory`` are ``--memory`` and the resident memory, or without it the store's limit and size.
+  For a database with a ``memory_share``, or a strong one, they are its quota and the size of the entries under that.
+- ``appendonly`` and ``aof_enabled`` say that the node has a data directory, and that the database is persistent.
+- ``keyspace_hits`` and ``keyspace_misses`` count the reads of any protocol at the node that coordinates them. Of the
+  writes, only ``GETEX`` counts. ``evicted_keys`` and ``expired_keys`` are counted at each replica.
+- The byte counters of the network include native clients and other nodes.
+
+Fields about Redis's allocator, latency, single commands, the slow log, RDB files and replication offsets are absent.
+"""
 
 import os
 from contextlib import closing

@@ -1,6 +1,9 @@
 """Reads the keys of the selected namespace page by page: all of them, or on the cluster port those of some partitions.
 
 Cluster clients scan every node and join the results, so each node covers only the partitions of its own slots.
+
+A cursor finishes the slots that its node had when the scan began, even if the map changes. If the node no longer knows
+those slots, as after a restart with another map, the scan covers all remaining slots and can repeat keys.
 """
 
 from bisect import bisect_left

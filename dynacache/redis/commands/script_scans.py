@@ -2,6 +2,9 @@
 
 A cursor names the last key of a page, which the coordinator remembers. One that it does not know starts the scan
 again, because a scan may repeat keys.
+
+Only keys that begin with the pattern's literal prefix are examined, and they count toward the script's limits. With a
+token that is limited to key prefixes, the pattern must begin with one of them. A ``COUNT`` below 256 is raised to that.
 """
 
 from typing import Final

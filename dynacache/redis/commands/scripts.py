@@ -1,6 +1,10 @@
 """``EVAL`` and ``SCRIPT``. A script runs at the coordinator of its keys, as a transaction.
 
 The node that has the connection turns ``EVALSHA`` into ``EVAL``, so the coordinator always gets the text.
+
+With a token that is limited to key prefixes, a script must declare a key. All databases share the loaded scripts, so
+``SCRIPT FLUSH`` needs a write token that is limited to no prefix or namespace. In a ``MULTI``, it and ``SCRIPT EXISTS``
+run after the scripts.
 """
 
 from collections.abc import Sequence

@@ -3,6 +3,14 @@
 Lua reports a failed allocation with a jump that must not cross Python's frames. So its memory limit is lifted whenever
 Python touches the state, and `Budget` counts what is built meanwhile. For the same reason no exception passes through
 Lua: it is kept here, the script is halted, and it is raised afterwards.
+
+These are the rare differences from Redis 7.0:
+
+- There is no ``getfenv``, ``setfenv``, ``string.dump`` or ``redis.acl_check_cmd``. ``cjson`` has only ``encode``,
+  ``decode`` and ``null``, and ``cmsgpack`` only ``pack`` and ``unpack``. ``pairs`` does not list a library's functions.
+- A function that uses ``...`` can name at most three other parameters (``varargs``).
+- The RESP3 types boolean and big number are returned as an integer and a string.
+- NaN, and ``-0`` as a table key, lose their sign when they leave Lua.
 """
 
 import re

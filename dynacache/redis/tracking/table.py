@@ -7,6 +7,9 @@ Only a reply can say which keys a script has used, or which change a write has m
 reply, its reports are held back.
 
 Some clients fail on the null invalidation, which Redis sends only for a flush. So keys are named wherever possible.
+
+The table takes at most 1/32 of the memory limit, and at most 32 MiB. When it is full, the keys that were tracked first
+are invalidated.
 """
 
 from collections import OrderedDict, deque

@@ -1,6 +1,9 @@
 """The clock of an in-process node, which must cope with tests that freeze or move the application's clock.
 
 It runs in real time and never goes back. When the application's clock jumps forward, it jumps too, so that TTLs expire.
+
+A jump is at most 400 days. The end of a block that froze the time at a past date is a jump too, so ``last_updated`` can
+be ahead of the application's clock until the next reset.
 """
 
 import datetime

@@ -3,6 +3,14 @@
 After a failed query, PostgreSQL turns a later COMMIT into a rollback without reporting an error. So a loader's error
 may be hidden only once every such transaction has been restored. Frameworks are looked up in `sys.modules`, and never
 imported.
+
+Without transaction tracking, Django and Flask-SQLAlchemy still get a savepoint. So does a SQLAlchemy session or
+connection, or a psycopg connection, that is an argument, an attribute of ``self``, or a variable that the loader
+captures.
+
+The error reaches the caller if the connection is lost, a flush fails, or the loader rolls the transaction back itself.
+It also does if another task has used the transaction during the load, if a Django transaction began with plain SQL, or
+if an async function runs under Django's ``async_to_sync``.
 """
 
 import contextlib

@@ -2,6 +2,16 @@
 
 ``f(Status.PAID)`` and ``f("paid")`` have different keys, because the function may treat them differently. They usually
 depend on the same row, though, and removing one result too many is harmless.
+
+An enum member, a NumPy number, a lazy object or a subclass of ``str`` also stands for its plain value. A plain value
+also stands for that value as a member of these classes:
+
+- An enum in the parameter's annotation, or that of its default.
+- A class that this process has passed to the function.
+- Any string enum that the process has imported.
+- An integer enum of the function's own package, if the parameter has no annotation and the caller passes it.
+
+Each combination costs one delete. Above eight, a warning names the parameters to annotate.
 """
 
 import contextlib

@@ -2,6 +2,9 @@
 
 A field shows a string, a number or a date as its text, and anything else as its description. In a key, a string is put
 in quotes if it could be taken for one of the others, as "None" could.
+
+An enum member appears as its value. A field that contains the separator after it is percent-encoded. The end of a key
+or tag that is too long is replaced by a hash.
 """
 
 import contextlib

@@ -3,6 +3,9 @@
 A batch goes in rounds. It reads its keys, loads and stores those whose lease it got, and only then waits for the rest.
 It holds no lease while it waits, and calls within its loader never wait. So it cannot be part of a cycle. It waits for
 one key, as a single call does, and then reads all the rest again.
+
+If the loader fails, the batch raises unless every item that it was loading has an old result. The loader always runs
+within the call, even with ``background=True``. During an outage, batches do not share loads.
 """
 
 import functools

@@ -1,4 +1,8 @@
-"""The write that stores a loader's result. See `dynacache.coordinator.local.fills` for the node's side."""
+"""The write that stores a loader's result. See `dynacache.coordinator.local.fills` for the node's side.
+
+It runs at level ``one``, unless the load or the client has a level for writes. Its TTL includes the longer of
+``stale_while_revalidate`` and ``stale_if_error``, and a plain ``get`` returns the value for all of it.
+"""
 
 from typing import Final
 

@@ -15,6 +15,11 @@ Three cases differ from this one:
   have read from a snapshot of that age.
 - If the request has invalidated the result, the call `bypasses` the cache. It only runs its loader.
 - A `PlainValue` is stored at once even after a write. `note_provisional` lets a rollback delete it.
+
+A transaction stores nothing once it is older than ``coordination.fill_lifetime_ms``. With SQLAlchemy's
+``expire_on_commit=False``, its age includes the session's earlier transactions, for as long as the session holds
+objects. One that begins within a few milliseconds after an invalidation may not store that result. After a failover,
+that time is ``coordination.max_clock_skew_ms``.
 """
 
 import weakref

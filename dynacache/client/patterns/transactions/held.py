@@ -1,4 +1,12 @@
-"""The results that a transaction has loaded after a write. They are stored once it has committed."""
+"""The results that a transaction has loaded after a write. They are stored once it has committed.
+
+- A result is stored once every enclosing transaction that had written has certainly committed, and its repeats have
+  succeeded. Nothing is held or reused while a session has unflushed changes.
+- A call reuses a result if it is given the same session, or else runs in the same thread or task. Any write of the key
+  ends that. Another caller's invalidation by tag, pattern or flush only keeps the result from being stored.
+- An explicit TTL counts from the load.
+- Django's reads see what ``get_or_set`` holds, and ``incr`` stores it at once. A rollback still deletes it.
+"""
 
 import enum
 from collections import Counter

@@ -10,6 +10,18 @@ and the value is stored again as the fill of that miss. The fill loses to whatev
 
 That leaves other callers' markers, which the repeat would hide. Every node reports those that it has coordinated
 meanwhile (`dynacache.node.catalogue.invalidation_log`). A value is not stored again unless all of this succeeds.
+
+A value is therefore erased for good in these cases:
+
+- Another caller has replaced, deleted or invalidated it. In a strong namespace, an increment counts as a replacement.
+- It is a refill (``changes``), and a write statement has followed it.
+- It was set inside a savepoint that was rolled back, or the commit is uncertain.
+- The key has no quorum, or its strong namespace was flushed.
+- It is under a marker, and the client cannot rule out another caller's change. That check needs a token without a key
+  prefix. A pattern or flush must also be repeated within twice ``coordination.max_clock_skew_ms``, which may be too
+  short for thousands of values.
+
+A full rollback deletes such a value if it came from Django's ``cache.set``. Collections are not kept.
 """
 
 from collections import Counter

@@ -5,6 +5,10 @@ to read the reply, or other nodes may be fine. So the breaker opens only when a 
 every address have failed too. Any answer, to a probe or to a call, closes it.
 
 `dynacache.client.io.pinger` sends the probes.
+
+While all addresses refuse, a call still tries each once, so the first call after a restart succeeds. While any address
+hangs, a call fails without being sent. A cancelled call does not count as failed. Subscriptions keep reconnecting
+whatever the breaker's state.
 """
 
 import enum

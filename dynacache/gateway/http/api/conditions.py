@@ -1,4 +1,8 @@
-"""Versions as entity tags, and the conditional request headers."""
+"""Versions as entity tags, and the conditional request headers.
+
+Only gets, sets and deletes take them. Other routes for keys refuse them with 400, and ``If-Unmodified-Since`` is
+refused everywhere.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
