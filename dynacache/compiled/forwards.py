@@ -1,7 +1,7 @@
 # cython: binding=False, auto_pickle=False, cdivision=True
 """Takes a peer's ``FORWARD`` and ``FORWARD_REPLY`` between two turns, where ``node.services.relayed_reads`` allows.
 
-It answers the leading gets of small records, as ``FastPath.answer_forwarded`` does, and gives replies to the relay.
+It answers the leading gets of small records, as the dispatcher would, and gives replies to the relay.
 What it has served it removes from the message, so that a turn can handle the rest.
 """
 

@@ -19,6 +19,7 @@ from dynacache.admission.reply_sizes import ReplySizes
 from dynacache.bench.load.resp import encode_command
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.dispatch.fast_path import FastPath
+from dynacache.coordinator.dispatch.plain_fills import PlainFills
 from dynacache.coordinator.read.local import LocalReader
 from dynacache.coordinator.write import replica
 from dynacache.gateway.http.shortcuts import Shortcuts
@@ -143,21 +144,49 @@ def write_cases(cluster, cache, http, redis):
     }
 
 
+class MixedPipeline:
+    """Alternating sets and gets. The loop cannot separate them if a get follows a set of its key."""
+
+    def __init__(self, cache, keys):
+        self.cache = cache
+        self.keys = keys
+        self.last_key = keys[16]
+
+    def __call__(self):
+        with self.cache.pipeline() as batch:
+            for number in range(8):
+                batch.set(self.keys[number], VALUE)
+                batch.get(self.keys[8 + number])
+            batch.get(self.last_key)
+
+
+def caching_cases(cluster, cache, http, redis):
+    """The loads of an application: misses of a loader, and gets among sets."""
+    new_keys = map(str, itertools.count())
+    view = cluster.servers[0].node.cluster
+    own = [key for key in KEYS if view.routes.route(partition_of_key(key, view.partition_shift)).first == view.node_id]
+    cache.set_many(dict.fromkeys(own, VALUE))
+    mixed = MixedPipeline(cache, own)
+
+    def miss():
+        cache.get_or_load(next(new_keys), load_value, ttl=900)
+
+    return {
+        "plain fill": (miss, [(PlainFills, "admit", lambda *_: None)]),
+        "gets among sets": (mixed, [(mixed, "last_key", own[0])]),
+    }
+
+
 def forwarded_cases(cluster, cache, http, redis):
     """The same for keys of which the first of four nodes holds no replica."""
     view = cluster.servers[0].node.cluster
-    names = [*KEYS, *(b"hash:" + key for key in KEYS)]
-    remote = [key for key in names if not view.routes.route(partition_of_key(key, view.partition_shift)).is_owner]
+    remote = [key for key in KEYS if not view.routes.route(partition_of_key(key, view.partition_shift)).is_owner]
     cache.set(remote[0], VALUE)
-    for key in remote[-16:]:
-        cache.hash(key).set("field", b"value")
     get = pipeline(cluster, redis, [(b"GET", remote[0])], b"$512")
-    field_gets = pipeline(cluster, redis, [(b"HGET", key, b"field") for key in remote[-16:]], b"value")
     not_relayed = partial(without_loop, cluster, get)
     return {
         "relayed get": (get, no_loop(cluster)),
         "unreserved get": (not_relayed, [(ReplySizes, "is_elsewhere", lambda *_: False)]),
-        "answers to forwarded reads": (field_gets, [(FastPath, "answer_forwarded", lambda *_: [])]),
     }
 
 
@@ -186,5 +215,6 @@ def measure(node_count, cases_of, rounds):
 
 
 if __name__ == "__main__":
-    for node_count, cases_of in ((3, read_cases), (3, write_cases), (3, marker_cases), (4, forwarded_cases)):
+    node_counts = {read_cases: 3, write_cases: 3, caching_cases: 3, marker_cases: 3, forwarded_cases: 4}
+    for cases_of, node_count in node_counts.items():
         measure(node_count, cases_of, int(sys.argv[1]) if sys.argv[1:] else ROUNDS)
