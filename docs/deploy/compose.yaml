@@ -1,4 +1,8 @@
 # Three nodes on one machine, published on its loopback address. Set DYNACACHE_SECRET first.
+#
+# The health check only shows that a node serves. In a rolling restart, wait for each node with:
+#   docker compose -f docs/deploy/compose.yaml exec node1 dynacache ready --complete
+# Compose restarts a node that has left the cluster. So to remove one, stop its service and run `cluster remove`.
 name: dynacache
 
 x-node: &node

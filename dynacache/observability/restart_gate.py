@@ -1,6 +1,9 @@
 """Decides from ``ready`` reports whether a rolling restart may go on to the next machine.
 
 Each worker reports only on itself, and names its siblings. The command line and ``/readyz`` ask those too.
+
+``/readyz?recovered=true`` is the same check for a Kubernetes startup probe. It ignores the disk. It also does not wait
+for a minority that is down, if this node's disk or a live owner has each of its partitions.
 """
 
 from collections.abc import Mapping, Sequence

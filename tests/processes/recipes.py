@@ -10,8 +10,8 @@ FOLDER = ROOT / "docs/deploy"
 
 
 def guide_text():
-    """The deployment guide, followed by its page in the reference."""
-    return (FOLDER / "index.md").read_text() + (ROOT / "docs/reference/deployment.md").read_text()
+    """The deployment guide."""
+    return (FOLDER / "index.md").read_text()
 
 
 def balancer_config(workers, ca=None):

@@ -94,7 +94,7 @@ def test_the_guides_certificate_has_the_usual_names_of_the_service():
 
 
 def test_the_guides_commands_name_their_files_and_check_before_an_update():
-    guide = guide_text()
+    guide = guide_text() + (FOLDER / "compose.yaml").read_text()
     assert guide.count("docker compose ") == guide.count("docker compose -f docs/deploy/compose.yaml ")
     assert [name for name in re.findall(r"(?:docs|\.ci)/[\w./-]+", guide) if not (ROOT / name).exists()] == []
     assert re.search(r"kubectl rollout status .* &&\n! kubectl .* cluster status .* &&\nhelm upgrade", guide)

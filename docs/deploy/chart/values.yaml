@@ -27,7 +27,10 @@ memory: 85%
 # topology.kubernetes.io/zone at its first start. Kubernetes adds that label by default from 1.35.
 localReads: false
 
-# Kubernetes does not allow changing these in an existing StatefulSet. The deployment guide shows how to raise `size`.
+# Kubernetes does not allow changing these in an existing StatefulSet. To enlarge the volumes:
+# 1. Raise the size in each claim, as with `kubectl edit pvc data-dynacache-0`. The storage class must allow that.
+# 2. Run `kubectl delete statefulset dynacache --cascade=orphan`, which keeps the pods.
+# 3. Run `helm upgrade` with `--set persistence.size=SIZE`, without the checks that precede other upgrades.
 persistence:
   # Without volumes, the cache is in memory only, and loses its data when all pods stop.
   enabled: true
@@ -38,6 +41,7 @@ persistence:
 
 # Names of your own Secrets. Helm creates those that you leave empty, unless they exist.
 # Name all three for Argo CD, or another tool that renders the chart without access to the cluster.
+# With `helm template | kubectl apply`, you can instead add --no-hooks after the first run. Flux needs neither.
 existingSecrets:
   # With the key `secret`.
   cluster: ""

@@ -1,4 +1,11 @@
-"""Starts the workers, restarts those that exit, has them reload on SIGHUP, and stops them on SIGTERM or SIGINT."""
+"""Starts the workers, restarts those that exit, has them reload on SIGHUP, and stops them on SIGTERM or SIGINT.
+
+A worker that crashes is restarted after a delay that doubles each time, but not one that has left the cluster. If a
+worker cannot start the first time, all stop, and the supervisor exits with that worker's code.
+
+The workers also stop if the supervisor dies. A worker is killed at a second signal, or if its stop takes too long. The
+supervisor then exits with 16 if the worker may not have stored its data, and with 1 if it has no data directory.
+"""
 
 import os
 import pickle

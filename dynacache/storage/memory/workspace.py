@@ -9,6 +9,9 @@ A claim is never released. It lapses ``LEASE_S`` after it was last made, so a se
 Work that keeps its memory over several turns also *queues*, and claims through its `Ticket`. The tickets of one `Use`
 add up to one claim. The oldest always has its turn, and a later one only while the others hold less than the use's
 limit. A ticket never waits for one of another use: a command waits for its own listings, so that would deadlock.
+
+A single read or write is never refused for working memory, so it can take a full ``noeviction`` node beyond its limit
+for a moment. A replica cannot delay a large message either, and makes room while it arrives.
 """
 
 import math
