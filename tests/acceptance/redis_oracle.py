@@ -1,6 +1,7 @@
 """Random dynacache operations, each with the result that a real Redis gives for it.
 
-Every adjustment of a Redis result in this file is an intended difference, listed in docs/reference/redis.md.
+Every adjustment of a Redis result in this file is an intended difference. The methods' docstrings give their results,
+and docs/reference/redis.md lists the main differences.
 """
 
 import random

@@ -25,7 +25,7 @@ def test_a_second_machine_hits_and_an_oversized_object_is_reported(ccache_path, 
     limit = f"http.body_limit_bytes={BODY_LIMIT_BYTES}"
     node = nodes.start(*free_ports(1), "--founders", "1", "--http-port", "0", "--set", limit)
     until(lambda: node.log("node.serving"), 60, "the node serves")
-    (recipe,) = re.findall(r"CCACHE_REMOTE_STORAGE='(.*)'", (ROOT / "docs/reference/http.md").read_text())
+    (recipe,) = re.findall(r"CCACHE_REMOTE_STORAGE='(.*)'", (ROOT / "docs/guides/http.md").read_text())
     storage = recipe.replace("http://localhost:8080", Web.of(node).url) + "|connect-timeout=30000"
 
     def build(machine, source):

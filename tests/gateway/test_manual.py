@@ -42,7 +42,7 @@ def test_the_readme_has_examples() -> None:
 
 
 def test_every_collection_route_is_listed_with_its_arguments() -> None:
-    section = (ROOT / "docs/reference/http.md").read_text().partition("## Collections")[2].partition("\n## ")[0]
+    section = (ROOT / "docs/guides/http.md").read_text().partition("## Collections")[2].partition("\n## ")[0]
     listed = {
         f"/api/v1/cache/{kind}/{operation}": set(re.findall(r"[*\w]+", arguments))
         for kind, cell in re.findall(r"^\| `(.+?)` \|(.*)", section, re.MULTILINE)

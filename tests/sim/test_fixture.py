@@ -43,7 +43,7 @@ def examples(name: str = "testing.md") -> list[str]:
 
 @pytest.mark.slow
 def test_the_example_of_the_documentation(pytester: pytest.Pytester) -> None:
-    (example,) = examples("../reference/testing.md")
+    (example,) = examples("../reference/scenarios.md")
     ran(pytester, example).assert_outcomes(passed=1)
 
 

@@ -27,7 +27,7 @@ from dynacache.wire.requests import build
 
 command = Group("Scripts", NO_KEYS)
 
-_NOTE: Final = "See [Lua scripts](scripts.md)."
+_NOTE: Final = "See [Lua scripts](redis.md#lua-scripts)."
 _NO_SCRIPT: Final = "NOSCRIPT No matching script. Please use EVAL."
 _SHA_LENGTH: Final = 40
 _MEMORY_FACTOR: Final = 2
