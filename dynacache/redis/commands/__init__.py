@@ -83,8 +83,10 @@ def dispatch(client: Client, words: Sequence[bytes]) -> Plan:
             client.is_closing = True
             return Several()
         return error
-    plan = plan_of(client, command, words)
-    return with_eviction(client, words, plan) if command.name in OVERWRITES else plan
+    # The plan gets no variable. It may be an error, whose traceback would then form a cycle with this frame.
+    if command.name in OVERWRITES:
+        return with_eviction(client, words, plan_of(client, command, words))
+    return plan_of(client, command, words)
 
 
 def _uses_data(command: Command) -> bool:
