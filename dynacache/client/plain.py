@@ -1,7 +1,7 @@
 """Plain requests: a get without options, a set with at most a TTL and tags, and the first read of a cached function.
 
 Clients send these as bare messages. One gets its `Call` only when it needs the general path: to queue, to wait long, to
-be retried, or to pass through a session or an overridden ``run``.
+be retried, to be traced, or to pass through a session or a namespace that overrides ``run``.
 """
 
 from collections.abc import Iterable

@@ -8,7 +8,7 @@ from dynacache.backup import export
 from dynacache.backup.archive import Archive
 from dynacache.backup.cluster import Cluster
 from dynacache.backup.restore import Restore
-from dynacache.client.io.blocking.client import Client
+from dynacache.client.io.blocking.client import Client, Operations
 from dynacache.client.results import error_of
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.errors import TimedOut, UnavailableError
@@ -42,6 +42,11 @@ class Memory:
 
 class VirtualClient(Client):
     """Sends each call to the node that it names, or else to ``via``."""
+
+    # It has no connections, so plain requests become calls too.
+    _send_get = Operations._send_get
+    _send_set = Operations._send_set
+    _plain_client = Operations._plain_client
 
     def __init__(self, size=3, **options):
         super().__init__("n1:1", lazy=True)

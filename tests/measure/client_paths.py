@@ -76,8 +76,8 @@ def main():
         report("Link.send_frame", get, Link, "send_frame", lambda *_: False)
         report_batches(cache)
         hit = hits_of(cache)
-        report("plain_loads", hit, plain_loads, "ORIGINAL_RUN", None)
-        with patch.object(plain_loads, "ORIGINAL_RUN", None):
+        report("plain_loads", hit, plain_loads, "UNSETTLED", True)
+        with patch.object(plain_loads, "UNSETTLED", True):
             report("lookups.fresh_result", hit, load, "fresh_result", lambda *_: batch_hits.MISSING)
         batch = partial(cache.get_or_load_many, KEYS[:16], lambda keys: dict.fromkeys(keys, VALUE), ttl=900)
         report("batch_hits.fresh_results", batch, batch_hits, "_LEAST_KEYS", len(KEYS))

@@ -1,11 +1,13 @@
 """Django's ``get_or_set`` does no needless work, and a write during its load still wins."""
 
+import contextlib
 import functools
 import inspect
 import uuid
 
 import pytest
 
+from dynacache.client.io import hooks
 from dynacache.client.patterns.loading.policy import Policy
 from dynacache.contrib.django import DynacacheCache
 from dynacache.wire.messages import GET, SET
@@ -23,10 +25,12 @@ def cache(request):
 def sent(cache, monkeypatch):
     """The kinds of the client's requests."""
     kinds = []
-    run = cache.client.run
-    monkeypatch.setattr(
-        cache.client, "run", lambda calls: kinds.extend(each.message[0] for each in calls) or run(calls)
-    )
+
+    def observer(calls):
+        kinds.extend(each.message[0] for each in calls)
+        return contextlib.nullcontext()
+
+    monkeypatch.setattr(hooks, "observer", observer)
     return kinds
 
 

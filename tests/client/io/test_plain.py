@@ -1,5 +1,6 @@
 """Plain gets and sets build no call, and behave as if they did."""
 
+import contextlib
 from random import Random
 
 import anyio
@@ -9,6 +10,7 @@ import pytest
 from dynacache import AsyncNamespace, Client, Namespace
 from dynacache.client.calls import Call
 from dynacache.client.encoding.values import encode_key
+from dynacache.client.io import hooks
 from dynacache.client.io.pool import Pool
 from dynacache.client.options import Options
 from dynacache.client.plain import plain_call, plain_set
@@ -179,18 +181,17 @@ def test_a_hot_key_is_spread_until_the_client_writes_it(cluster):
         assert not client.shortcuts.spreader._answers
 
 
-def test_a_subclass_that_overrides_run_sees_plain_requests(cluster):
-    kinds = []
+@pytest.mark.parametrize("shell", ["threads", "asyncio"])
+def test_an_observer_sees_plain_requests(shell, cluster, monkeypatch):
+    calls = []
 
-    class Counting(Client):
-        def run(self, calls):
-            kinds.extend(call.message[0] for call in calls)
-            super().run(calls)
+    async def scenario(client):
+        monkeypatch.setattr(hooks, "observer", lambda sent: contextlib.nullcontext(calls.extend(sent)))
+        await client.set("k", 1)
+        assert await client.get("k") == 1
 
-    with Counting(cluster.addresses, timeout=60) as client:
-        client.namespace("web").set("k", 1)
-        assert client.namespace("web").get("k") == 1
-    assert kinds == [SET, GET]
+    run(shell, cluster.addresses, scenario, timeout=60)
+    assert [call.message[0] for call in calls] == [SET, GET]
 
 
 @pytest.mark.parametrize("shell", ["threads", "asyncio"])

@@ -204,7 +204,3 @@ class AsyncSession(Session):
                 shortcuts.advance(plan)
         finally:
             shortcuts.end(plan)
-
-
-ORIGINAL_RUN: Final = AsyncSession.run
-"""Plain requests bypass this method, unless a subclass has replaced it or there is a `hooks.observer`."""

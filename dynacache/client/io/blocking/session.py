@@ -3,7 +3,7 @@
 import os
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final, Self
+from typing import Any, Self
 
 from dynacache.client.calls import Call
 from dynacache.client.io import hooks
@@ -92,7 +92,3 @@ class BlockingSession(Session):
                 shortcuts.advance(plan)
         finally:
             shortcuts.end(plan)
-
-
-ORIGINAL_RUN: Final = BlockingSession.run
-"""Plain requests bypass this method, unless a subclass has replaced it or there is a `hooks.observer`."""

@@ -1,5 +1,6 @@
 """The short path of a cached function's hit gives what the general path gives."""
 
+import contextlib
 import itertools
 
 import attrs
@@ -7,6 +8,7 @@ import pytest
 
 import dynacache
 from dynacache import fast_paths
+from dynacache.client.io import hooks
 from dynacache.client.options import Options
 from dynacache.client.patterns.keys.call_keys import KeyMaker
 from dynacache.client.patterns.loading.load import load_steps
@@ -102,6 +104,5 @@ def test_only_a_load_makes_tags_and_it_gives_up_its_lease_if_that_fails(monkeypa
             return number
 
         assert [same(1), same(1), tagged] == [1, 1, [1]]
-        run = cache.run
-        monkeypatch.setattr(cache, "run", lambda calls: (sent.append(calls[0].message[0]), run(calls)))
+        monkeypatch.setattr(hooks, "observer", lambda calls: contextlib.nullcontext(sent.append(calls[0].message[0])))
         assert [same(0), sent, same.statistics().uncacheable] == [0, [GET, LEASE], 1]
