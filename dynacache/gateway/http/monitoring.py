@@ -174,6 +174,10 @@ def _object(**properties: object) -> dict[str, Any]:
     return {"type": "object", "required": list(properties), "properties": properties}
 
 
+def _described(schema: _Report, text: str) -> dict[str, Any]:
+    return {**schema, "description": text}
+
+
 def _operation(summary: str, schema: _Report, media_type: str = "application/json") -> dict[str, Any]:
     return {
         "summary": summary,
@@ -197,31 +201,38 @@ _STATS_SCHEMA: Final = _object(
 _NAMES: Final = {"type": "array", "items": _TEXT}
 _MEMBER: Final = _object(
     **dict.fromkeys(("node", "address", "state", "place", "zone"), _TEXT),
-    share={"type": "number"},
+    share=_described({"type": "number"}, "Its share of the partition replicas."),
     conditions={"type": "object", "additionalProperties": _NAMES},
-    error={"type": ["string", "null"]},
+    error=_described({"type": ["string", "null"]}, "Why it did not answer."),
     metrics={"type": ["object", "null"]},
 )
 _MACHINE: Final = _object(machine=_TEXT, zone=_TEXT, nodes=_NAMES, metrics={"type": ["object", "null"]})
 _MACHINE_ALERT: Final = _object(name=_TEXT, severity=_TEXT, machine=_TEXT, nodes=_NAMES, since=_TIME, summary=_TEXT)
 _LIMIT: Final = _object(limit=_TEXT, namespace=_TEXT, key=_TEXT, count=_INTEGER, remedy=_TEXT, summary=_TEXT)
+_HOT_KEY: Final = _object(namespace=_TEXT, key=_TEXT, reads_per_s={"type": "number"})
 _CLUSTER_SCHEMA: Final = _object(
     timestamp=_TIME,
     node=_TEXT,
     cluster={"type": "object"},
     local_reads=_object(on={"type": "boolean"}, requested={"type": "boolean"}, prevented_by=_NAMES),
     members={"type": "array", "items": _MEMBER},
-    totals={"type": "object"},
-    hot_keys={"type": "array", "items": _object(namespace=_TEXT, key=_TEXT, reads_per_s={"type": "number"})},
+    totals=_described(
+        {"type": "object"}, "The sum of the members' metrics. Rates, latency and hit ratio cover the last five seconds."
+    ),
+    hot_keys=_described({"type": "array", "items": _HOT_KEY}, "The ten most read keys."),
     alerts={"type": "array", "items": _object(name=_TEXT, severity=_TEXT, node=_TEXT, since=_TIME, summary=_TEXT)},
     machines={"type": "array", "items": _MACHINE},
     machine_alerts={"type": "array", "items": _MACHINE_ALERT},
-    limits={"type": "array", "items": _LIMIT},
+    limits=_described({"type": "array", "items": _LIMIT}, "Nearly full collections and recent refusals."),
 )
+_MISSING_NODES: Final = _described(_INTEGER, "The nodes that ran at that time, but are not in the totals.")
 _HISTORY_SCHEMA: Final = _object(
     timestamp=_TIME,
     interval_s={"type": "number"},
-    samples={"type": "array", "items": _object(timestamp=_TIME, totals={"type": "object"}, missing_nodes=_INTEGER)},
+    samples={
+        "type": "array",
+        "items": _object(timestamp=_TIME, totals={"type": "object"}, missing_nodes=_MISSING_NODES),
+    },
     unanswered={"type": "object", "additionalProperties": _TEXT},
 )
 
