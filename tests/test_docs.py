@@ -10,6 +10,7 @@ import pytest
 
 import dynacache
 from docs import generate
+from docs.generators import log_events
 from dynacache import Bitmap, Counter, Hash, HyperLogLog, List, SetOf, SortedSet, errors
 from dynacache.cli.app import app
 from dynacache.config import Config
@@ -132,8 +133,16 @@ def test_every_log_event_is_listed() -> None:
     code = "".join(map(read, source_files()))
     logged = {name for call in re.findall(r"\b[Nn]ote\(([^)]*)", code) for name in re.findall(r'"(\w+\.\w+)"', call)}
     # These names are built at run time.
-    logged |= {"membership.*", "ring.removing", "ring.removed", "ring.own_place_left", "ring.own_place_removed"}
+    logged |= {"membership.*", "ring.*", "ring.own_place_*"}
     assert set(column("reference/log-events.md", "Log events")) == logged
+
+
+def test_a_log_event_without_a_meaning_stops_the_generator(tmp_path, monkeypatch) -> None:
+    meanings = tmp_path / "meanings.toml"
+    meanings.write_text(re.sub(r'"node.serving" = .*', "", read(log_events._MEANINGS)), encoding="utf-8")
+    monkeypatch.setattr(log_events, "_MEANINGS", meanings)
+    with pytest.raises(ValueError, match=r"\['node.serving'\]"):
+        list(log_events.log_events())
 
 
 @pytest.mark.parametrize("checker", sorted(ROOT.glob("sim/checkers/i[0-9][0-9]_*.py")), ids=lambda path: path.stem)

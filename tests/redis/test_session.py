@@ -1,6 +1,5 @@
 """Sessions on a node core, step by step."""
 
-from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
@@ -8,7 +7,6 @@ import pytest
 
 from dynacache import fast_paths
 from dynacache.errors import ConnectionLost, NotEnoughReplicas, OutOfMemory
-from dynacache.gateway.resp.manual import command_tables
 from dynacache.namespaces.names import COLOCATED, namespace_of, qualify
 from dynacache.redis import native
 from dynacache.redis.pins import PIN_S, Pins
@@ -237,10 +235,6 @@ def test_a_bitmap_reads_as_a_string(local, session):
 def test_a_request_from_a_web_page_closes_the_connection(local, session):
     session.receive(b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\nSET a 1\r\n", local.now_s)
     assert (session.client.is_closing, session.requests, session.take_output()) == (True, [], b"")
-
-
-def test_the_manual_lists_the_command_table():
-    assert (Path(__file__).parents[2] / "docs/reference/redis-commands.md").read_text() == command_tables()
 
 
 @pytest.mark.parametrize("commands", [["GET k"] * 500, ["INCR k"] * 500, ["MGET" + " k" * 500]])
