@@ -4,16 +4,14 @@ import json
 from pathlib import Path
 from typing import Any
 
-import cyclopts
 import pytest
 
-from sim.tools.studies.command import PAPERS, register
+from sim.cli import app
+from sim.tools.studies.command import PAPERS
 
 
 def run(text: str) -> Any:
     """Run a command line; its exit code."""
-    app = cyclopts.App(name="sim")
-    register(app)
     return app(text, result_action="return_value", exit_on_error=False)
 
 
