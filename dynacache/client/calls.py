@@ -58,6 +58,8 @@ class Call(Generic[ResultT]):
     staleness_s: float = 0.0
     """How old the answer to a read may be."""
     default: Any = None
+    needs_first_owner: bool = False
+    """The result of this read is kept or decides a write, so a client with a zone does not read it locally."""
     address: Address | None = None
     """The only node to ask; None for the best one."""
     once: bool = False
@@ -117,8 +119,9 @@ class Call(Generic[ResultT]):
         timeout_s = self.timeout_s
         staleness_s = self.staleness_s
         default = self.default
+        first = self.needs_first_owner
         return [
-            Call([kind, 0, key, *fields], timeout_at, key, decode, True, False, timeout_s, staleness_s, default)
+            Call([kind, 0, key, *fields], timeout_at, key, decode, True, False, timeout_s, staleness_s, default, first)
             for key in keys
         ]
 

@@ -35,8 +35,8 @@ class Shortcuts:
     clock: Callable[[], float]
     lock: AbstractContextManager[object]
     near: NearStore | None = None
-    is_in_loader: Callable[[], object] = attrs.field(default=lambda: False, kw_only=True)
-    """Returns whether the caller is inside a loader."""
+    needs_first_owner: Callable[[], bool] = attrs.field(default=lambda: False, kw_only=True)
+    """Returns whether the caller keeps what it reads, or acts on it."""
     spreader: Spreader = attrs.field(factory=Spreader)
     is_active: bool = attrs.field(default=attrs.Factory(lambda self: self.near is not None, takes_self=True))
     _hot: dict[str, list[int]] = attrs.field(factory=dict)
@@ -59,7 +59,7 @@ class Shortcuts:
             plan.todo = [call for call in calls if not near.answer(call)]
         with self.lock:
             self.is_active = True
-            plan.trials = self.spreader.begin(plan.todo, self.clock(), is_in_loader=bool(self.is_in_loader()))
+            plan.trials = self.spreader.begin(plan.todo, self.clock(), needs_first_owner=self.needs_first_owner())
         plan.fill = None if near is None else near.begin(plan.todo)
         return plan
 

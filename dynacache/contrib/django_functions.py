@@ -10,6 +10,7 @@ therefore miss the last ones.
 import copy
 import functools
 from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager
 from typing import Any, Final
 
 import attrs
@@ -52,6 +53,10 @@ class BackendClient(Client):
 
     has_tenants = False
     """One of the aliases has."""
+
+    def at_first_owner(self) -> AbstractContextManager[None]:
+        """Return a context whose reads go to the first owner, because the backend acts on their results."""
+        return self._host.at_first_owner()
 
     def _driver_for(self, function: object) -> Driver:
         if self.has_tenants:

@@ -34,6 +34,7 @@ class SimHost(Host):
     def __init__(self, name: str, world: World, scheduler: Scheduler) -> None:
         super().__init__(lambda: world.heap.now_s)
         self.loading = ContextVar(name, default=())  # another client's call inside a loader is not a recursion
+        self.reads_at_first_owner = ContextVar(name, default=False)
         self.name = name
         self.scheduler = scheduler
         self._network = world.network

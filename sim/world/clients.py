@@ -98,7 +98,7 @@ class SimClient:
 
     def __attrs_post_init__(self) -> None:
         """Prepare the core."""
-        router = ZoneRouter(zone=self.zone, is_in_loader=lambda: False) if self.zone else Router()
+        router = ZoneRouter(zone=self.zone, needs_first_owner=lambda: False) if self.zone else Router()
         self.router = router.with_seeds(self.seeds)
         self.router.on_suspect = self._suspect
         identity = self.draws.stream("client id", self.name).bits().to_bytes(8, "big")

@@ -32,6 +32,7 @@ T = TypeVar("T")
 
 LOADING: Final[ContextVar[tuple[bytes, ...]]] = ContextVar("dynacache.loading", default=())
 """The keys whose loaders the current thread or task is inside."""
+_AT_FIRST_OWNER: Final[ContextVar[bool]] = ContextVar("dynacache.at_first_owner", default=False)
 _ID_BYTES: Final = 16
 
 
@@ -67,18 +68,23 @@ class Host:
         copies. Nodes would then take their writes for retries.
         """
         self.loading = LOADING
+        self.reads_at_first_owner = _AT_FIRST_OWNER
 
     def attach(self, router: Router, shortcuts: Shortcuts) -> None:
         """Called for each new client."""
 
     @contextlib.contextmanager
-    def as_loader(self) -> Iterator[None]:
-        """Read as a loader does, at the first owner, because the caller stores the result or acts on it."""
-        token = self.loading.set((*self.loading.get(), b""))
+    def at_first_owner(self) -> Iterator[None]:
+        """Read at the first owner within this block, because the caller stores the results or acts on them."""
+        token = self.reads_at_first_owner.set(True)
         try:
             yield
         finally:
-            self.loading.reset(token)
+            self.reads_at_first_owner.reset(token)
+
+    def needs_first_owner(self) -> bool:
+        """Return whether the caller is inside `at_first_owner`, or a loader, whose result is kept for its whole TTL."""
+        return self.reads_at_first_owner.get() or bool(self.loading.get())
 
     def wall_ns(self) -> int:
         """Return the nanoseconds since 1970."""

@@ -2,7 +2,8 @@
 
 With ``cluster.local_reads`` a write waits for every healthy owner, so any of them has what was acknowledged. An owner
 that is lagging or refilling knows that, and asks the others. While a write is under way, though, only the first owner
-is sure to have it. So a read stays there if its result is kept or decides something: see `may_be_local`.
+is sure to have it. So a read stays there if its result is kept or decides something. Either its call or the
+caller's context says so, with ``needs_first_owner``.
 
 Each node says in its topology whether the cluster has local reads. They can disagree for a moment, and a push can wait
 unread on an idle connection. So an owner gets no local reads against its own word, and a disagreement is settled by
@@ -25,39 +26,20 @@ from dynacache.cluster.placement.identity import split_location
 from dynacache.cluster.placement.table import MemberTable
 from dynacache.namespaces.names import namespace_of
 from dynacache.types import Level
-from dynacache.wire.leases import CLAIM_IF_MISSING
-from dynacache.wire.messages import FLAG_METADATA, FLAG_NEAR, FLAG_NO_PAYLOAD, FLAG_UNCOUNTED, GET, GET_HITS
-from dynacache.wire.requests import FLAGS_AT, LEVEL_AT, field_of, only_reads
+from dynacache.wire.messages import GET, GET_HITS
+from dynacache.wire.requests import LEVEL_AT, only_reads
 
 _LOCAL_LEVELS: Final = (LEVEL_DEFAULT, int(Level.ONE))
 """If a namespace's default level is higher, the owner in the zone coordinates the read at that level."""
-_FLAGS_AT: Final = FLAGS_AT[GET]
 _ZONES_SHOWN: Final = 10
 
 
-def may_be_local(message: list[Any]) -> bool:
-    """Return whether a request is a read that any owner serves as well as the first."""
+def _is_read_at_one(message: list[Any]) -> bool:
+    """Return whether a request is a read that one owner may answer alone."""
     kind = message[0]
     if kind != GET and kind != GET_HITS and not only_reads(message):
         return False
-    if message[LEVEL_AT[kind]] not in _LOCAL_LEVELS:
-        return False
-    flags = message[_FLAGS_AT] if kind == GET else 0
-    if flags & FLAG_NEAR:  # a near cache keeps the result
-        return False
-    if not flags & FLAG_METADATA or flags & FLAG_NO_PAYLOAD:
-        return True
-    # A value with its version, or a miss with a fill token, leads to a conditional write.
-    return _begins_load(message)
-
-
-def _begins_load(message: list[Any]) -> bool:
-    """Return whether a GET is the first read of a load. Any owner answers a hit, and forwards a miss for its lease."""
-    lease = field_of(message, "lease")
-    if lease is None or message[_FLAGS_AT] & FLAG_UNCOUNTED:
-        return False
-    _, _, claim = lease
-    return bool(claim == CLAIM_IF_MISSING)
+    return message[LEVEL_AT[kind]] in _LOCAL_LEVELS
 
 
 @attrs.define(eq=False)
@@ -65,8 +47,8 @@ class ZoneRouter(Router):
     """The router of a client that has a zone."""
 
     zone: str = attrs.field(kw_only=True)
-    is_in_loader: Callable[[], object] = attrs.field(kw_only=True)
-    """Returns whether the caller is inside a loader, whose result is kept for its whole TTL."""
+    needs_first_owner: Callable[[], bool] = attrs.field(kw_only=True)
+    """Returns whether the caller keeps what it reads, or acts on it."""
     reads_locally: bool = attrs.field(default=False, init=False)
     """A live member says that the cluster has local reads, and the zone has members."""
     _in_zone: frozenset[Endpoint] = attrs.field(default=frozenset(), init=False)
@@ -95,7 +77,8 @@ class ZoneRouter(Router):
     def choose_for(self, call: Call[object], now_s: float) -> Endpoint:
         """Return the best endpoint for a call. Reads test a local owner that has failed, and so return to it."""
         key = call.key
-        if not key or call.tried or call.address is not None or not self._is_local(call.message):
+        is_free = not (call.needs_first_owner or call.tried) and call.address is None
+        if not (key and is_free and self._is_local(call.message)):
             return super().choose_for(call, now_s)
         owner = self._local_owner(key)
         if owner is None:
@@ -122,7 +105,7 @@ class ZoneRouter(Router):
 
     def group_reads(self, keys: list[bytes], hot: Collection[int]) -> list[list[bytes]]:
         """Group keys by the owner that answers their plain reads. Leave out those whose owner is in doubt."""
-        if not self.reads_locally or self.is_in_loader():
+        if not self.reads_locally or self.needs_first_owner():
             return self.group(keys, hot)
         groups: dict[Endpoint, list[bytes]] = defaultdict(list)
         elsewhere = []
@@ -135,7 +118,7 @@ class ZoneRouter(Router):
         return [*groups.values(), *self.group(elsewhere, hot)]
 
     def _is_local(self, message: list[Any]) -> bool:
-        return self.reads_locally and may_be_local(message) and not self.is_in_loader()
+        return self.reads_locally and _is_read_at_one(message) and not self.needs_first_owner()
 
     def _local_owner(self, key: bytes) -> Endpoint | None:
         """Return a key's first owner in the zone, leaving out those for which writes do not wait."""

@@ -1,8 +1,12 @@
 """The router of a client with a zone, as nodes disagree, start and change."""
 
+import threading
+
 import attrs
 import pytest
 
+from dynacache import NearCache
+from dynacache.client.near import NearStore
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.routing.zones import ZoneRouter
@@ -27,7 +31,7 @@ KEY = next(key for key in KEYS if owners_of(key, THREE)[0] == "n2")
 class Client:
     def __init__(self, zone="a", members=THREE):
         self.members = members
-        self.router = ZoneRouter(zone=zone, is_in_loader=bool).with_seeds([("seed", 1)])
+        self.router = ZoneRouter(zone=zone, needs_first_owner=bool).with_seeds([("seed", 1)])
         self.warnings, self.pinged, self.hot = [], set(), {}
         self.router.on_suspect = lambda endpoint, _: self.pinged.add(endpoint.node_id)
         self.router.on_hot = self.hot.__setitem__
@@ -51,6 +55,15 @@ def test_reads_follow_the_cluster_on_and_off():
         assert client.reader() == ("n1" if is_on else "n2")
     assert len(client.warnings) == 1
     assert "local reads are off" in client.warnings[0]
+
+
+def test_only_a_read_whose_result_is_kept_or_decides_a_write_leaves_the_zone():
+    router = Client().hears("n2", True).router
+    near = attrs.evolve(REQUESTS, near_store=NearStore(NearCache(1), float, threading.RLock(), None))
+    local = [REQUESTS.get(KEY), REQUESTS.range(KEY, 1), near.exists(KEY), near.ttl(KEY), near.length(KEY)]
+    first = [REQUESTS.fetch(KEY), near.get(KEY), near.range(KEY, 1), *near.get(b"other").for_keys([KEY])]
+    assert {router.choose_for(call, 0.0).node_id for call in local} == {"n1"}
+    assert {router.choose_for(call, 0.0).node_id for call in first} == {"n2"}
 
 
 def test_the_local_owner_is_not_read_against_its_word_and_pings_settle_the_disagreement():

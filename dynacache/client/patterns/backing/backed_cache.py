@@ -194,6 +194,7 @@ class Backing:
     def _read_tags(self, name: Key, level: LevelName | None) -> Call[Any]:
         read = self.requests.fetch(name, level=level, timeout=self._timeout_s, max_staleness=0)
         read.put("flags", FLAG_METADATA | FLAG_NO_PAYLOAD)
+        read.needs_first_owner = False  # as for any read without the value
         read.hurried = True
         return read
 

@@ -83,6 +83,8 @@ def read_of(
     timeout_s = policy.request_timeout_s(requests)
     call = kind(message, _TIMEOUT_AT, key, requests.codec.read_fetched, True, False, timeout_s, terms.staleness_s)
     call.hurried = True
+    # Any owner answers the hit that begins a load, and forwards a miss for its lease.
+    call.needs_first_owner = claim != CLAIM_IF_MISSING or terms.flags != 0
     return call
 
 
@@ -248,6 +250,7 @@ class Lookup:
             call = read_of(self.requests, self.policy, self.lease.key, self.lease.holder, wanted, self.may_miss, kind)
             if is_marked:
                 add_flag(call.message, FLAG_UNCOUNTED)
+                call.needs_first_owner = True
             yield from self.exchange(self.runtime, (call,))
         self.has_read = True
         self.may_hold_lease = False
