@@ -7,9 +7,7 @@ writer comes later.
 from collections.abc import Callable
 from typing import Any, Final
 
-import attrs
-
-from dynacache.datatypes import additions, bitmaps, collections, hashes, hyperloglogs, lists
+from dynacache.datatypes import additions, bit_layers, bitmaps, collections, hashes, hyperloglogs, lists
 from dynacache.versioning.hybrid_clock import timestamp_at
 from tests.sim.planted.bug import Bug, Patch
 from tests.sim.planted.collections import apart
@@ -44,7 +42,7 @@ def _newest_chunk(original: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _whole_chunk(original: Callable[..., Any]) -> Callable[..., Any]:
-    return lambda name, cells, bits, call: original(name, cells, bits, attrs.evolve(call, protocol=2))
+    return lambda name, cells, bits, call: bit_layers._folded(name, {cell.dot: cell for cell in cells}, bits, 0)
 
 
 BUGS = (

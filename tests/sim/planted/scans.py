@@ -27,7 +27,7 @@ def _first_page(original: Callable[..., list[bytes]]) -> Callable[..., list[byte
 def _pages_uncut(original: Callable[..., list[bytes]]) -> Callable[..., list[bytes]]:
     def join(self: ScanWalk, partition: int, pages: Any) -> list[bytes]:
         original(self, partition, pages)
-        return sorted({key for _, keys in pages for key in keys})
+        return sorted({key for page in pages for key in page.keys})
 
     return join
 

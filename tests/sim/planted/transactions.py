@@ -7,6 +7,7 @@ from typing import Any
 from dynacache.coordinator.local.key_locks import KeyLocks
 from dynacache.coordinator.request.routing import Router
 from dynacache.coordinator.transaction import coalescing
+from dynacache.coordinator.transaction.transaction import Transaction
 from dynacache.repair.anti_entropy.core import AntiEntropy
 from sim.directed.script import Script
 from sim.runner.run import Scenario
@@ -81,6 +82,9 @@ def _never(original: Callable[..., Any]) -> Callable[..., bool]:
     return lambda *_: False
 
 
+_NO_VOTES = Patch(Transaction, "note_decision", _never)
+"""The votes of the owners would isolate a transaction despite the bugs that come with this one."""
+
 BUGS = (
     Bug(
         "a script reserves no keys", "I28",
@@ -89,13 +93,13 @@ BUGS = (
     ),
     Bug(
         "a transaction runs at any owner", "I25",
-        "an owner runs a program itself, and does not forward it to the first one",
-        (Patch(Router, "forwards_transaction", _at_any_owner),), _overlapping, _has_transactions,
+        "an owner runs a program itself, without votes, and does not forward it to the first one",
+        (Patch(Router, "forwards_transaction", _at_any_owner), _NO_VOTES), _overlapping, _has_transactions,
     ),
     Bug(
         "a sliced transaction holds no keys", "I25",
-        "other transactions change the keys of one that runs in slices",
-        (Patch(KeyLocks, "blocks", _only_while_storing),), _amid_slices, _has_transactions,
+        "other transactions change the keys of one that runs in slices, and no owner votes",
+        (Patch(KeyLocks, "blocks", _only_while_storing), _NO_VOTES), _amid_slices, _has_transactions,
     ),
     Bug(
         "coalesced increments share a result", "I25",

@@ -137,7 +137,7 @@ def _keep_own_ttl(original: Any) -> Any:
 
 
 def _longer_wins(original: Any) -> Any:
-    def set_expiry(state: State, parts: Any, expire_ms: int, time: int, protocol: int) -> State:
+    def set_expiry(state: State, parts: Any, expire_ms: int, time: int) -> State:
         versions = [state.dots[dot] for dot in parts]
         return ttl_changes.with_expiry(state, parts, expire_ms, ttl_changes.last_ttl_time(versions))
 
