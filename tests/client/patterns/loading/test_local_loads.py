@@ -57,5 +57,5 @@ def test_a_result_that_cannot_be_stored_is_not_shared_and_is_logged_once(outage,
 def test_a_strict_call_checks_its_result_without_the_cache(outage):
     call = outage.call(strict=True)
     advance(call)
-    with pytest.raises(InvalidRequest, match="got object"):
+    with pytest.raises(InvalidRequest, match="cannot store this object: the type object needs a serializer"):
         advance(call, object())
