@@ -44,7 +44,7 @@ STORAGE = str(Path(PACKAGE, "storage"))
 FOR_CLIENTS = {
     "DataLoop._receive_all", "DataLoop.deliver", "Admission.resume", "RespListener.resume", "HttpService.resume",
     "Node._serve_client", "PeerMessages.serve", "InFlight.fire_timers", "Turn.run_alarms", "Node._end_turn",
-    "HttpConnection._run_task", "Subscriptions._run", "Background._run",
+    "StepRunner._run_task", "Subscriptions._run", "Background._run",
 }  # fmt: skip
 """What is called below one of these is the work for clients."""
 NOT_FOR_ONE = {
