@@ -13,6 +13,19 @@ cpdef list fingerprints_of(Store store, keys)
 cpdef inventory_of(Store store, partition, first, count)
 
 @cython.final
+cdef class _Page:
+    cdef list records, ghosts
+    cdef int64_t looks_left, _bytes_left
+    cdef object _has_room
+
+    cdef bint add_ghost(self, ghost) except -1
+
+    @cython.locals(size=int64_t)
+    cdef bint add_record(self, Table table, tuple entry) except -1
+
+    cdef bint _spend(self, int64_t size_bytes) except -1
+
+@cython.final
 cdef class Snapshot:
     cdef Store _store
     cdef object _partition, _settle_range
@@ -20,8 +33,13 @@ cdef class Snapshot:
     cdef public object is_wanted, inventory
     cdef readonly list known
 
-    @cython.locals(store=Store, table=Table, looks=int64_t, size=int64_t, records=list, ghosts=list)
+    @cython.locals(page=_Page)
     cpdef tuple page(self, cursor, int64_t limit_bytes, has_room)
+
+    @cython.locals(table=Table)
+    cdef _fill(self, _Page page, cursor)
+
+    cdef bint _examine(self, _Page page, number, Table table, item) except -1
 
     cdef bint _is_in(self, inventory, Table table, tuple item) except -1
 

@@ -70,6 +70,48 @@ def inventory_of(store: Store, partition: int, first: int, count: int) -> Invent
     return Inventory(end, frozenset(records), frozenset(ghosts))
 
 
+class _Page:
+    """The content of a page, and its budget: the bytes and the looks that it has left."""
+
+    records: list[bytes]
+    ghosts: list[Ghost]
+    looks_left: int
+    _bytes_left: int
+    _has_room: HasRoom
+
+    def __init__(self, limit_bytes: int, has_room: HasRoom) -> None:
+        self.records = []
+        self.ghosts = []
+        self.looks_left = PAGE_LOOKS_COUNT
+        self._bytes_left = limit_bytes
+        self._has_room = has_room
+
+    def add_ghost(self, ghost: Ghost) -> bool:
+        """Add a ghost if it fits, and return whether it did."""
+        if not self._spend(PACKED_GHOST_BYTES):
+            return False
+        self.ghosts.append(ghost)
+        return True
+
+    def add_record(self, table: Table, entry: Any) -> bool:
+        """Add an entry's key and record if they fit, and return whether they did."""
+        _, _, _, key, size = entry
+        if size > self._bytes_left and not self._has_room(size):
+            return False
+        record = table.record(entry)
+        is_many = record[KIND_AT] == MANY
+        if not self._spend(len(key) + (unpacked_bytes(record) if is_many else len(record)) + _PAIR_BYTES):
+            return False
+        self.records.append(key)
+        self.records.append(wire(record) if is_many or record[LOCAL_AT] else record)
+        return True
+
+    def _spend(self, size_bytes: int) -> bool:
+        """Return whether something of this size fits. The first item of a page always does."""
+        self._bytes_left -= size_bytes
+        return self._bytes_left >= 0 or not (self.records or self.ghosts)
+
+
 class Snapshot:
     """One partition. The first page's cursor is 0."""
 
@@ -106,54 +148,43 @@ class Snapshot:
         """
         if not 0 <= cursor < len(self._starts):
             raise ValueError(f"cursor: got {cursor}, expected 0 to {len(self._starts) - 1}")
-        store = self._store
-        shard = self._partition
-        start = self._starts[cursor]
-        looks = 0
-        records: list[bytes] = []
-        ghosts: list[Ghost] = []
-        step = max(1, PREFIX_END * _STEP_COUNT // max(1, store.count_of(shard)))
-        inventory = self.inventory
+        page = _Page(limit_bytes, has_room)
         self.known = []
-        stop = PREFIX_END if inventory is None else max(inventory.end, self.position_of(cursor) + 1)
-        for first in range(start >> REST_BITS, stop, step):
-            end = min(stop, first + step)
-            if looks >= PAGE_LOOKS_COUNT:
-                return self._cut(records, ghosts, first << REST_BITS)
-            settled = self._settle_range(shard, first, end)
-            for number, table, item in self._between(first, end, start):
-                if looks >= PAGE_LOOKS_COUNT:
-                    return self._cut(records, ghosts, number)
-                looks += 1
-                if self.is_wanted is not None and not self.is_wanted(number):
-                    continue
-                if inventory is not None and self._is_in(inventory, table, item):
-                    self.known.append(number)
-                    continue
-                if table is None:
-                    limit_bytes -= PACKED_GHOST_BYTES
-                    if limit_bytes < 0 and (records or ghosts):
-                        return self._cut(records, ghosts, number)
-                    ghosts.append(item)
-                    continue
-                _, _, _, key, size = item
-                if size > limit_bytes and not has_room(size):
-                    return self._cut(records, ghosts, number)
-                record = table.record(item)
-                is_many = record[KIND_AT] == MANY
-                limit_bytes -= len(key) + (unpacked_bytes(record) if is_many else len(record)) + _PAIR_BYTES
-                if limit_bytes < 0 and (records or ghosts):
-                    return self._cut(records, ghosts, number)
-                records.append(key)
-                records.append(wire(record) if is_many or record[LOCAL_AT] else record)
-            looks += settled
-        if stop < PREFIX_END:
-            return self._cut(records, ghosts, stop << REST_BITS)
-        return records, pack_ghosts(ghosts), None
+        following = self._fill(page, cursor)
+        if following is None:
+            return page.records, pack_ghosts(page.ghosts), None
+        self._starts.append(following)
+        return page.records, pack_ghosts(page.ghosts), len(self._starts) - 1
 
     def position_of(self, cursor: int) -> int:
         """Return the tree position at which a page begins."""
         return self._starts[cursor] >> REST_BITS
+
+    def _fill(self, page: _Page, cursor: int) -> int | None:
+        """Fill a page, and return the first fingerprint of the next, or None after the last."""
+        start = self._starts[cursor]
+        step = max(1, PREFIX_END * _STEP_COUNT // max(1, self._store.count_of(self._partition)))
+        stop = PREFIX_END if self.inventory is None else max(self.inventory.end, self.position_of(cursor) + 1)
+        for first in range(start >> REST_BITS, stop, step):
+            end = min(stop, first + step)
+            if page.looks_left <= 0:
+                return first << REST_BITS
+            settled = self._settle_range(self._partition, first, end)
+            for number, table, item in self._between(first, end, start):
+                if page.looks_left <= 0 or not self._examine(page, number, table, item):
+                    return number
+            page.looks_left -= settled
+        return stop << REST_BITS if stop < PREFIX_END else None
+
+    def _examine(self, page: _Page, number: int, table: Table | None, item: Any) -> bool:
+        """Add an item of `_between` to a page, unless it is left out. Return False if the page must end before it."""
+        page.looks_left -= 1
+        if self.is_wanted is not None and not self.is_wanted(number):
+            return True
+        if self.inventory is not None and self._is_in(self.inventory, table, item):
+            self.known.append(number)
+            return True
+        return page.add_ghost(item) if table is None else page.add_record(table, item)
 
     def _is_in(self, inventory: Inventory, table: Table | None, item: Any) -> bool:
         if table is None:
@@ -161,10 +192,6 @@ class Snapshot:
             return contribution in inventory.ghosts or contribution in inventory.records
         _, _, _, key, _ = item
         return self._store.index.contribution(key, table.versions(item)) in inventory.records
-
-    def _cut(self, records: list[bytes], ghosts: list[Ghost], following: int) -> tuple[list[bytes], bytes, int]:
-        self._starts.append(following)
-        return records, pack_ghosts(ghosts), len(self._starts) - 1
 
     def _between(self, first: int, end: int, start: int) -> list[tuple[int, Table | None, Any]]:
         """List a range of tree positions, in order and from a fingerprint on.
