@@ -1,20 +1,26 @@
-"""Loads a data directory into a new node."""
+"""Loads a data directory into a new node.
+
+It replays the log, then settles the store's memory, and last clears the partitions that the node does not keep.
+"""
 
 import struct
 import sys
 import zlib
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Container, Generator, Iterator
 from contextlib import contextmanager, suppress
 
+import attrs
 import msgpack
 from pyroaring import BitMap
 
+from dynacache.config.memory import MemoryConfig
 from dynacache.errors import DataDirectoryRefused, DynacacheError, InvalidRequest, OutOfMemory
 from dynacache.node import Node
 from dynacache.persistence.reader import Stored
 from dynacache.persistence.records import RecordLoader
 from dynacache.persistence.state import StateLoader
-from dynacache.storage.memory.governor import FIRST_SHARE
+from dynacache.storage.engine import Engine
+from dynacache.storage.memory.governor import FIRST_SHARE, Governor
 from dynacache.storage.records import is_tombstone
 from dynacache.storage.store import DEAD_LOG, Store
 
@@ -30,6 +36,17 @@ _FRAME_COPIES = 4
 
 _PEAK_SHARE = 1.04
 """The share of the memory limit that the process may reach while it loads."""
+
+
+@attrs.frozen(kw_only=True)
+class _Limits:
+    """The memory limits of a store that is loaded."""
+
+    loading_bytes: int
+    """It leaves room for frames and dead entries."""
+    serving_bytes: int
+    most_bytes: int
+    """For entries that may not be evicted."""
 
 
 @contextmanager
@@ -50,62 +67,59 @@ def load(node: Node, stored: Stored) -> Generator[int, None, bool]:
     """
     engine = node.engine
     state = StateLoader(node, stored)
-    read_bytes = 0
-    limit_bytes, loading_bytes = _limits(node, stored)
-    most_bytes = max(limit_bytes, node.config.memory.limit_bytes)
-    engine.store.set_limit(loading_bytes)
+    limits = _limits(engine.budget.limit_bytes, node.config.memory, stored)
+    engine.store.set_limit(limits.loading_bytes)
     with refusing_malformed():
         state.before_records()
         shift = node.cluster.partition_shift
-        records = RecordLoader(engine, shift, node.turn.now_ms, state.unsaved, most_bytes, state.uses())
-        for frame in stored.frames():
-            try:
-                records.load(frame.records)
-            except (OutOfMemory, InvalidRequest) as error:
-                text = f"has noeviction entries that do not fit ({error}); restore the earlier memory limit"
-                raise DataDirectoryRefused(text) from error
-            except MemoryError as error:
-                raise DataDirectoryRefused("does not fit in the memory that the system grants this process") from error
-            read_bytes += len(frame.records)
+        records = RecordLoader(engine, shift, node.turn.now_ms, state.unsaved, limits.most_bytes, state.uses())
+        read_bytes = yield from _replay(stored, records)
+        for _ in _settle_memory(engine.store, node.memory.governor, limits):
             yield read_bytes
-        engine.store.set_limit(limit_bytes if engine.budget.used_bytes <= limit_bytes else most_bytes)
-        if node.memory.governor is not None:
-            node.memory.governor.store_limit_bytes = limit_bytes
-            yield from (read_bytes for _ in _compact(engine.store))
         state.after_records()
-    kept = node.anti_entropy.context.owned | node.anti_entropy.departing
-    cleared = 0
-    for partition in [
-        partition for numbers in engine.store.partitions for partition in numbers if partition not in kept
-    ]:
-        cleared += any(table.shards[partition].count for table in (engine.store.live, engine.store.tombstones))
-        engine.replica.clear(partition)
-        engine.purges.advance(partition, sys.maxsize)
-    dropped = {
-        "the entries do not fit in memory": engine.evicted + records.too_large,
-        "the tombstones do not fit in their share of memory": engine.absence.tombstones_evicted,
-        "their namespaces are not persistent": records.left_out,
-        "the hints do not fit in memory, or their namespaces are not persistent": state.left_out,
-    }
+    has_cleared = _clear_others(engine, node.anti_entropy.context.owned | node.anti_entropy.departing)
+    dropped = _dropped(engine, records, state)
     for reason, count in dropped.items():
-        if count:
-            node.turn.note("disk.dropped", "warning", entries=count, reason=reason)
-    return not (stored.damaged or cleared or engine.expired or any(dropped.values()))
+        node.turn.note("disk.dropped", "warning", entries=count, reason=reason)
+    return not (stored.damaged or has_cleared or engine.expired or dropped)
 
 
-def _limits(node: Node, stored: Stored) -> tuple[int, int]:
-    """Return the store's limit after loading, and the one that leaves room for frames and dead entries meanwhile.
-
-    A store starts with a cautious limit, which the governor raises. The earlier process had the raised one.
-    """
-    first_bytes = node.engine.budget.limit_bytes
-    memory = node.config.memory
+def _limits(first_bytes: int, memory: MemoryConfig, stored: Stored) -> _Limits:
+    """The governor raises a store's cautious first limit. The earlier process had the raised one."""
     if not memory.limit_bytes:
-        return first_bytes, first_bytes
+        return _Limits(loading_bytes=first_bytes, serving_bytes=first_bytes, most_bytes=first_bytes)
     limit_bytes = int(first_bytes / FIRST_SHARE)
     peak_bytes = limit_bytes + int(memory.limit_bytes * (_PEAK_SHARE - memory.aim_share))
-    loading_bytes = peak_bytes - _FRAME_COPIES * stored.largest_bytes - (limit_bytes >> DEAD_LOG)
-    return limit_bytes, min(limit_bytes, max(loading_bytes, int(first_bytes * memory.floor_share)))
+    room_bytes = peak_bytes - _FRAME_COPIES * stored.largest_bytes - (limit_bytes >> DEAD_LOG)
+    return _Limits(
+        loading_bytes=min(limit_bytes, max(room_bytes, int(first_bytes * memory.floor_share))),
+        serving_bytes=limit_bytes,
+        most_bytes=max(limit_bytes, memory.limit_bytes),
+    )
+
+
+def _replay(stored: Stored, records: RecordLoader) -> Generator[int, None, int]:
+    """Load the log's records. Yields the bytes read so far, and returns their total."""
+    read_bytes = 0
+    for frame in stored.frames():
+        try:
+            records.load(frame.records)
+        except (OutOfMemory, InvalidRequest) as error:
+            text = f"has noeviction entries that do not fit ({error}); restore the earlier memory limit"
+            raise DataDirectoryRefused(text) from error
+        except MemoryError as error:
+            raise DataDirectoryRefused("does not fit in the memory that the system grants this process") from error
+        read_bytes += len(frame.records)
+        yield read_bytes
+    return read_bytes
+
+
+def _settle_memory(store: Store, governor: Governor | None, limits: _Limits) -> Iterator[None]:
+    """Give the loaded store the limit with which it serves. Yields between long steps."""
+    store.set_limit(limits.serving_bytes if store.budget.used_bytes <= limits.serving_bytes else limits.most_bytes)
+    if governor is not None:
+        governor.store_limit_bytes = limits.serving_bytes
+        yield from _compact(store)
 
 
 def _compact(store: Store) -> Iterator[None]:
@@ -116,6 +130,29 @@ def _compact(store: Store) -> Iterator[None]:
         segment = log.emptiest()
         segment.queue.table.clean(segment, sys.maxsize)
         yield
+
+
+def _clear_others(engine: Engine, kept: Container[int]) -> bool:
+    """Clear the partitions that the node does not keep, and return whether any had entries."""
+    store = engine.store
+    others = [partition for numbers in store.partitions for partition in numbers if partition not in kept]
+    had_entries = False
+    for partition in others:
+        had_entries |= any(table.shards[partition].count for table in (store.live, store.tombstones))
+        engine.replica.clear(partition)
+        engine.purges.advance(partition, sys.maxsize)
+    return had_entries
+
+
+def _dropped(engine: Engine, records: RecordLoader, state: StateLoader) -> dict[str, int]:
+    """Return how many entries were not loaded, for each reason that occurred."""
+    counts = {
+        "the entries do not fit in memory": engine.evicted + records.too_large,
+        "the tombstones do not fit in their share of memory": engine.absence.tombstones_evicted,
+        "their namespaces are not persistent": records.left_out,
+        "the hints do not fit in memory, or their namespaces are not persistent": state.left_out,
+    }
+    return {reason: count for reason, count in counts.items() if count}
 
 
 def count_untrusted(stored: Stored, is_loaded: bool, progress: Callable[[], None]) -> int:
