@@ -43,7 +43,7 @@ class Tally:
         keep = heapq.heappush if len(self._largest) < self.count else heapq.heappushpop
         keep(self._largest, measured)
         prefix = prefix_of_key(measured.key, delimiter)
-        if not is_function(prefix):
+        if not is_function(prefix) and len(prefix) <= len(self.below):
             prefix = self.below + prefix_of_key(measured.key[len(self.below) :], delimiter)
         self._keys[prefix] += 1
         self._bytes[prefix] += measured.size_bytes

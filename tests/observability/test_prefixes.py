@@ -15,6 +15,13 @@ from dynacache.observability.prefixes import is_function, prefix_of_key
         ("search:shoes (red)", "search"),
         ("url:en.wikipedia.org/wiki/Mercury_(planet)", "url"),
         ("count(*)", ""),
+        (":1:product:7", ":1:product"),
+        (":12:product:7:price", ":12:product"),
+        (":1:settings", ""),
+        ("user:1:cart:7", "user"),
+        (":1:django.contrib.sessions.cachek3x9w2", ":1:django.contrib.sessions"),
+        (":1:views.decorators.cache.cache_page..GET.0a1b.2c3d.en-us.UTC", ":1:views.decorators.cache"),
+        ("shop:1:template.cache.sidebar.0a1b", "shop:1:template.cache"),
         ("a." * 200 + "b(1):x", "a." * 32),
     ],
 )

@@ -75,6 +75,14 @@ def test_one_owner_that_is_up_and_current_is_enough(command, use_client, monkeyp
     assert "no node of release 0.14.0" in command("scan --sizes").err
 
 
+@pytest.mark.parametrize("below", [b"", b":1:"])
+def test_the_keys_of_a_django_site_are_told_apart(below):
+    tally = sizes.Tally(below, 9)
+    tally.add(Measured(30, b":1:template.cache.sidebar.0a1b", "value"), b":")
+    tally.add(Measured(20, b":1:product:7", "value"), b":")
+    assert [row["prefix"] for row in tally.to_json()["prefixes"]] == [b":1:template.cache", b":1:product"]
+
+
 def test_the_table_of_prefixes_is_bounded(monkeypatch):
     monkeypatch.setattr(sizes, "PREFIXES_LIMIT", 10)
     tally = sizes.Tally(b"", 99)
