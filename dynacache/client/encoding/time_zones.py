@@ -64,15 +64,24 @@ def _in_zone(value: Clock, text: str) -> Clock:
     name, _, kind = text.rpartition(" ")
     if kind == "offset" and (offset := value.utcoffset()) is not None:
         return value.replace(tzinfo=timezone(offset, name))
-    if kind == "pytz":  # it has one tzinfo for each offset of a zone
+    if kind == "pytz":
         zone = _imported("pytz").timezone(name)
         if isinstance(value, datetime):
-            return value.astimezone(zone)
+            return _in_pytz_zone(value, zone)
         return value.replace(tzinfo=zone)
     if kind == "dateutil" and _IANA_NAME.fullmatch(name):
         zones = _imported("dateutil.tz")
         return value.replace(tzinfo=zones.tzlocal() if name == _LOCAL else zones.gettz(name))
     return value if name else value.replace(tzinfo=ZoneInfo(text))
+
+
+def _in_pytz_zone(value: datetime, zone: tzinfo) -> datetime:
+    """pytz has one tzinfo for each offset of a zone, and an addition keeps it. So it can be that of another season."""
+    for instant in (value, value.replace(month=1, day=1), value.replace(month=7, day=1)):
+        zoned = value.replace(tzinfo=instant.astimezone(zone).tzinfo)
+        if zoned.utcoffset() == value.utcoffset():
+            return zoned
+    return value.replace(tzinfo=zone)
 
 
 @functools.cache

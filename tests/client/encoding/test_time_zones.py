@@ -52,22 +52,32 @@ def test_a_hit_has_the_zone_of_the_miss(zone, wrap):
         assert lesson.statistics().hits == 1
 
 
-def test_a_zone_of_pytz_is_restored_by_pytz(monkeypatch):
-    class Berlin(tzinfo):
-        __module__ = "pytz.tzfile"
-        zone = "Europe/Berlin"
+@dataclasses.dataclass(frozen=True)
+class PytzBerlin(tzinfo):
+    """As in pytz, each instance has one offset, and only a conversion selects the instance for a season."""
 
-        def utcoffset(self, value):
-            return timedelta(hours=1)
+    zone = "Europe/Berlin"
+    minutes: int
 
-        def dst(self, value):
-            return timedelta(0)
+    def utcoffset(self, value):
+        return timedelta(minutes=self.minutes)
 
-    monkeypatch.setitem(sys.modules, "pytz", types.SimpleNamespace(timezone={Berlin.zone: Berlin()}.__getitem__))
+    def fromutc(self, value):
+        season = PytzBerlin(120 if 4 <= value.month <= 10 else 60)
+        return value.replace(tzinfo=season) + season.utcoffset(None)
+
+
+PytzBerlin.__module__ = "pytz.tzfile"
+
+
+@pytest.mark.parametrize("month", [3, 5])
+@pytest.mark.parametrize("minutes", [60, 120, 53], ids=["winter", "summer", "not localized"])
+def test_a_zone_of_pytz_is_restored_by_pytz_with_the_same_offset(monkeypatch, month, minutes):
+    pytz = types.SimpleNamespace(timezone={PytzBerlin.zone: PytzBerlin(53)}.__getitem__)
+    monkeypatch.setitem(sys.modules, "pytz", pytz)
     monkeypatch.setattr(time_zones, "_imported", time_zones._imported.__wrapped__)
-    value = datetime(2026, 3, 24, 9, tzinfo=Berlin())
-    restored = decode_value(*encode_value(value))
-    assert (restored, type(restored.tzinfo)) == (value, Berlin)
+    value = datetime(2026, month, 24, 9, tzinfo=PytzBerlin(minutes))
+    assert repr(decode_value(*encode_value(value))) == repr(value)
 
 
 def test_a_zone_without_a_name_must_have_a_fixed_offset():
