@@ -93,3 +93,10 @@ def test_django(address, value):
     with contextlib.suppress(InvalidRequest):
         assert cache.set_many({"many": value, "small": 1}) == ["many"]
     assert cache.get_many(["one", "many"]) == {}
+
+
+def test_djangos_get_or_set_names_the_type_that_a_node_refuses(address, caplog):
+    cache = DynacacheCache(address, {"OPTIONS": {"timeout": 30}})
+    value = bytes(3 << 20)
+    assert cache.get_or_set("loaded", lambda: value) == value
+    assert "of type bytes, is not cached" in caplog.text

@@ -41,6 +41,7 @@ from dynacache.client.patterns.loading.lookups import Found, Lookup, fresh_resul
 from dynacache.client.patterns.loading.policy import Policy
 from dynacache.client.patterns.results.codec import (
     Encoded,
+    Preencoded,
     decode_result,
     encode_result,
     name_of,
@@ -89,7 +90,8 @@ def report_unstorable(runtime: Runtime, policy: Policy, loader: object, value: o
     policy.counters.uncacheable += 1
     if policy.strict:
         raise error
-    text = f"a result of {name_of(loader)}, of type {type(value).__name__}, is not cached"
+    kind = value.kind if isinstance(value, Preencoded) else type(value)
+    text = f"a result of {name_of(loader)}, of type {kind.__name__}, is not cached"
     if text not in runtime.logged_once:
         runtime.logged_once.add(text)
         runtime.warn(text, error)

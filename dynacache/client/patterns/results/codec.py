@@ -47,6 +47,8 @@ class Preencoded:
     """A result that its loader has already encoded and read back, so that neither is done again."""
 
     encoded: Encoded
+    kind: type
+    """The class of the result, which warnings name."""
 
 
 def function_of(loader: Any) -> Any:
