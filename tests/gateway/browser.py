@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import attrs
+from selenium.common import ElementNotInteractableException, NoSuchElementException, StaleElementReferenceException
 from selenium.webdriver import Chrome, ChromeOptions, ChromeService
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
@@ -45,6 +46,18 @@ class Browser:
             until(lambda: any(all(part in text for part in parts) for text in self.texts(selector)), 60, selector)
         except AssertionError as error:
             raise AssertionError(f"{selector}: got {self.texts(selector)}, expected {parts}") from error
+
+    def press(self, selector: str, key: str) -> None:
+        """Press a key once on an element that a refresh may replace, as when a troubled node's row moves up."""
+
+        def is_pressed() -> bool:
+            try:
+                self[selector].send_keys(key)
+            except (ElementNotInteractableException, NoSuchElementException, StaleElementReferenceException):
+                return False
+            return True
+
+        until(is_pressed, 60, f"{selector} takes a key")
 
     def resize(self, width: int, height: int) -> None:
         size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}

@@ -303,7 +303,7 @@ def test_a_machine_has_one_row_and_one_alert(page, nodes):
     ]
     page.driver.get(Web.of(first).url)
     page.wait_for("#ring", "3/3", "machines up")
-    page["#members button"].send_keys(Keys.ENTER)
+    page.press("#members button", Keys.ENTER)
     page.wait_for("#members .worker", "b1")
     for worker in workers:
         worker.terminate()
