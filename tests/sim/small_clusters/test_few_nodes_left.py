@@ -155,6 +155,14 @@ def test_django_creates_sessions_with_one_owner(one_owner):
     assert backend.add(key("django.contrib.sessions.cache"), {"user": 7}) is True
 
 
+def test_django_gets_or_sets_a_plain_value_with_one_owner(one_owner):
+    backend, key = one_owner
+    name = key("page")
+    assert backend.get_or_set(name, "first", 60) == "first"
+    assert backend.get_or_set(name, "second", 60) == "first"
+    assert 50 < backend.ttl(name) <= 60
+
+
 @pytest.mark.parametrize(("added", "delta", "counts"), [(1, 1, [1, 2]), (0, 1, [1, 2]), (10, -1, [9, 8])])
 def test_a_django_rate_limiter_counts_with_one_owner(one_owner, added, delta, counts):
     backend, key = one_owner
