@@ -6,7 +6,7 @@ It replays the log, then settles the store's memory, and last clears the partiti
 import struct
 import sys
 import zlib
-from collections.abc import Callable, Container, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager, suppress
 
 import attrs
@@ -132,7 +132,7 @@ def _compact(store: Store) -> Iterator[None]:
         yield
 
 
-def _clear_others(engine: Engine, kept: Container[int]) -> bool:
+def _clear_others(engine: Engine, kept: BitMap) -> bool:
     """Clear the partitions that the node does not keep, and return whether any had entries."""
     store = engine.store
     others = [partition for numbers in store.partitions for partition in numbers if partition not in kept]

@@ -34,6 +34,7 @@ from dynacache.client.patterns.results.codec import Encoded
 from dynacache.client.patterns.transactions.changes import Provisional, tick
 from dynacache.client.patterns.transactions.failures import FAILURES
 from dynacache.client.patterns.transactions.held import HeldResult, Reason, Tally
+from dynacache.client.patterns.transactions.rounds import TrackedClient
 from dynacache.client.patterns.transactions.tracking import (
     ENTERED,
     FINDERS,
@@ -144,7 +145,7 @@ class Enclosing:
             each.mark_unsettled()
             each.held.add(result)
 
-    def held(self, runtime: Runtime, client: object, key: bytes) -> HeldResult | None:
+    def held(self, runtime: Runtime, client: TrackedClient, key: bytes) -> HeldResult | None:
         """Return the held result that this call may reuse."""
         for each in self._transactions:
             result = each.held.by_key.get((client, key))
@@ -163,7 +164,7 @@ class Enclosing:
         """A task inherits the transactions of its starter, but its loader may well open a session of its own."""
         return frozenset(each.created_at for each in self._given) or runtime.caller()
 
-    def note_provisional(self, client: object, key: bytes, plain: Encoded | None = None) -> None:
+    def note_provisional(self, client: TrackedClient, key: bytes, plain: Encoded | None = None) -> None:
         """Have a value deleted if what has been written is rolled back. ``plain`` is given for a `PlainValue`."""
         start = None if plain is None else number_of(*plain)
         for each in self._transactions:

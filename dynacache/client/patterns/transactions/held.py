@@ -18,6 +18,7 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.patterns.loading.statistics import LoadStatistics
 from dynacache.client.patterns.results.codec import Encoded
+from dynacache.client.patterns.transactions.rounds import TrackedClient
 from dynacache.client.steps import Runtime
 from dynacache.namespaces.settings import NEVER_MS
 from dynacache.wire.requests import field_of
@@ -92,7 +93,7 @@ class Tally:
 class HeldResult:
     """One result. Every transaction around its call refers to it, and any of them can drop it."""
 
-    client: Any
+    client: TrackedClient
     key: bytes
     tags: Sequence[Any]
     shape: bytes
@@ -171,7 +172,7 @@ class HeldResult:
 class HeldResults:
     """The held results of one transaction."""
 
-    by_key: dict[tuple[Any, bytes], HeldResult] = attrs.field(factory=dict)
+    by_key: dict[tuple[TrackedClient, bytes], HeldResult] = attrs.field(factory=dict)
     """By client and encoded key."""
     _size_bytes: int = 0
 
@@ -185,7 +186,7 @@ class HeldResults:
         self.by_key[result.client, result.key] = result
         self._size_bytes += result.size_bytes
 
-    def drop(self, client: object, key: bytes) -> None:
+    def drop(self, client: TrackedClient, key: bytes) -> None:
         """Drop the result of a key that has changed."""
         if (result := self.by_key.pop((client, key), None)) is not None:
             self._size_bytes -= result.size_bytes

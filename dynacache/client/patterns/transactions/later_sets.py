@@ -34,8 +34,7 @@ from dynacache.client.calls import Call, call_of
 from dynacache.client.options import ttl_ms_of
 from dynacache.client.patterns.transactions.changes import Changes, LaterSet, Marker, Target, Targets, digest_of
 from dynacache.client.patterns.transactions.counters import incremented
-from dynacache.client.patterns.transactions.rounds import Rounds, in_rounds
-from dynacache.client.requests import Requests
+from dynacache.client.patterns.transactions.rounds import Rounds, TrackedClient, in_rounds
 from dynacache.client.results import Fetched, read_applied, read_fetched
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.strong import exactly_once
@@ -56,7 +55,7 @@ def _undecoded(reply: Any, default: object, wall_ms: int) -> Fetched:
 class Keeper:
     """Keeps the later sets of one client. Call `replace`, repeat the invalidations, and call `restore`."""
 
-    _client: Any
+    _client: TrackedClient
     sets: dict[bytes, LaterSet]
     _positions: dict[Endpoint, int | None] = attrs.field(factory=dict)
     """Where each node's log of invalidations stood before the values were read; None if it did not say."""
@@ -66,7 +65,7 @@ class Keeper:
     """Their versions, by key."""
 
     @classmethod
-    def of(cls, client: object, due: Iterable[Target], changes: Changes) -> "Keeper":
+    def of(cls, client: TrackedClient, due: Iterable[Target], changes: Changes) -> "Keeper":
         """Return the keeper of the values that repeating some invalidations would erase."""
         sets = changes.later_sets.copy()  # another thread may still be adding one
         valid = {key: later for key, later in sets.items() if not changes.covers(key, later.tags)}
@@ -147,7 +146,7 @@ class Keeper:
 
     def _delete(self, key: bytes) -> Call[Any]:
         namespace, bare_key = split(key)
-        requests: Requests = self._client.requests.of_namespace(namespace)
+        requests = self._client.requests.of_namespace(namespace)
         return requests.delete(bare_key, version=self._values[key].version)
 
     def _rewrite(self, key: bytes) -> Call[bool]:

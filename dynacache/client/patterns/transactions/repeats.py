@@ -9,7 +9,7 @@ from dynacache.client.patterns.transactions.changes import Changes, Invalidation
 from dynacache.client.patterns.transactions.counters import incremented
 from dynacache.client.patterns.transactions.held import HeldResult, Reason
 from dynacache.client.patterns.transactions.later_sets import Keeper
-from dynacache.client.patterns.transactions.rounds import Rounds, in_rounds, is_unanswered
+from dynacache.client.patterns.transactions.rounds import Rounds, TrackedClient, in_rounds, is_unanswered
 from dynacache.client.patterns.transactions.tracking import Outcome
 from dynacache.errors import DynacacheError
 from dynacache.namespaces.names import split
@@ -35,14 +35,16 @@ def settle(outcome: Outcome, report: Callable[[Sequence[DynacacheError]], None])
         yield from _store(client, results)
 
 
-def _by_client(pairs: Sequence[tuple[Any, T]]) -> dict[Any, list[T]]:
-    grouped: dict[Any, list[T]] = {}
+def _by_client(pairs: Sequence[tuple[TrackedClient, T]]) -> dict[TrackedClient, list[T]]:
+    grouped: dict[TrackedClient, list[T]] = {}
     for client, item in pairs:
         grouped.setdefault(client, []).append(item)
     return grouped
 
 
-def _repeat(client: Any, due: Mapping[Target, Invalidation], changes: Changes) -> Rounds[list[DynacacheError]]:
+def _repeat(
+    client: TrackedClient, due: Mapping[Target, Invalidation], changes: Changes
+) -> Rounds[list[DynacacheError]]:
     """Repeat the invalidations of one client, around the values that the transaction has set after them.
 
     Without such values, all go together. Otherwise the order matters (`later_sets` has the details):
@@ -69,13 +71,13 @@ def _repeat(client: Any, due: Mapping[Target, Invalidation], changes: Changes) -
     return errors + (yield from send(invalid))
 
 
-def _undo(client: object, undone: Sequence[Undone]) -> Rounds[list[DynacacheError]]:
+def _undo(client: TrackedClient, undone: Sequence[Undone]) -> Rounds[list[DynacacheError]]:
     counters = yield from incremented(client, {each.key: each.start for each in undone if each.start is not None})
     keys = [each.key for each in undone if each.key not in counters]
     return (yield from _remove(client, [partial(_delete, client, key) for key in keys]))
 
 
-def _remove(client: object, builders: Sequence[Callable[[], Call[Any]]]) -> Rounds[list[DynacacheError]]:
+def _remove(client: TrackedClient, builders: Sequence[Callable[[], Call[Any]]]) -> Rounds[list[DynacacheError]]:
     """Send deletes and invalidations, and return their errors. The unanswered get a second try if others succeeded."""
     calls = [build() for build in builders]
     yield from in_rounds(client, calls)
@@ -86,7 +88,7 @@ def _remove(client: object, builders: Sequence[Callable[[], Call[Any]]]) -> Roun
     return [call.error for call in calls if call.error is not None]
 
 
-def _copy(client: Any, invalidation: Invalidation) -> Call[Any]:
+def _copy(client: TrackedClient, invalidation: Invalidation) -> Call[Any]:
     first = invalidation.call
     call = call_of(list(invalidation.message), first.key, first.decode, first.timeout_s)
     call.may_lower_level = first.may_lower_level
@@ -95,14 +97,14 @@ def _copy(client: Any, invalidation: Invalidation) -> Call[Any]:
     return call
 
 
-def _delete(client: Any, key: bytes) -> Call[Any]:
+def _delete(client: TrackedClient, key: bytes) -> Call[Any]:
     namespace, bare_key = split(key)
-    call: Call[Any] = client.requests.of_namespace(namespace).delete(bare_key)
+    call = client.requests.of_namespace(namespace).delete(bare_key)
     call.may_lower_level = not client.requests.options.write_level
     return call
 
 
-def _store(client: object, results: Sequence[HeldResult]) -> Rounds[None]:
+def _store(client: TrackedClient, results: Sequence[HeldResult]) -> Rounds[None]:
     fills = {each: fill for each in results if (fill := each.take_fill()) is not None}
     yield from in_rounds(client, list(fills.values()))
     for each in fills:

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from dynacache.client.calls import Call
 from dynacache.client.patterns.transactions.changes import target_of, tick
+from dynacache.client.patterns.transactions.rounds import TrackedClient
 from dynacache.client.patterns.transactions.tracking import ADOPTERS, Transaction, current, in_effect
 from dynacache.wire.messages import BATCH, DELETE, INCREMENT, INVALIDATE, SET, WRITE_MANY
 from dynacache.wire.requests import KEY_AT, RESULT_AT, field_of, single_writes
@@ -30,7 +31,7 @@ They also record the writes that follow the invalidation.
 _is_reporting: Final = ContextVar("dynacache.is_reporting", default=True)
 
 
-def note_invalidation(client: object, call: Call[Any]) -> None:
+def note_invalidation(client: TrackedClient, call: Call[Any]) -> None:
     """Record an invalidation in the caller's open transactions."""
     if ADOPTERS:
         _adopted.set(tuple(weakref.ref(each) for adopters in ADOPTERS for each in adopters()))
@@ -54,7 +55,7 @@ def unreported() -> Iterator[None]:
         _is_reporting.reset(token)
 
 
-def note_writes(client: object, calls: Sequence[Call[Any]]) -> None:
+def note_writes(client: TrackedClient, calls: Sequence[Call[Any]]) -> None:
     """Record the writes among some finished calls in the caller's open transactions."""
     writes = [call for call in calls if call.changes]
     if not writes or not _is_reporting.get():
@@ -64,7 +65,7 @@ def note_writes(client: object, calls: Sequence[Call[Any]]) -> None:
             _note_write(transaction, client, call)
 
 
-def _note_write(transaction: Transaction, client: object, call: Call[Any]) -> None:
+def _note_write(transaction: Transaction, client: TrackedClient, call: Call[Any]) -> None:
     changes = transaction.changes
     if call.message[0] == INVALIDATE:
         # Date it again. In a pipeline it was recorded when it was queued, before the sets ahead of it had run.
