@@ -4,8 +4,8 @@ Files are UTF-8, or UTF-16 with a byte-order mark (the default of Windows PowerS
 and CR line endings become LF.
 """
 
-import codecs
 import io
+import json
 import tomllib
 from pathlib import Path
 from typing import Any, TextIO
@@ -13,14 +13,11 @@ from typing import Any, TextIO
 from dynacache.errors import DynacacheError, InvalidOption
 
 _LIMIT_CHARACTERS = 64 * 1024 * 1024
-_PASTED = {"\u00a0": "a no-break space", "\u201c": "curly quotes", "```": "a Markdown code fence"}
-"""What copying from a web page leaves behind. The TOML parser's own message does not name these."""
 
 
 def as_text(stream: Any, errors: str = "strict") -> TextIO:
     """Decode a buffered binary stream. Closing the result closes the stream."""
-    is_utf16 = stream.peek(2).startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return io.TextIOWrapper(stream, "utf-16" if is_utf16 else "utf-8-sig", errors)
+    return io.TextIOWrapper(stream, json.detect_encoding(stream.peek(4)), errors)
 
 
 def read_text(path: Path, context: str, error: type[DynacacheError] = InvalidOption) -> str:
@@ -49,5 +46,4 @@ def parse_toml(text: str, context: str) -> dict[str, Any]:
     except RecursionError:
         raise InvalidOption(f"{context}: its lists or tables are nested too deeply") from None
     except tomllib.TOMLDecodeError as error:
-        hints = "".join(f"; the file contains {name}" for mark, name in _PASTED.items() if mark in text)
-        raise InvalidOption(f"{context}: {error}{hints}") from None
+        raise InvalidOption(f"{context}: {error}") from None

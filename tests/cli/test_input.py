@@ -87,9 +87,9 @@ def test_files(command, fake_client, tmp_path, encoding, newline):
         assert list(read_sized_trace(saved("ä 5\n\nb\nc", name, compress), 2)) == [("ä".encode(), 5), (b"b", None)]
 
 
-def test_an_invisible_cause_of_a_toml_error_is_named(tmp_path):
+def test_a_toml_error_names_its_place(tmp_path):
     (tmp_path / "node.toml").write_text("[network]\nport =\u00a01", "utf-8")
-    with pytest.raises(InvalidOption, match=r"line 2.*no-break space"):
+    with pytest.raises(InvalidOption, match=r"line 2, column 7"):
         load_config(tmp_path / "node.toml", None, {})
 
 

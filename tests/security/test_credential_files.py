@@ -49,10 +49,10 @@ def test_an_accepted_secret_behind_long_comments_is_not_cut_short(tmp_path):
     assert read_secret_file(tmp_path / "secret", "option") == (("old", "the-next-secret"), False)
 
 
-@pytest.mark.parametrize(("text", "cause"), [("```toml\n", "code fence"), ("[[token]]\nname =\u00a0'a'", "no-break")])
-def test_what_pasting_left_in_a_token_file_is_named(text, cause, tmp_path):
+@pytest.mark.parametrize(("text", "place"), [("```toml\n", "line 1"), ("[[token]]\nname =\u00a0'a'", "line 2")])
+def test_an_error_in_a_token_file_names_its_line(text, place, tmp_path):
     (tmp_path / "tokens.toml").write_bytes(text.encode())
-    with pytest.raises(InvalidOption, match=cause):
+    with pytest.raises(InvalidOption, match=place):
         read_token_file(tmp_path / "tokens.toml")
 
 
