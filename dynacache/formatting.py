@@ -1,6 +1,17 @@
-"""Durations and timestamps as text for people."""
+"""Sizes, durations and timestamps as text for people."""
 
 from datetime import UTC, datetime
+
+_UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
+
+
+def format_bytes(size: float) -> str:
+    """Format a size with a binary unit."""
+    unit = 0
+    while abs(size) >= 1024 and unit < len(_UNITS) - 1:
+        size /= 1024
+        unit += 1
+    return f"{size:.0f} {_UNITS[unit]}" if unit == 0 else f"{size:.1f} {_UNITS[unit]}"
 
 
 def format_duration(milliseconds: float) -> str:

@@ -27,7 +27,6 @@ Output = Literal["table", "json"]
 
 EXIT_NOT_FOUND = 3
 _DEFAULT_WIDTH = 80
-_UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 _CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 """Control characters other than tab and newline, those that reorder text, and bytes that were not UTF-8."""
 
@@ -218,15 +217,6 @@ def format_cell(value: object) -> object:
 def plural(count: int, noun: str) -> str:
     """Format a count: ``1 partition``, ``2 partitions``."""
     return f"{count} {noun}{'' if count == 1 else 's'}"
-
-
-def format_bytes(size: float) -> str:
-    """Format a size with a binary unit."""
-    unit = 0
-    while abs(size) >= 1024 and unit < len(_UNITS) - 1:
-        size /= 1024
-        unit += 1
-    return f"{size:.0f} {_UNITS[unit]}" if unit == 0 else f"{size:.1f} {_UNITS[unit]}"
 
 
 def format_value(value: Any) -> str:

@@ -12,9 +12,10 @@ from dynacache.cli.command import Context
 from dynacache.cli.labels import prefix_label
 from dynacache.cli.measuring import Measured, Measurer
 from dynacache.cli.members import Report
-from dynacache.cli.output import Result, Table, format_bytes, format_key, plural
+from dynacache.cli.output import Result, Table, format_key, plural
 from dynacache.cli.progress import progress_bar
 from dynacache.errors import UnavailableError
+from dynacache.formatting import format_bytes
 from dynacache.observability.prefixes import is_function, prefix_of_key
 
 PREFIXES_LIMIT: Final = 200_000

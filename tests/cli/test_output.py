@@ -8,16 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.cli.output import (
-    Result,
-    Table,
-    format_bytes,
-    jsonable,
-    print_error,
-    show,
-)
+from dynacache.cli.output import Result, Table, jsonable, print_error, show
 from dynacache.errors import AddressInUse, NotEnoughReplicas, TimedOut
-from dynacache.formatting import format_duration, format_timestamp
+from dynacache.formatting import format_bytes, format_duration, format_timestamp
 
 scalars = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False) | st.text() | st.binary()
 values = st.recursive(

@@ -208,5 +208,5 @@ def test_the_log_and_the_status_name_the_limit_and_the_remedy(local):
     assert value.startswith("requests for 'k' in the default namespace were refused for a value, message or request")
     assert "(2 so far" in value
     assert "--memory" in value
-    assert body.startswith("requests were refused for an HTTP body above 2 MiB")
+    assert body.startswith("requests were refused for an HTTP body above 2.0 MiB")
     assert "http.body_limit_bytes" in body

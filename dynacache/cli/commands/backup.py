@@ -21,10 +21,10 @@ from dynacache.cli.command import Context, cluster_command
 from dynacache.cli.database_zero import database_zero
 from dynacache.cli.members import warn_of_missing_addresses
 from dynacache.cli.options import LEVEL, Flag, OutputOption, check_minimum, encode_key
-from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_bytes, format_key, plural, show
+from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_key, plural, show
 from dynacache.cli.progress import progress_bar
 from dynacache.errors import DynacacheError, InvalidOption
-from dynacache.formatting import format_duration, format_timestamp
+from dynacache.formatting import format_bytes, format_duration, format_timestamp
 from dynacache.namespaces.names import check_name
 from dynacache.redis.mapping import namespace_of_database
 from dynacache.types import Level

@@ -12,13 +12,7 @@ from dynacache.cli.members import Report, cluster_view, report_from_all
 from dynacache.cli.options import (
     Repeated,
 )
-from dynacache.cli.output import (
-    Result,
-    Table,
-    format_bytes,
-    format_cell,
-    plural,
-)
+from dynacache.cli.output import Result, Table, format_cell, plural
 from dynacache.cli.room import planned_changes, room_warnings
 from dynacache.cluster.placement import plan as planner
 from dynacache.cluster.placement.identity import location, shortened, split_location
@@ -27,6 +21,7 @@ from dynacache.cluster.placement.table import MemberTable
 from dynacache.errors import (
     InvalidOption,
 )
+from dynacache.formatting import format_bytes
 from dynacache.parsing import format_address
 
 _MEMBER_COLUMNS = ("node", "address", "place", "zone", "machine", "weight", "removal", "generation", "version")

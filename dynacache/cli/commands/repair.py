@@ -13,19 +13,13 @@ from dynacache.cli.options import (
     Repeated,
     WaitOption,
 )
-from dynacache.cli.output import (
-    Result,
-    Table,
-    format_bytes,
-    format_cell,
-    plural,
-)
+from dynacache.cli.output import Result, Table, format_cell, plural
 from dynacache.cli.progress import wait_for
 from dynacache.errors import (
     InvalidRequest,
     UnavailableError,
 )
-from dynacache.formatting import format_duration
+from dynacache.formatting import format_bytes, format_duration
 
 repair = App(name="repair")
 hints = App(name="hints")

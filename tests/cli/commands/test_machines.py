@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from dynacache.cli.output import format_bytes
+from dynacache.formatting import format_bytes
 from dynacache.node.admin.release import RELEASE
 from dynacache.persistence.core import DiskFigures
 from tests.fake_cluster import FakeCluster
