@@ -45,6 +45,8 @@ class Ask:
     """``finish`` is also called if a request failed."""
     is_read: bool = False
     """Its request is a transaction that only reads, so it may be repeated."""
+    is_fallback_rare: bool = False
+    """Later commands do not wait for its outcome, so the fallback runs only if none has started."""
     after_failure: "Callable[[CommandError], Script[Any] | None] | None" = None
     """Given the error of a whole command, it may return a script that answers instead. Later commands do not wait."""
 

@@ -106,7 +106,16 @@ def test_a_delete_can_have_any_number_of_keys(name, tag):
 def test_a_delete_can_remove_more_than_one_turn_may_read(local):
     keys = [f"{{t}}{number}" for number in range(20)]
     local.ask(session := local.open(), *(["SET", key, HALF] for key in keys))
-    assert local.ask(session, ["DEL", *keys], "SET {t}0 1", "DBSIZE") == b":20\r\n+OK\r\n:1\r\n"
+    assert local.ask(session, "DBSIZE", ["DEL", *keys]) == b":20\r\n:20\r\n"
+    assert local.ask(session, "DBSIZE") == b":0\r\n"
+
+
+def test_such_a_delete_is_refused_if_a_later_command_has_overtaken_it(local):
+    keys = [f"{{t}}{number}" for number in range(20)]
+    local.ask(session := local.open(), *(["SET", key, HALF] for key in keys))
+    refusal, *others = local.ask(session, ["DEL", *keys], "SET {t}0 1", "DBSIZE").splitlines()
+    assert refusal.startswith(b"-")
+    assert others == [b"+OK", b":20"]
 
 
 def test_a_skipped_command_fails_its_transaction(local):
