@@ -42,7 +42,8 @@ def check_subclass(value: Any) -> None:
         return
     copy = _COPIES[base](value)
     is_nan = copy != copy
-    if _has_attributes(value, base) or not (is_nan or value == copy):
+    loses_attributes = _has_attributes(value, base) and not _is_pickled_as(value, base)
+    if loses_attributes or not (is_nan or value == copy):
         raise InvalidRequest(
             f"this {kind.__name__} holds more than a {base.__name__}, and would come back as another value; "
             "convert it first, or use a serializer"
@@ -59,6 +60,14 @@ def _has_attributes(value: Any, base: type) -> bool:
         return True
     slots = [name for each in kind.__mro__ if each is not base for name in _slots_of(each)]
     return any(hasattr(value, name) for name in slots)
+
+
+def _is_pickled_as(value: Any, base: type) -> bool:
+    """Return whether its class says that only the base is data, as that of Django REST framework's results does."""
+    try:
+        return value.__reduce__()[0] is base
+    except Exception:
+        return False
 
 
 def _is_field(base: type, name: str) -> bool:

@@ -81,6 +81,15 @@ def test_a_subclass_that_adds_nothing_is_stored(value):
     assert decode_value(*encode_value(value)) == value
 
 
+@pytest.mark.parametrize("plain", [{"id": 7}, [{"id": 7}]], ids=repr)
+def test_attributes_that_a_class_leaves_out_of_its_pickle_are_no_data(plain):
+    """``serializer.data`` of Django REST framework refers to its serializer in this way."""
+    base = type(plain)
+    value = type("Returned", (base,), {"__reduce__": lambda self: (base, (base(self),))})(plain)
+    value.serializer = object()
+    assert decode_value(*encode_value(value)) == plain
+
+
 def test_a_copy_of_a_field_of_the_base_is_no_attribute():
     value = as_subclass(timedelta(seconds=1))
     value._seconds = 1  # as in pandas
