@@ -1,6 +1,7 @@
 """A log that cannot be written changes no exit code, neither of a node nor of a worker."""
 
 import contextlib
+import socket
 import subprocess
 import sys
 
@@ -8,7 +9,7 @@ import pytest
 
 import dynacache
 from dynacache.harness.processes import child_environment
-from tests.processes.nodes import HOST, free_ports
+from tests.processes.nodes import HOST, free_ports, until
 
 pytestmark = [
     pytest.mark.processes,
@@ -29,10 +30,16 @@ def serving(port, *options):
             node.kill()
 
 
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex((HOST, port)) == 0
+
+
 @pytest.mark.parametrize("options", [(), ("--workers", "1")])
 def test_a_clean_stop_exits_with_zero(options):
     (port,) = free_ports(1)
     with serving(port, *options) as node:
+        until(lambda: is_listening(port), 60, "the node listens")  # a client soon gives up on a closed port
         with dynacache.Client(f"{HOST}:{port}", timeout=60, lazy=True) as cache:
             cache.set("greeting", "hello")
         node.terminate()
