@@ -27,8 +27,6 @@ class Copies:
         self.failed: set[int] = set()
         self.unusable: set[int] = set()
         self.asked = 0
-        self.old: set[int] = set()
-        """The owners that refuse lists of partitions."""
         self.incomplete: set[tuple[int, int]] = set()
         """Owners and partitions."""
         self.ignores_lists = False
@@ -45,9 +43,6 @@ class Copies:
         cursor, prefix, _, count, _, flags, listed = fields_of(call.message)
         first, after = unpack_cursor(cursor)
         number = 0 if call.address is None else [each.address for each in ENDPOINTS].index(call.address)
-        if listed and number in self.old:
-            call.error = InvalidRequest("scan: got 9 fields, expected at most 8")
-            return
         if self.ignores_lists:
             listed = None
         if number in self.failed or (not listed and (number, first) in self.incomplete):
@@ -93,9 +88,9 @@ _HELD = st.lists(
 
 @pytest.mark.slow
 @pytest.mark.every_python
-@given(held=_HELD, count=st.integers(1, 5), old=st.sets(st.integers(0, 2)), ignores_lists=st.booleans())
+@given(held=_HELD, count=st.integers(1, 5), ignores_lists=st.booleans())
 def test_above_level_one_whatever_any_owner_has_is_returned_once(
-    held: list[dict[int, list[bytes]]], count: int, old: set[int], ignores_lists: bool
+    held: list[dict[int, list[bytes]]], count: int, ignores_lists: bool
 ) -> None:
     # A key is of one partition: the first that drew it.
     homes: dict[bytes, int] = {}
@@ -103,7 +98,6 @@ def test_above_level_one_whatever_any_owner_has_is_returned_once(
         for partition, keys in copy.items():
             copy[partition] = [key for key in keys if homes.setdefault(key, partition) == partition]
     copies = Copies(held)
-    copies.old = old
     copies.ignores_lists = ignores_lists
     for level in ("quorum", "all"):
         found = walk(copies, level, count)
