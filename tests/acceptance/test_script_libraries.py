@@ -149,7 +149,7 @@ def test_limits(urls, strategy):
 
 @pytest.mark.parametrize("urls", ["dynacache"], indirect=True)
 def test_quorum_reads_of_each_call(urls, processes, django_caches):
-    """These are the counts of the manual. A busy node may ask one more replica, so a call is repeated."""
+    """The votes on a script take the place of its read. A busy node may ask one more replica, so a call is repeated."""
     cache = django_caches[0]
     storage = limits.storage.storage_from_string(urls[0], socket_timeout=60)
     limiter = limits.strategies.FixedWindowRateLimiter(storage)
@@ -170,8 +170,8 @@ def test_quorum_reads_of_each_call(urls, processes, django_caches):
         "HMSET": (0, partial(save_session, "HMSET", "EXPIREAT", 3_000_000_000, transaction=True)),
         "set": (0, partial(cache.set, "plain", "value", timeout=1000)),
         "touch": (1, partial(cache.touch, "counted", 1000)),
-        "incr": (1, partial(cache.incr, "counted")),
-        "hit": (1, partial(limiter.hit, limits.parse("1000000/day"), "counted")),
+        "incr": (0, partial(cache.incr, "counted")),
+        "hit": (0, partial(limiter.hit, limits.parse("1000000/day"), "counted")),
     }
     with storage.get_connection() as client:
         for name, (count, call) in expected.items():
