@@ -1,10 +1,12 @@
 """Decides whether gossip that a member is dead or stopped marks its link as down. A connection outranks a rumor.
 
-This node takes over the keys of a peer that is down. If the peer is in fact serving, both coordinate those keys, and a
-conditional write can have two winners. Gossip is wrong in that way after two ordinary events:
+This node takes over the keys of a peer that is down. If the peer is in fact serving, both coordinate those keys.
+Without votes, a conditional write can then have two winners. Gossip is wrong in that way after two ordinary events:
 
 - Several nodes return together. The news that a member has stopped can arrive after its next process has connected.
 - A network partition heals. Each side has declared the other dead, and spreads those verdicts until they are refuted.
+
+Delete this rule together with protocol version 12. With ``features.VOTES``, no case of the sweep is worse without it.
 """
 
 from typing import Final

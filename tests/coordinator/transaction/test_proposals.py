@@ -241,3 +241,20 @@ def test_a_miss_between_two_votes_of_a_pipeline_is_counted_with_its_reason():
     assert read[0] == MISS
     assert len(proposals(cluster)) == 2  # one for each other owner
     assert cluster.ask(first, [REPORT, "misses"]).report["by_reason"]["deleted"] == 1
+
+
+@pytest.mark.parametrize("gap_s", [0.0003, 0.0007, 0.0011, 0.0023])
+@pytest.mark.parametrize("set_at", [0, 1, 2, 3])
+def test_a_set_of_another_coordinator_is_taken_exactly_once(gap_s, set_at):
+    cluster = FakeCluster()
+    first, second, _ = cluster.owners(A)
+    cluster.ask(first, put(A, b"old"))
+    takes = []
+    for step in range(40):
+        if step == set_at:
+            send(cluster, second, put(A, b"new"))
+            cluster.run(0.0002)
+        takes.append(send(cluster, first, get_and_delete()))
+        cluster.run(gap_s)
+    taken = "".join(repr(answer(cluster, rid)) for rid in takes)
+    assert taken.count("b'new'") == 1
