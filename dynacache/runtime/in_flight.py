@@ -33,6 +33,9 @@ class Pending:
 
     __slots__ = ()
 
+    asks_for_votes = False
+    """It brings a proposal to the other owners."""
+
     def replied(self, connection: ConnectionId, message: Message) -> bool:
         """Handle a peer's reply. Return True if the request is finished."""
         return False

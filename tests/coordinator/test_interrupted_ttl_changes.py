@@ -5,10 +5,11 @@ import pytest
 from dynacache.namespaces.settings import NEVER_MS
 from dynacache.types import Level
 from dynacache.versioning.records import packed
-from dynacache.wire.messages import ERROR, FLAG_METADATA, GET, MISS, VALUE
+from dynacache.wire.messages import ERROR, FLAG_APPEND, FLAG_METADATA, GET, MISS, VALUE
 from dynacache.wire.metadata import META_EXPIRE_MS
 from tests.coordinator.ttl_requests import KEY, KINDS, append, has_old_content, increment, total, touch
 from tests.fake_cluster import FakeCluster
+from tests.messages import set_message
 
 FIRST_MS, SHORT_MS, LONGER_MS, LONGEST_MS = 2_000, 1_000, 30_000, 600_000
 
@@ -20,6 +21,8 @@ def cut_off_during(kind, write, first_ms=FIRST_MS):
     cluster.ask(first, KINDS[kind][0](first_ms), 0.02)
     cluster.ask(first, touch(first_ms + 1 if first_ms else 0), 0.02)  # so that the write needs no further quorum
     before = cluster.record(first, KEY)
+    if write == append():  # at `quorum`, its coordinator stores it last
+        write = set_message(KEY, b"+", level=Level.ONE, flags=FLAG_APPEND)
     cluster.ask(first, write, 0.0)
     for _ in range(100):
         if not packed.same(cluster.record(first, KEY), before):

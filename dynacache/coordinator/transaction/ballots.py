@@ -371,6 +371,8 @@ class _Poll(Pending):
 
     __slots__ = ("ballots", "items", "options", "sent_s", "size_bytes", "waiting")
 
+    asks_for_votes = True
+
     def __init__(self, ballots: Ballots, options: _PollOptions) -> None:
         self.ballots = ballots
         self.options = options

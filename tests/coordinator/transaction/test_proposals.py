@@ -258,3 +258,17 @@ def test_a_set_of_another_coordinator_is_taken_exactly_once(gap_s, set_at):
         cluster.run(gap_s)
     taken = "".join(repr(answer(cluster, rid)) for rid in takes)
     assert taken.count("b'new'") == 1
+
+
+def test_a_set_that_a_winning_proposal_has_not_seen_is_not_lost():
+    cluster = FakeCluster()
+    first, second, third = cluster.owners(A)
+    cluster.ask(first, put(A, b"old"))
+    cluster.block(second, third)
+    setting = send(cluster, second, put(A, b"token"))
+    cluster.run(0.0006)
+    cluster.wall_offset_ms[first] = 5  # so the proposal has the later timestamp
+    assert "b'old'" in repr(answer(cluster, send(cluster, first, get_and_delete())))
+    assert answer(cluster, setting)[0] == DONE
+    cluster.heal()
+    assert value(cluster, A) == b"token"

@@ -69,8 +69,8 @@ def test_a_lock_that_is_granted_twice_is_counted_without_an_expiry(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("level", "is_repeated"), [("quorum", True), ("strict_quorum", False)])
-def test_both_sides_of_a_partition_pop_the_same_job(level, is_repeated):
+@pytest.mark.parametrize(("level", "is_repeated"), [("one", True), ("quorum", False), ("strict_quorum", False)])
+def test_both_sides_of_a_partition_pop_the_same_job_only_at_one(level, is_repeated):
     load = "load = { keys = 4, rate = 4, mix = { pop = 1 } }"
     run = played(f"duration = 7\ntimeout = 2\nwrite_level = '{level}'\n{load}\n{HALVES}")
     assert (run.totals().jobs_taken_twice > 0) == is_repeated
