@@ -134,9 +134,13 @@ def test_a_successor_is_stored_as_the_general_merge_would_before_and_after_the_s
                     engine.invalidation.sweep(now_ms, 1_000)
                     assert engine.invalidation.is_swept
             was_taken = takes(fast, sent, now_ms)
-            if was_taken:
-                with patch.object(fast_paths, "enabled", False):
-                    general.merge(0, KEY, sent, now_ms)
+            with patch.object(fast_paths, "enabled", False):
+                if not was_taken:  # it has at most removed what is invalidated
+                    if fast.peek(0, KEY) != general.peek(0, KEY):
+                        general.invalidation.check(0, KEY, general.peek(0, KEY))
+                    assert fast.peek(0, KEY) == general.peek(0, KEY)
+                    fast.merge(0, KEY, sent, now_ms)
+                general.merge(0, KEY, sent, now_ms)
             assert fast.peek(0, KEY) == general.peek(0, KEY)
             is_taken[was_taken] += 1
     assert min(is_taken[True], is_taken[False]) > 50
