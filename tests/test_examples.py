@@ -174,8 +174,13 @@ def test_every_job_is_done(cluster: SimulatedCluster) -> None:
     for number in range(3):
         work_queue.add(left, f"left {number}", cluster.now_s)
         work_queue.add(right, f"right {number}", cluster.now_s)
-    work(left, 2)
-    work(right, 2)
+    refusals = []
+    for client in (left, right):
+        try:
+            work(client, 2)
+        except dynacache.NotEnoughReplicas as refusal:
+            refusals.append(refusal)
+    assert (len(refusals), len(done)) == (1, 4), "only the side with most owners of the queue takes jobs"
     cluster.settle()
     cluster.advance(30)
     work(left, 20)
@@ -183,5 +188,5 @@ def test_every_job_is_done(cluster: SimulatedCluster) -> None:
     cluster.advance(work_queue.LEASE_S)
     work_queue.queue_again(right, cluster.now_s)
     work(right, 20)
-    assert len(done) == 12
+    assert list(done.values()) == [1] * 12
     assert right.hash(work_queue.JOBS).size(level="all") == 0

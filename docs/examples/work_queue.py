@@ -1,7 +1,8 @@
 """A work queue with at-least-once delivery.
 
 A hash holds each job until it is finished, and a list orders the jobs. A job that is not finished in time is queued
-again. It can run twice if a worker is slow, or if both sides of a network partition take it.
+again, so it can run twice if a worker is slow. In a network partition, `take` raises `NotEnoughReplicas` on a side that
+lacks a majority of the queue's owners.
 
 Usage: python docs/examples/work_queue.py [host:port]
 """
