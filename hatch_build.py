@@ -11,9 +11,9 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from dynacache.extensions.building import build
-from dynacache.extensions.loading import BuildError, Mode, requested_mode
-from dynacache.extensions.modules import BINARIES, ROOT
+from dynacache.common.extensions.building import build
+from dynacache.common.extensions.loading import BuildError, Mode, requested_mode
+from dynacache.common.extensions.modules import BINARIES, ROOT
 
 # Hatchling hides its metadata hooks when it sees this variable of pip's, because a build hook could add dependencies.
 # Ours adds none, and without those hooks pip compiles a whole wheel just to read the metadata.

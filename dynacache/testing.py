@@ -3,8 +3,8 @@
 from dynacache.client.io.memory import registry
 from dynacache.client.options import Duration
 from dynacache.client.settings import memory_name
+from dynacache.common.parsing import parse_duration
 from dynacache.errors import InvalidRequest
-from dynacache.parsing import parse_duration
 
 __all__ = ["advance", "reset"]
 

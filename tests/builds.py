@@ -7,8 +7,8 @@ from types import ModuleType
 
 import pytest
 
-from dynacache.extensions.loading import is_compiled
-from dynacache.extensions.modules import source_path
+from dynacache.common.extensions.loading import is_compiled
+from dynacache.common.extensions.modules import source_path
 
 
 def compiled(name: str) -> ModuleType:
@@ -24,7 +24,7 @@ def interpreted(*names: str) -> list[ModuleType]:
         importlib.import_module(name)  # so that no other module is first imported with the forms below
     modules = []
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("dynacache.extensions.loading._binaries", dict)
+        patch.setattr("dynacache.common.extensions.loading._binaries", dict)
         for name in names:
             spec = importlib.util.spec_from_file_location(name, source_path(name).with_suffix(".py"))
             module = importlib.util.module_from_spec(spec)

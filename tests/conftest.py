@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from dynacache.extensions import loading
-from dynacache.harness import processes
+from dynacache.cli.harness import processes
+from dynacache.common.extensions import loading
 
 pytest_plugins = ["pytester", "tests.cpu_times", "tests.early_failures", "tests.sample", "tests.smoke"]
 

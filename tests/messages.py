@@ -1,9 +1,9 @@
 """Builds requests, and reads other messages, by the names of their fields."""
 
-from dynacache.wire.messages import BIRTH, PAYLOAD_RAW, SET
-from dynacache.wire.peers import PEERS
-from dynacache.wire.replies import REPLIES
-from dynacache.wire.requests import RID_AT, build
+from dynacache.common.wire.messages import BIRTH, PAYLOAD_RAW, SET
+from dynacache.common.wire.peers import PEERS
+from dynacache.common.wire.replies import REPLIES
+from dynacache.common.wire.requests import RID_AT, build
 from sim.world.traffic import require_declared
 
 PEER_MESSAGES = frozenset(PEERS) - {BIRTH}

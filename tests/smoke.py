@@ -72,7 +72,14 @@ _SLOW_MARKERS = {"processes", "slow"}
 _SLOW_FIXTURES = {"cores", "seed"}
 _RANDOM_TRIALS = {"Random", "given", "random", "run_state_machine_as_test"}
 
-_FOLLOWED = ("docs", "dynacache.contrib", "dynacache.redis.lua.interpreter", "tests")
+_FOLLOWED = (
+    "docs",
+    "dynacache.caching.django",
+    "dynacache.caching.transactions.integrations",
+    "dynacache.contrib",
+    "dynacache.core.redis.lua.interpreter",
+    "tests",
+)
 """The project's other modules import an optional package only when it is used."""
 _IMPORT = re.compile(r"^ *(?:import|from) ([\w.]+)(?: import (\([^)]*|.*)| as \w+| *(?:#.*)?$)", re.MULTILINE)
 _OPTIONAL_IMPORT = re.compile(r'importorskip\("([\w.]+)')

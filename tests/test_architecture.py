@@ -162,7 +162,7 @@ import random
 import sys
 
 from dynacache.types import Key
-from dynacache.wire.codec import encode
+from dynacache.common.wire.codec import encode
 
 __all__ = ["LIMIT_BYTES", "Engine", "read"]
 
@@ -182,19 +182,23 @@ def read(random_source: random.Random) -> int:
 
 @pytest.mark.parametrize("rule", PRODUCT_RULES, ids=lambda rule: rule.__name__)
 def test_rules_accept_clean_code(rule: Rule) -> None:
-    assert rule(Module.parse("dynacache/storage/made_up.py", CLEAN)) == []
+    assert rule(Module.parse("dynacache/core/storage/made_up.py", CLEAN)) == []
 
 
-STORAGE = "dynacache/storage/made_up.py"
+STORAGE = "dynacache/core/storage/made_up.py"
 SIMULATED = "sim/world/made_up.py"
 SERVER = "dynacache/server/made_up.py"
 AMBIENT_MODULES = (
     *("logging", "os", "pathlib", "rich", "secrets", "selectors", "socket", "structlog", "threading", "time", "uuid"),
 )
 BREACHES: list[tuple[Rule, str, str]] = [
-    (folder_order, "dynacache/coordinator/read/x.py", "from dynacache.coordinator.write.writer import Writer"),
-    (folder_order, "dynacache/node/peers/x.py", "from dynacache.node.core import Node"),
-    (folder_order, "dynacache/node/drawer/x.py", ""),
+    (
+        folder_order,
+        "dynacache/core/coordinator/read/x.py",
+        "from dynacache.core.coordinator.write.writer import Writer",
+    ),
+    (folder_order, "dynacache/core/node/peers/x.py", "from dynacache.core.node.core import Node"),
+    (folder_order, "dynacache/core/node/drawer/x.py", ""),
     (locked_lazy_imports, "dynacache/client/x.py", "def late():\n    import trio"),
     (locked_lazy_imports, "dynacache/contrib/x.py", "async def late():\n    with lock:\n        from a import b"),
     (locked_lazy_imports, "dynacache/__init__.py", "def late(name):\n    return importlib.import_module(name)"),
@@ -209,21 +213,21 @@ BREACHES: list[tuple[Rule, str, str]] = [
     (named_positions, STORAGE, "_CODE_AT: Final = 2\nreply[_CODE_AT]"),
     (named_positions, STORAGE, "_FIRST, _SECOND = 5, 9\ncall.message[:_SECOND]"),
     (named_positions, STORAGE, "_AT = {VALUE: 4}\nreply[_AT[VALUE]]"),
-    (named_positions, "dynacache/repair/x.py", "message[5]"),
-    (message_literals, STORAGE, "from dynacache.wire.messages import PONG\nsend((PONG, rid, extra))"),
-    (message_literals, "dynacache/node/x.py", "from dynacache.wire.messages import LAG\nsend((LAG, 1))"),
+    (named_positions, "dynacache/core/repair/x.py", "message[5]"),
+    (message_literals, STORAGE, "from dynacache.common.wire.messages import PONG\nsend((PONG, rid, extra))"),
+    (message_literals, "dynacache/core/node/x.py", "from dynacache.common.wire.messages import LAG\nsend((LAG, 1))"),
     (no_test_imports, "tests/node/test_x.py", "from tests.node.test_core import start"),
     (no_test_imports, "tests/node/test_x.py", "from tests.measure import calls"),
     (named_features, STORAGE, "is_new = self.cluster.version >= 3"),
-    (import_ranks, STORAGE, "from dynacache.node import Node"),
+    (import_ranks, STORAGE, "from dynacache.core.node import Node"),
     (import_ranks, STORAGE, "import dynacache.server.server"),
-    (import_ranks, STORAGE, "from dynacache.cluster.swim.core import Swim"),
-    (import_ranks, STORAGE, "from dynacache import repair"),
+    (import_ranks, STORAGE, "from dynacache.core.cluster.swim.core import Swim"),
+    (import_ranks, STORAGE, "from dynacache.core import repair"),
     (import_ranks, STORAGE, "from . import engine"),
     (import_ranks, STORAGE, "from dynacache.unheard_of import x"),
     (import_ranks, STORAGE, "from tests.strategies import keys"),
     (import_ranks, STORAGE, "def late():\n    from dynacache.cli import main"),
-    (import_ranks, "dynacache/types.py", "from dynacache.wire import codec"),
+    (import_ranks, "dynacache/types.py", "from dynacache.common.wire import codec"),
     (import_ranks, "dynacache/types.py", "from dynacache.errors import Refused"),
     (import_ranks, SERVER, "from dynacache.cli import main"),
     (import_ranks, "dynacache/stray.py", "x = 1"),
@@ -239,7 +243,7 @@ BREACHES: list[tuple[Rule, str, str]] = [
     (no_ambient_world, "sim/runner/run.py", "import multiprocessing"),
     (schedulers_only_in_shells, STORAGE, "import trio"),
     (schedulers_only_in_shells, "dynacache/cli/made_up.py", "def run():\n    import trio"),
-    (schedulers_only_in_shells, "dynacache/node/made_up.py", "from anyio import sleep"),
+    (schedulers_only_in_shells, "dynacache/core/node/made_up.py", "from anyio import sleep"),
     (schedulers_only_in_shells, SERVER, "import asyncio"),
     *((no_ambient_world, STORAGE, f"import {name}") for name in AMBIENT_MODULES),
     (no_ambient_world, STORAGE, "from os import urandom"),
@@ -253,7 +257,7 @@ BREACHES: list[tuple[Rule, str, str]] = [
     *((no_ambient_world, STORAGE, f"x = {name}('x')") for name in ("hash", "id", "open", "print", "input", "eval")),
     (no_ambient_world, STORAGE, "async def read(): ..."),
     (module_docstring, STORAGE, "x = 1"),
-    (module_docstring, "dynacache/storage/__init__.py", "__all__ = []"),
+    (module_docstring, "dynacache/core/storage/__init__.py", "__all__ = []"),
     (sorted_exports, STORAGE, '__all__ = ["b", "a"]\na = b = 1'),
     (sorted_exports, STORAGE, '__all__ = ["read", "Engine"]\nclass Engine: ...\ndef read(): ...'),
     (sorted_exports, STORAGE, '__all__ = ["a"]\na: int = 1\nb: int = 2'),
@@ -281,7 +285,7 @@ def test_server_and_cli_may_touch_the_world() -> None:
 
 
 def test_the_simulator_may_use_the_cores() -> None:
-    source = "from ..draws import Draws\nfrom dynacache.node import Node\nfrom dynacache.client.calls import Call"
+    source = "from ..draws import Draws\nfrom dynacache.core.node import Node\nfrom dynacache.client.calls import Call"
     assert simulator_imports(Module.parse(SIMULATED, source)) == []
 
 

@@ -13,8 +13,8 @@ from docs.measure.features import CPU_COLUMN, PRODUCTION
 from docs.measure.headline import SPEEDS, derived_blocks
 from docs.measure.processor import describe_processor
 from docs.measure.tables import compared, markdown, read_block, read_rows, value_of, write_block
-from dynacache.bench.application import TARGETS
-from dynacache.bench.application_libraries import LIBRARY_ROWS
+from dynacache.cli.bench.application import TARGETS
+from dynacache.cli.bench.application_libraries import LIBRARY_ROWS
 
 
 def before_rounding(cell):

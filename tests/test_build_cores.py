@@ -2,7 +2,7 @@ import os
 
 import pytest
 
-from dynacache.extensions.cores import compiler_count
+from dynacache.common.extensions.cores import compiler_count
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ from tests.changed import ROOT, changed_files, covering
 @pytest.mark.parametrize(
     ("path", "expected"),
     [
-        ("dynacache/repair/hints/offer.py", ["tests/repair"]),
-        ("dynacache/compiled/read.pxd", ["tests/compiled"]),
+        ("dynacache/core/repair/hints/offer.py", ["tests/repair"]),
+        ("dynacache/server/compiled/read.pxd", ["tests/compiled"]),
         ("dynacache/errors.py", ["tests/test_errors.py"]),
         ("sim/world/world.py", ["tests/sim"]),
         ("tests/wire/test_rows.py", ["tests/wire/test_rows.py"]),

@@ -2,12 +2,12 @@
 
 import pytest
 
-from dynacache.extensions import loading
+from dynacache.common.extensions import loading
 from tests.pages import ROOT
 
 CONFTEST = """
 from pathlib import Path
-from dynacache.extensions import loading
+from dynacache.common.extensions import loading
 
 loading.binary_paths = lambda **_: {"edited": Path("not-built.so")}
 loading._installed_binaries.cache_clear()

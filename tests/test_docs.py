@@ -13,9 +13,9 @@ from docs import generate
 from docs.generators import log_events
 from dynacache import Bitmap, Counter, Hash, HyperLogLog, List, SetOf, SortedSet, errors
 from dynacache.cli.app import app
+from dynacache.common.namespaces.settings import NamespaceSettings
 from dynacache.config import Config
 from dynacache.config.storage import EVICTION_POLICIES
-from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.types import Level, MissReason
 from sim.faults.kinds import KINDS
 from tests.pages import ROOT, each_page, read

@@ -1,6 +1,6 @@
 """The two clocks are read at the same moment."""
 
-from dynacache import entropy
+from dynacache.common import entropy
 from dynacache.types import Instant
 
 

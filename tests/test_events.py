@@ -1,6 +1,6 @@
 """Effects gather what one turn sends."""
 
-from dynacache.events import Effects
+from dynacache.common.events import Effects
 
 
 def test_messages_for_one_connection_keep_their_order() -> None:

@@ -9,18 +9,20 @@ import zipfile
 
 import pytest
 
-from dynacache.extensions.compiler import NoCompiler, check_compiler
-from dynacache.extensions.modules import ROOT, module_names, source_path
+from dynacache.common.extensions.compiler import NoCompiler, check_compiler
+from dynacache.common.extensions.modules import ROOT, module_names, source_path
 
 pytestmark = pytest.mark.slow
 
-BUILD = ("-m", "dynacache.extensions")
+BUILD = ("-m", "dynacache.common.extensions")
 WHEEL = ("-c", "from hatchling.build import build_wheel; build_wheel('dist')")
-IMPORT = ("-c", "from dynacache.compiled import small; print(small.__file__.rpartition('.')[2], end='')")
+IMPORT = ("-c", "from dynacache.server.compiled import small; print(small.__file__.rpartition('.')[2], end='')")
 EDITABLE = ("-c", "from hatch_build import backend; backend.build_editable('dist')")
-PROGRESS = "compiling dynacache.compiled.small\ncompiled dynacache.compiled.small (1 of 1)\n"
-SOURCE = "dynacache/compiled/small.py"
-OWN, DIRECT, INDIRECT, OTHER = (f"dynacache/compiled/{name}.pxd" for name in ("small", "direct", "indirect", "other"))
+PROGRESS = "compiling dynacache.server.compiled.small\ncompiled dynacache.server.compiled.small (1 of 1)\n"
+SOURCE = "dynacache/server/compiled/small.py"
+OWN, DIRECT, INDIRECT, OTHER = (
+    f"dynacache/server/compiled/{name}.pxd" for name in ("small", "direct", "indirect", "other")
+)
 
 
 def run(folder, arguments, mode="", **variables):
@@ -35,16 +37,21 @@ def built(tmp_path_factory):
     except NoCompiler as error:
         pytest.skip(str(error))
     folder = tmp_path_factory.mktemp("built")
-    shutil.copytree(ROOT / "dynacache/extensions", folder / "dynacache/extensions", ignore=lambda *_: ["_build"])
-    packages = [f"{name}/__init__.py" for name in ("dynacache", "dynacache/compiled", "sim")]
-    for name in ("pyproject.toml", "hatch_build.py", "README.md", "LICENSE", "dynacache/imports.py", *packages):
+    shutil.copytree(
+        ROOT / "dynacache/common/extensions", folder / "dynacache/common/extensions", ignore=lambda *_: ["_build"]
+    )
+    packages = [
+        f"{name}/__init__.py"
+        for name in ("dynacache", "dynacache/common", "dynacache/server", "dynacache/server/compiled", "sim")
+    ]
+    for name in ("pyproject.toml", "hatch_build.py", "README.md", "LICENSE", "dynacache/common/imports.py", *packages):
         (folder / name).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / name, folder / name)
-    with (folder / "dynacache/extensions/modules.py").open("a") as registry:
-        registry.write('MODULES = ("dynacache.compiled.small",)\nLINUX_MODULES = ()\n')
+    with (folder / "dynacache/common/extensions/modules.py").open("a") as registry:
+        registry.write('MODULES = ("dynacache.server.compiled.small",)\nLINUX_MODULES = ()\n')
     (folder / SOURCE).write_text("ANSWER = 1\n")
-    (folder / OWN).write_text("from dynacache.compiled.direct cimport ONE\n")
-    (folder / DIRECT).write_text("from dynacache.compiled cimport indirect\ncdef enum:\n    ONE = 1\n")
+    (folder / OWN).write_text("from dynacache.server.compiled.direct cimport ONE\n")
+    (folder / DIRECT).write_text("from dynacache.server.compiled cimport indirect\ncdef enum:\n    ONE = 1\n")
     (folder / INDIRECT).write_text("ctypedef int number\n")
     assert run(folder, BUILD).stderr == PROGRESS
     return folder
@@ -61,7 +68,7 @@ def test_the_variable_selects_the_build(built):
 
 
 def test_a_free_threaded_python_loads_no_binary_unless_the_gil_is_asked_for(built):
-    free_threaded = "import sys; sys.abiflags = 't'; from dynacache.extensions.loading import ask_for_gil;"
+    free_threaded = "import sys; sys.abiflags = 't'; from dynacache.common.extensions.loading import ask_for_gil;"
     assert run(built, ("-c", free_threaded + IMPORT[1])).stdout == "py"
     assert run(built, ("-c", free_threaded + IMPORT[1]), "1").stdout == "so"
     assert run(built, ("-c", f"{free_threaded} ask_for_gil(); {IMPORT[1]}")).stdout == "so"
@@ -85,7 +92,7 @@ def test_an_install_shows_its_progress_and_the_next_one_compiles_nothing(checkou
     assert (second.returncode, second.stderr) == (0, "")
 
 
-@pytest.mark.parametrize("name", [SOURCE, OWN, DIRECT, INDIRECT, "dynacache/extensions/compiler.py"])
+@pytest.mark.parametrize("name", [SOURCE, OWN, DIRECT, INDIRECT, "dynacache/common/extensions/compiler.py"])
 def test_an_outdated_binary_never_runs(checkout, name):
     with (checkout / name).open("a") as source:
         source.write("# changed\n")
@@ -112,8 +119,8 @@ def test_every_cimport_has_a_form_that_the_build_follows():
 
 def test_a_binary_depends_on_the_cimports_of_its_python_source(checkout):
     (checkout / OWN).unlink()
-    (checkout / SOURCE).write_text("from cython.cimports.dynacache.compiled.direct import ONE\n")
-    paths = ("-c", "from dynacache.extensions.modules import binary_paths; print(binary_paths())")
+    (checkout / SOURCE).write_text("from cython.cimports.dynacache.server.compiled.direct import ONE\n")
+    paths = ("-c", "from dynacache.common.extensions.modules import binary_paths; print(binary_paths())")
     before = run(checkout, paths).stdout
     (checkout / INDIRECT).write_text("ctypedef long number\n")
     assert "" != run(checkout, paths).stdout != before

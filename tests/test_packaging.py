@@ -46,7 +46,7 @@ def test_the_help_of_the_simulator_lists_only_what_users_run(installed: Path, tm
 
 
 def test_the_wheel_carries_the_dashboard(installed: Path) -> None:
-    static = "dynacache/gateway/http/dashboard/static"
+    static = "dynacache/server/gateway/http/dashboard/static"
     assert sorted(os.listdir(installed / static)) == sorted(os.listdir(ROOT / static))
 
 
@@ -63,7 +63,7 @@ def test_the_wheel_runs_a_seed_from_another_folder(installed: Path, tmp_path: Pa
 
 def test_the_client_works_from_a_bundle_with_only_bytecode(wheel: zipfile.ZipFile, tmp_path: Path) -> None:
     wheel.extractall(tmp_path)
-    (tmp_path / "dynacache/extensions/_build").mkdir()  # as in a compiled wheel
+    (tmp_path / "dynacache/common/extensions/_build").mkdir()  # as in a compiled wheel
     compileall.compile_dir(tmp_path, quiet=1, legacy=True)
     for name in modules(tmp_path):
         (tmp_path / name).unlink()

@@ -6,9 +6,9 @@ from datetime import timedelta
 
 import pytest
 
-from dynacache import parsing
+from dynacache.common import parsing
+from dynacache.common.parsing import Target
 from dynacache.errors import InvalidOption, InvalidRequest
-from dynacache.parsing import Target
 from dynacache.types import Level
 
 

@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from dynacache.extensions.loading import VARIABLE, Mode
-from dynacache.extensions.modules import ROOT
+from dynacache.common.extensions.loading import VARIABLE, Mode
+from dynacache.common.extensions.modules import ROOT
 
 FILES = sorted(path for path in ROOT.glob("tests/**/test_*.py") if b"\n@in_pure_build\n" in path.read_bytes())
 

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 import pytest
 
 import dynacache.client.io
-from dynacache import systems
 from dynacache.cli import main
+from dynacache.common import systems
 from dynacache.server import capacity, syncing
 from dynacache.server.data_directory import DataDirectory
 

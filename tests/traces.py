@@ -2,7 +2,7 @@
 
 import random
 
-from dynacache.harness.zipf import KeySampler
+from dynacache.cli.harness.zipf import KeySampler
 
 
 def generated_trace(length: int = 12_000, seed: int = 1) -> list[bytes]:

@@ -4,39 +4,39 @@ import sys
 from collections.abc import Iterator
 
 from docs.generators.text import table
-from dynacache.admission import subscribers
 from dynacache.client import options as client_options
 from dynacache.client.encoding import values
-from dynacache.cluster.metadata.namespaces import NAMESPACES_LIMIT
-from dynacache.cluster.placement import partitions
-from dynacache.cluster.placement.table import FACTORS_LIMIT
+from dynacache.common.datatypes import bit_chunks, bitmaps, hashes, positions
+from dynacache.common.datatypes.arguments import ITEMS_LIMIT
+from dynacache.common.metadata.namespaces import NAMESPACES_LIMIT
+from dynacache.common.namespaces.names import NAME_LIMIT
+from dynacache.common.namespaces.settings import GROUPS_LIMIT
+from dynacache.common.placement import partitions
+from dynacache.common.placement.table import FACTORS_LIMIT
+from dynacache.common.security.grants import SCOPE_LIMIT_BYTES, SCOPE_LIMIT_COUNT
+from dynacache.common.security.tokens import TOKENS_LIMIT
+from dynacache.common.versioning.attachments import TAG_LIMIT_BYTES, TAGS_LIMIT
+from dynacache.common.versioning.kernel import SIBLING_LIMIT
+from dynacache.common.wire import messages
+from dynacache.common.wire.cursors import PAGE_LIMIT_COUNT
+from dynacache.common.wire.limits import STRONG_VALUE_LIMIT_BYTES
+from dynacache.common.wire.patterns import PATTERN_LIMIT_BYTES
 from dynacache.config import Config
 from dynacache.config.memory import MemoryConfig
-from dynacache.coordinator.push import change_log, channels, key_events
-from dynacache.coordinator.read.leases import LEASES_LIMIT
-from dynacache.coordinator.request.parse import TTL_LIMIT_MS
-from dynacache.datatypes import bit_chunks, bitmaps, hashes, positions
-from dynacache.datatypes.arguments import ITEMS_LIMIT
-from dynacache.gateway.http.api import arguments, bodies, keys
-from dynacache.gateway.http.api.channels import MEMORY_PER_STREAM_BYTES
-from dynacache.gateway.http.parser import HEAD_LIMIT_BYTES
-from dynacache.namespaces.names import NAME_LIMIT
-from dynacache.namespaces.settings import GROUPS_LIMIT
-from dynacache.persistence.core import STALL_S, WINDOW_S
-from dynacache.redis.commands import sampling, transactions
-from dynacache.redis.lua import budget, scripts, sources
-from dynacache.redis.parser import PROTOCOL_LIMIT_BYTES
-from dynacache.security.grants import SCOPE_LIMIT_BYTES, SCOPE_LIMIT_COUNT
-from dynacache.security.tokens import TOKENS_LIMIT
+from dynacache.core.admission import subscribers
+from dynacache.core.coordinator.push import change_log, channels, key_events
+from dynacache.core.coordinator.read.leases import LEASES_LIMIT
+from dynacache.core.coordinator.request.parse import TTL_LIMIT_MS
+from dynacache.core.persistence.core import STALL_S, WINDOW_S
+from dynacache.core.redis.commands import sampling, transactions
+from dynacache.core.redis.lua import budget, scripts, sources
+from dynacache.core.redis.parser import PROTOCOL_LIMIT_BYTES
+from dynacache.core.storage.memory.namespace_usage import TENANTS_LIMIT
 from dynacache.server import capacity
+from dynacache.server.gateway.http.api import arguments, bodies, keys
+from dynacache.server.gateway.http.api.channels import MEMORY_PER_STREAM_BYTES
+from dynacache.server.gateway.http.parser import HEAD_LIMIT_BYTES
 from dynacache.server.memory import BUFFERS_LIMIT_BYTES
-from dynacache.storage.memory.namespace_usage import TENANTS_LIMIT
-from dynacache.versioning.attachments import TAG_LIMIT_BYTES, TAGS_LIMIT
-from dynacache.versioning.kernel import SIBLING_LIMIT
-from dynacache.wire import messages
-from dynacache.wire.cursors import PAGE_LIMIT_COUNT
-from dynacache.wire.limits import STRONG_VALUE_LIMIT_BYTES
-from dynacache.wire.patterns import PATTERN_LIMIT_BYTES
 
 _CONFIG = Config()
 _KIB = 1024

@@ -1,4 +1,4 @@
-"""The layouts of the protocol's messages, from their rows in ``dynacache.wire``."""
+"""The layouts of the protocol's messages, from their rows in ``dynacache.common.wire``."""
 
 import inspect
 import json
@@ -9,10 +9,10 @@ from types import NoneType, UnionType
 from typing import Any, get_args, get_origin
 
 from docs.generators.text import field_docs, markdown, table
-from dynacache.wire import control, metadata, replies, requests
-from dynacache.wire.messages import HELLO, PROOF, STAMP, WELCOME
-from dynacache.wire.requests import Retry
-from dynacache.wire.rows import ABSENT, Row, Table
+from dynacache.common.wire import control, metadata, replies, requests
+from dynacache.common.wire.messages import HELLO, PROOF, STAMP, WELCOME
+from dynacache.common.wire.requests import Retry
+from dynacache.common.wire.rows import ABSENT, Row, Table
 from tests.architecture_rules import KIND_NAMES
 
 _BASIC_REQUESTS = {"GET", "SET", "DELETE", "TOUCH", "INCREMENT", "CALL", "PING"}

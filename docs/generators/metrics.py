@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from docs.generators.text import table
-from dynacache.observability.exposition import DEFINITIONS
+from dynacache.core.observability.exposition import DEFINITIONS
 
 
 def metrics() -> Iterator[str]:

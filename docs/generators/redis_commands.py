@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from docs.generators.text import table
-from dynacache.redis.commands import GROUPS
-from dynacache.redis.table import COMMANDS, UNSUPPORTED
+from dynacache.core.redis.commands import GROUPS
+from dynacache.core.redis.table import COMMANDS, UNSUPPORTED
 
 
 def _names(names: list[str]) -> str:

@@ -34,27 +34,27 @@ from docs.measure.redis_protocol import measure_commands
 from docs.measure.tables import TITLES, compared, markdown, number, quotient, write_block
 from docs.measure.zones import run as zone_run
 from docs.measure.zones.network import zone_network
-from dynacache.bench.aged.run import measure_aged
-from dynacache.bench.application import require, run_calls, run_rows
-from dynacache.bench.application_libraries import LIBRARIES
-from dynacache.bench.application_servers import plain_servers
-from dynacache.bench.capacity.hit_load import PERCENTILES
-from dynacache.bench.capacity.hits import WINDOW_ROUNDS, measure_hits
-from dynacache.bench.capacity.run import measure_costs
-from dynacache.bench.failover.our_system import Dynacache
-from dynacache.bench.failover.run import measure_failover
-from dynacache.bench.hit_ratio import measure_hit_ratio
-from dynacache.bench.options import BenchOptions
-from dynacache.bench.report import log
-from dynacache.bench.rounds import Calls, changed, run_checked, run_rounds
-from dynacache.bench.running import run_tool
-from dynacache.bench.server_overhead import measure_servers
-from dynacache.bench.systems import rival_programs
-from dynacache.bench.throughput import filled_jobs
+from dynacache.cli.bench.aged.run import measure_aged
+from dynacache.cli.bench.application import require, run_calls, run_rows
+from dynacache.cli.bench.application_libraries import LIBRARIES
+from dynacache.cli.bench.application_servers import plain_servers
+from dynacache.cli.bench.capacity.hit_load import PERCENTILES
+from dynacache.cli.bench.capacity.hits import WINDOW_ROUNDS, measure_hits
+from dynacache.cli.bench.capacity.run import measure_costs
+from dynacache.cli.bench.failover.our_system import Dynacache
+from dynacache.cli.bench.failover.run import measure_failover
+from dynacache.cli.bench.hit_ratio import measure_hit_ratio
+from dynacache.cli.bench.options import BenchOptions
+from dynacache.cli.bench.report import log
+from dynacache.cli.bench.rounds import Calls, changed, run_checked, run_rounds
+from dynacache.cli.bench.running import run_tool
+from dynacache.cli.bench.server_overhead import measure_servers
+from dynacache.cli.bench.systems import rival_programs
+from dynacache.cli.bench.throughput import filled_jobs
+from dynacache.cli.harness.processes import terminate_as_exit
 from dynacache.cli.output import plural
-from dynacache.extensions.loading import is_compiled
-from dynacache.harness.processes import terminate_as_exit
-from dynacache.node.admin.release import RELEASE
+from dynacache.common.extensions.loading import is_compiled
+from dynacache.core.node.admin.release import RELEASE
 from dynacache.types import Level
 
 _TRACES = {"web07": "Web application", "cdn": "CDN", "sprite": "File system", "two-pools": "Two pools", "loop": "Loop"}

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from docs.measure.tables import markdown
-from dynacache.bench.report import Record
+from dynacache.cli.bench.report import Record
 
 _UNITS = {
     "failed": "failed",

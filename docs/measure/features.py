@@ -10,15 +10,15 @@ from collections.abc import Iterator
 from typing import NamedTuple
 from unittest import mock
 
-from dynacache.bench.credentials import temporary_credentials
-from dynacache.bench.load.generator import fill
-from dynacache.bench.load.job import Job
-from dynacache.bench.options import BenchOptions
-from dynacache.bench.rounds import changed, cluster_job, run_checked, run_rounds
-from dynacache.bench.systems import our_cluster
-from dynacache.bench.throughput import load_fields
-from dynacache.extensions.loading import VARIABLE, Mode
-from dynacache.harness.local_cluster import LocalCluster
+from dynacache.cli.bench.credentials import temporary_credentials
+from dynacache.cli.bench.load.generator import fill
+from dynacache.cli.bench.load.job import Job
+from dynacache.cli.bench.options import BenchOptions
+from dynacache.cli.bench.rounds import changed, cluster_job, run_checked, run_rounds
+from dynacache.cli.bench.systems import our_cluster
+from dynacache.cli.bench.throughput import load_fields
+from dynacache.cli.harness.local_cluster import LocalCluster
+from dynacache.common.extensions.loading import VARIABLE, Mode
 
 PLAIN = "plain"
 PRODUCTION = "TLS and `--fsync everysec`"

@@ -9,8 +9,8 @@ import math
 from docs.measure.failover import figures_in
 from docs.measure.features import CPU_COLUMN, PRODUCTION
 from docs.measure.tables import NotMeasured, Row, markdown, read_block, read_rows, value_of
-from dynacache.bench.application_calls import CACHED_MIX
-from dynacache.bench.capacity.run import SKEW
+from dynacache.cli.bench.application_calls import CACHED_MIX
+from dynacache.cli.bench.capacity.run import SKEW
 
 _EXAMPLE_RATE = 10_000
 _EXAMPLE_NODES_FOR_MEMORY = 5

@@ -2,7 +2,7 @@
 
 import csv
 
-from dynacache.bench.running import run_tool
+from dynacache.cli.bench.running import run_tool
 
 _TIMEOUT_S = 300
 

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from functools import partial
 
 from docs.measure.redis_benchmark import run_redis_benchmark
-from dynacache.bench.application_calls import WRITES_PER_NEW_KEY
-from dynacache.bench.options import BenchOptions
-from dynacache.bench.rounds import OURS, run_rounds
-from dynacache.bench.systems import our_cluster, rivals
+from dynacache.cli.bench.application_calls import WRITES_PER_NEW_KEY
+from dynacache.cli.bench.options import BenchOptions
+from dynacache.cli.bench.rounds import OURS, run_rounds
+from dynacache.cli.bench.systems import our_cluster, rivals
 
 SET = "SET k:__rand_int__ {value} EX 900"
 GET = "GET k:__rand_int__"

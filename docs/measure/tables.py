@@ -9,7 +9,7 @@ import statistics
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
-from dynacache.bench.rounds import OURS, REDIS
+from dynacache.cli.bench.rounds import OURS, REDIS
 
 ROOT = Path(__file__).parents[2]
 BENCHMARKS = ROOT / "docs/benchmarks.md"

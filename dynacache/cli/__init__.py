@@ -6,7 +6,7 @@ import signal
 import sys
 from collections.abc import Sequence
 
-from dynacache.systems import system_refusal
+from dynacache.common.systems import system_refusal
 
 __all__ = ["main"]
 
@@ -32,6 +32,6 @@ def _prepare_server() -> None:
         unbuffered = io.FileIO(sys.stderr.fileno(), "w", closefd=False)
         sys.stderr = io.TextIOWrapper(unbuffered, sys.stderr.encoding, sys.stderr.errors, write_through=True)
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a reload must not kill a node that is starting or stopping
-    from dynacache.extensions.loading import ask_for_gil
+    from dynacache.common.extensions.loading import ask_for_gil
 
     ask_for_gil()

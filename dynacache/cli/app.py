@@ -80,7 +80,7 @@ _SECTIONS: dict[str, dict[str, Any]] = {
         "explain": explain.explain,
     },
     "Testing": {
-        "bench": ("dynacache.bench.command:bench", "Run benchmarks; by default, throughput and latency."),
+        "bench": ("dynacache.cli.bench.command:bench", "Run benchmarks; by default, throughput and latency."),
         "sim": ("dynacache.simulator.cli:app", "Play network partitions and other faults in a simulated cluster."),
     },
 }

@@ -11,11 +11,11 @@ import attrs
 from cyclopts import Group, Parameter
 
 from dynacache.cli.options import DURATION
+from dynacache.common.parsing import format_address, parse_bool, parse_duration, parse_target
+from dynacache.common.text_files import read_text
+from dynacache.common.wire.credentials import is_token
 from dynacache.errors import InvalidOption, InvalidRequest
-from dynacache.parsing import format_address, parse_bool, parse_duration, parse_target
 from dynacache.server.credential_files import read_secret_file
-from dynacache.text_files import read_text
-from dynacache.wire.credentials import is_token
 
 if TYPE_CHECKING:
     import ssl
@@ -113,7 +113,7 @@ class Connection:
             raise InvalidOption("--tls-key needs --tls-cert")
         if not (self.tls or self.tls_ca or self.tls_cert):
             return None
-        from dynacache.security.tls.contexts import client_context
+        from dynacache.common.security.tls.contexts import client_context
 
         return client_context(self.tls_ca, self.tls_cert, self.tls_key, InvalidOption)
 

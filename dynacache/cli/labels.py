@@ -3,8 +3,8 @@
 from typing import Any
 
 from dynacache.cli.output import format_key
-from dynacache.namespaces.names import namespace_of, user_key
-from dynacache.observability.prefixes import is_function
+from dynacache.common.namespaces.names import namespace_of, user_key
+from dynacache.core.observability.prefixes import is_function
 
 
 def split_qualified(field: str, qualified: bytes) -> dict[str, Any]:

@@ -7,14 +7,14 @@ from typing import NamedTuple
 
 import attrs
 
-from dynacache import features
 from dynacache.cli.command import Context
 from dynacache.cli.members import cluster_view, report_from_all
-from dynacache.cluster.placement.partitions import partition_of_key, partition_shift
-from dynacache.cluster.placement.placement import Readers
-from dynacache.cluster.placement.table import MemberTable
+from dynacache.common import features
+from dynacache.common.namespaces.names import layout_of, qualify, with_factor
+from dynacache.common.placement.partitions import partition_of_key, partition_shift
+from dynacache.common.placement.placement import Readers
+from dynacache.common.placement.table import MemberTable
 from dynacache.errors import InvalidRequest, UnavailableError, UncertainError
-from dynacache.namespaces.names import layout_of, qualify, with_factor
 
 _KEYS_PER_REQUEST = 256
 

@@ -14,9 +14,9 @@ import attrs
 
 from dynacache.cli.command import Context
 from dynacache.cli.output import escape_controls
+from dynacache.common.parsing import bracket_ipv6
+from dynacache.core.observability.machines import Machine, machines_of
 from dynacache.errors import DynacacheError, InvalidRequest, PermissionDenied
-from dynacache.observability.machines import Machine, machines_of
-from dynacache.parsing import bracket_ipv6
 
 Report = Mapping[str, Any]
 _TIMEOUT_S = 3.0

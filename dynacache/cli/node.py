@@ -17,11 +17,11 @@ def run_node(
 ) -> int:
     """Be a node until it is stopped, and return the exit code."""
     if config.resp.port is not None or config.resp.cluster_port is not None:
-        from dynacache.gateway.resp.service import RespService
+        from dynacache.server.gateway.resp.service import RespService
 
         services += (RespService,)
     if config.http.port is not None:
-        from dynacache.gateway.http.service import HttpService
+        from dynacache.server.gateway.http.service import HttpService
 
         services += (HttpService,)
     if systemd is not None:

@@ -1,6 +1,6 @@
 """Option types that several commands share.
 
-`DURATION`, `SIZE` and `LEVEL` connect an option to `dynacache.parsing`, as in ``Annotated[float, DURATION]``.
+`DURATION`, `SIZE` and `LEVEL` connect an option to `dynacache.common.parsing`, as in ``Annotated[float, DURATION]``.
 """
 
 import contextlib
@@ -13,8 +13,8 @@ import cyclopts
 from cyclopts import Parameter, Token
 
 from dynacache.cli.output import Output
+from dynacache.common.parsing import parse_duration, parse_level, parse_size
 from dynacache.errors import InvalidOption, InvalidRequest
-from dynacache.parsing import parse_duration, parse_level, parse_size
 
 _TTL_LIMIT_S: Final = 2.0**30
 

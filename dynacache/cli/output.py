@@ -20,8 +20,8 @@ from typing import Any, Literal, TextIO
 
 import attrs
 
+from dynacache.cli.terminal.tables import Table as Table
 from dynacache.errors import DynacacheError
-from dynacache.terminal.tables import Table as Table
 
 Output = Literal["table", "json"]
 
@@ -134,7 +134,7 @@ def _print_fitted(result: Result, terminal: TextIO) -> None:
     """Print the tables and the notes so that they fit the terminal."""
     if not (result.tables or result.notes):
         return
-    from dynacache.terminal.layout import fits, lay_out, wrap_prose
+    from dynacache.cli.terminal.layout import fits, lay_out, wrap_prose
 
     width = _width_of(terminal)
 
@@ -153,7 +153,7 @@ def _print_unwrapped(result: Result, stream: TextIO) -> None:
     """Print the tables and the notes for a pipe or file, where a line may have any length."""
     if not (result.tables or result.notes):
         return
-    from dynacache.terminal.layout import lay_out_unwrapped
+    from dynacache.cli.terminal.layout import lay_out_unwrapped
 
     blocks = []
     for table in result.tables:
@@ -195,7 +195,7 @@ def print_message(text: str, errors: TextIO | None = None) -> None:
     errors = errors or sys.stderr
     text = escape_controls(text)
     if errors.isatty():
-        from dynacache.terminal.layout import wrap_prose
+        from dynacache.cli.terminal.layout import wrap_prose
 
         text = "\n".join(wrap_prose(text, _width_of(errors)))
     with suppress(OSError):  # the exit code must still report the outcome

@@ -14,9 +14,9 @@ from dynacache.cli.measuring import Measured, Measurer
 from dynacache.cli.members import Report
 from dynacache.cli.output import Result, Table, format_key, plural
 from dynacache.cli.progress import progress_bar
+from dynacache.common.formatting import format_bytes
+from dynacache.core.observability.prefixes import is_function, prefix_of_key
 from dynacache.errors import UnavailableError
-from dynacache.formatting import format_bytes
-from dynacache.observability.prefixes import is_function, prefix_of_key
 
 PREFIXES_LIMIT: Final = 200_000
 """Beyond this many, the smaller half is forgotten. Their keys still count among all others."""

@@ -21,8 +21,8 @@ from cyclopts import (
 )
 
 from dynacache.cli.redis_commands import DIFFERENCES, EQUIVALENTS, option_advice, set_advice
+from dynacache.common.parsing import redact
 from dynacache.errors import InvalidOption
-from dynacache.parsing import redact
 
 _MISSING = re.compile(r"parameter (?:--)?(\S+) requires an argument")
 _GLOBAL_FLAGS = ("--help", "-h", "--version")

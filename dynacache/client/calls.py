@@ -12,10 +12,9 @@ import attrs
 
 from dynacache.client.results import Decoder, Reply
 from dynacache.client.routing.health.endpoints import Endpoint
-from dynacache.errors import DynacacheError, ProtocolError, UncertainError
-from dynacache.parsing import Address
-from dynacache.wire.messages import CALL, DONE, ERROR, GET, GET_HITS, INVALIDATE, SET, WRITE_MANY
-from dynacache.wire.requests import (
+from dynacache.common.parsing import Address
+from dynacache.common.wire.messages import CALL, DONE, ERROR, GET, GET_HITS, INVALIDATE, SET, WRITE_MANY
+from dynacache.common.wire.requests import (
     OPERATION_ID_AT,
     REQUESTS,
     RESULT_AT,
@@ -26,6 +25,7 @@ from dynacache.wire.requests import (
     only_reads,
     position,
 )
+from dynacache.errors import DynacacheError, ProtocolError, UncertainError
 
 ResultT = TypeVar("ResultT", covariant=True)
 

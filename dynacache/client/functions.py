@@ -1,4 +1,4 @@
-"""What a client remembers of its cached functions. See `dynacache.client.patterns.keys.name_collisions`."""
+"""What a client remembers of its cached functions. See `dynacache.caching.keys.name_collisions`."""
 
 import weakref
 from typing import Any

@@ -17,9 +17,9 @@ from dynacache.client import results
 from dynacache.client.calls import Call, call_of
 from dynacache.client.options import Duration, seconds_of, ttl_ms_of
 from dynacache.client.steps import Sleep, Steps
+from dynacache.common.wire.messages import LOCK
+from dynacache.common.wire.requests import build
 from dynacache.errors import DynacacheError, InvalidRequest, LockLost
-from dynacache.wire.messages import LOCK
-from dynacache.wire.requests import build
 
 _FIRST_PAUSE_S: Final = 0.002
 _LONGEST_PAUSE_S: Final = 0.1

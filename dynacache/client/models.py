@@ -16,13 +16,13 @@ from dynacache.client import results
 from dynacache.client.encoding.values import encode_item, encode_value
 from dynacache.client.results import Decoder, Fetched, Reply
 from dynacache.client.serializers import Codec
+from dynacache.common.imports import IMPORTING
+from dynacache.common.wire.messages import PAYLOAD_MSGPACK, PAYLOAD_RAW, VALUE_LIMIT_BYTES
 from dynacache.errors import InvalidRequest
-from dynacache.imports import IMPORTING
 from dynacache.types import MissReason
-from dynacache.wire.messages import PAYLOAD_MSGPACK, PAYLOAD_RAW, VALUE_LIMIT_BYTES
 
 if TYPE_CHECKING:
-    from dynacache.client.patterns.results.typed_values import ModelReader
+    from dynacache.caching.results.typed_values import ModelReader
 
 _COMMON: Final = frozenset({str, int, float, bool, type(None), dict, list})
 
@@ -81,6 +81,6 @@ def previous_decoder(annotation: Any, codec: Codec) -> Decoder:
 @functools.cache
 def _typed_values() -> ModuleType:
     with IMPORTING:
-        from dynacache.client.patterns.results import typed_values
+        from dynacache.caching.results import typed_values
 
     return typed_values

@@ -37,13 +37,13 @@ from dynacache.client.options import TIMEOUT_LIMIT_S, Duration, seconds_of
 from dynacache.client.results import Decode, Reply
 from dynacache.client.rounds import Pace, pace_of_rounds
 from dynacache.client.watching import EventsLost, Interest
+from dynacache.common.namespaces.names import namespace_of
+from dynacache.common.wire.change_codes import EVERYTHING, key_code, prefix_length, tag_code, unpack
+from dynacache.common.wire.messages import FLAG_NEAR, GET, MISS, PAYLOAD_COMPRESSED, TRACK, VALUE
+from dynacache.common.wire.metadata import META_NEAR_GRANT
+from dynacache.common.wire.positions import MISS_REASON_AT, VALUE_FLAGS_AT, VALUE_PAYLOAD_AT
+from dynacache.common.wire.requests import build, position
 from dynacache.errors import InvalidRequest
-from dynacache.namespaces.names import namespace_of
-from dynacache.wire.change_codes import EVERYTHING, key_code, prefix_length, tag_code, unpack
-from dynacache.wire.messages import FLAG_NEAR, GET, MISS, PAYLOAD_COMPRESSED, TRACK, VALUE
-from dynacache.wire.metadata import META_NEAR_GRANT
-from dynacache.wire.positions import MISS_REASON_AT, VALUE_FLAGS_AT, VALUE_PAYLOAD_AT
-from dynacache.wire.requests import build, position
 
 _ENTRY_BYTES: Final = 800
 """The memory of an entry without its key, value and tags."""

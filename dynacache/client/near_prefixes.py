@@ -8,7 +8,7 @@ from typing import Final
 
 import attrs
 
-from dynacache.wire.change_codes import prefix_code, prefix_length
+from dynacache.common.wire.change_codes import prefix_code, prefix_length
 
 LIMIT_COUNT: Final = 10_000
 

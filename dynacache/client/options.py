@@ -12,9 +12,9 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache.common.namespaces.settings import NEVER_MS
+from dynacache.common.parsing import parse_duration
 from dynacache.errors import InvalidRequest
-from dynacache.namespaces.settings import NEVER_MS
-from dynacache.parsing import parse_duration
 from dynacache.types import Level, WriteCondition
 
 Duration = float | timedelta | str

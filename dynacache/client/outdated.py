@@ -13,12 +13,12 @@ from dynacache.client.calls import Call, call_of, chunks
 from dynacache.client.encoding.values import Key, encode_key, is_too_large
 from dynacache.client.requests import Requests
 from dynacache.client.serializers import BUILT_IN
+from dynacache.common.imports import IMPORTING
+from dynacache.common.namespaces.names import namespace_of, user_key
+from dynacache.common.wire.limits import is_size_refusal
+from dynacache.common.wire.messages import CALL, FLAG_APPEND, SET
+from dynacache.common.wire.requests import KEY_AT, build, field_of
 from dynacache.errors import DynacacheError, InvalidRequest
-from dynacache.imports import IMPORTING
-from dynacache.namespaces.names import namespace_of, user_key
-from dynacache.wire.limits import is_size_refusal
-from dynacache.wire.messages import CALL, FLAG_APPEND, SET
-from dynacache.wire.requests import KEY_AT, build, field_of
 
 _Rounds = Generator[Sequence[Call[Any]], Any, None]
 """Steps that only run calls, so a pipeline can take them too."""
@@ -128,6 +128,6 @@ def _removal(requests: Requests, target: Target) -> Call[Any]:
 def _number_of(operation: str) -> int:
     """Only a program that uses collections loads the data types."""
     with IMPORTING:
-        from dynacache.datatypes.operations import OPERATIONS
+        from dynacache.common.datatypes.operations import OPERATIONS
 
     return next(number for number, each in OPERATIONS.items() if each.name == operation)

@@ -15,10 +15,10 @@ from dynacache.client.options import Duration, ttl_ms_of
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
 from dynacache.client.unsettled import UNSETTLED
+from dynacache.common.wire.messages import GET, SET
+from dynacache.common.wire.requests import TIMEOUT_AT, position, set_request
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
-from dynacache.wire.messages import GET, SET
-from dynacache.wire.requests import TIMEOUT_AT, position, set_request
 
 KEY_AT: Final = position(GET, "key")
 SET_TIMEOUT_AT: Final = TIMEOUT_AT[SET]

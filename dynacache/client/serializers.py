@@ -26,8 +26,8 @@ from dynacache.client.encoding.values import (
     encode_value,
     is_malformed,
 )
+from dynacache.common.wire.messages import PAYLOAD_MSGPACK
 from dynacache.errors import InvalidRequest, ProtocolError
-from dynacache.wire.messages import PAYLOAD_MSGPACK
 
 _SCALARS: Final = frozenset({str, bytes, float, bool, type(None)})
 

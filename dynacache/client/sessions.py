@@ -5,7 +5,7 @@
 
 Everything that a session reads or writes is on a quorum of owners, so forgetting a key only costs its next read a
 quorum. The memory can therefore be small, and forgets whatever is in doubt: overlapping calls on a key, failures and
-invalidations. See `dynacache.versioning.marks` and `dynacache.coordinator.read.sessions`.
+invalidations. See `dynacache.common.versioning.marks` and `dynacache.core.coordinator.read.sessions`.
 """
 
 import base64
@@ -19,13 +19,13 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.cluster.placement.partitions import fingerprint
+from dynacache.common.placement.partitions import fingerprint
+from dynacache.common.versioning.marks import MARK_BYTES, make_mark, parse_mark
+from dynacache.common.wire.messages import BATCH, GET, INVALIDATE
+from dynacache.common.wire.metadata import META_SESSION_MARK
+from dynacache.common.wire.requests import ACCUMULATING, LEVEL_AT, SEEN_AT, keys_of
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
-from dynacache.versioning.marks import MARK_BYTES, make_mark, parse_mark
-from dynacache.wire.messages import BATCH, GET, INVALIDATE
-from dynacache.wire.metadata import META_SESSION_MARK
-from dynacache.wire.requests import ACCUMULATING, LEVEL_AT, SEEN_AT, keys_of
 
 KEYS_LIMIT: Final = 64
 """The number of keys whose version a session remembers."""

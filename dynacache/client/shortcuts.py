@@ -12,10 +12,10 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.near import Fill, NearStore
 from dynacache.client.routing.spreading import Spreader, Trial
-from dynacache.cluster.placement.partitions import key_hash
-from dynacache.wire.change_codes import EVERYTHING, epoch_code, key_code
-from dynacache.wire.messages import BATCH, INVALIDATE, PUBLISH, WRITE_MANY
-from dynacache.wire.requests import field_of, keys_of
+from dynacache.common.placement.partitions import key_hash
+from dynacache.common.wire.change_codes import EVERYTHING, epoch_code, key_code
+from dynacache.common.wire.messages import BATCH, INVALIDATE, PUBLISH, WRITE_MANY
+from dynacache.common.wire.requests import field_of, keys_of
 
 
 @attrs.define(eq=False)

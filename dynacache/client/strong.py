@@ -8,9 +8,9 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from dynacache.client.calls import Call
+from dynacache.common.wire.messages import FLAG_PREVIOUS
+from dynacache.common.wire.requests import FLAGS_AT, LEVEL_AT, STRONG_WRITES, position
 from dynacache.types import Level
-from dynacache.wire.messages import FLAG_PREVIOUS
-from dynacache.wire.requests import FLAGS_AT, LEVEL_AT, STRONG_WRITES, position
 
 _CallT = TypeVar("_CallT", bound=Call[Any])
 _STRONG = int(Level.STRONG)

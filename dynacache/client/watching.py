@@ -24,6 +24,9 @@ from dynacache.client.rounds import Pace, Schedule
 from dynacache.client.routing.health.endpoints import Endpoint, Misdirected
 from dynacache.client.routing.router import Router
 from dynacache.client.scanning import prefix_bytes, qualified_prefix
+from dynacache.common.wire.messages import DONE, EVENTS, HAPPENED, LISTEN, PING, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
+from dynacache.common.wire.positions import HAPPENED_EVENTS_AT, HAPPENED_LAST_AT, SUBSCRIBED_GAP_AT, SUBSCRIPTION_AT
+from dynacache.common.wire.requests import RESULT_AT, build
 from dynacache.errors import (
     AuthenticationFailed,
     DynacacheError,
@@ -35,9 +38,6 @@ from dynacache.errors import (
     UncertainError,
 )
 from dynacache.types import KeyChange
-from dynacache.wire.messages import DONE, EVENTS, HAPPENED, LISTEN, PING, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
-from dynacache.wire.positions import HAPPENED_EVENTS_AT, HAPPENED_LAST_AT, SUBSCRIBED_GAP_AT, SUBSCRIPTION_AT
-from dynacache.wire.requests import RESULT_AT, build
 
 RETRY_FIRST_S: Final = 0.2
 """Pause after a node could not be reached; doubles at each repetition."""

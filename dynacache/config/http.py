@@ -2,8 +2,8 @@
 
 import attrs
 
+from dynacache.common.parsing import parse_host
 from dynacache.errors import InvalidOption
-from dynacache.parsing import parse_host
 
 
 def _host(text: str) -> str:

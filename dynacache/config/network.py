@@ -4,8 +4,8 @@ import ipaddress
 
 import attrs
 
+from dynacache.common.parsing import DEFAULT_PORT, parse_host
 from dynacache.errors import InvalidOption
-from dynacache.parsing import DEFAULT_PORT, parse_host
 
 
 def is_loopback(host: str) -> bool:

@@ -4,8 +4,8 @@ import re
 
 import attrs
 
+from dynacache.common.parsing import parse_host
 from dynacache.errors import InvalidOption
-from dynacache.parsing import parse_host
 
 
 def _host(text: str) -> str:

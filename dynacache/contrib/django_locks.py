@@ -19,9 +19,9 @@ from dynacache.client.encoding.values import encode_key
 from dynacache.client.io.blocking.client import Client, Lock
 from dynacache.client.locks import lease_ms_of
 from dynacache.client.results import TTL_MINIMUM_S
+from dynacache.common.wire.messages import LOCK
+from dynacache.common.wire.requests import build
 from dynacache.errors import LockLost
-from dynacache.wire.messages import LOCK
-from dynacache.wire.requests import build
 
 __all__ = ["DjangoLock", "LockError", "LockNotOwnedError"]
 

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Any, Final
 from uuid import UUID
 
+from dynacache.caching.io.sql import SqlStore
 from dynacache.client.io.forks import register_at_fork
-from dynacache.contrib.sql import SqlStore
 from dynacache.errors import InvalidRequest
 
 try:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Any, TypeVar
 
-from dynacache.client.io.savepoints.protection import HOOKS
+from dynacache.caching.transactions.savepoints.protection import HOOKS
 
 __all__ = ["savepoint_hook"]
 

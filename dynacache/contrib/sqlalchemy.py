@@ -1,8 +1,8 @@
 """Makes cached functions follow SQLAlchemy's transactions: call `track_transactions` once, at start-up."""
 
-from dynacache.client.io.savepoints.for_sqlalchemy import TRACKERS
-from dynacache.client.patterns.transactions.tracking import ADOPTERS, FINDERS, INTEGRATIONS
-from dynacache.contrib.sqlalchemy_transactions import listeners, ownership, savepoints
+from dynacache.caching.transactions.integrations.sqlalchemy_transactions import listeners, ownership, savepoints
+from dynacache.caching.transactions.savepoints.for_sqlalchemy import TRACKERS
+from dynacache.caching.transactions.tracking import ADOPTERS, FINDERS, INTEGRATIONS
 
 __all__ = ["track_transactions"]
 

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
+from dynacache.caching.io.sql import SqlStore
 from dynacache.client.io.forks import register_at_fork
-from dynacache.contrib.sql import SqlStore
 from dynacache.errors import InvalidRequest
 
 __all__ = ["SQLiteStore"]

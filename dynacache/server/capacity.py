@@ -19,10 +19,10 @@ from typing import Final
 
 import attrs
 
+from dynacache.common.events import Message
+from dynacache.common.wire.messages import DENIED, PING, REPORT, STAMP
 from dynacache.errors import Overloaded
-from dynacache.events import Message
 from dynacache.server.connections import Connection
-from dynacache.wire.messages import DENIED, PING, REPORT, STAMP
 
 SPARE_SOCKETS: Final = 4096
 """Sockets beyond the slots, if the limit on open files allows them."""

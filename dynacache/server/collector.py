@@ -14,8 +14,8 @@ from typing import Final
 
 import attrs
 
-from dynacache.entropy import monotonic_now
-from dynacache.events import Note
+from dynacache.common.entropy import monotonic_now
+from dynacache.common.events import Note
 
 YOUNG_THRESHOLD: Final = 2_000
 MIDDLE_THRESHOLD: Final = 20

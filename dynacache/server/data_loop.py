@@ -24,11 +24,8 @@ from typing import Final, Protocol
 import attrs
 import trio
 
-from dynacache.admission.core import Admission
-from dynacache.config import NetworkConfig
-from dynacache.entropy import instant_now, monotonic_now, wall_ns_now
-from dynacache.errors import DynacacheError, ProtocolError
-from dynacache.events import (
+from dynacache.common.entropy import instant_now, monotonic_now, wall_ns_now
+from dynacache.common.events import (
     Close,
     Connect,
     ConnectionId,
@@ -43,9 +40,23 @@ from dynacache.events import (
     Stopped,
     TrimMemory,
 )
-from dynacache.extensions.loading import is_compiled
-from dynacache.node.services.direct_reads import MANY_ROOM_BYTES, READ_KINDS, ROOM_BYTES, DirectReads
-from dynacache.observability.requests import RequestMeter
+from dynacache.common.extensions.loading import is_compiled
+from dynacache.common.wire.codec import (
+    KEPT_BYTES,
+    Encoder,
+    frame_of_packed,
+    pack_in_place,
+    pack_message,
+    pieces_of_packed,
+)
+from dynacache.common.wire.messages import GET, WRITE
+from dynacache.common.wire.pieces import LARGE_BYTES, Buffer, Pieces, pack_in_pieces
+from dynacache.common.wire.positions import WRITE_PAYLOAD_AT
+from dynacache.config import NetworkConfig
+from dynacache.core.admission.core import Admission
+from dynacache.core.node.services.direct_reads import MANY_ROOM_BYTES, READ_KINDS, ROOM_BYTES, DirectReads
+from dynacache.core.observability.requests import RequestMeter
+from dynacache.errors import DynacacheError, ProtocolError
 from dynacache.server.accepting import Listeners
 from dynacache.server.connections import Connection
 from dynacache.server.dialects import ANSWERED, DialectListener
@@ -56,10 +67,6 @@ from dynacache.server.pauses import PauseWatch
 from dynacache.server.poller import READABLE, UNREAD, WRITABLE
 from dynacache.server.transport import Transport
 from dynacache.types import Instant, Role
-from dynacache.wire.codec import KEPT_BYTES, Encoder, frame_of_packed, pack_in_place, pack_message, pieces_of_packed
-from dynacache.wire.messages import GET, WRITE
-from dynacache.wire.pieces import LARGE_BYTES, Buffer, Pieces, pack_in_pieces
-from dynacache.wire.positions import WRITE_PAYLOAD_AT
 
 _BULK: Final = Role.BULK
 """Looking up an enum member is too slow for the hot path."""
@@ -249,8 +256,8 @@ class DataLoop:
         self._poll = self.transport.poller.poll
         if core.direct is not None:
             core.direct.wake = self._require_turn
-            if is_compiled("dynacache.compiled.loop"):
-                from dynacache.compiled.loop import ReadLoop  # its source needs Cython
+            if is_compiled("dynacache.server.compiled.loop"):
+                from dynacache.server.compiled.loop import ReadLoop  # its source needs Cython
 
                 self._poll = ReadLoop(self, READABLE, UNREAD, monotonic_now, wall_ns_now).poll
         self.transport.inputs[:] = [

@@ -7,8 +7,8 @@ replies. Ordering, admission control and metrics therefore apply as they do to a
 from collections.abc import Iterable
 from typing import Final, Protocol
 
+from dynacache.common.events import Message, Received
 from dynacache.errors import DynacacheError
-from dynacache.events import Message, Received
 
 ANSWERED: Final[list[Message]] = []
 """What ``feed`` returns if direct reads have answered all its input, and nothing is left for a turn."""

@@ -6,14 +6,14 @@ import shutil
 from contextlib import closing, suppress
 from pathlib import Path
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.events import Note
+from dynacache.common.placement.table import MemberState
 from dynacache.config import Config
+from dynacache.core.persistence.layout import MANIFEST, Manifest, segment_number
+from dynacache.core.persistence.loading import refusing_malformed
+from dynacache.core.persistence.reader import scan
+from dynacache.core.persistence.state import known_cluster
 from dynacache.errors import DataDirectoryRefused
-from dynacache.events import Note
-from dynacache.persistence.layout import MANIFEST, Manifest, segment_number
-from dynacache.persistence.loading import refusing_malformed
-from dynacache.persistence.reader import scan
-from dynacache.persistence.state import known_cluster
 from dynacache.server.data_directory import DataDirectory
 
 _LOG_PER_MEMORY = 4

@@ -14,17 +14,17 @@ from collections.abc import Callable
 import attrs
 import trio
 
-from dynacache.cluster.bootstrap.core import AskState, Bootstrap
-from dynacache.cluster.bootstrap.messages import Asking, BootstrapMessage, Known, Refused, Standing, decode
-from dynacache.cluster.bootstrap.pacing import ASK_TIMEOUT_S
+from dynacache.common.events import Address
+from dynacache.common.parsing import format_address
+from dynacache.common.wire.handshake import Initiator
+from dynacache.common.wire.messages import BIRTH
+from dynacache.common.wire.peers import Birth
+from dynacache.common.wire.rows import build
+from dynacache.core.cluster.bootstrap.core import AskState, Bootstrap
+from dynacache.core.cluster.bootstrap.messages import Asking, BootstrapMessage, Known, Refused, Standing, decode
+from dynacache.core.cluster.bootstrap.pacing import ASK_TIMEOUT_S
 from dynacache.errors import ConnectionLost, DynacacheError
-from dynacache.events import Address
-from dynacache.parsing import format_address
 from dynacache.server.exchange import Dial, ask, dial
-from dynacache.wire.handshake import Initiator
-from dynacache.wire.messages import BIRTH
-from dynacache.wire.peers import Birth
-from dynacache.wire.rows import build
 
 _ADDRESS_TIMEOUT_S = ASK_TIMEOUT_S * 0.8
 

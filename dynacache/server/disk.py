@@ -10,22 +10,22 @@ from typing import Final
 
 import trio
 
-from dynacache.cluster.bootstrap.core import Bootstrap
-from dynacache.cluster.bootstrap.outcome import Failed
+from dynacache.common.entropy import monotonic_now
+from dynacache.common.events import Effects, Input, Note, Received
 from dynacache.config import Config
-from dynacache.entropy import monotonic_now
+from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.cluster.bootstrap.outcome import Failed
+from dynacache.core.node import Node
+from dynacache.core.node.services.direct_reads import DirectReads
+from dynacache.core.node.services.direct_writes import DirectWrites
+from dynacache.core.node.services.relayed_reads import RelayedReads
+from dynacache.core.persistence.core import PersistentNode
+from dynacache.core.persistence.loading import refusing_malformed
+from dynacache.core.persistence.reader import Stored, scan
+from dynacache.core.persistence.state import durable_tables, known_cluster
+from dynacache.core.persistence.writer import Batch, LogWriter
+from dynacache.core.runtime.durable_tables import DurableTables
 from dynacache.errors import ClusterMismatch, DataDirectoryRefused
-from dynacache.events import Effects, Input, Note, Received
-from dynacache.node import Node
-from dynacache.node.services.direct_reads import DirectReads
-from dynacache.node.services.direct_writes import DirectWrites
-from dynacache.node.services.relayed_reads import RelayedReads
-from dynacache.persistence.core import PersistentNode
-from dynacache.persistence.loading import refusing_malformed
-from dynacache.persistence.reader import Stored, scan
-from dynacache.persistence.state import durable_tables, known_cluster
-from dynacache.persistence.tables import DurableTables
-from dynacache.persistence.writer import Batch, LogWriter
 from dynacache.server.data_directory import DataDirectory
 from dynacache.server.data_loop import DataLoop
 from dynacache.types import Instant

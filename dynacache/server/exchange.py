@@ -7,16 +7,16 @@ from typing import Final
 
 import trio
 
+from dynacache.common.events import Address, Message
+from dynacache.common.parsing import format_address
+from dynacache.common.security.tls.session import TlsSession
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.handshake import Initiator
+from dynacache.common.wire.messages import ERROR
+from dynacache.common.wire.positions import ERROR_CODE_AT, ERROR_TEXT_AT
 from dynacache.errors import ConnectionLost, DynacacheError, ProtocolError, TlsFailed, error_from_code
-from dynacache.events import Address, Message
-from dynacache.parsing import format_address
-from dynacache.security.tls.session import TlsSession
 from dynacache.server.tls_stream import TlsStream
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.handshake import Initiator
-from dynacache.wire.messages import ERROR
-from dynacache.wire.positions import ERROR_CODE_AT, ERROR_TEXT_AT
 
 _RECEIVE_BYTES: Final = 65_536
 

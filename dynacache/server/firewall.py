@@ -6,9 +6,9 @@ from typing import Any, Final
 import attrs
 import trio
 
+from dynacache.common.events import Address
+from dynacache.common.parsing import format_address
 from dynacache.errors import ConnectionLost
-from dynacache.events import Address
-from dynacache.parsing import format_address
 from dynacache.server.egress import Egress
 from dynacache.server.gossip import GossipSocket
 from dynacache.server.server import Server

@@ -14,8 +14,8 @@ from typing import Final
 import attrs
 import trio
 
-from dynacache.entropy import monotonic_now
-from dynacache.events import Address, DatagramReceived
+from dynacache.common.entropy import monotonic_now
+from dynacache.common.events import Address, DatagramReceived
 from dynacache.server.dual_stack import is_dual_stack, mapped, unmapped
 
 DATAGRAM_LIMIT: Final = 256

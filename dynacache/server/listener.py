@@ -12,8 +12,8 @@ from typing import Final
 
 import attrs
 
+from dynacache.common.parsing import format_address
 from dynacache.errors import AddressInUse
-from dynacache.parsing import format_address
 from dynacache.server.dual_stack import is_dual_stack
 from dynacache.server.gossip import GossipSocket
 

@@ -9,9 +9,9 @@ from typing import Final
 
 import attrs
 
+from dynacache.common.parsing import parse_size
 from dynacache.config import Config
 from dynacache.errors import InvalidOption
-from dynacache.parsing import parse_size
 
 __all__ = ["CGROUP_SHARE", "cgroup_limit", "parse_memory", "within_cgroup"]
 

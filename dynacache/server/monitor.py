@@ -12,23 +12,23 @@ from typing import Any, Final
 import attrs
 import trio
 
-from dynacache.cluster.placement.identity import has_machine, split_location
-from dynacache.cluster.placement.table import MemberState
-from dynacache.cluster.swim.state import Liveness
+from dynacache.common.entropy import monotonic_now, wall_ms_now
+from dynacache.common.events import Note
+from dynacache.common.placement.identity import has_machine, split_location
+from dynacache.common.placement.table import MemberState
 from dynacache.config import Config
-from dynacache.entropy import monotonic_now, wall_ms_now
+from dynacache.core.cluster.swim.state import Liveness
+from dynacache.core.node import Node
+from dynacache.core.node.admin.conditions import observed_conditions
+from dynacache.core.node.peers.members import GONE
+from dynacache.core.observability.alerts import Alerts
+from dynacache.core.observability.latency import merged
+from dynacache.core.observability.readings import History, Reading, Scrape
+from dynacache.core.observability.requests import KEY_OPERATIONS, OTHER_LABEL, READ_OPERATIONS, RequestMeter
+from dynacache.core.observability.saturation import SATURATED, is_saturated
+from dynacache.core.observability.summary import HISTORY_S, HOT_KEYS_SHOWN, RECENT_S, summarize
+from dynacache.core.persistence.core import DiskFigures
 from dynacache.errors import InvalidRequest, OutOfMemory
-from dynacache.events import Note
-from dynacache.node import Node
-from dynacache.node.admin.conditions import observed_conditions
-from dynacache.node.peers.members import GONE
-from dynacache.observability.alerts import Alerts
-from dynacache.observability.latency import merged
-from dynacache.observability.readings import History, Reading, Scrape
-from dynacache.observability.requests import KEY_OPERATIONS, OTHER_LABEL, READ_OPERATIONS, RequestMeter
-from dynacache.observability.saturation import SATURATED, is_saturated
-from dynacache.observability.summary import HISTORY_S, HOT_KEYS_SHOWN, RECENT_S, summarize
-from dynacache.persistence.core import DiskFigures
 from dynacache.server.data_loop import DataLoop
 from dynacache.server.memory import ResidentMemory
 from dynacache.types import MissReason

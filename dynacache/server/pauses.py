@@ -10,7 +10,7 @@ from typing import Final
 
 import attrs
 
-from dynacache.entropy import processor_now
+from dynacache.common.entropy import processor_now
 
 RESOLUTION_S: Final = 0.0005
 LONG_S: Final = 0.01

@@ -23,20 +23,20 @@ from typing import TYPE_CHECKING, Final
 import attrs
 import trio
 
+from dynacache.common.events import Address, Disconnected, Note
+from dynacache.common.security.tls.session import TlsSession
+from dynacache.common.wire.deadlines import LINK_SILENCE_LIMIT_S
+from dynacache.common.wire.handshake import Initiator
 from dynacache.errors import ConnectionLost, DynacacheError
-from dynacache.events import Address, Disconnected, Note
-from dynacache.security.tls.session import TlsSession
 from dynacache.server.access import secret_grant
 from dynacache.server.connections import Connection
 from dynacache.server.data_loop import DataLoop
 from dynacache.server.exchange import Dial, dial
 from dynacache.server.listener import prepare_stream
 from dynacache.types import NodeId, Role
-from dynacache.wire.deadlines import LINK_SILENCE_LIMIT_S
-from dynacache.wire.handshake import Initiator
 
 if TYPE_CHECKING:
-    from dynacache.security.tls.identity import NodeTls
+    from dynacache.common.security.tls.identity import NodeTls
 
 BACKOFF_FIRST_S: Final = 0.1
 BACKOFF_LIMIT_S: Final = 2.0

@@ -13,13 +13,13 @@ from typing import Final
 import attrs
 import trio
 
+from dynacache.common.entropy import monotonic_now, wall_ms_now
+from dynacache.common.events import Note
+from dynacache.common.wire.credentials import is_token
 from dynacache.config import Config
-from dynacache.entropy import monotonic_now, wall_ms_now
 from dynacache.errors import InvalidOption
-from dynacache.events import Note
 from dynacache.server.access import Access
 from dynacache.server.credential_files import is_comment, read_secret_file, read_token_file
-from dynacache.wire.credentials import is_token
 
 LOOK_INTERVAL_S: Final = 0.5
 ACCEPTED_SECRETS_LIMIT: Final = 3
@@ -140,7 +140,8 @@ class Reloader:
         self.access.file_tokens = read_token_file(Path(self._network.tokens_file))
 
     def _load_certificate(self) -> None:
-        from dynacache.security.tls.identity import NodeTls  # a node without TLS saves the memory of `cryptography`
+        # a node without TLS saves the memory of `cryptography`
+        from dynacache.common.security.tls.identity import NodeTls
 
         old = self.access.tls
         new = NodeTls.load(self._tls, self._network.advertise_host or self._network.host)

@@ -17,12 +17,12 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache.common.parsing import parse_bool, parse_duration, parse_duration_ms, parse_level, parse_size, redact
+from dynacache.common.text_files import read_toml
 from dynacache.config import Config
 from dynacache.errors import InvalidOption
-from dynacache.parsing import parse_bool, parse_duration, parse_duration_ms, parse_level, parse_size, redact
 from dynacache.server.memory_limits import parse_memory
 from dynacache.server.variables import options_in
-from dynacache.text_files import read_toml
 
 _PARSERS: Final = {"_bytes": parse_size, "bytes_per_s": parse_size, "_ms": parse_duration_ms, "_s": parse_duration}
 _TYPE_NAMES: Final = {int: "a whole number", float: "a number", str: "a string"}

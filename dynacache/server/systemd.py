@@ -17,9 +17,9 @@ from typing import Final, NamedTuple, Self
 import attrs
 import trio
 
-from dynacache.entropy import monotonic_now
-from dynacache.events import Note
-from dynacache.node.health.stop_wait import StopWait
+from dynacache.common.entropy import monotonic_now
+from dynacache.common.events import Note
+from dynacache.core.node.health.stop_wait import StopWait
 from dynacache.server.server import Server
 
 Send = Callable[[bytes], object]

@@ -5,8 +5,8 @@ from typing import Final
 
 import trio
 
+from dynacache.common.security.tls.session import TlsSession
 from dynacache.errors import TlsFailed
-from dynacache.security.tls.session import TlsSession
 
 HANDSHAKE_LIMIT_BYTES: Final = 32 * 1024
 """The most that the other side may send before it is authenticated."""

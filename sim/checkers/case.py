@@ -13,11 +13,20 @@ from math import inf
 import attrs
 import msgpack
 
+from dynacache.common.versioning.actors import Dot
+from dynacache.common.versioning.attachments import ANY_TAG, tags_of, value_start
+from dynacache.common.versioning.invalidation_rules import oldest_of
+from dynacache.common.versioning.kernel import (
+    COLLECTION,
+    COMPRESSED,
+    COUNTER,
+    EXPIRED,
+    RAW,
+    REGISTER,
+    TOMBSTONE,
+    Version,
+)
 from dynacache.types import Level
-from dynacache.versioning.actors import Dot
-from dynacache.versioning.attachments import ANY_TAG, tags_of, value_start
-from dynacache.versioning.invalidation_rules import oldest_of
-from dynacache.versioning.kernel import COLLECTION, COMPRESSED, COUNTER, EXPIRED, RAW, REGISTER, TOMBSTONE, Version
 
 from ..recording.evidence import Evidence
 from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent

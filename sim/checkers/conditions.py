@@ -6,7 +6,7 @@ from math import inf
 
 import attrs
 
-from dynacache.wire.messages import PROTOCOL_VERSION_MAX
+from dynacache.common.wire.messages import PROTOCOL_VERSION_MAX
 
 from ..faults.schedule import Fault
 from ..recording.evidence import Evidence

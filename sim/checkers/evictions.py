@@ -19,9 +19,9 @@ from typing import NamedTuple, TypeVar
 
 import attrs
 
-from dynacache.versioning.hybrid_clock import milliseconds
-from dynacache.versioning.records.horizons import replaces
-from dynacache.versioning.records.packed import time_of
+from dynacache.common.versioning.hybrid_clock import milliseconds
+from dynacache.common.versioning.records.horizons import replaces
+from dynacache.common.versioning.records.packed import time_of
 
 from ..recording.evidence import Evidence
 from ..recording.history import StoreCause, StoreEvent

@@ -9,9 +9,9 @@ A loss beyond the fault model must be logged, and a value that last-write-wins d
 from collections.abc import Iterator
 from functools import cache
 
+from dynacache.common.versioning.actors import Dot
+from dynacache.common.versioning.kernel import TOMBSTONE
 from dynacache.types import Level
-from dynacache.versioning.actors import Dot
-from dynacache.versioning.kernel import TOMBSTONE
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, StoreCause

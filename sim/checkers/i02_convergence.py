@@ -5,9 +5,9 @@ taken before the final reads, so read repair does not help. Eviction excuses the
 others only if the evicted version is newer than theirs.
 """
 
-from dynacache.storage.records import is_tombstone
-from dynacache.versioning.hybrid_clock import without_counter
-from dynacache.versioning.records import packed
+from dynacache.common.versioning.hybrid_clock import without_counter
+from dynacache.common.versioning.records import packed
+from dynacache.core.storage.records import is_tombstone
 
 from ..recording.evidence import Evidence, NodeSnapshot, Violation
 from ..recording.history import StoreCause, StoreEvent

@@ -15,11 +15,11 @@ Reads that a fallback node answered are not checked. ``i03_members`` checks the 
 
 from collections.abc import Iterator, Mapping
 
+from dynacache.common.versioning.kernel import COLLECTION, COUNTER, TOMBSTONE
+from dynacache.common.versioning.layout import decode_clock
+from dynacache.common.versioning.records.context import make_context
+from dynacache.common.wire.marker_names import MARKER_PREFIX, parse_marker_name
 from dynacache.types import Level
-from dynacache.versioning.kernel import COLLECTION, COUNTER, TOMBSTONE
-from dynacache.versioning.layout import decode_clock
-from dynacache.versioning.records.context import make_context
-from dynacache.wire.marker_names import MARKER_PREFIX, parse_marker_name
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause

@@ -7,9 +7,9 @@ These are violations:
 - A read returns a value after its longest TTL, or a store drops one before its TTL, by more than the clock skew.
 """
 
-from dynacache.versioning.actors import Dot
-from dynacache.versioning.hybrid_clock import milliseconds
-from dynacache.versioning.kernel import TOMBSTONE
+from dynacache.common.versioning.actors import Dot
+from dynacache.common.versioning.hybrid_clock import milliseconds
+from dynacache.common.versioning.kernel import TOMBSTONE
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent

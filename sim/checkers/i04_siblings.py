@@ -11,9 +11,9 @@ from functools import cache
 from itertools import permutations
 from math import inf
 
-from dynacache.versioning.actors import Dot
-from dynacache.versioning.kernel import COLLECTION, REGISTER, SIBLING_LIMIT
-from dynacache.versioning.layout import KIND_AT, MANY
+from dynacache.common.versioning.actors import Dot
+from dynacache.common.versioning.kernel import COLLECTION, REGISTER, SIBLING_LIMIT
+from dynacache.common.versioning.layout import KIND_AT, MANY
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, Outcome, StoreCause, StoreEvent

@@ -17,10 +17,10 @@ from typing import Any
 import attrs
 import msgpack
 
-from dynacache.datatypes.emptiness import is_empty
-from dynacache.versioning.collections.merge import hidden_until
-from dynacache.versioning.collections.record import decode_collection, is_partial
-from dynacache.versioning.kernel import COLLECTION, RAW
+from dynacache.common.datatypes.emptiness import is_empty
+from dynacache.common.versioning.collections.merge import hidden_until
+from dynacache.common.versioning.collections.record import decode_collection, is_partial
+from dynacache.common.versioning.kernel import COLLECTION, RAW
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome

@@ -6,9 +6,9 @@ false only after ``QUIET_S`` without a fault, because any node that was cut off 
 
 import attrs
 
-from dynacache.cluster.placement.table import MemberState
-from dynacache.cluster.swim.state import Liveness
+from dynacache.common.placement.table import MemberState
 from dynacache.config import MembershipConfig
+from dynacache.core.cluster.swim.state import Liveness
 
 from ..recording.evidence import Evidence, MembershipEvent, Violation
 from .conditions import EXITS

@@ -5,9 +5,9 @@ many replicas a machine may hold. At the end all nodes have the same table, and 
 checks that strict reads stay fresh throughout.
 """
 
-from dynacache.cluster.placement.identity import has_machine
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.common.placement.identity import has_machine
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
 
 from ..recording.evidence import Evidence, TableEvent, Violation
 

@@ -12,8 +12,8 @@ The write must have been acknowledged by a majority of the owners, and the inval
 Kept by ``client.near``, ``client.routing.spreading``, ``redis.tracking`` and ``coordinator.push``.
 """
 
+from dynacache.common.wire.patterns import compile_pattern
 from dynacache.types import Level
-from dynacache.wire.patterns import compile_pattern
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome

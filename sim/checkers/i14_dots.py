@@ -5,10 +5,10 @@ dot, the new record must cover it, and some version must have superseded it. A c
 superseded loses that write wherever it is merged.
 """
 
+from dynacache.common.versioning.actors import Dot
+from dynacache.common.versioning.collections.record import is_collected
+from dynacache.common.versioning.kernel import COLLECTION, EXPIRED
 from dynacache.types import Level
-from dynacache.versioning.actors import Dot
-from dynacache.versioning.collections.record import is_collected
-from dynacache.versioning.kernel import COLLECTION, EXPIRED
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, StoreCause, StoreEvent

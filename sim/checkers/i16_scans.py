@@ -8,9 +8,9 @@ member table in use during the scan.
 from collections import Counter
 from collections.abc import Iterator
 
+from dynacache.common.versioning.layout import KIND_AT, VALUE
+from dynacache.common.versioning.records.packed import HEADER
 from dynacache.types import Level
-from dynacache.versioning.layout import KIND_AT, VALUE
-from dynacache.versioning.records.packed import HEADER
 
 from ..recording.evidence import Evidence, TableEvent, Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome, StoreEvent

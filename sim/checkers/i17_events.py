@@ -14,11 +14,11 @@ Published messages arrive at most once, and those that one node took in their pu
 from collections import Counter
 from collections.abc import Iterator
 
-from dynacache.datatypes.emptiness import is_ended
-from dynacache.storage.records import is_tombstone
+from dynacache.common.datatypes.emptiness import is_ended
+from dynacache.common.versioning.hybrid_clock import milliseconds
+from dynacache.common.versioning.kernel import COLLECTION, COUNTER, REGISTER, TOMBSTONE, resolve
+from dynacache.core.storage.records import is_tombstone
 from dynacache.types import KeyChange
-from dynacache.versioning.hybrid_clock import milliseconds
-from dynacache.versioning.kernel import COLLECTION, COUNTER, REGISTER, TOMBSTONE, resolve
 
 from ..recording.evidence import Evidence, KeyHappening, Notification, Subscriber, Violation
 from ..recording.history import StoreCause, StoreEvent

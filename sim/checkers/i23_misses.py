@@ -6,7 +6,7 @@ share is taken of keys and not of reads, because after one miss the key may be g
 
 from collections.abc import Sequence
 
-from dynacache.versioning.kernel import REGISTER
+from dynacache.common.versioning.kernel import REGISTER
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome

@@ -3,7 +3,7 @@
 Otherwise the watermark jumps over the earlier writes that the store has missed, and the store refuses them.
 """
 
-from dynacache.versioning.hybrid_clock import milliseconds
+from dynacache.common.versioning.hybrid_clock import milliseconds
 
 from ..recording.evidence import Evidence, Violation
 

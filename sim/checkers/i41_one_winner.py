@@ -9,7 +9,7 @@ Only a lack of memory, or its loss, can make the owners forget a winner.
 
 from collections.abc import Iterator, Sequence
 
-from dynacache import features
+from dynacache.common import features
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause

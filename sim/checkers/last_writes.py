@@ -8,8 +8,8 @@ from collections.abc import Mapping
 
 import attrs
 
-from dynacache.versioning.actors import Dot
-from dynacache.versioning.kernel import BLIND, COUNTER, EXPIRED, FILL, TOMBSTONE, Version
+from dynacache.common.versioning.actors import Dot
+from dynacache.common.versioning.kernel import BLIND, COUNTER, EXPIRED, FILL, TOMBSTONE, Version
 
 from ..recording.evidence import Evidence
 from ..recording.history import StoreCause, StoreEvent

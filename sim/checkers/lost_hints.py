@@ -6,7 +6,7 @@ with hints. Neither names a key, so the keys come from the changes of that node'
 
 from collections.abc import Mapping
 
-from dynacache.versioning.actors import Dot
+from dynacache.common.versioning.actors import Dot
 
 from ..recording.evidence import Evidence
 from ..recording.history import HINT, StoreCause, StoreEvent

@@ -15,8 +15,8 @@ from math import inf
 
 import attrs
 
-from dynacache.versioning.actors import Dot
-from dynacache.versioning.kernel import COLLECTION, Version
+from dynacache.common.versioning.actors import Dot
+from dynacache.common.versioning.kernel import COLLECTION, Version
 
 from ..options import write_quorum
 from ..recording.evidence import Evidence

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from itertools import compress
 from typing import Any
 
-from dynacache.datatypes.hyperloglog_registers import register_of, unpack_registers
+from dynacache.common.datatypes.hyperloglog_registers import register_of, unpack_registers
 
 from ..recording.history import OperationKind, OperationRecord, Outcome
 

@@ -3,7 +3,7 @@
 That is the only write that removes a version without minting one. Its caller gets an error.
 """
 
-from dynacache.versioning.kernel import COUNTER, REGISTER
+from dynacache.common.versioning.kernel import COUNTER, REGISTER
 
 from ..recording.history import OperationKind, Outcome, StoreCause, StoreEvent
 from ..recording.ledger import Mint, dots_of

@@ -7,7 +7,7 @@ and their coordinator then loses its memory. A set that was acknowledged too ear
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from dynacache.runtime.in_flight import Promotion
+from dynacache.core.runtime.in_flight import Promotion
 from dynacache.types import Level
 
 from ..faults.draw import node_names

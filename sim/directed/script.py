@@ -5,7 +5,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.cluster.placement.partitions import key_hash
+from dynacache.common.placement.partitions import key_hash
 
 from ..faults.draw import node_names
 from ..faults.schedule import Fault

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable
 
 import attrs
 
-from dynacache.cluster.placement.table import MemberState
-from dynacache.storage.eviction.ghosts import GHOST_BYTES
+from dynacache.common.placement.table import MemberState
+from dynacache.core.storage.eviction.ghosts import GHOST_BYTES
 
 from ..scenario.draws import Draws
 from ..world.disks import Disk

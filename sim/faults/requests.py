@@ -16,9 +16,9 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.cluster.placement.table import NOT_IN_RING
-from dynacache.node import Node
-from dynacache.parsing import parse_duration, parse_duration_ms, parse_size
+from dynacache.common.parsing import parse_duration, parse_duration_ms, parse_size
+from dynacache.common.placement.table import NOT_IN_RING
+from dynacache.core.node import Node
 
 from ..options import Options
 from . import values

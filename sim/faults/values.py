@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, TypeVar
 
+from dynacache.common.parsing import parse_duration
 from dynacache.errors import InvalidOption
-from dynacache.parsing import parse_duration
 
 from .wording import seconds
 
@@ -57,7 +57,7 @@ def table(
 
 
 def parsed(parse: Callable[[object, str], T], value: object, key: str) -> T:
-    """Read a value with a parser of `dynacache.parsing`."""
+    """Read a value with a parser of `dynacache.common.parsing`."""
     try:
         return parse(value, key)
     except InvalidOption as error:

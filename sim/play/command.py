@@ -16,9 +16,9 @@ import rich.progress
 from cyclopts import Parameter
 from rich.console import Console
 
+from dynacache.cli.terminal.tables import Table
+from dynacache.common.text_files import parse_toml, read_text
 from dynacache.errors import InvalidOption
-from dynacache.terminal.tables import Table
-from dynacache.text_files import parse_toml, read_text
 from dynacache.types import Level
 
 from ..faults.values import choices

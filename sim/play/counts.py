@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from dynacache.storage.changes import Repair
+from dynacache.core.storage.changes import Repair
 
 from . import updates
 from .history import History, is_visible

@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 
 import attrs
 
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.ttl_extension import marked
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.ttl_extension import marked
 
 from ..recording.history import KeyHint, StoreEvent
 from .load import Call

@@ -6,8 +6,8 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.cluster.placement.partitions import DEFAULT_PARTITION_COUNT
-from dynacache.parsing import parse_bool, parse_level, parse_size
+from dynacache.common.parsing import parse_bool, parse_level, parse_size
+from dynacache.common.placement.partitions import DEFAULT_PARTITION_COUNT
 
 from ..faults import values
 from ..faults.kinds import ALIASES, KINDS

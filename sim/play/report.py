@@ -5,8 +5,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from dynacache.terminal.layout import lay_out, lay_out_unwrapped, wrap_prose
-from dynacache.terminal.tables import Table
+from dynacache.cli.terminal.layout import lay_out, lay_out_unwrapped, wrap_prose
+from dynacache.cli.terminal.tables import Table
 
 from ..faults.requests import Cast
 from ..faults.wording import counted, seconds

@@ -7,12 +7,12 @@ from typing import Final
 import attrs
 
 from dynacache.client.settings import parse_settings
-from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.common.placement.partitions import partition_of_key
 from dynacache.config import MembershipConfig
+from dynacache.core.node import Node
+from dynacache.core.runtime.counters import Counters
+from dynacache.core.storage.eviction.ghosts import GHOST_BYTES
 from dynacache.errors import InvalidOption, UnavailableError
-from dynacache.node import Node
-from dynacache.runtime.counters import Counters
-from dynacache.storage.eviction.ghosts import GHOST_BYTES
 
 from ..faults.draw import node_names
 from ..faults.requests import inject, nodes_of

@@ -4,9 +4,9 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from dynacache.terminal.tables import Table
-from dynacache.versioning.actors import Actor, Dot
-from dynacache.versioning.kernel import State, resolve
+from dynacache.cli.terminal.tables import Table
+from dynacache.common.versioning.actors import Actor, Dot
+from dynacache.common.versioning.kernel import State, resolve
 
 from ..faults.wording import counted, seconds
 from ..recording.history import HINT, KeyHint, StoreCause, StoreEvent

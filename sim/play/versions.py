@@ -6,8 +6,8 @@ To a client, a lost write looks like one that was overwritten. Only the chain of
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from dynacache.versioning.actors import Dot
-from dynacache.versioning.kernel import EXPIRED, REGISTER, State, Version, resolve
+from dynacache.common.versioning.actors import Dot
+from dynacache.common.versioning.kernel import EXPIRED, REGISTER, State, Version, resolve
 
 from ..recording.history import StoreCause
 from ..recording.ledger import Ledger, Seen, covered

@@ -8,7 +8,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.versioning.actors import Dot
+from dynacache.common.versioning.actors import Dot
 
 from ..faults.schedule import Fault
 from ..options import Options

@@ -10,8 +10,8 @@ from typing import Any
 
 import attrs
 
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.storage.changes import Repair
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.core.storage.changes import Repair
 
 WRITING_CALLS = frozenset(operation.name for operation in OPERATIONS.values() if operation.writes)
 """Names of the operations on collections that may change something."""

@@ -4,10 +4,10 @@ from collections.abc import Container
 
 import attrs
 
-from dynacache.versioning import layout
-from dynacache.versioning.actors import FLOOR, Dot
-from dynacache.versioning.kernel import BLIND, COUNTER, EXPIRED, LEGACY, State, Version
-from dynacache.versioning.layout import KIND_AT
+from dynacache.common.versioning import layout
+from dynacache.common.versioning.actors import FLOOR, Dot
+from dynacache.common.versioning.kernel import BLIND, COUNTER, EXPIRED, LEGACY, State, Version
+from dynacache.common.versioning.layout import KIND_AT
 
 
 def decode(record: bytes, collections: Container[Dot] = ()) -> State:

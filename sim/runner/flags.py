@@ -6,8 +6,8 @@ from typing import Annotated, Any
 import attrs
 import cyclopts
 
+from dynacache.common.parsing import parse_level
 from dynacache.errors import InvalidOption
-from dynacache.parsing import parse_level
 from dynacache.types import Level
 
 from ..faults.schedule import FAULT_KINDS

@@ -15,13 +15,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from dynacache.admission import lanes, pacing
 from dynacache.client.encoding import compression
-from dynacache.datatypes import sorted_views
-from dynacache.observability import hot_keys
-from dynacache.storage import sorted_keys
-from dynacache.versioning.collections import pages, record
-from dynacache.versioning.records import page_diff
+from dynacache.common.datatypes import sorted_views
+from dynacache.common.versioning.collections import pages, record
+from dynacache.common.versioning.records import page_diff
+from dynacache.core.admission import lanes, pacing
+from dynacache.core.observability import hot_keys
+from dynacache.core.storage import sorted_keys
 
 from ..options import Options
 from ..scenario.frames import Frames

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 
 import attrs
 
+from dynacache.common.versioning.actors import Dot
+from dynacache.common.versioning.kernel import COUNTER, EXPIRED, TOMBSTONE, Version
 from dynacache.types import Level
-from dynacache.versioning.actors import Dot
-from dynacache.versioning.kernel import COUNTER, EXPIRED, TOMBSTONE, Version
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationRecord, Outcome, StoreEvent

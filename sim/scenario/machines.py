@@ -1,6 +1,6 @@
 """The machine and zone of each node. Founders fill machines in order, and joiners fill new ones."""
 
-from dynacache.cluster.placement.identity import location
+from dynacache.common.placement.identity import location
 
 from ..options import Options
 

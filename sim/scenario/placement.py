@@ -2,9 +2,9 @@
 
 from functools import cache
 
-from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
 
 from ..options import Options
 from .machines import location_of

@@ -10,7 +10,7 @@ only incremented.
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from dynacache.namespaces.names import qualify
+from dynacache.common.namespaces.names import qualify
 from dynacache.types import Level
 
 from ..options import Options

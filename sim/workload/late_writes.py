@@ -11,11 +11,11 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.backup.core.entries import Entry, Value
-from dynacache.redis.programs import LANGUAGE
-from dynacache.wire import messages as kinds
-from dynacache.wire.marker_names import PATTERN
-from dynacache.wire.requests import build
+from dynacache.common.backup.entries import Entry, Value
+from dynacache.common.wire import messages as kinds
+from dynacache.common.wire.marker_names import PATTERN
+from dynacache.common.wire.requests import build
+from dynacache.core.redis.programs import LANGUAGE
 
 from ..faults.draw import node_names
 from ..faults.schedule import Fault

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.namespaces.names import qualify
+from dynacache.common.namespaces.names import qualify
 from dynacache.types import Level
 
 from ..faults.draw import client_names, node_names

@@ -9,7 +9,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.namespaces.names import DEFAULT, qualify
+from dynacache.common.namespaces.names import DEFAULT, qualify
 from dynacache.types import KeyChange, Level
 
 from ..options import Options

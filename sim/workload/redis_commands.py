@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.namespaces.names import qualify
-from dynacache.redis.mapping import namespace_of_database, stored_element, stored_member
+from dynacache.common.namespaces.names import qualify
+from dynacache.core.redis.mapping import namespace_of_database, stored_element, stored_member
 
 from ..recording.history import OperationKind
 

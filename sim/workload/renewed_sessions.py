@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from itertools import count, islice
 from typing import Any, Final, NamedTuple
 
-from dynacache.namespaces.names import qualify, split
+from dynacache.common.namespaces.names import qualify, split
 from dynacache.types import Level
 
 from ..options import Options

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.namespaces.names import qualify
+from dynacache.common.namespaces.names import qualify
 from dynacache.types import Level
 
 from ..faults.draw import node_names

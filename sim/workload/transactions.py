@@ -14,13 +14,13 @@ from typing import Any
 import attrs
 import msgpack
 
-from dynacache.coordinator.transaction.programs import Scope
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.events import Message
+from dynacache.common.namespaces.names import DEFAULT, qualify
+from dynacache.common.wire.messages import CALL, ERROR, GET, PAYLOAD_MSGPACK, PAYLOAD_RAW, SET, VALUE
+from dynacache.core.coordinator.transaction.programs import Scope
+from dynacache.core.redis.mapping import stored_element
 from dynacache.errors import error_from_code
-from dynacache.events import Message
-from dynacache.namespaces.names import DEFAULT, qualify
-from dynacache.redis.mapping import stored_element
-from dynacache.wire.messages import CALL, ERROR, GET, PAYLOAD_MSGPACK, PAYLOAD_RAW, SET, VALUE
 
 from ..options import Options
 from ..recording.history import OperationKind

@@ -8,15 +8,15 @@ from typing import Any, Final, TypeVar
 
 import attrs
 
-from dynacache.admission.coordinators import Coordinators
-from dynacache.admission.core import Admission
-from dynacache.admission.ports import Dialect
+from dynacache.common.events import ConnectionId, Effects, Message, Note, Received
+from dynacache.common.wire.busy import is_busy
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.requests import RID_AT
 from dynacache.config import NetworkConfig
-from dynacache.events import ConnectionId, Effects, Message, Note, Received
-from dynacache.node import Node
-from dynacache.wire.busy import is_busy
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.requests import RID_AT
+from dynacache.core.admission.coordinators import Coordinators
+from dynacache.core.admission.core import Admission
+from dynacache.core.admission.ports import Dialect
+from dynacache.core.node import Node
 
 from .connections import Connections
 from .recorder import Recorder

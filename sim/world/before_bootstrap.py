@@ -6,12 +6,12 @@ Bootstrap requests get a reply, clients get ``NotReady``, and other links are cl
 from collections.abc import Sequence
 from typing import Any
 
-from dynacache.cluster.bootstrap.core import Bootstrap
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.messages import BIRTH, ERROR
+from dynacache.common.wire.requests import REQUESTS
+from dynacache.core.cluster.bootstrap.core import Bootstrap
 from dynacache.errors import NotReady
 from dynacache.types import Role
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import BIRTH, ERROR
-from dynacache.wire.requests import REQUESTS
 
 from .connections import Connections
 from .network import Network

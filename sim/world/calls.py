@@ -12,14 +12,14 @@ from dynacache.client.bulk.bulk_writes import pack
 from dynacache.client.calls import Call
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.results import read_applied, read_report
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.namespaces.names import split
+from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG
+from dynacache.common.wire.messages import CALL, DELETE, DONE, ERROR, INVALIDATE, MISS, RESULT, SET
+from dynacache.common.wire.metadata import META_FILL_TOKEN
+from dynacache.common.wire.requests import TIMEOUT_AT, field_of, position, single_writes
 from dynacache.errors import InvalidRequest, Overloaded, ProtocolError
-from dynacache.namespaces.names import split
 from dynacache.types import WriteCondition
-from dynacache.wire.marker_names import FLUSH, PATTERN, TAG
-from dynacache.wire.messages import CALL, DELETE, DONE, ERROR, INVALIDATE, MISS, RESULT, SET
-from dynacache.wire.metadata import META_FILL_TOKEN
-from dynacache.wire.requests import TIMEOUT_AT, field_of, position, single_writes
 
 from ..recording.history import OperationKind
 from ..workload.batches import Write, writes_of

@@ -21,6 +21,9 @@ from dynacache.client.routing.ordering import route
 from dynacache.client.routing.router import MEMBER_ALIVE, Router
 from dynacache.client.routing.zones import ZoneRouter
 from dynacache.client.scanning import page_call
+from dynacache.common.wire.handshake import NONCE_BYTES, Initiator
+from dynacache.common.wire.messages import ERROR, FLAG_UNCOUNTED, GET, MISS, PING
+from dynacache.common.wire.requests import build, field_of
 from dynacache.errors import (
     ConnectionLost,
     DynacacheError,
@@ -31,9 +34,6 @@ from dynacache.errors import (
     UnavailableError,
 )
 from dynacache.types import MEMBER_ISOLATED, Role
-from dynacache.wire.handshake import NONCE_BYTES, Initiator
-from dynacache.wire.messages import ERROR, FLAG_UNCOUNTED, GET, MISS, PING
-from dynacache.wire.requests import build, field_of
 
 from ..recording.history import OperationKind, OperationRecord, Outcome
 from ..scenario.draws import Draws

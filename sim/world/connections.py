@@ -9,8 +9,7 @@ from typing import Any, Protocol
 
 import attrs
 
-from dynacache.errors import DynacacheError, NotReady, ProtocolError
-from dynacache.events import (
+from dynacache.common.events import (
     NATIVE_ROUTING,
     Blocked,
     Connected,
@@ -20,11 +19,12 @@ from dynacache.events import (
     RoutingPolicy,
     Writable,
 )
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.handshake import HELLO_LIMIT_BYTES, Acceptor, Initiator, refusal_of
+from dynacache.common.wire.messages import FRAME_LIMIT_BYTES
+from dynacache.errors import DynacacheError, NotReady, ProtocolError
 from dynacache.types import NodeId, Role
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.handshake import HELLO_LIMIT_BYTES, Acceptor, Initiator, refusal_of
-from dynacache.wire.messages import FRAME_LIMIT_BYTES
 
 from .heap import Heap
 from .network import End, Network

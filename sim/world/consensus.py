@@ -10,10 +10,10 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.locks import Lease
 from dynacache.client.results import Fetched, Written
+from dynacache.common.wire.messages import TRANSACT
+from dynacache.common.wire.requests import TIMEOUT_AT, build
+from dynacache.core.node import Node
 from dynacache.errors import DynacacheError
-from dynacache.node import Node
-from dynacache.wire.messages import TRANSACT
-from dynacache.wire.requests import TIMEOUT_AT, build
 
 from ..recording.consensus import Action, ConsensusHistory, Tenure
 from ..recording.history import OperationKind

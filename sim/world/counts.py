@@ -8,12 +8,12 @@ from collections import Counter
 
 import attrs
 
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.events import Message
-from dynacache.namespaces.names import without_factor
-from dynacache.node import Node
-from dynacache.runtime.misses import Miss
-from dynacache.wire.messages import CALL, GET
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.events import Message
+from dynacache.common.namespaces.names import without_factor
+from dynacache.common.wire.messages import CALL, GET
+from dynacache.core.node import Node
+from dynacache.core.runtime.misses import Miss
 
 from ..recording.evidence import NodeReport
 

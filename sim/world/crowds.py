@@ -3,10 +3,10 @@
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.common.wire.busy import is_busy
+from dynacache.common.wire.messages import INCREMENT
+from dynacache.common.wire.requests import TIMEOUT_AT, build
 from dynacache.errors import DynacacheError
-from dynacache.wire.busy import is_busy
-from dynacache.wire.messages import INCREMENT
-from dynacache.wire.requests import TIMEOUT_AT, build
 
 from ..recording.crowds import CrowdWrite
 from ..workload.crowds import PAUSE_S

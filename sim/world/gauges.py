@@ -7,19 +7,19 @@ bugs. A recount visits every entry, so it is done only occasionally.
 from collections.abc import Iterable
 from itertools import chain
 
-from dynacache.cluster.metadata.catalogue import ENTRIES_LIMIT
-from dynacache.cluster.metadata.namespaces import SETTINGS_KIND
-from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.coordinator.push.key_events import SUBSCRIPTIONS_LIMIT
-from dynacache.datatypes.reading import read
-from dynacache.namespaces.names import namespace_of, with_factor, without_factor
-from dynacache.namespaces.settings import NamespaceSettings
-from dynacache.node import Node
-from dynacache.storage.engine import Engine
-from dynacache.storage.memory.accounting import stored_bytes
-from dynacache.storage.records import is_tombstone
-from dynacache.storage.statistics import StorageStatistics
-from dynacache.versioning.layout import decode
+from dynacache.common.datatypes.reading import read
+from dynacache.common.metadata.catalogue import ENTRIES_LIMIT
+from dynacache.common.metadata.namespaces import SETTINGS_KIND
+from dynacache.common.namespaces.names import namespace_of, with_factor, without_factor
+from dynacache.common.namespaces.settings import NamespaceSettings
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.versioning.layout import decode
+from dynacache.core.coordinator.push.key_events import SUBSCRIPTIONS_LIMIT
+from dynacache.core.node import Node
+from dynacache.core.storage.engine import Engine
+from dynacache.core.storage.memory.accounting import stored_bytes
+from dynacache.core.storage.records import is_tombstone
+from dynacache.core.storage.statistics import StorageStatistics
 
 from ..recording.evidence import Gauge, NodeSnapshot
 from ..recording.ledger import is_spent

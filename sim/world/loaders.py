@@ -1,4 +1,4 @@
-"""Runs the product's loads (`dynacache.client.patterns`) in virtual time, and records each run of a loader."""
+"""Runs the product's loads (`dynacache.caching`) in virtual time, and records each run of a loader."""
 
 import contextlib
 from collections.abc import Callable, Sequence
@@ -8,13 +8,13 @@ from typing import Any
 
 import attrs
 
+from dynacache.caching.loading.load import Load
+from dynacache.caching.loading.policy import Policy
 from dynacache.client.calls import Call
-from dynacache.client.patterns.loading.load import Load
-from dynacache.client.patterns.loading.policy import Policy
 from dynacache.client.steps import Invoke, Runtime, Shielded, Sleep, Steps
-from dynacache.wire.messages import FLAG_RECEIPT, GET
-from dynacache.wire.metadata import META_LEASE, META_RECEIPT
-from dynacache.wire.requests import position
+from dynacache.common.wire.messages import FLAG_RECEIPT, GET
+from dynacache.common.wire.metadata import META_LEASE, META_RECEIPT
+from dynacache.common.wire.requests import position
 
 from ..recording.history import OperationKind
 from ..recording.loads import LoadCall, LoaderRun

@@ -13,10 +13,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.cluster.bootstrap.core import Bootstrap
-from dynacache.cluster.bootstrap.outcome import Failed
-from dynacache.config import Config
-from dynacache.events import (
+from dynacache.common.events import (
     HTTP_ROUTING,
     Close,
     Connect,
@@ -31,8 +28,11 @@ from dynacache.events import (
     StopRequested,
     StopSignaled,
 )
-from dynacache.node import Node
-from dynacache.node.health.stop_wait import POLL_S
+from dynacache.config import Config
+from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.cluster.bootstrap.outcome import Failed
+from dynacache.core.node import Node
+from dynacache.core.node.health.stop_wait import POLL_S
 from dynacache.types import Instant
 
 from ..scenario.draws import Draws

@@ -16,8 +16,8 @@ from dynacache.client.channels import Message, listening
 from dynacache.client.near import NearCache, NearStore, Tracking
 from dynacache.client.shortcuts import Plan, Shortcuts
 from dynacache.client.watching import LOOK_S, Conversation, Conversations, Interest
+from dynacache.common.namespaces.names import split
 from dynacache.errors import DynacacheError, RequestError
-from dynacache.namespaces.names import split
 from dynacache.types import Level
 
 from ..recording.history import OperationKind

@@ -9,13 +9,13 @@ from contextlib import AbstractContextManager, contextmanager
 
 import attrs
 
-from dynacache.namespaces.names import without_factor
-from dynacache.storage.absence import Absence
-from dynacache.storage.changes import Cause, Hooks, Repair
-from dynacache.storage.engine import Engine
-from dynacache.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT, GHOST_TIME_AT, Ghost
-from dynacache.storage.merkle.listing import NEAR_MS, ListedGhost
-from dynacache.storage.records import deleted_s, is_tombstone
+from dynacache.common.namespaces.names import without_factor
+from dynacache.core.storage.absence import Absence
+from dynacache.core.storage.changes import Cause, Hooks, Repair
+from dynacache.core.storage.engine import Engine
+from dynacache.core.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT, GHOST_TIME_AT, Ghost
+from dynacache.core.storage.merkle.listing import NEAR_MS, ListedGhost
+from dynacache.core.storage.records import deleted_s, is_tombstone
 
 from ..recording.history import StoreCause
 from .observer import Observer

@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 import attrs
 
+from dynacache.common.events import Effects
+from dynacache.core.node import Node
 from dynacache.errors import InvalidRequest
-from dynacache.events import Effects
-from dynacache.node import Node
 
 from .machine import Machine
 

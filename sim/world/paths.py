@@ -4,12 +4,12 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
-from dynacache.coordinator.request.relayed import Relayed
-from dynacache.datatypes.additions import PUTS
-from dynacache.events import Message
-from dynacache.runtime.in_flight import Pending, Promotion
-from dynacache.wire.messages import CALL, INCREMENT, SET, WRITE_MANY
-from dynacache.wire.requests import KEY_AT, field_of
+from dynacache.common.datatypes.additions import PUTS
+from dynacache.common.events import Message
+from dynacache.common.wire.messages import CALL, INCREMENT, SET, WRITE_MANY
+from dynacache.common.wire.requests import KEY_AT, field_of
+from dynacache.core.coordinator.request.relayed import Relayed
+from dynacache.core.runtime.in_flight import Pending, Promotion
 
 SETS: Final = "a set"
 """Each attempt that reaches a node from a client, with any level, condition or receipt."""

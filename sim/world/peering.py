@@ -10,13 +10,13 @@ from typing import Any
 
 import attrs
 
-from dynacache.cluster.bootstrap.pacing import ASK_TIMEOUT_S
-from dynacache.events import Disconnected
+from dynacache.common.events import Disconnected
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.deadlines import LINK_SILENCE_LIMIT_S
+from dynacache.common.wire.handshake import Initiator
+from dynacache.common.wire.messages import BIRTH
+from dynacache.core.cluster.bootstrap.pacing import ASK_TIMEOUT_S
 from dynacache.types import NodeId, Role
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.deadlines import LINK_SILENCE_LIMIT_S
-from dynacache.wire.handshake import Initiator
-from dynacache.wire.messages import BIRTH
 
 from ..scenario.draws import Draws
 from .connections import Connection, Connections

@@ -10,18 +10,18 @@ from math import inf
 
 import attrs
 
-from dynacache.cluster.bootstrap.core import Bootstrap
-from dynacache.events import Effects, Input, Received
-from dynacache.node import Node
-from dynacache.persistence.core import PersistentNode
-from dynacache.persistence.reader import Stored, scan
-from dynacache.persistence.state import durable_tables, known_cluster
-from dynacache.persistence.tables import DurableTables
-from dynacache.persistence.writer import Batch, LogWriter, Start
+from dynacache.common.events import Effects, Input, Received
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import WRITE, WRITE_ACK
+from dynacache.common.wire.positions import ACK_EXCEPTIONS_AT
+from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.node import Node
+from dynacache.core.persistence.core import PersistentNode
+from dynacache.core.persistence.reader import Stored, scan
+from dynacache.core.persistence.state import durable_tables, known_cluster
+from dynacache.core.persistence.writer import Batch, LogWriter, Start
+from dynacache.core.runtime.durable_tables import DurableTables
 from dynacache.types import Instant
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import WRITE, WRITE_ACK
-from dynacache.wire.positions import ACK_EXCEPTIONS_AT
 
 from ..recording.history import DISK, HINT, StoreCause
 from .disks import Disk, PowerCut

@@ -7,12 +7,12 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache import features
-from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Bootstrap
-from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
-from dynacache.node import Node
+from dynacache.common import features
+from dynacache.common.wire.handshake import NONCE_BYTES, Acceptor, Initiator
+from dynacache.core.cluster.bootstrap.core import REJOIN_WAIT_S, Bootstrap
+from dynacache.core.cluster.bootstrap.rejoin import NodeAcceptor
+from dynacache.core.node import Node
 from dynacache.types import Role
-from dynacache.wire.handshake import NONCE_BYTES, Acceptor, Initiator
 
 from ..scenario.draws import Draws
 from .admitting import Admitting

@@ -6,11 +6,11 @@ from typing import Any
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.common.wire.messages import GET, PAYLOAD_RAW, SET, VALUE
+from dynacache.common.wire.positions import VALUE_PAYLOAD_AT
+from dynacache.common.wire.requests import REQUESTS, TIMEOUT_AT, Retry, build
 from dynacache.errors import DynacacheError, InvalidRequest, WrongType
 from dynacache.types import Level
-from dynacache.wire.messages import GET, PAYLOAD_RAW, SET, VALUE
-from dynacache.wire.positions import VALUE_PAYLOAD_AT
-from dynacache.wire.requests import REQUESTS, TIMEOUT_AT, Retry, build
 
 from ..recording.races import Race
 from ..workload.late_writes import CONFIRMED, NATIVE, REDIS

@@ -12,9 +12,9 @@ from typing import Any
 
 import attrs
 
-from dynacache.events import Note
-from dynacache.storage.changes import Repair
-from dynacache.versioning.actors import Dot
+from dynacache.common.events import Note
+from dynacache.common.versioning.actors import Dot
+from dynacache.core.storage.changes import Repair
 
 from ..recording.crowds import CrowdWrite
 from ..recording.evidence import (

@@ -1,4 +1,4 @@
-"""Attaches real Redis sessions to one process's streams. It mirrors ``dynacache.gateway.resp.connections``.
+"""Attaches real Redis sessions to one process's streams. It mirrors ``dynacache.server.gateway.resp.connections``.
 
 There is no password, subscription or ``INFO``. An exception in a session ends the run.
 """
@@ -11,12 +11,12 @@ from typing import Final, cast
 
 import attrs
 
-from dynacache.events import Message
-from dynacache.node.redis_host import NodeHost
-from dynacache.redis.client import Client, Host, Shared
-from dynacache.redis.session import Session
-from dynacache.wire.messages import FLAG_UNCOUNTED, FRAME_LIMIT_BYTES, GET, HIT_MISSED, HITS, MISS, VALUE
-from dynacache.wire.requests import field_of
+from dynacache.common.events import Message
+from dynacache.common.wire.messages import FLAG_UNCOUNTED, FRAME_LIMIT_BYTES, GET, HIT_MISSED, HITS, MISS, VALUE
+from dynacache.common.wire.requests import field_of
+from dynacache.core.node.redis_host import NodeHost
+from dynacache.core.redis.client import Client, Host, Shared
+from dynacache.core.redis.session import Session
 
 from .connections import Connection, Connections
 from .counts import reads_collection

@@ -10,17 +10,17 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 import attrs
 
-from dynacache.coordinator.local.store import LocalStore
-from dynacache.events import ConnectionId, Message
-from dynacache.namespaces.names import without_factor
-from dynacache.node import Node
-from dynacache.node.peer_messages import Peer
-from dynacache.repair.hints.store import HintStore
-from dynacache.runtime.routes import Route
-from dynacache.storage.changes import Repair
+from dynacache.common.events import ConnectionId, Message
+from dynacache.common.namespaces.names import without_factor
+from dynacache.common.wire.messages import WRITE
+from dynacache.common.wire.positions import CLOCK_AT, REQUEST_ID_AT
+from dynacache.core.coordinator.local.store import LocalStore
+from dynacache.core.node import Node
+from dynacache.core.node.peer_messages import Peer
+from dynacache.core.repair.hints.store import HintStore
+from dynacache.core.runtime.routes import Route
+from dynacache.core.storage.changes import Repair
 from dynacache.types import Instant
-from dynacache.wire.messages import WRITE
-from dynacache.wire.positions import CLOCK_AT, REQUEST_ID_AT
 
 from ..recording.history import KeyHint, StoreCause
 from .recorder import Recorder

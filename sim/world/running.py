@@ -11,8 +11,8 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.results import Fetched, Written
+from dynacache.common.wire.metadata import META_CONTEXT, META_EXPIRE_MS, META_RECEIPT, META_UPDATED_MS
 from dynacache.types import Level
-from dynacache.wire.metadata import META_CONTEXT, META_EXPIRE_MS, META_RECEIPT, META_UPDATED_MS
 
 from ..recording.history import OperationKind, OperationRecord, Outcome
 from ..workload.operations import Operation

@@ -9,8 +9,8 @@ from dynacache.client.calls import Call
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.routing.router import Router
 from dynacache.client.scanning import ScanWalk, Selection, qualified_prefix, selection
+from dynacache.common.namespaces.names import qualify
 from dynacache.errors import DynacacheError
-from dynacache.namespaces.names import qualify
 from dynacache.types import Level
 
 from ..checkers.invalidations import namespace_of

@@ -6,11 +6,11 @@ from typing import Any
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import DONE, PAYLOAD_RAW, SET, TRANSACT
+from dynacache.common.wire.requests import RESULT_AT, TIMEOUT_AT, build
+from dynacache.core.redis.programs import LANGUAGE
 from dynacache.errors import DynacacheError, UncertainError
-from dynacache.namespaces.names import qualify
-from dynacache.redis.programs import LANGUAGE
-from dynacache.wire.messages import DONE, PAYLOAD_RAW, SET, TRANSACT
-from dynacache.wire.requests import RESULT_AT, TIMEOUT_AT, build
 
 from ..options import FIRST_NAMESPACE
 from ..recording.transactions import ScriptCall

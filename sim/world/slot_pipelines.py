@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from dynacache.namespaces.names import qualify
+from dynacache.common.namespaces.names import qualify
 
 from ..options import FIRST_NAMESPACE
 from ..workload.operations import Operation

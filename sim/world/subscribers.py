@@ -11,11 +11,11 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.watching import Conversation, Conversations, EventsLost, KeyEvent, Watch
+from dynacache.common.namespaces.names import DEFAULT, qualify
+from dynacache.common.namespaces.names import prefix as prefix_of
+from dynacache.common.wire.messages import HAPPENED, SUBSCRIBED, UNSUBSCRIBE
 from dynacache.errors import InvalidRequest
-from dynacache.namespaces.names import DEFAULT, qualify
-from dynacache.namespaces.names import prefix as prefix_of
 from dynacache.types import KeyChange
-from dynacache.wire.messages import HAPPENED, SUBSCRIBED, UNSUBSCRIBE
 
 from ..recording.evidence import Notification, Subscriber
 from ..recording.history import OperationKind

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.namespaces.names import split
-from dynacache.redis.tracking.feed import HEARTBEAT_S, SILENCE_S, Feed, NamedChanges
+from dynacache.common.namespaces.names import split
+from dynacache.core.redis.tracking.feed import HEARTBEAT_S, SILENCE_S, Feed, NamedChanges
 
 from ..recording.history import OperationKind
 from ..recording.pushed import Shortcut
@@ -32,7 +32,7 @@ _RECEIVER: Final = 1950
 
 @attrs.define(eq=False, repr=False)
 class SimFeed(SimFollower):
-    """Mirrors ``dynacache.gateway.resp.tracking`` for every process of one machine."""
+    """Mirrors ``dynacache.server.gateway.resp.tracking`` for every process of one machine."""
 
     _feed: Feed | None = None
 

@@ -7,14 +7,14 @@ nodes are counted for I11 and the capacity model. Replies to clients are counted
 from collections.abc import Iterable
 from typing import Any
 
-from dynacache.events import Effects
-from dynacache.node.core import Node
-from dynacache.wire import messages as wire
-from dynacache.wire.codec import frame_of_messages, frame_of_packed, pack_message
-from dynacache.wire.control import CONTROL
-from dynacache.wire.peers import PEERS, ForwardReply, Records
-from dynacache.wire.replies import REPLIES
-from dynacache.wire.rows import unpack
+from dynacache.common.events import Effects
+from dynacache.common.wire import messages as wire
+from dynacache.common.wire.codec import frame_of_messages, frame_of_packed, pack_message
+from dynacache.common.wire.control import CONTROL
+from dynacache.common.wire.peers import PEERS, ForwardReply, Records
+from dynacache.common.wire.replies import REPLIES
+from dynacache.common.wire.rows import unpack
+from dynacache.core.node.core import Node
 
 from .connections import Connection, Connections
 from .network import Address, Network
@@ -38,7 +38,9 @@ def require_declared(messages: Iterable[Any]) -> None:
     """Fail if a node sends a field that the row of its message lacks."""
     for message in messages:
         if len(message) > LONGEST[message[0]]:
-            raise AssertionError(f"message {message[0]} is longer than its row in dynacache.wire: {message!r:.200}")
+            raise AssertionError(
+                f"message {message[0]} is longer than its row in dynacache.common.wire: {message!r:.200}"
+            )
         if message[0] == wire.FORWARD_REPLY:
             require_declared(unpack(ForwardReply, message).replies)
 

@@ -8,10 +8,10 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.encoding.values import decode_value
+from dynacache.common.wire.messages import BATCH, CALL, GET, INCREMENT, TRANSACT, VALUE
+from dynacache.common.wire.requests import TIMEOUT_AT, build
+from dynacache.core.redis.mapping import element_bytes
 from dynacache.errors import DynacacheError
-from dynacache.redis.mapping import element_bytes
-from dynacache.wire.messages import BATCH, CALL, GET, INCREMENT, TRANSACT, VALUE
-from dynacache.wire.requests import TIMEOUT_AT, build
 
 from ..recording.transactions import Step
 from ..workload.operations import Operation

@@ -12,11 +12,11 @@ from typing import Any, TypeVar
 
 import attrs
 
-from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.namespaces.names import layout_of
-from dynacache.node import Node
+from dynacache.common.namespaces.names import layout_of
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.wire.messages import PROTOCOL_VERSION_MAX
+from dynacache.core.node import Node
 from dynacache.types import Level
-from dynacache.wire.messages import PROTOCOL_VERSION_MAX
 
 from ..faults.apply import Trouble
 from ..faults.draw import STARTUP_S, client_names, node_names, reader_names, subscriber_names

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from dynacache.harness.processes import dynacache_command
+from dynacache.cli.harness.processes import dynacache_command
 from tests.acceptance import dataset
 from tests.processes.nodes import HOST, Process, filled, founding, free_ports, nodes_in
 

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from dynacache import Client, DynacacheError
-from dynacache.persistence.core import WINDOW_S
+from dynacache.core.persistence.core import WINDOW_S
 from tests.processes.nodes import HOST, filled, founding, free_ports, nodes_in, until
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]

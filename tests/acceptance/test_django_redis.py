@@ -10,9 +10,9 @@ from django.conf import settings
 from django_redis.cache import RedisCache
 from redis.exceptions import LockError, LockNotOwnedError
 
-from dynacache.bench.redis_servers import start_server
+from dynacache.cli.bench.redis_servers import start_server
+from dynacache.cli.harness.processes import ProcessGroup, free_ports
 from dynacache.contrib.django import DynacacheCache
-from dynacache.harness.processes import ProcessGroup, free_ports
 from tests.acceptance.contention import WORKERS, take_turns
 from tests.processes.nodes import HOST, PATIENT_NODE, nodes_in, until
 

@@ -11,9 +11,9 @@ import redis
 import dynacache
 from docs.generators.vectors import HASH_EXCHANGE, VALUE_EXCHANGE
 from dynacache.cli.app import run
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.wire.messages import CALL, DONE, MISS, PAYLOAD_MSGPACK, PAYLOAD_RAW, RESULT, SET
 from dynacache.types import Level
-from dynacache.wire.messages import CALL, DONE, MISS, PAYLOAD_MSGPACK, PAYLOAD_RAW, RESULT, SET
 from tests.processes.nodes import HOST, filled, founding, free_ports, nodes_in, until
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("foreign clients")]

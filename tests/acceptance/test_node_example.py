@@ -10,7 +10,7 @@ import pytest
 
 import dynacache
 from dynacache.cli.app import run
-from dynacache.wire.credentials import format_token
+from dynacache.common.wire.credentials import format_token
 from tests.pages import ROOT
 from tests.processes.nodes import HOST, founding, free_ports, nodes_in, until
 

@@ -12,8 +12,8 @@ import pytest
 import redis
 
 import dynacache
+from dynacache.cli.harness.processes import ProcessGroup
 from dynacache.errors import DynacacheError
-from dynacache.harness.processes import ProcessGroup
 from tests.acceptance.cluster import running_cluster
 from tests.acceptance.redis_oracle import SHORT_TTL, Oracle
 from tests.processes.nodes import HOST, free_ports, until

@@ -12,8 +12,8 @@ import redis
 from django.conf import settings
 from django_redis.cache import RedisCache
 
-from dynacache.bench.redis_servers import start_server
-from dynacache.harness.processes import ProcessGroup, free_ports
+from dynacache.cli.bench.redis_servers import start_server
+from dynacache.cli.harness.processes import ProcessGroup, free_ports
 from tests.acceptance.contention import CALLS, WORKERS, Room, take_turns, together
 from tests.gateway.resp.link import port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, nodes_in, until

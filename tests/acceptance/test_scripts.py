@@ -11,8 +11,8 @@ from random import Random
 import pytest
 
 import dynacache
-from dynacache.bench.redis_servers import start_server
-from dynacache.harness.processes import ProcessGroup, free_ports
+from dynacache.cli.bench.redis_servers import start_server
+from dynacache.cli.harness.processes import ProcessGroup, free_ports
 from tests.acceptance.lua_scripts import FIXED, PATTERNS, random_script, random_text_and_pattern
 from tests.gateway.resp.link import Link, error_of, port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, nodes_in, until

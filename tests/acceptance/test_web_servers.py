@@ -9,7 +9,7 @@ from collections import Counter
 
 import pytest
 
-from dynacache.harness.processes import ProcessGroup
+from dynacache.cli.harness.processes import ProcessGroup
 from tests.acceptance.cluster import running_cluster
 from tests.acceptance.traffic import traffic
 from tests.acceptance.web_app import profile

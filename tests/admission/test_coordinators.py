@@ -6,13 +6,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynacache.admission.coordinators import ANY_NODE, Coordinators, NoCoordinators
-from dynacache.admission.lanes import CREDIT_LIMIT, FULL_CREDITS, LEAST_CREDIT, TURN_COST, Lane
-from dynacache.admission.pacing import Pacing
-from dynacache.admission.request_costs import COSTS
+from dynacache.common.wire.messages import BATCH, INCREMENT, SET, WRITE_MANY
+from dynacache.common.wire.requests import KEY_AT, build
+from dynacache.core.admission.coordinators import ANY_NODE, Coordinators, NoCoordinators
+from dynacache.core.admission.lanes import CREDIT_LIMIT, FULL_CREDITS, LEAST_CREDIT, TURN_COST, Lane
+from dynacache.core.admission.pacing import Pacing
+from dynacache.core.admission.request_costs import COSTS
 from dynacache.types import Level
-from dynacache.wire.messages import BATCH, INCREMENT, SET, WRITE_MANY
-from dynacache.wire.requests import KEY_AT, build
 from tests.fake_cluster import FakeCluster
 
 RIDS = count()

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.admission.reply_sizes import ReplySizes
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.wire.messages import CALL, PAYLOAD_RAW, RESULT
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.wire.messages import CALL, PAYLOAD_RAW, RESULT
+from dynacache.core.admission.reply_sizes import ReplySizes
 from tests.fake_cluster import FakeCluster
 
 SIZE = 200_000

@@ -4,16 +4,16 @@ from types import SimpleNamespace
 
 import attrs
 
-from dynacache.backup import export
-from dynacache.backup.archive import Archive
-from dynacache.backup.cluster import Cluster
-from dynacache.backup.restore import Restore
+from dynacache.cli.backup import export
+from dynacache.cli.backup.archive import Archive
+from dynacache.cli.backup.cluster import Cluster
+from dynacache.cli.backup.restore import Restore
 from dynacache.client.io.blocking.client import Client, Operations
 from dynacache.client.results import error_of
 from dynacache.client.routing.health.endpoints import Endpoint
+from dynacache.common.wire.metadata import META_EXPIRE_MS
 from dynacache.errors import TimedOut, UnavailableError
 from dynacache.types import Level
-from dynacache.wire.metadata import META_EXPIRE_MS
 from tests.fake_cluster import FakeCluster
 
 

@@ -13,11 +13,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.backup import archive as archive_module
-from dynacache.backup.archive import ABANDONED_MS, FULLER_KEPT_MS, Archive, new_id
-from dynacache.backup.core.entries import PLAIN, Entry, Value
-from dynacache.backup.format import FORMAT, MANIFEST, Chunk, DamagedBackup, Item, Manifest, pack_chunk, unpack_chunk
-from dynacache.backup.targets import Folder, open_target
+from dynacache.cli.backup import archive as archive_module
+from dynacache.cli.backup.archive import ABANDONED_MS, FULLER_KEPT_MS, Archive, new_id
+from dynacache.cli.backup.format import FORMAT, MANIFEST, Chunk, DamagedBackup, Item, Manifest, pack_chunk, unpack_chunk
+from dynacache.cli.backup.targets import Folder, open_target
+from dynacache.common.backup.entries import PLAIN, Entry, Value
 from dynacache.errors import InvalidOption
 from tests.backup.fakes import CONTENTS, KEY_COUNT, Memory, VirtualClient, contents
 from tests.fuzz.backups import SAMPLES, backup_files, sample_files

@@ -10,9 +10,9 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 import attrs
 import pytest
 
-from dynacache.backup import targets
-from dynacache.backup.archive import Archive
-from dynacache.backup.targets import open_target
+from dynacache.cli.backup import targets
+from dynacache.cli.backup.archive import Archive
+from dynacache.cli.backup.targets import open_target
 
 SHA256 = "x-amz-checksum-sha256"
 MD5 = "content-md5"

@@ -5,15 +5,15 @@ from itertools import product
 
 import pytest
 
-from dynacache.backup.cluster import Cluster
-from dynacache.backup.core.records import entry_of, packed_entry_of
-from dynacache.backup.export import Exporter
+from dynacache.cli.backup.cluster import Cluster
+from dynacache.cli.backup.export import Exporter
+from dynacache.common.backup.records import entry_of, packed_entry_of
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.attachments import attach_sliding_ttl, pack_tags
+from dynacache.common.versioning.hybrid_clock import timestamp_at
+from dynacache.common.versioning.kernel import COMPRESSED, RAW, SLIDING, TAGGED
+from dynacache.common.versioning.records import packed
 from dynacache.types import Level
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.attachments import attach_sliding_ttl, pack_tags
-from dynacache.versioning.hybrid_clock import timestamp_at
-from dynacache.versioning.kernel import COMPRESSED, RAW, SLIDING, TAGGED
-from dynacache.versioning.records import packed
 from tests.backup.fakes import VirtualClient
 
 NOW_MS = 1_700_000_000_000

@@ -5,8 +5,8 @@ import contextlib
 import pytest
 from redis import ResponseError
 
-from dynacache.backup.core.entries import unpack_entry
-from dynacache.backup.redis_source import GONE, Destination, RedisSource
+from dynacache.cli.backup.redis_source import GONE, Destination, RedisSource
+from dynacache.common.backup.entries import unpack_entry
 
 
 class FakeRedis:

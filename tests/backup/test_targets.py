@@ -9,10 +9,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynacache.backup import targets
-from dynacache.backup.targets import Folder, open_target
+from dynacache.cli.backup import targets
+from dynacache.cli.backup.targets import Folder, open_target
+from dynacache.common.security.tls.authority import Authority
 from dynacache.errors import InvalidOption
-from dynacache.security.tls.authority import Authority
 from dynacache.server import syncing
 
 KEYS = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}

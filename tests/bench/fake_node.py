@@ -9,11 +9,11 @@ import socket
 import threading
 from typing import Any
 
-from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
-from dynacache.wire.codec import Message, frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.handshake import Acceptor
-from dynacache.wire.messages import DONE, GET, MISS, PROOF, SET, TOPOLOGY, VALUE
+from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.common.wire.codec import Message, frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.handshake import Acceptor
+from dynacache.common.wire.messages import DONE, GET, MISS, PROOF, SET, TOPOLOGY, VALUE
 
 CLUSTER_ID = bytes(16)
 

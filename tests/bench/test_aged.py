@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from dynacache.bench.aged.traffic import Traffic
+from dynacache.cli.bench.aged.traffic import Traffic
 
 
 def test_every_system_gets_the_same_skewed_requests():

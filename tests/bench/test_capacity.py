@@ -4,10 +4,10 @@ from random import Random
 
 import pytest
 
-from dynacache.bench.capacity.one_node import OneNode, Point
-from dynacache.bench.capacity.run import rate_at, scaled_rate
-from dynacache.bench.load.http import HttpReader
-from dynacache.bench.load.job import Job
+from dynacache.cli.bench.capacity.one_node import OneNode, Point
+from dynacache.cli.bench.capacity.run import rate_at, scaled_rate
+from dynacache.cli.bench.load.http import HttpReader
+from dynacache.cli.bench.load.job import Job
 from dynacache.types import Level
 
 THREE = [Point(1_000, 0.2), Point(2_000, 0.35), Point(4_000, 0.55), Point(8_000, 0.75)]

@@ -8,13 +8,13 @@ import shutil
 import attrs
 import pytest
 
-from dynacache.bench.application import TARGETS
-from dynacache.bench.application_libraries import LIBRARY_ROWS
-from dynacache.bench.capacity import hit_load
-from dynacache.bench.command import BENCHMARKS
-from dynacache.bench.options import BenchOptions
-from dynacache.bench.running import worker
-from dynacache.harness.processes import StartFailed
+from dynacache.cli.bench.application import TARGETS
+from dynacache.cli.bench.application_libraries import LIBRARY_ROWS
+from dynacache.cli.bench.capacity import hit_load
+from dynacache.cli.bench.command import BENCHMARKS
+from dynacache.cli.bench.options import BenchOptions
+from dynacache.cli.bench.running import worker
+from dynacache.cli.harness.processes import StartFailed
 
 SMALL = "--nodes 1 --rounds 1 --seconds 0.1 --keys 100 --connections 2"
 

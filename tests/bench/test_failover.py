@@ -4,11 +4,11 @@ import socket
 
 import pytest
 
-from dynacache.bench.failover import run
-from dynacache.bench.failover.callers import Caller, figures_of
-from dynacache.bench.failover.hosts import PORT_COUNT
-from dynacache.bench.failover.redis_systems import Sentinel
-from dynacache.harness.processes import StartFailed, free_ports
+from dynacache.cli.bench.failover import run
+from dynacache.cli.bench.failover.callers import Caller, figures_of
+from dynacache.cli.bench.failover.hosts import PORT_COUNT
+from dynacache.cli.bench.failover.redis_systems import Sentinel
+from dynacache.cli.harness.processes import StartFailed, free_ports
 
 
 class Correct(dict):

@@ -3,8 +3,8 @@
 import pytest
 
 from docs.measure.features import FEATURES, PLAIN, measure_feature, started
-from dynacache.bench.options import BenchOptions
-from dynacache.extensions.loading import build_name
+from dynacache.cli.bench.options import BenchOptions
+from dynacache.common.extensions.loading import build_name
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 SMALL = BenchOptions(nodes=1, rounds=1, seconds=0.5, keys=100, connections=2, rate=(200,), read_level="one")

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.bench.hit_ratio import POLICIES, Request, exact_lru, measure_hit_ratio, optimum, play_engine
-from dynacache.bench.options import BenchOptions
+from dynacache.cli.bench.hit_ratio import POLICIES, Request, exact_lru, measure_hit_ratio, optimum, play_engine
+from dynacache.cli.bench.options import BenchOptions
 from dynacache.errors import InvalidOption
 
 

@@ -8,13 +8,13 @@ import time
 import attrs
 import pytest
 
-from dynacache.bench.capacity.hit_load import LOAD, figures_of, plan_for
-from dynacache.bench.capacity.hits import measure_system
-from dynacache.bench.load.job import Batch, Job
-from dynacache.bench.load.resp import READ
-from dynacache.bench.load.stopwatch import Planned, Schedule, Stopwatch, Timed, time_requests
-from dynacache.bench.options import BenchOptions
-from dynacache.harness.processes import wait_until
+from dynacache.cli.bench.capacity.hit_load import LOAD, figures_of, plan_for
+from dynacache.cli.bench.capacity.hits import measure_system
+from dynacache.cli.bench.load.job import Batch, Job
+from dynacache.cli.bench.load.resp import READ
+from dynacache.cli.bench.load.stopwatch import Planned, Schedule, Stopwatch, Timed, time_requests
+from dynacache.cli.bench.options import BenchOptions
+from dynacache.cli.harness.processes import wait_until
 
 GET = Planned(0.0, 0, Batch(b"?", 1, 7, READ), is_read=True)
 HIT = b"$1\r\nv\r\n"

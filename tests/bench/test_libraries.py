@@ -6,12 +6,12 @@ from unittest import mock
 
 import pytest
 
-from dynacache.bench import application
-from dynacache.bench.application_calls import Data
-from dynacache.bench.application_libraries import CACHED_LOCKED, DJANGO_GET, DJANGO_MIX, LIBRARY_ROWS
-from dynacache.bench.redis_servers import ask, start_redis
-from dynacache.harness.local_cluster import running_cluster
-from dynacache.harness.processes import ProcessGroup
+from dynacache.cli.bench import application
+from dynacache.cli.bench.application_calls import Data
+from dynacache.cli.bench.application_libraries import CACHED_LOCKED, DJANGO_GET, DJANGO_MIX, LIBRARY_ROWS
+from dynacache.cli.bench.redis_servers import ask, start_redis
+from dynacache.cli.harness.local_cluster import running_cluster
+from dynacache.cli.harness.processes import ProcessGroup
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 

@@ -3,8 +3,8 @@
 import pytest
 
 from docs.measure import redis_protocol
-from dynacache.bench.application_calls import Data
-from dynacache.bench.options import BenchOptions
+from dynacache.cli.bench.application_calls import Data
+from dynacache.cli.bench.options import BenchOptions
 
 
 def test_one_in_ten_writes_from_python_has_a_new_key():

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from dynacache.bench.options import BenchOptions
+from dynacache.cli.bench.options import BenchOptions
 from dynacache.errors import InvalidOption
 
 

@@ -3,10 +3,10 @@
 import attrs
 import pytest
 
-from dynacache.bench.load.generator import run_job
-from dynacache.bench.load.job import Job
-from dynacache.bench.redis_servers import RedisLink, start_redis
-from dynacache.harness.processes import ProcessGroup, StartFailed
+from dynacache.cli.bench.load.generator import run_job
+from dynacache.cli.bench.load.job import Job
+from dynacache.cli.bench.redis_servers import RedisLink, start_redis
+from dynacache.cli.harness.processes import ProcessGroup, StartFailed
 
 
 def test_a_missing_server_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,11 +3,11 @@
 import attrs
 import pytest
 
-from dynacache.bench.capacity.run import nodes_for
-from dynacache.bench.load.job import Outcome
-from dynacache.bench.report import Target, table, with_targets
-from dynacache.bench.rounds import Spread, ratio_of, run_rounds
-from dynacache.bench.throughput import throughput_report
+from dynacache.cli.bench.capacity.run import nodes_for
+from dynacache.cli.bench.load.job import Outcome
+from dynacache.cli.bench.report import Target, table, with_targets
+from dynacache.cli.bench.rounds import Spread, ratio_of, run_rounds
+from dynacache.cli.bench.throughput import throughput_report
 
 
 def outcome(requests, **changes):

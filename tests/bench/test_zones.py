@@ -18,7 +18,7 @@ from docs.measure.zones.run import (
     measure_hits,
     tabulate_calls,
 )
-from dynacache.harness.network_lab import NamespacesRefused
+from dynacache.cli.harness.network_lab import NamespacesRefused
 
 
 @pytest.fixture

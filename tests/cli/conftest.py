@@ -5,8 +5,8 @@ import pytest
 
 from dynacache.cli import command as command_module
 from dynacache.cli import main, progress
+from dynacache.cli.harness.local_cluster import LocalCluster
 from dynacache.cli.output import Result, show
-from dynacache.harness.local_cluster import LocalCluster
 from tests.cli.core_client import CoreClient
 from tests.cli.fakes import FakeClient
 

@@ -13,8 +13,8 @@ from typing import Any
 import attrs
 
 from dynacache.cli.connection import DEFAULT_SERVER
+from dynacache.common.wire.messages import COMMAND, ERROR, REPORT
 from dynacache.errors import TimedOut, UnavailableError, error_from_code
-from dynacache.wire.messages import COMMAND, ERROR, REPORT
 from tests.cli.fakes import FakeClient, key_of
 from tests.fake_cluster import FakeCluster
 

@@ -78,7 +78,7 @@ def test_help_and_unknown_commands_load_neither_client_nor_node():
     program = (
         "import sys; from dynacache.cli import main; main(['--help'])\n"
         "main(['del', 'k']); main(['gte', '--secret', 'x']); main(['-p', '1', 'get', 'k'])\n"
-        "late = {'trio', 'anyio', 'msgpack', 'dynacache.node', 'dynacache.simulator'}\n"
+        "late = {'trio', 'anyio', 'msgpack', 'dynacache.core.node', 'dynacache.simulator'}\n"
         "print('LOADED', sorted(late & set(sys.modules)))"
     )
     environment = dict(os.environ, PYTHONPATH=os.pathsep.join(sys.path))

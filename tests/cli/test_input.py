@@ -13,8 +13,8 @@ import pytest
 from dynacache.cli.app import app
 from dynacache.cli.commands.serve import ServeOptions
 from dynacache.cli.connection import read_secret
+from dynacache.cli.harness.traces import read_sized_trace
 from dynacache.errors import InvalidOption
-from dynacache.harness.traces import read_sized_trace
 from dynacache.server.settings import load_config
 
 

@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dynacache.cli.output import Result, Table, jsonable, print_error, show
+from dynacache.common.formatting import format_bytes, format_duration, format_timestamp
 from dynacache.errors import AddressInUse, NotEnoughReplicas, TimedOut
-from dynacache.formatting import format_bytes, format_duration, format_timestamp
 
 scalars = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False) | st.text() | st.binary()
 values = st.recursive(

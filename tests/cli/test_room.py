@@ -5,8 +5,8 @@ import re
 import pytest
 
 from dynacache.cli import progress
+from dynacache.common.namespaces.names import qualify
 from dynacache.config import Config, StorageSettings
-from dynacache.namespaces.names import qualify
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

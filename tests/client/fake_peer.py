@@ -5,10 +5,10 @@ from typing import Any
 import attrs
 
 from dynacache.client.protocol import ClientProtocol
+from dynacache.common.wire.codec import Message, frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.handshake import Acceptor, Initiator
 from dynacache.types import Role
-from dynacache.wire.codec import Message, frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.handshake import Acceptor, Initiator
 
 
 @attrs.define

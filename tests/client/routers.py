@@ -1,9 +1,9 @@
 """Member tables and routers for tests of the client."""
 
 from dynacache.client.routing.router import Router
-from dynacache.cluster.placement.partitions import key_hash, partition_of
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.common.placement.partitions import key_hash, partition_of
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
 
 CLUSTER = b"0123456789abcdef"
 KEYS = [b"key-%d" % number for number in range(200)]

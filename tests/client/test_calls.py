@@ -13,9 +13,9 @@ from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.results import read_pong
 from dynacache.client.serializers import codec_of
+from dynacache.common.wire.messages import CALL, DONE, VALUE
+from dynacache.common.wire.metadata import META_PREVIOUS
 from dynacache.errors import ProtocolError, TimedOut, UncertainError
-from dynacache.wire.messages import CALL, DONE, VALUE
-from dynacache.wire.metadata import META_PREVIOUS
 
 REQUESTS = Requests(Options(), b"client-1")
 

@@ -4,8 +4,8 @@ import re
 from pathlib import Path
 
 from dynacache.client.settings import parse_settings
+from dynacache.common.wire.credentials import format_token
 from dynacache.errors import InvalidRequest
-from dynacache.wire.credentials import format_token
 
 ROOT = Path(__file__).parents[2]
 URL = re.compile(r"""\b(?:dynacache|memory)://[^\s`'"]*""")

@@ -9,11 +9,9 @@ from dynacache.client.encoding.tags import appendix, tag_bytes, tags_field
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.results import read_fetched
-from dynacache.errors import InvalidRequest
-from dynacache.types import Level, MissReason
-from dynacache.wire.marker_names import FLUSH, PATTERN, TAG
-from dynacache.wire.messages import DELETE, INVALIDATE, MISS, VALUE
-from dynacache.wire.metadata import (
+from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG
+from dynacache.common.wire.messages import DELETE, INVALIDATE, MISS, VALUE
+from dynacache.common.wire.metadata import (
     META_CONTEXT,
     META_CREATED_MS,
     META_EXPIRE_MS,
@@ -21,6 +19,8 @@ from dynacache.wire.metadata import (
     META_TAGS,
     META_UPDATED_MS,
 )
+from dynacache.errors import InvalidRequest
+from dynacache.types import Level, MissReason
 from sim.cluster import SimulatedCluster
 from tests.client.io.shells import SHELLS, run
 

@@ -10,10 +10,10 @@ from dynacache.client.bulk.multi_key import read_many
 from dynacache.client.near import NearCache
 from dynacache.client.sessions import requests_of_session
 from dynacache.client.steps import perform
-from dynacache.coordinator.push import change_log
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.wire.messages import CALL, COMMAND, EVENTS, HAPPENED, MISS
+from dynacache.core.coordinator.push import change_log
 from dynacache.errors import InvalidRequest, WrongType
-from dynacache.wire.messages import CALL, COMMAND, EVENTS, HAPPENED, MISS
 from tests.client.shortcut_client import ShortcutClient
 from tests.fake_cluster import FakeCluster
 

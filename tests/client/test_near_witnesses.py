@@ -9,9 +9,9 @@ from dynacache.client.near import Heartbeat, NearCache, NearStore
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.watching import EventsLost
-from dynacache.wire.change_codes import EVERYTHING, key_code, prefix_code, tag_code
-from dynacache.wire.messages import VALUE
-from dynacache.wire.metadata import META_NEAR_GRANT
+from dynacache.common.wire.change_codes import EVERYTHING, key_code, prefix_code, tag_code
+from dynacache.common.wire.messages import VALUE
+from dynacache.common.wire.metadata import META_NEAR_GRANT
 
 KEY = b"user:7"
 WITNESSES = ["a", "b"]

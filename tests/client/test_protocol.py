@@ -8,10 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.client.protocol import TIMEOUT_LIMIT_MS
-from dynacache.errors import AuthenticationFailed, NotReady, Overloaded, ProtocolError
-from dynacache.redis.native import NUMBERS
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import (
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.messages import (
     CALL,
     ERROR,
     GET,
@@ -24,6 +22,8 @@ from dynacache.wire.messages import (
     TIME,
     TOPOLOGY,
 )
+from dynacache.core.redis.native import NUMBERS
+from dynacache.errors import AuthenticationFailed, NotReady, Overloaded, ProtocolError
 from tests.client.fake_peer import FakePeer
 
 

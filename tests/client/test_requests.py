@@ -7,9 +7,9 @@ import pytest
 
 from dynacache.client.options import Options
 from dynacache.client.requests import DELTA_LIMIT, Requests
+from dynacache.common.wire.messages import COMMAND, DELETE, GET, INCREMENT, PAYLOAD_MSGPACK, PING, REPORT, SET, TOUCH
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
-from dynacache.wire.messages import COMMAND, DELETE, GET, INCREMENT, PAYLOAD_MSGPACK, PING, REPORT, SET, TOUCH
 
 REQUESTS = Requests(Options(), b"client-1")
 METADATA, RECEIPT, SIBLINGS, NO_PAYLOAD, PREVIOUS = 1, 2, 4, 8, 16

@@ -6,10 +6,8 @@ import pytest
 
 from dynacache.client import results
 from dynacache.client.results import Fetched, Receipt, Sibling, Written, error_of
-from dynacache.errors import NotReady, ProtocolError, UncertainError
-from dynacache.types import Level, MissReason
-from dynacache.wire.messages import DONE, ERROR, MISS, NUMBER, PONG, REPORTED, VALUE
-from dynacache.wire.metadata import (
+from dynacache.common.wire.messages import DONE, ERROR, MISS, NUMBER, PONG, REPORTED, VALUE
+from dynacache.common.wire.metadata import (
     META_COLLECTION,
     META_CONTEXT,
     META_CREATED_MS,
@@ -20,6 +18,8 @@ from dynacache.wire.metadata import (
     META_SIZE_BYTES,
     META_UPDATED_MS,
 )
+from dynacache.errors import NotReady, ProtocolError, UncertainError
+from dynacache.types import Level, MissReason
 
 NOW_MS = 1_000_000
 RECEIPT = {

@@ -13,6 +13,7 @@ from dynacache.client.plain import plain_call
 from dynacache.client.requests import Requests
 from dynacache.client.retries import RetryPolicy, attempt_deadline_s, give_up, settle, settle_all
 from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint
+from dynacache.common.wire.messages import DONE, ERROR, MISS, SET
 from dynacache.errors import (
     AuthenticationFailed,
     ClockUnsafe,
@@ -31,7 +32,6 @@ from dynacache.errors import (
     Unconfirmed,
     WrongType,
 )
-from dynacache.wire.messages import DONE, ERROR, MISS, SET
 
 REQUESTS = Requests(Options(), b"client-1")
 POLICY = RetryPolicy()

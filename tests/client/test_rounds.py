@@ -12,9 +12,9 @@ from dynacache.client.rounds import Pace, Schedule
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.serializers import BUILT_IN
 from dynacache.client.watching import Conversations
-from dynacache.redis.tracking.feed import SILENCE_S, NamedChanges
-from dynacache.wire.messages import EVENTS, HAPPENED, SUBSCRIBED
-from dynacache.wire.requests import field_of
+from dynacache.common.wire.messages import EVENTS, HAPPENED, SUBSCRIBED
+from dynacache.common.wire.requests import field_of
+from dynacache.core.redis.tracking.feed import SILENCE_S, NamedChanges
 
 ROUND_TRIP_S = 0.001
 SECONDS = 20

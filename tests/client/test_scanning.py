@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 from dynacache.client.calls import Call
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.scanning import ScanPage, ScanWalk, page_call, selection
+from dynacache.common.wire.cursors import pack_cursor, unpack_cursor
+from dynacache.common.wire.messages import FLAG_ONE_PARTITION, SCANNED
+from dynacache.common.wire.requests import fields_of
 from dynacache.errors import InvalidRequest, NotEnoughReplicas, ProtocolError, UnavailableError
-from dynacache.wire.cursors import pack_cursor, unpack_cursor
-from dynacache.wire.messages import FLAG_ONE_PARTITION, SCANNED
-from dynacache.wire.requests import fields_of
 
 ENDPOINTS = [Endpoint((f"n{number}", 1)) for number in range(3)]
 PARTITIONS = 16

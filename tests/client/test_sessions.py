@@ -16,11 +16,11 @@ from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.results import read_report
 from dynacache.client.sessions import KEYS_LIMIT, TOKEN_LIMIT, SessionMemory, parse_token, requests_of_session
+from dynacache.common.versioning.marks import make_mark, parse_mark
+from dynacache.common.wire.messages import BATCHED, CALL, DONE, MISS, NUMBER, RESULT, VALUE
+from dynacache.common.wire.metadata import META_SESSION_MARK
 from dynacache.errors import InvalidRequest, TimedOut
 from dynacache.types import Level
-from dynacache.versioning.marks import make_mark, parse_mark
-from dynacache.wire.messages import BATCHED, CALL, DONE, MISS, NUMBER, RESULT, VALUE
-from dynacache.wire.metadata import META_SESSION_MARK
 
 REQUESTS = requests_of_session(Requests(Options(read_level="one", write_level="one"), b"client 1"))
 SAFE = set(string.ascii_letters + string.digits + "-_")

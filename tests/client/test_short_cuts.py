@@ -12,10 +12,10 @@ from dynacache.client.encoding.values import encode_key, encode_keys
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.serializers import codec_of
+from dynacache.common.wire.codec import KEPT_BYTES, Encoder, frame_of_messages
+from dynacache.common.wire.messages import GET, MESSAGE_LIMIT_COUNT, MISS, SET, VALUE
+from dynacache.common.wire.requests import OPERATION_ID_AT
 from dynacache.errors import InvalidRequest, Overloaded
-from dynacache.wire.codec import KEPT_BYTES, Encoder, frame_of_messages
-from dynacache.wire.messages import GET, MESSAGE_LIMIT_COUNT, MISS, SET, VALUE
-from dynacache.wire.requests import OPERATION_ID_AT
 from tests.client.fake_peer import FakePeer
 from tests.client.routers import KEYS, router_of
 from tests.messages import set_message

@@ -8,8 +8,7 @@ import pytest
 from dynacache.client.encoding.values import encode_value
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.errors import InvalidRequest, WrongType
-from dynacache.wire.messages import (
+from dynacache.common.wire.messages import (
     FLAG_APPEND,
     FLAG_LENGTH,
     GET,
@@ -20,6 +19,7 @@ from dynacache.wire.messages import (
     SET,
     VALUE,
 )
+from dynacache.errors import InvalidRequest, WrongType
 
 REQUESTS = Requests(Options(), b"client-1")
 

@@ -16,6 +16,7 @@ from dynacache.client.watching import (
     resubscribe_pause_s,
     watch,
 )
+from dynacache.common.wire.messages import DONE, ERROR, EVENTS, HAPPENED, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
 from dynacache.errors import (
     AuthenticationFailed,
     ConnectionLost,
@@ -26,7 +27,6 @@ from dynacache.errors import (
     UnavailableError,
 )
 from dynacache.types import KeyChange
-from dynacache.wire.messages import DONE, ERROR, EVENTS, HAPPENED, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
 
 ALL = watch(b"", b"", None)
 

@@ -5,19 +5,19 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache.bench.load.resp import encode_command
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.handshake import NONCE_BYTES, Initiator
+from dynacache.common.wire.messages import GET, PING, SET, VALUE
 from dynacache.server import data_loop
 from dynacache.server.poller import READABLE, UNREAD
 from dynacache.types import Role
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.handshake import NONCE_BYTES, Initiator
-from dynacache.wire.messages import GET, PING, SET, VALUE
 from tests.builds import compiled
 from tests.gateway.services import serve_all_protocols
 from tests.server import lockstep
 
-ReadLoop = compiled("dynacache.compiled.loop").ReadLoop
+ReadLoop = compiled("dynacache.server.compiled.loop").ReadLoop
 
 
 class Caller:

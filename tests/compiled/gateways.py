@@ -10,23 +10,23 @@ from unittest.mock import patch
 import attrs
 
 from dynacache import Client
-from dynacache.bench.load.resp import encode_command
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.security.grants import Grant, TokenRole
+from dynacache.common.security.tls.authority import Authority
+from dynacache.common.security.tls.contexts import client_context
+from dynacache.common.security.tls.session import TlsSession
+from dynacache.common.wire.credentials import format_token, verifier_of
 from dynacache.config import TlsConfig
-from dynacache.namespaces.names import qualify
-from dynacache.security.grants import Grant, TokenRole
-from dynacache.security.tls.authority import Authority
-from dynacache.security.tls.contexts import client_context
-from dynacache.security.tls.session import TlsSession
 from dynacache.server.data_loop import EVENT_LIMIT
 from dynacache.server.poller import READABLE, UNREAD
 from dynacache.types import Instant
-from dynacache.wire.credentials import format_token, verifier_of
 from tests.builds import compiled
 from tests.gateway.exchanges import request
 from tests.gateway.services import serve_all_protocols
 from tests.server import lockstep
 
-ReadLoop = compiled("dynacache.compiled.loop").ReadLoop
+ReadLoop = compiled("dynacache.server.compiled.loop").ReadLoop
 SECRET = "a secret that is long enough"
 NAMESPACES = {"app": {}, "pair": {"replication_factor": 2}, "careful": {"default_read_level": "quorum"}}
 

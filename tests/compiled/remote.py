@@ -1,6 +1,6 @@
 """A client of a node that does not own its key."""
 
-from dynacache.coordinator.request.forward import Forwarded
+from dynacache.core.coordinator.request.forward import Forwarded
 from tests.compiled.gateways import SECRET, Caller
 
 PROTOCOLS = ["http", "redis"]

@@ -2,22 +2,22 @@
 
 from random import Random
 
-from dynacache.bench.load.resp import encode_command
+from dynacache.cli.bench.load.resp import encode_command
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.namespaces.names import qualify
-from dynacache.node.redis_host import NodeHost
-from dynacache.node.services.direct_reads import MANY_ROOM_BYTES
-from dynacache.redis.client import Client, Shared
-from dynacache.redis.session import Session
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.messages import COMMAND, ERROR, FLAG_METADATA, GET, GET_HITS
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.messages import COMMAND, ERROR, FLAG_METADATA, GET, GET_HITS
+from dynacache.core.node.redis_host import NodeHost
+from dynacache.core.node.services.direct_reads import MANY_ROOM_BYTES
+from dynacache.core.redis.client import Client, Shared
+from dynacache.core.redis.session import Session
 from tests.builds import compiled
 from tests.fake_cluster import CLIENT, FakeCluster, _through_the_wire
 from tests.node.read_cases import draw_read, load, without_id
 
-Read = compiled("dynacache.compiled.read").Read
+Read = compiled("dynacache.server.compiled.read").Read
 
 NAMESPACES = {
     "app": {"eviction": "lru"},

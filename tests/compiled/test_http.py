@@ -8,8 +8,8 @@ from urllib.parse import urlencode
 
 import pytest
 
-from dynacache.runtime.in_flight import Promotion
-from dynacache.security.tls.identity import NodeTls
+from dynacache.common.security.tls.identity import NodeTls
+from dynacache.core.runtime.in_flight import Promotion
 from tests.compiled.gateways import Caller, gateways
 from tests.compiled.http_cases import CLIENTS, draw_get, write_all
 from tests.gateway.exchanges import BYTES, request, responses_in

@@ -6,8 +6,8 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from dynacache.bench.load.resp import encode_command
-from dynacache.security.grants import Grant, TokenRole
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.security.grants import Grant, TokenRole
 from dynacache.server import data_loop
 from dynacache.server.poller import READABLE, UNREAD
 from tests.compiled import callers

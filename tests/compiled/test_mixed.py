@@ -5,9 +5,9 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.messages import DONE, GET, SET, VALUE
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.messages import DONE, GET, SET, VALUE
 from tests.compiled import callers
 from tests.fuzz.compiled_mixed import MixedInput, check
 

@@ -6,10 +6,10 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache.bench.load.resp import encode_command
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.messages import FORWARD, GET
 from dynacache.errors import NotReady
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import FORWARD, GET
 from tests.compiled.gateways import Caller, gateways
 from tests.compiled.http_cases import KEYS, draw_get, write_all
 from tests.compiled.remote import PROTOCOLS, Remote

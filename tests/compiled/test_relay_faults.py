@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from dynacache.parsing import format_address
+from dynacache.common.parsing import format_address
 from tests.compiled.gateways import gateways
 from tests.compiled.remote import PROTOCOLS, Remote
 

@@ -8,16 +8,16 @@ from random import Random
 import pytest
 
 from dynacache import Client
-from dynacache.bench.credentials import temporary_credentials
-from dynacache.bench.load.resp import encode_command
+from dynacache.cli.bench.credentials import temporary_credentials
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.wire.credentials import format_token, token_id, verifier_of
 from dynacache.errors import AuthenticationFailed, PermissionDenied
-from dynacache.wire.credentials import format_token, token_id, verifier_of
 from tests.builds import compiled
 from tests.gateway.resp.link import NIL, OK, Link, error_of, port_of
 from tests.processes.nodes import HOST, free_ports, nodes_in, until
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes, pytest.mark.xdist_group("compiled sockets")]
-compiled("dynacache.compiled.loop")
+compiled("dynacache.server.compiled.loop")
 
 LARGE = bytes(range(256)) * 80
 

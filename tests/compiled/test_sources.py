@@ -2,7 +2,7 @@
 
 import ast
 
-from dynacache.extensions import modules
+from dynacache.common.extensions import modules
 
 
 def test_no_compiled_module_negates_a_chain_of_is_or_in():

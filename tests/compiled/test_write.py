@@ -5,12 +5,12 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache.bench.load.resp import encode_command
-from dynacache.cluster.placement.partitions import key_hash
-from dynacache.security.grants import Grant, TokenRole
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.placement.partitions import key_hash
+from dynacache.common.security.grants import Grant, TokenRole
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.messages import DELETE, DONE, INCREMENT, SET
 from dynacache.server.access import Access
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import DELETE, DONE, INCREMENT, SET
 from sim.world.loop_call import NoDirectWrites
 from tests.compiled import callers
 from tests.compiled.rig import Rig

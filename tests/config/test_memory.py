@@ -3,9 +3,9 @@
 import attrs
 import pytest
 
+from dynacache.common.wire.messages import VALUE_LIMIT_BYTES
 from dynacache.config.memory import MemoryConfig
 from dynacache.errors import InvalidOption
-from dynacache.wire.messages import VALUE_LIMIT_BYTES
 
 
 def test_no_limit_by_default() -> None:

@@ -1,9 +1,9 @@
 """Requests on one key, for tests of interrupted increments."""
 
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.wire.messages import CALL, FLAG_METADATA, GET
+from dynacache.common.wire.metadata import META_CONTEXT
 from dynacache.types import Level
-from dynacache.wire.messages import CALL, FLAG_METADATA, GET
-from dynacache.wire.metadata import META_CONTEXT
 from tests.coordinator.interruptions import KEY
 
 NUMBERS = {operation.name: number for number, operation in OPERATIONS.items()}

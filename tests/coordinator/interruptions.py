@@ -1,15 +1,15 @@
 """Interrupts the extension of a TTL, and reads the key after the network heals."""
 
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.types import Level
-from dynacache.versioning.layout import decode
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.packed import TOMBSTONE
-from dynacache.wire.messages import (
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.versioning.layout import decode
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.packed import TOMBSTONE
+from dynacache.common.wire.messages import (
     CALL,
     DELETE,
     INCREMENT,
 )
+from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -2,15 +2,15 @@
 
 from typing import Any
 
-from dynacache.types import Level
-from dynacache.wire.marker_names import FLUSH, PATTERN, TAG
-from dynacache.wire.messages import (
+from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG
+from dynacache.common.wire.messages import (
     DELETE,
     GET,
     INVALIDATE,
     SET,
     VALUE,
 )
+from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 
 RAW = 1

@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
+from dynacache.common.wire.messages import CALL, DELETE, DONE, ERROR, INVALIDATE, RESULT, SET
+from dynacache.core.runtime.jobs import Task
 from dynacache.errors import error_from_code
-from dynacache.runtime.jobs import Task
 from dynacache.types import Level
-from dynacache.wire.messages import CALL, DELETE, DONE, ERROR, INVALIDATE, RESULT, SET
 from tests.coordinator.transaction.collection_requests import KEY, NUMBERS, call
 from tests.fake_cluster import FakeCluster
 
@@ -30,9 +30,13 @@ ENDED: dict[str, list[list[Any]]] = {
 
 @pytest.fixture(autouse=True)
 def _small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("datatypes.lists.TURN", "datatypes.removals.SCATTERED", "datatypes.removals.LOOKED_AT"):
+    for name in (
+        "common.datatypes.lists.TURN",
+        "common.datatypes.removals.SCATTERED",
+        "common.datatypes.removals.LOOKED_AT",
+    ):
         monkeypatch.setattr(f"dynacache.{name}", 8)
-    monkeypatch.setattr("dynacache.versioning.collections.pages.PAGE_MEMBERS", 4)
+    monkeypatch.setattr("dynacache.common.versioning.collections.pages.PAGE_MEMBERS", 4)
 
 
 def begun(operation: str, size: int = 3, through: int = 0, ttl_ms: int = 0) -> tuple[FakeCluster, str, int]:

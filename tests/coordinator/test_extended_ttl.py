@@ -4,11 +4,11 @@ from itertools import product
 
 import pytest
 
-from dynacache.storage.records import is_tombstone
+from dynacache.common.versioning.records.packed import RAW, SLIDING
+from dynacache.common.wire.messages import CALL, DONE, FLAG_METADATA, GET, INCREMENT, MISS, RESULT, TOUCH, VALUE, WRITE
+from dynacache.common.wire.metadata import META_FILL_TOKEN
+from dynacache.core.storage.records import is_tombstone
 from dynacache.types import Level, MissReason, WriteCondition
-from dynacache.versioning.records.packed import RAW, SLIDING
-from dynacache.wire.messages import CALL, DONE, FLAG_METADATA, GET, INCREMENT, MISS, RESULT, TOUCH, VALUE, WRITE
-from dynacache.wire.metadata import META_FILL_TOKEN
 from tests.coordinator.interruptions import (
     ADD,
     KEY,

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.backup.core.records import entry_of
+from dynacache.common.backup.records import entry_of
+from dynacache.common.wire.messages import DELETE, DONE, INCREMENT, MISS
 from dynacache.types import Level, WriteCondition
-from dynacache.wire.messages import DELETE, DONE, INCREMENT, MISS
 from tests.coordinator.counter_calls import READ, call, version
 from tests.coordinator.interruptions import KEY, after_healing
 from tests.datatypes.chunks import chunks_of

@@ -3,8 +3,8 @@
 import msgpack
 import pytest
 
+from dynacache.common.wire.messages import DELETE, DONE, INCREMENT, MISS, SET
 from dynacache.types import Level, WriteCondition
-from dynacache.wire.messages import DELETE, DONE, INCREMENT, MISS, SET
 from tests.coordinator.counter_calls import READ, call, version
 from tests.coordinator.interruptions import KEY, after_healing, interrupted
 from tests.fake_cluster import FakeCluster

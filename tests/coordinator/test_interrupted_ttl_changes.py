@@ -2,11 +2,11 @@
 
 import pytest
 
-from dynacache.namespaces.settings import NEVER_MS
+from dynacache.common.namespaces.settings import NEVER_MS
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import ERROR, FLAG_APPEND, FLAG_METADATA, GET, MISS, VALUE
+from dynacache.common.wire.metadata import META_EXPIRE_MS
 from dynacache.types import Level
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import ERROR, FLAG_APPEND, FLAG_METADATA, GET, MISS, VALUE
-from dynacache.wire.metadata import META_EXPIRE_MS
 from tests.coordinator.ttl_requests import KEY, KINDS, append, has_old_content, increment, total, touch
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

@@ -2,11 +2,11 @@
 
 import pytest
 
-from dynacache.storage import invalidation
+from dynacache.common.versioning.collections.record import member_count, pages_in
+from dynacache.common.wire.marker_names import TAG
+from dynacache.common.wire.messages import CALL, INVALIDATE, RESULT
+from dynacache.core.storage import invalidation
 from dynacache.types import Level
-from dynacache.versioning.collections.record import member_count, pages_in
-from dynacache.wire.marker_names import TAG
-from dynacache.wire.messages import CALL, INVALIDATE, RESULT
 from tests.coordinator.transaction.collection_requests import KEY, NUMBERS
 from tests.datatypes.large import pages_per_turn
 from tests.fake_cluster import FakeCluster

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.wire.messages import CALL, DELETE, DONE, RESULT
 from dynacache.types import Level
-from dynacache.wire.messages import CALL, DELETE, DONE, RESULT
 from tests.fake_cluster import FakeCluster
 
 NUMBERS = {operation.name: number for number, operation in OPERATIONS.items()}

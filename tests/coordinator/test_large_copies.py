@@ -2,12 +2,12 @@
 
 import pytest
 
-from dynacache.namespaces.names import qualify
-from dynacache.redis.programs import LANGUAGE
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.versioning.collections.record import member_count, pages_in
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import RESULT, TRANSACT
+from dynacache.core.redis.programs import LANGUAGE
 from dynacache.types import Level
-from dynacache.versioning.collections.record import member_count, pages_in
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import RESULT, TRANSACT
 from tests.coordinator.transaction.collection_requests import call
 from tests.datatypes.large import pages_per_turn
 from tests.fake_cluster import FakeCluster

@@ -6,7 +6,7 @@ import pytest
 
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.wire.messages import FLAG_METADATA, VALUE
+from dynacache.common.wire.messages import FLAG_METADATA, VALUE
 from tests.fake_cluster import FakeCluster
 
 

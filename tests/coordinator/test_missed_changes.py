@@ -4,12 +4,12 @@ from typing import Any
 
 import pytest
 
+from dynacache.common.versioning.collections.record import Collection, decode_collection
+from dynacache.common.wire.marker_names import TAG
+from dynacache.common.wire.messages import CALL, DELETE, DONE, FLAG_METADATA, GET, INCREMENT, MISS, NUMBER, SET
+from dynacache.common.wire.metadata import META_CONTEXT
 from dynacache.errors import NotEnoughReplicas, WrongType
 from dynacache.types import Level, WriteCondition
-from dynacache.versioning.collections.record import Collection, decode_collection
-from dynacache.wire.marker_names import TAG
-from dynacache.wire.messages import CALL, DELETE, DONE, FLAG_METADATA, GET, INCREMENT, MISS, NUMBER, SET
-from dynacache.wire.metadata import META_CONTEXT
 from sim.cluster import SimulatedCluster
 from tests.coordinator.transaction.collection_requests import KEY, NUMBERS, call, members
 from tests.fake_cluster import FakeCluster

@@ -2,9 +2,9 @@
 
 import pytest
 
+from dynacache.common.wire.messages import DELETE, DONE, FLAG_METADATA, GET, INCREMENT, MISS, SET
+from dynacache.common.wire.metadata import META_CONTEXT
 from dynacache.types import Level
-from dynacache.wire.messages import DELETE, DONE, FLAG_METADATA, GET, INCREMENT, MISS, SET
-from dynacache.wire.metadata import META_CONTEXT
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.versioning.layout import decode
+from dynacache.common.wire.messages import CALL, DELETE, GET, INCREMENT
 from dynacache.types import Level
-from dynacache.versioning.layout import decode
-from dynacache.wire.messages import CALL, DELETE, GET, INCREMENT
 from tests.fake_cluster import FakeCluster
 
 KEY = b"key"

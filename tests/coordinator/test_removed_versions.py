@@ -2,11 +2,11 @@
 
 import pytest
 
-from dynacache.coordinator.request.parse import parse
-from dynacache.coordinator.transaction.update import Update
+from dynacache.common.wire.messages import DELETE, DONE, FLAG_METADATA, GET, INCREMENT, MISS
+from dynacache.common.wire.metadata import META_CONTEXT
+from dynacache.core.coordinator.request.parse import parse
+from dynacache.core.coordinator.transaction.update import Update
 from dynacache.types import Level, WriteCondition
-from dynacache.wire.messages import DELETE, DONE, FLAG_METADATA, GET, INCREMENT, MISS
-from dynacache.wire.metadata import META_CONTEXT
 from tests.coordinator.removals import RAW, REMOVALS, get, put
 from tests.coordinator.transaction.collection_requests import call
 from tests.fake_cluster import FakeCluster

@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
+from dynacache.common.wire.marker_names import FLUSH, marker_name
+from dynacache.common.wire.messages import DELETE, ERROR, FLAG_METADATA, GET, INCREMENT, SET
+from dynacache.common.wire.metadata import META_CREATED_MS, META_UPDATED_MS
 from dynacache.types import KeyChange, Level
-from dynacache.wire.marker_names import FLUSH, marker_name
-from dynacache.wire.messages import DELETE, ERROR, FLAG_METADATA, GET, INCREMENT, SET
-from dynacache.wire.metadata import META_CREATED_MS, META_UPDATED_MS
 from tests.coordinator.local.fill_requests import RAW, fill, miss
 from tests.coordinator.push.watching import pending_events, watched
 from tests.fake_cluster import FakeCluster

@@ -4,11 +4,11 @@ import pytest
 
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import DELETE, ERROR, GET
 from dynacache.errors import LevelNotAvailable, NotEnoughReplicas, UnavailableError
 from dynacache.types import Level
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import DELETE, ERROR, GET
 from sim.cluster import SimulatedCluster
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

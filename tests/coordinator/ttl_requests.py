@@ -2,9 +2,9 @@
 
 import msgpack
 
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.wire.messages import CALL, FLAG_APPEND, GET, INCREMENT, TOUCH, VALUE
 from dynacache.types import Level
-from dynacache.wire.messages import CALL, FLAG_APPEND, GET, INCREMENT, TOUCH, VALUE
 from tests.messages import set_message
 
 KEY = b"key"

@@ -11,8 +11,8 @@ from typing import Any
 import msgpack
 from hypothesis import strategies as st
 
-from dynacache.datatypes.bit_chunks import CHUNK_BITS
-from dynacache.datatypes.hyperloglog_registers import pack_registers
+from dynacache.common.datatypes.bit_chunks import CHUNK_BITS
+from dynacache.common.datatypes.hyperloglog_registers import pack_registers
 from dynacache.errors import RequestError
 from tests.datatypes.chunks import chunks_of
 from tests.datatypes.replicas import Replica, Trio

@@ -2,7 +2,7 @@
 
 from pyroaring import BitMap
 
-from dynacache.datatypes.bit_chunks import CHUNK_BITS, pack_bits
+from dynacache.common.datatypes.bit_chunks import CHUNK_BITS, pack_bits
 
 
 def chunks_of(offsets):

@@ -2,10 +2,10 @@
 
 import msgpack
 
-from dynacache.datatypes.counter import increment
-from dynacache.datatypes.reading import View, read
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
+from dynacache.common.datatypes.counter import increment
+from dynacache.common.datatypes.reading import View, read
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
 
 NOW = 1_000_000
 

@@ -8,12 +8,12 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.datatypes.collections import Terms, inspect, perform
-from dynacache.datatypes.listings import Listing
-from dynacache.datatypes.members import Call, NotYet, Operate
-from dynacache.datatypes.sorted_views import SortedViews
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.collections import pages
+from dynacache.common.datatypes.collections import Terms, inspect, perform
+from dynacache.common.datatypes.listings import Listing
+from dynacache.common.datatypes.members import Call, NotYet, Operate
+from dynacache.common.datatypes.sorted_views import SortedViews
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.collections import pages
 from tests.datatypes.replicas import BY_NAME, START_MS
 
 

@@ -7,19 +7,19 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache import fast_paths
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.coordinator.transaction.read_policy import read_need
-from dynacache.coordinator.transaction.transaction import Transaction
-from dynacache.datatypes.additions import PUTS, count, put
-from dynacache.datatypes.counter import increment
-from dynacache.datatypes.operations import HASH, OPERATIONS
+from dynacache.common import fast_paths
+from dynacache.common.datatypes.additions import PUTS, count, put
+from dynacache.common.datatypes.counter import increment
+from dynacache.common.datatypes.operations import HASH, OPERATIONS
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.collections.record import held
+from dynacache.common.wire.messages import CALL, INCREMENT
+from dynacache.common.wire.requests import RESULT_AT
+from dynacache.core.coordinator.transaction.read_policy import read_need
+from dynacache.core.coordinator.transaction.transaction import Transaction
 from dynacache.errors import InvalidRequest
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.collections.record import held
-from dynacache.wire.messages import CALL, INCREMENT
-from dynacache.wire.requests import RESULT_AT
 from tests.coordinator.direct.rig import without_direct_writes
 from tests.fake_cluster import FakeCluster
 from tests.versioning.collections.calls import BY_NAME, run

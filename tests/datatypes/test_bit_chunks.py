@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pyroaring import BitMap
 
-from dynacache.datatypes.bit_chunks import (
+from dynacache.common.datatypes.bit_chunks import (
     CHUNK_BITS,
     check_chunk,
     combined,

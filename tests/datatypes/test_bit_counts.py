@@ -3,9 +3,9 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.bit_chunks import CHUNK_BITS, pack_bits, unpack_bits
-from dynacache.datatypes.bit_counts import BLOCK_CHUNKS, BY_NUMBER, BitCounts
-from dynacache.versioning.collections.cells import make_cell
+from dynacache.common.datatypes.bit_chunks import CHUNK_BITS, pack_bits, unpack_bits
+from dynacache.common.datatypes.bit_counts import BLOCK_CHUNKS, BY_NUMBER, BitCounts
+from dynacache.common.versioning.collections.cells import make_cell
 
 numbers = st.integers(0, 40) | st.integers(0, 3 * BLOCK_CHUNKS) | st.just(2**51 - 1)
 counts = st.sampled_from([0, 1, 7, CHUNK_BITS])

@@ -5,7 +5,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.bit_chunks import CHUNK_BITS, positions
+from dynacache.common.datatypes.bit_chunks import CHUNK_BITS, positions
 from tests.datatypes.calls import UPDATES, CallOf, follow, offsets, traces
 from tests.datatypes.chunks import chunks_of
 from tests.datatypes.replicas import Replica, Trio

@@ -1,6 +1,6 @@
 """A change lists exactly the cells that it saw."""
 
-from dynacache.datatypes.members import MemberChange, extended, removed, replaced
+from dynacache.common.datatypes.members import MemberChange, extended, removed, replaced
 from tests.datatypes.replicas import Trio
 
 

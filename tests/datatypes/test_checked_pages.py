@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
-from dynacache.datatypes.collections import Terms, perform
-from dynacache.datatypes.sorted_views import SortedViews
-from dynacache.storage.markers import Markers
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.wire.marker_names import ALL_TAGS, TAG
+from dynacache.common.datatypes.collections import Terms, perform
+from dynacache.common.datatypes.sorted_views import SortedViews
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.wire.marker_names import ALL_TAGS, TAG
+from dynacache.core.storage.markers import Markers
 from tests.datatypes.replicas import BY_NAME, START_MS
 
 _SET = BY_NAME["hash.set"]

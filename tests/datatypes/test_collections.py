@@ -7,16 +7,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.collections import Terms, inspect, perform
-from dynacache.datatypes.members import Call
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.datatypes.reading import read
-from dynacache.datatypes.sorted_views import SortedViews
+from dynacache.common.datatypes.collections import Terms, inspect, perform
+from dynacache.common.datatypes.members import Call
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.reading import read
+from dynacache.common.datatypes.sorted_views import SortedViews
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.collections import pages
+from dynacache.common.versioning.collections.record import Collection, decode_collection, encode_collection
+from dynacache.common.versioning.records import packed
 from dynacache.errors import RequestError, WrongType
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.collections import pages
-from dynacache.versioning.collections.record import Collection, decode_collection, encode_collection
-from dynacache.versioning.records import packed
 from tests.datatypes import calls
 from tests.datatypes.replicas import BY_NAME, START_MS, Replica
 

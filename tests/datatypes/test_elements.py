@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.elements import Elements
-from dynacache.versioning.collections.cells import Cells, make_cell
-from dynacache.versioning.collections.pages import IN_ORDER, NO_PAGES
+from dynacache.common.datatypes.elements import Elements
+from dynacache.common.versioning.collections.cells import Cells, make_cell
+from dynacache.common.versioning.collections.pages import IN_ORDER, NO_PAGES
 from tests.datatypes.large import pages_taken_apart
 
 names = st.binary(min_size=1, max_size=2).map(lambda name: name + b"\x80")

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.hyperloglog_registers import (
+from dynacache.common.datatypes.hyperloglog_registers import (
     BLOCK_REGISTERS,
     ESTIMATE_LIMIT,
     REGISTERS,

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.hyperloglog_registers import merged
+from dynacache.common.datatypes.hyperloglog_registers import merged
 from tests.datatypes.replicas import Replica, Trio
 
 

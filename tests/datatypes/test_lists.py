@@ -7,13 +7,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.lists import TURN
-from dynacache.datatypes.operations import LIST
-from dynacache.datatypes.positions import DEEP, depth
+from dynacache.common.datatypes.lists import TURN
+from dynacache.common.datatypes.operations import LIST
+from dynacache.common.datatypes.positions import DEEP, depth
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.collections.pages import PAGE_MEMBERS
+from dynacache.common.versioning.records import packed
 from dynacache.errors import InvalidRequest
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.collections.pages import PAGE_MEMBERS
-from dynacache.versioning.records import packed
 from tests.datatypes.calls import CallOf, follow, indexes, names, traces
 from tests.datatypes.large import Large, pages_taken_apart
 from tests.datatypes.replicas import BY_NAME, Replica, Trio

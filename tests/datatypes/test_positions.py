@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.arguments import ITEMS_LIMIT
-from dynacache.datatypes.positions import DEPTH_LIMIT, depth, inserted, pushed
+from dynacache.common.datatypes.arguments import ITEMS_LIMIT
+from dynacache.common.datatypes.positions import DEPTH_LIMIT, depth, inserted, pushed
 from dynacache.errors import InvalidRequest
 
 

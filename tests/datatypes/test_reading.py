@@ -7,11 +7,11 @@ import msgpack
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.reading import read
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.kernel import BLIND, EXPIRED, RAW
-from dynacache.versioning.layout import decode
-from dynacache.versioning.records import packed
+from dynacache.common.datatypes.reading import read
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.kernel import BLIND, EXPIRED, RAW
+from dynacache.common.versioning.layout import decode
+from dynacache.common.versioning.records import packed
 from tests.replicas import START_MS, World
 from tests.strategies import worlds
 

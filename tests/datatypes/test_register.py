@@ -5,8 +5,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.register import number_of
-from dynacache.versioning.kernel import RAW
+from dynacache.common.datatypes.register import number_of
+from dynacache.common.versioning.kernel import RAW
 from tests.strategies import numbers
 
 

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from dynacache.datatypes.removals import LOOKED_AT, SCATTERED
-from dynacache.versioning.collections.pages import PAGE_MEMBERS
-from dynacache.versioning.records import packed
+from dynacache.common.datatypes.removals import LOOKED_AT, SCATTERED
+from dynacache.common.versioning.collections.pages import PAGE_MEMBERS
+from dynacache.common.versioning.records import packed
 from tests.datatypes.large import Large, pages_taken_apart
 from tests.datatypes.replicas import BY_NAME
 

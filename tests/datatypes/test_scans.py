@@ -5,11 +5,11 @@ from random import Random
 
 import pytest
 
-from dynacache.datatypes.visible_members import SCAN_BYTES
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.collections.pages import PAGE_BYTES
-from dynacache.versioning.collections.record import pages_in
-from dynacache.versioning.records import packed
+from dynacache.common.datatypes.visible_members import SCAN_BYTES
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.collections.pages import PAGE_BYTES
+from dynacache.common.versioning.collections.record import pages_in
+from dynacache.common.versioning.records import packed
 from tests.datatypes.large import Large, pages_taken_apart
 from tests.redis.members import members
 

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.arguments import ITEMS_LIMIT
-from dynacache.datatypes.codes import SET
-from dynacache.datatypes.visible_members import visible_members
+from dynacache.common.datatypes.arguments import ITEMS_LIMIT
+from dynacache.common.datatypes.codes import SET
+from dynacache.common.datatypes.visible_members import visible_members
+from dynacache.common.versioning.collections.record import pages_in
 from dynacache.errors import InvalidRequest
-from dynacache.versioning.collections.record import pages_in
 from tests.datatypes.calls import CallOf, after, follow, steps_of, traces
 from tests.datatypes.large import Large
 from tests.datatypes.replicas import Replica, Trio

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.sorted_sets import (
+from dynacache.common.datatypes.sorted_sets import (
     ABOVE_MINIMUM,
     BELOW_MAXIMUM,
     COUNT_CHANGED,

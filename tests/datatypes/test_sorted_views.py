@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 from pyroaring import BitMap
 
-from dynacache.datatypes.bit_chunks import pack_bits
-from dynacache.datatypes.bit_counts import BY_NUMBER
-from dynacache.datatypes.members import Index, NotYet, Order, cells_of
-from dynacache.datatypes.sorted_views import PAGES_AT_ONCE, SortedViews
-from dynacache.versioning.collections.cells import Cells, make_cell
-from dynacache.versioning.collections.pages import NO_PAGES, Pages, pages_of
+from dynacache.common.datatypes.bit_chunks import pack_bits
+from dynacache.common.datatypes.bit_counts import BY_NUMBER
+from dynacache.common.datatypes.members import Index, NotYet, Order, cells_of
+from dynacache.common.datatypes.sorted_views import PAGES_AT_ONCE, SortedViews
+from dynacache.common.versioning.collections.cells import Cells, make_cell
+from dynacache.common.versioning.collections.pages import NO_PAGES, Pages, pages_of
 from tests.datatypes.large import pages_taken_apart
 
 BY_PAYLOAD = Order("payload", lambda member, cells: (cells[0].payload, member) if cells[0].payload else None)
@@ -34,7 +34,7 @@ def of(orders: SortedViews, key: bytes, index: Index[Any], pages: Pages, type_co
 @pytest.mark.parametrize("pages_at_once", [1, 3, 48])
 @pytest.mark.parametrize("seed", range(4))
 def test_a_view_follows_the_pages(monkeypatch: pytest.MonkeyPatch, pages_at_once: int, seed: int) -> None:
-    monkeypatch.setattr("dynacache.datatypes.sorted_views.PAGES_AT_ONCE", pages_at_once)
+    monkeypatch.setattr("dynacache.common.datatypes.sorted_views.PAGES_AT_ONCE", pages_at_once)
     random, orders, pages = Random(seed), SortedViews.standalone(), NO_PAGES
     model: dict[bytes, bytes] = {}
     for step in range(1, 60):

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.members import MemberCell
-from dynacache.datatypes.sums import bounded, bounded_total, check_increment, own_increments
+from dynacache.common.datatypes.members import MemberCell
+from dynacache.common.datatypes.sums import bounded, bounded_total, check_increment, own_increments
+from dynacache.common.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM, total
 from dynacache.errors import InvalidRequest
-from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM, total
 from tests.strategies import numbers
 
 

@@ -13,19 +13,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes import counter
-from dynacache.datatypes.collections import Terms, perform
-from dynacache.datatypes.reading import read
-from dynacache.datatypes.sorted_views import SortedViews
-from dynacache.versioning.actors import ActorIssuer, Dot
-from dynacache.versioning.attachments import ANY_TAG, join_tags, packed_tags, tags_of
-from dynacache.versioning.collections.cells import cell_dot, cell_origin, cell_time, listed
-from dynacache.versioning.collections.record import decode_collection
-from dynacache.versioning.invalidation_rules import ALIVE, DEAD, oldest_of
-from dynacache.versioning.kernel import TAGGED, TOMBSTONE, Version
-from dynacache.versioning.layout import decode
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.invalidate import invalidate
+from dynacache.common.datatypes import counter
+from dynacache.common.datatypes.collections import Terms, perform
+from dynacache.common.datatypes.reading import read
+from dynacache.common.datatypes.sorted_views import SortedViews
+from dynacache.common.versioning.actors import ActorIssuer, Dot
+from dynacache.common.versioning.attachments import ANY_TAG, join_tags, packed_tags, tags_of
+from dynacache.common.versioning.collections.cells import cell_dot, cell_origin, cell_time, listed
+from dynacache.common.versioning.collections.record import decode_collection
+from dynacache.common.versioning.invalidation_rules import ALIVE, DEAD, oldest_of
+from dynacache.common.versioning.kernel import TAGGED, TOMBSTONE, Version
+from dynacache.common.versioning.layout import decode
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.invalidate import invalidate
 from tests.datatypes.replicas import BY_NAME, START_MS
 
 Name = tuple[Dot, int]

@@ -5,9 +5,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.text import cut, joined, length_of
+from dynacache.common.datatypes.text import cut, joined, length_of
+from dynacache.common.versioning.kernel import COMPRESSED, RAW
 from dynacache.errors import WrongType
-from dynacache.versioning.kernel import COMPRESSED, RAW
 
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
 PLACES = st.none() | st.integers(-25, 25)

@@ -7,12 +7,12 @@ import json
 from functools import cache
 from pathlib import Path
 
-from dynacache.backup.core.entries import unpack_entry
-from dynacache.backup.core.records import entry_of, record_of
-from dynacache.backup.format import Chunk, DamagedBackup, unpack_chunk, unpack_manifest
+from dynacache.cli.backup.format import Chunk, DamagedBackup, unpack_chunk, unpack_manifest
+from dynacache.common.backup.entries import unpack_entry
+from dynacache.common.backup.records import entry_of, record_of
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
 from dynacache.errors import InvalidRequest
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
 
 SAMPLES = Path(__file__).resolve().parent.parent / "backup" / "samples"
 NOW = 1_700_000_000_000 << 16

@@ -9,8 +9,8 @@ from array import array
 from random import Random
 
 from dynacache.client.encoding.values import encode_value
-from dynacache.node.services.direct_reads import MANY_ROOM_BYTES
-from dynacache.wire.messages import SET
+from dynacache.common.wire.messages import SET
+from dynacache.core.node.services.direct_reads import MANY_ROOM_BYTES
 from tests.compiled.gateways import Caller, gateways
 from tests.compiled.http_cases import KEYS, draw_get, draw_value, write_all
 from tests.compiled.rig import Read

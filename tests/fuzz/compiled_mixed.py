@@ -8,13 +8,13 @@ import time
 from array import array
 from random import Random
 
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.messages import DELETE, GET, INCREMENT, SET, STAMP
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.messages import DELETE, GET, INCREMENT, SET, STAMP
 from tests.builds import compiled
 from tests.fuzz.compiled_reads import mutated
 
-MixedInput = compiled("dynacache.compiled.mixed").MixedInput
+MixedInput = compiled("dynacache.server.compiled.mixed").MixedInput
 
 
 def draw_request(random):

@@ -8,17 +8,17 @@ import time
 from array import array
 from random import Random
 
-from dynacache.bench.load.resp import encode_command
-from dynacache.namespaces.names import qualify
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import DELETE, SET, STAMP, WRITE_MANY
-from dynacache.wire.requests import position
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.messages import DELETE, SET, STAMP, WRITE_MANY
+from dynacache.common.wire.requests import position
 from tests.builds import compiled
 from tests.compiled.rig import NAMES, SPACES, Rig
 from tests.fake_cluster import CLIENT
 from tests.fuzz.compiled_reads import mutated
 
-SetReader = compiled("dynacache.compiled.sets").SetReader
+SetReader = compiled("dynacache.server.compiled.sets").SetReader
 _ID_AT = position(SET, "operation_id")
 
 

@@ -2,8 +2,8 @@
 
 from functools import cache
 
-from dynacache.persistence.layout import MANIFEST, Frame, Kind, segment_number
-from dynacache.persistence.reader import scan
+from dynacache.core.persistence.layout import MANIFEST, Frame, Kind, segment_number
+from dynacache.core.persistence.reader import scan
 from tests.persistence.lone import Lone, disk_of, files_of
 
 

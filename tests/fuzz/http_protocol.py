@@ -2,8 +2,8 @@
 
 import json
 
-from dynacache.gateway.http.api.values import Stored
-from dynacache.gateway.http.parser import Parser
+from dynacache.server.gateway.http.api.values import Stored
+from dynacache.server.gateway.http.parser import Parser
 from tests.gateway.exchanges import BARE_LF, CLOSING, KEEPING
 from tests.gateway.rendering import rendered
 

@@ -10,12 +10,12 @@ from array import array
 from copy import deepcopy
 from random import Random
 
-from dynacache.storage.formats import SLOT_BYTES
-from dynacache.versioning.layout import HEADER_BYTES
+from dynacache.common.versioning.layout import HEADER_BYTES
+from dynacache.core.storage.formats import SLOT_BYTES
 from tests.builds import compiled, interpreted
 
-IN_C = compiled("dynacache.storage.primitives")
-(IN_PYTHON,) = interpreted("dynacache.storage.primitives")
+IN_C = compiled("dynacache.core.storage.primitives")
+(IN_PYTHON,) = interpreted("dynacache.core.storage.primitives")
 REFUSED = "refused"
 
 

@@ -2,10 +2,10 @@
 
 from random import Random
 
-from dynacache.bench.load.resp import encode_command
-from dynacache.redis.dumps import seal, unseal
-from dynacache.redis.parser import ARGUMENT_BYTES, LINE_LIMIT_BYTES, Parser
-from dynacache.redis.table import COMMANDS
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.core.redis.dumps import seal, unseal
+from dynacache.core.redis.parser import ARGUMENT_BYTES, LINE_LIMIT_BYTES, Parser
+from dynacache.core.redis.table import COMMANDS
 from tests.redis.dumped import KINDS, dump_of
 from tests.redis.local import Local
 from tests.redis.random_commands import Commands

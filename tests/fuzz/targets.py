@@ -14,20 +14,20 @@ from typing import Any
 import msgpack
 from pyroaring import BitMap
 
-from dynacache.cluster.bootstrap.core import Bootstrap
-from dynacache.cluster.placement.bootstrap_record import BootstrapRecord, Candidate
-from dynacache.cluster.swim.datagram import DatagramCodec
-from dynacache.cluster.swim.messages import encode_claim, exchange_payload
-from dynacache.cluster.swim.state import Member
+from dynacache.common.events import Connected, DatagramReceived, Effects, Input, Message, Received
+from dynacache.common.placement.bootstrap_record import BootstrapRecord, Candidate
+from dynacache.common.wire import messages as wire
+from dynacache.common.wire.codec import frame_of_messages, pack_message
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.handshake import Acceptor, Initiator
 from dynacache.config import Config, MembershipConfig
+from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.cluster.swim.datagram import DatagramCodec
+from dynacache.core.cluster.swim.messages import encode_claim, exchange_payload
+from dynacache.core.cluster.swim.state import Member
+from dynacache.core.node import Node
 from dynacache.errors import DynacacheError
-from dynacache.events import Connected, DatagramReceived, Effects, Input, Message, Received
-from dynacache.node import Node
 from dynacache.types import Instant, Role
-from dynacache.wire import messages as wire
-from dynacache.wire.codec import frame_of_messages, pack_message
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.handshake import Acceptor, Initiator
 from tests.fuzz.backups import backup_files, backup_seeds
 from tests.fuzz.data_directory import data_directory, data_directory_seeds
 from tests.fuzz.http_protocol import http_parser, http_seeds, http_values

@@ -2,8 +2,8 @@
 
 from unittest.mock import patch
 
-from dynacache.gateway.http.api import rendering
-from dynacache.gateway.http.messages import pieces_of
+from dynacache.server.gateway.http.api import rendering
+from dynacache.server.gateway.http.messages import pieces_of
 
 
 def finished(steps):

@@ -3,8 +3,8 @@
 import attrs
 
 from dynacache.config import HttpConfig, RespConfig
-from dynacache.gateway.http.service import HttpService
-from dynacache.gateway.resp.service import RespService
+from dynacache.server.gateway.http.service import HttpService
+from dynacache.server.gateway.resp.service import RespService
 from dynacache.server.server import serve
 
 

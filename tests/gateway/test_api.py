@@ -15,7 +15,7 @@ from urllib.parse import quote
 import pytest
 
 import dynacache
-from dynacache.gateway.http.api import collections
+from dynacache.server.gateway.http.api import collections
 from tests.gateway.web import Reply, Web
 from tests.processes.nodes import HOST, Process
 

@@ -7,10 +7,10 @@ from unittest.mock import patch
 
 import attrs
 
-from dynacache.bench.load.resp import encode_command
-from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.placement.partitions import partition_of_key
 from dynacache.config import HttpConfig
-from dynacache.gateway.http.service import HttpService
+from dynacache.server.gateway.http.service import HttpService
 from dynacache.server.server import serve
 from tests.gateway.exchanges import request
 from tests.gateway.services import serve_all_protocols, serve_with_redis

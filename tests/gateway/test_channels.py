@@ -8,7 +8,7 @@ from contextlib import closing
 
 import dynacache
 from dynacache.cli import main
-from dynacache.gateway.http.api.channels import _Events
+from dynacache.server.gateway.http.api.channels import _Events
 from tests.gateway.web import Web
 from tests.processes.nodes import HOST, until
 

@@ -9,8 +9,8 @@ import pytest
 from selenium.webdriver import Keys
 
 from dynacache import Client
-from dynacache.bench.load.resp import encode_command
 from dynacache.cli import main
+from dynacache.cli.bench.load.resp import encode_command
 from tests.acceptance.traffic import traffic
 from tests.gateway.browser import Browser, chromium
 from tests.gateway.limits import SMALL_VALUES, meet_limits

@@ -13,10 +13,10 @@ from random import Random
 import pytest
 
 import dynacache
+from dynacache.common.wire.messages import ERROR, GET, MISS
 from dynacache.errors import Overloaded
 from dynacache.server.capacity import raise_open_files_limit
 from dynacache.types import Role
-from dynacache.wire.messages import ERROR, GET, MISS
 from tests.gateway.exchanges import request, responses_in
 from tests.gateway.sockets import alone, connect, head, read_all
 from tests.gateway.web import Web

@@ -8,8 +8,8 @@ import subprocess
 import pytest
 
 import dynacache
-from dynacache.gateway.http.api import collections
-from dynacache.gateway.http.api.arguments import COMMON
+from dynacache.server.gateway.http.api import collections
+from dynacache.server.gateway.http.api.arguments import COMMON
 from tests.processes.nodes import HOST, ROOT
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("gateway")]

@@ -11,10 +11,10 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from dynacache import Client
 from dynacache.cli import main
+from dynacache.common.wire.messages import DONE, PING
+from dynacache.core.observability.alerts import SEVERITIES
 from dynacache.errors import OutOfMemory
-from dynacache.observability.alerts import SEVERITIES
 from dynacache.types import Level
-from dynacache.wire.messages import DONE, PING
 from tests.gateway.web import Web
 from tests.messages import set_message
 from tests.processes.nodes import HOST, ROOT, founding, free_ports, until

@@ -17,7 +17,7 @@ from tests.processes.nodes import HOST, PATIENT_NODE, free_ports, until
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 CLIENTS = 1000
 SECRET = "the-secret-of-these-nodes"
-PATIENT_QUEUE = "from dynacache.admission import shedding; shedding.UNDATED_PATIENCE_MS = 60_000"
+PATIENT_QUEUE = "from dynacache.core.admission import shedding; shedding.UNDATED_PATIENCE_MS = 60_000"
 """If other tests take the cores, a burst outlasts the two seconds after which a node refuses writes as busy."""
 CONFIG = """
 daemon off;

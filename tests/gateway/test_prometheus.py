@@ -13,7 +13,7 @@ import pytest
 
 from dynacache import Client
 from dynacache.cli import main
-from dynacache.harness.processes import ProcessGroup
+from dynacache.cli.harness.processes import ProcessGroup
 from tests.gateway.limits import SMALL_VALUES, meet_limits
 from tests.gateway.resp.link import Link, port_of
 from tests.gateway.web import Web

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from dynacache.config import NetworkConfig
+from dynacache.core.node.admin.neighbors import Neighbors
 from dynacache.errors import NotReady
-from dynacache.gateway.http.health import _readyz
-from dynacache.node.admin.neighbors import Neighbors
+from dynacache.server.gateway.http.health import _readyz
 from sim.cluster import SimulatedCluster
 from tests.fake_cluster import FakeCluster
 

@@ -4,10 +4,10 @@ import contextlib
 import socket
 from unittest.mock import patch
 
-from dynacache.bench.load.resp import encode_command
-from dynacache.datatypes import collections
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.datatypes import collections
+from dynacache.common.versioning.records import packed
 from dynacache.types import Instant
-from dynacache.versioning.records import packed
 from tests.gateway.services import serve_with_redis
 from tests.server import lockstep
 

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from dynacache.client.encoding.values import encode_value
 from dynacache.client.serializers import codec_of
 from dynacache.errors import InvalidRequest
-from dynacache.gateway.http.api import bodies, rendering, values
-from dynacache.gateway.http.api.values import Stored, to_json
-from dynacache.gateway.http.messages import json_bytes
+from dynacache.server.gateway.http.api import bodies, rendering, values
+from dynacache.server.gateway.http.api.values import Stored, to_json
+from dynacache.server.gateway.http.messages import json_bytes
 from tests.gateway.rendering import finished, rendered
 
 TEXT = st.text(max_size=60) | st.sampled_from(["$bytes", "$map"])

@@ -13,10 +13,10 @@ import trio
 from trio.testing import MockClock
 
 import dynacache
+from dynacache.cli.harness.processes import wait_until
 from dynacache.errors import AddressInUse, InvalidOption
-from dynacache.gateway.http import app
-from dynacache.gateway.http.messages import bare_response
-from dynacache.harness.processes import wait_until
+from dynacache.server.gateway.http import app
+from dynacache.server.gateway.http.messages import bare_response
 from dynacache.server.settings import load_config
 from tests.gateway.sockets import HTTP, alone, connect, head, read_all
 from tests.gateway.web import Web

@@ -5,7 +5,7 @@ import json
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.gateway.http.api.skimming import ShortMembers
+from dynacache.server.gateway.http.api.skimming import ShortMembers
 
 texts = st.text('a"\\,{}[]:é\n', max_size=6)
 values = st.recursive(

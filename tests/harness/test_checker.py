@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.harness.checker import Reading, Verdict, acknowledged_keys, check_writes
-from dynacache.harness.journal import Journal, Stamp
+from dynacache.cli.harness.checker import Reading, Verdict, acknowledged_keys, check_writes
+from dynacache.cli.harness.journal import Journal, Stamp
 
 KEYS = [b"k", b"other"]
 REFUSED = -1.0

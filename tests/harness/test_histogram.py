@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.harness.histogram import Histogram
+from dynacache.cli.harness.histogram import Histogram
 
 durations = st.lists(st.floats(2e-6, 150.0), min_size=1, max_size=200)
 

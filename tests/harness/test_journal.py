@@ -5,7 +5,7 @@ import math
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.harness.journal import Journal, Stamp, read_stamp, stamp
+from dynacache.cli.harness.journal import Journal, Stamp, read_stamp, stamp
 
 keys = st.binary(min_size=1, max_size=40).filter(lambda key: b"\n" not in key)
 

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from dynacache.harness.local_cluster import LocalCluster, agreed
-from dynacache.harness.processes import ProcessGroup, StartFailed
+from dynacache.cli.harness.local_cluster import LocalCluster, agreed
+from dynacache.cli.harness.processes import ProcessGroup, StartFailed
 from tests.cli.fakes import FakeClient
 
 

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from dynacache.harness import processes
-from dynacache.harness.processes import (
+from dynacache.cli.harness import processes
+from dynacache.cli.harness.processes import (
     Child,
     ProcessGroup,
     StartFailed,
@@ -146,7 +146,7 @@ def test_taken_ports_are_not_free(kind: socket.SocketKind) -> None:
 def test_sigterm_ends_children_of_a_process_that_is_told_to_stop(tmp_path: Path) -> None:
     program = (
         "import sys, time\n"
-        "from dynacache.harness.processes import ProcessGroup, terminate_as_exit\n"
+        "from dynacache.cli.harness.processes import ProcessGroup, terminate_as_exit\n"
         "with terminate_as_exit(), ProcessGroup() as group:\n"
         "    child = group.start('a', [sys.executable, '-c', 'import time; time.sleep(60)'])\n"
         "    print(child.pid, flush=True)\n"
@@ -168,7 +168,7 @@ def test_sigterm_ends_children_of_a_process_that_is_told_to_stop(tmp_path: Path)
 def test_a_killed_process_leaves_neither_children_nor_their_folder(tmp_path: Path) -> None:
     program = (
         "import sys\n"
-        "from dynacache.harness.processes import ProcessGroup\n"
+        "from dynacache.cli.harness.processes import ProcessGroup\n"
         "with ProcessGroup() as group:\n"
         "    group.start('gone', ['sleep', '600']).kill()\n"
         "    group.start('a', ['sh', '-c', 'exec > \"$0\"; sleep 600 & wait', sys.argv[1]])\n"

@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
+from dynacache.cli.harness.checker import Reading
+from dynacache.cli.harness.journal import Stamp, stamp
+from dynacache.cli.harness.read_back import read_back, read_key
 from dynacache.errors import NotEnoughReplicas
-from dynacache.harness.checker import Reading
-from dynacache.harness.journal import Stamp, stamp
-from dynacache.harness.read_back import read_back, read_key
 from dynacache.types import MissReason
 from tests.cli.fakes import FakeClient
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dynacache.harness.resources import cpu_seconds, cpu_seconds_from_ticks, resident_bytes
+from dynacache.cli.harness.resources import cpu_seconds, cpu_seconds_from_ticks, resident_bytes
 
 linux = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 

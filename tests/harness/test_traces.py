@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from dynacache.harness.traces import MalformedTrace, read_sized_trace, read_trace
+from dynacache.cli.harness.traces import MalformedTrace, read_sized_trace, read_trace
 
 
 @pytest.mark.parametrize("compressed", [False, True])

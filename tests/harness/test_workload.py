@@ -6,10 +6,10 @@ from typing import Any
 import attrs
 import pytest
 
+from dynacache.cli.harness.checker import Reading, check_writes
+from dynacache.cli.harness.journal import read_stamp
+from dynacache.cli.harness.workload import Counts, Shape, Worker, Workload
 from dynacache.errors import NotEnoughReplicas, TimedOut
-from dynacache.harness.checker import Reading, check_writes
-from dynacache.harness.journal import read_stamp
-from dynacache.harness.workload import Counts, Shape, Worker, Workload
 from tests.cli.fakes import FakeClient
 
 KEYS = tuple(b"k%d" % number for number in range(20))

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.harness.zipf import KeySampler
+from dynacache.cli.harness.zipf import KeySampler
 
 
 @given(st.integers(1, 500), st.floats(0, 3), st.integers(0, 2**32), st.integers(0, 50))

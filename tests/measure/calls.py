@@ -3,12 +3,12 @@
 import sys
 from collections import Counter
 
-from dynacache.bench.application_calls import Data, our_calls
+from dynacache.cli.bench.application_calls import Data, our_calls
 from tests.server.lockstep import lockstep, prepare
 
 PARTS = {
     "turns": ("server", "wire", "node", "events", "observability", "entropy"),
-    "coordination": ("coordinator", "runtime", "cluster", "namespaces"),
+    "coordination": ("coordinator", "runtime", "cluster", "placement", "metadata", "namespaces"),
 }
 
 
@@ -23,7 +23,7 @@ def bytecodes(cluster, operation) -> Counter[str]:
         module = frame.f_globals.get("__name__", "")
         if module in (__name__, lockstep.__module__) or frame.f_code.co_name == "poll":
             return None
-        package = module.removeprefix("dynacache.").split(".")[0]
+        package = module.removeprefix("dynacache.").removeprefix("common.").removeprefix("core.").split(".")[0]
         part = next((name for name, each in PARTS.items() if package in each), "data") if on_node else "client"
         frame.f_trace_opcodes = True
 

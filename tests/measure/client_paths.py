@@ -10,12 +10,12 @@ from functools import partial
 from unittest.mock import patch
 
 import dynacache
-from dynacache.bench.load.resp import encode_command
+from dynacache.caching.io import plain_loads
+from dynacache.caching.keys.call_keys import KeyMaker
+from dynacache.caching.loading import batch_hits, load
+from dynacache.cli.bench.load.resp import encode_command
 from dynacache.client.io.link import Link
-from dynacache.client.io.patterns import plain_loads
-from dynacache.client.patterns.keys.call_keys import KeyMaker
-from dynacache.client.patterns.loading import batch_hits, load
-from dynacache.redis.parser import Parser
+from dynacache.core.redis.parser import Parser
 from tests.measure.fast_paths import CALLS, KEYS, ROUNDS, VALUE
 
 

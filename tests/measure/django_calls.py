@@ -17,8 +17,8 @@ from django.http import HttpResponse
 from django.test import RequestFactory
 from django.views.decorators.cache import cache_page
 
-from dynacache.bench.redis_servers import start_redis
-from dynacache.harness.processes import ProcessGroup, free_ports
+from dynacache.cli.bench.redis_servers import start_redis
+from dynacache.cli.harness.processes import ProcessGroup, free_ports
 from tests.processes.nodes import HOST, filled, nodes_in
 
 ROUNDS = 15

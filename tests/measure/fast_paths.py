@@ -14,21 +14,21 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache import fast_paths
-from dynacache.admission.reply_sizes import ReplySizes
-from dynacache.bench.load.resp import encode_command
-from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.coordinator.dispatch.fast_path import FastPath
-from dynacache.coordinator.dispatch.plain_fills import PlainFills
-from dynacache.coordinator.read.local import LocalReader
-from dynacache.coordinator.write import replica
-from dynacache.gateway.http.shortcuts import Shortcuts
-from dynacache.node.services.direct_reads import DirectReads
-from dynacache.redis.inline import InlineCommands
-from dynacache.storage import markers, overwrites
-from dynacache.versioning.hybrid_clock import timestamp_at
-from dynacache.versioning.records import packed
-from dynacache.wire.marker_names import FLUSH
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common import fast_paths
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.versioning.hybrid_clock import timestamp_at
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.marker_names import FLUSH
+from dynacache.core.admission.reply_sizes import ReplySizes
+from dynacache.core.coordinator.dispatch.fast_path import FastPath
+from dynacache.core.coordinator.dispatch.plain_fills import PlainFills
+from dynacache.core.coordinator.read.local import LocalReader
+from dynacache.core.coordinator.write import replica
+from dynacache.core.node.services.direct_reads import DirectReads
+from dynacache.core.redis.inline import InlineCommands
+from dynacache.core.storage import markers, overwrites
+from dynacache.server.gateway.http.shortcuts import Shortcuts
 from sim.world.loop_call import NoDirectWrites
 from tests.gateway.exchanges import request
 from tests.gateway.services import serve_all_protocols

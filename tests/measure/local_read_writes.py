@@ -10,12 +10,12 @@ from functools import partial
 
 from docs.measure.redis_protocol import SET, calibrated
 from docs.measure.tables import markdown, number, quotient
-from dynacache.bench.load.generator import fill
-from dynacache.bench.options import BenchOptions
-from dynacache.bench.rounds import cluster_job, run_checked, run_rounds
-from dynacache.bench.systems import our_cluster
-from dynacache.bench.throughput import load_fields
-from dynacache.harness.processes import terminate_as_exit
+from dynacache.cli.bench.load.generator import fill
+from dynacache.cli.bench.options import BenchOptions
+from dynacache.cli.bench.rounds import cluster_job, run_checked, run_rounds
+from dynacache.cli.bench.systems import our_cluster
+from dynacache.cli.bench.throughput import load_fields
+from dynacache.cli.harness.processes import terminate_as_exit
 
 OWN_ZONE = "network.zone=z{port}"
 DEPTHS = (1, 16)

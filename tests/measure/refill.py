@@ -13,12 +13,12 @@ from unittest.mock import patch
 
 import attrs
 
-from dynacache import fast_paths
-from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.common import fast_paths
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.versioning.records import packed
 from dynacache.config import Config
-from dynacache.repair.transfer.messages import Outcome, Part
-from dynacache.repair.transfer.source import PartialTransfer
-from dynacache.versioning.records import packed
+from dynacache.core.repair.transfer.messages import Outcome, Part
+from dynacache.core.repair.transfer.source import PartialTransfer
 from tests.fake_cluster import FakeCluster
 from tests.measure.fast_paths import ROUNDS, VALUE
 from tests.storage.builders import value

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from dynacache import Client
-from dynacache.harness.network_lab import enter, lab_of
+from dynacache.cli.harness.network_lab import enter, lab_of
 from sim.play import updates
 from sim.play.calling import Caller, read_remains
 from sim.play.command import load

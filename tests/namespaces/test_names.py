@@ -4,8 +4,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from dynacache.errors import InvalidRequest
-from dynacache.namespaces.names import (
+from dynacache.common.namespaces.names import (
     DEFAULT,
     NAME_LIMIT,
     bare,
@@ -20,6 +19,7 @@ from dynacache.namespaces.names import (
     with_factor,
     without_factor,
 )
+from dynacache.errors import InvalidRequest
 
 OVERHEAD_LIMIT_BYTES = NAME_LIMIT + 3
 """The most bytes that qualifying adds to a key, including one for the layout."""

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.common.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
 from dynacache.errors import InvalidRequest
-from dynacache.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
 
 LEVELS = st.sampled_from(["", "one", "quorum", "strict_quorum", "all"])
 SETTINGS = st.builds(

@@ -2,8 +2,8 @@
 
 import zlib
 
-from dynacache.redis.native import NUMBERS
-from dynacache.wire.messages import CALL, DELETE, SET, TOUCH
+from dynacache.common.wire.messages import CALL, DELETE, SET, TOUCH
+from dynacache.core.redis.native import NUMBERS
 from tests.node.read_cases import without_id
 
 ADDITIONS = [

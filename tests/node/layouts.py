@@ -1,8 +1,8 @@
 """Sets the layout of namespace 1 in a fake cluster, and writes and reads some keys there."""
 
-from dynacache.namespaces.names import qualify
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import COMMAND, DONE, GET, MISS, REPORTED, VALUE
 from dynacache.types import Level
-from dynacache.wire.messages import COMMAND, DONE, GET, MISS, REPORTED, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

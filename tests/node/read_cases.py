@@ -1,7 +1,7 @@
 """The reads and node states with which direct reads are compared to general ones."""
 
-from dynacache.versioning.marks import make_mark
-from dynacache.wire.messages import (
+from dynacache.common.versioning.marks import make_mark
+from dynacache.common.wire.messages import (
     FLAG_MAY_MISS,
     FLAG_METADATA,
     GET,

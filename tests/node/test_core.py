@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.events import Blocked, Close, Writable
+from dynacache.common.events import Blocked, Close, Writable
+from dynacache.common.wire.messages import DONE, ERROR, GET, MISS, VALUE
 from dynacache.types import Level
-from dynacache.wire.messages import DONE, ERROR, GET, MISS, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.messages import PEER_MESSAGES, set_message
 

@@ -8,14 +8,9 @@ import pytest
 
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.config import Config
-from dynacache.config.persistence import PersistenceConfig
-from dynacache.coordinator.read.local import LocalReader
-from dynacache.events import HTTP_ROUTING
-from dynacache.namespaces.names import qualify
-from dynacache.node.services.direct_reads import ROOM_BYTES
-from dynacache.redis.pins import Pins
-from dynacache.wire.messages import (
+from dynacache.common.events import HTTP_ROUTING
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import (
     COMMAND,
     DELETE,
     DONE,
@@ -30,7 +25,12 @@ from dynacache.wire.messages import (
     SET,
     VALUE,
 )
-from dynacache.wire.metadata import META_LEASE
+from dynacache.common.wire.metadata import META_LEASE
+from dynacache.config import Config
+from dynacache.config.persistence import PersistenceConfig
+from dynacache.core.coordinator.read.local import LocalReader
+from dynacache.core.node.services.direct_reads import ROOM_BYTES
+from dynacache.core.redis.pins import Pins
 from tests.fake_cluster import CLIENT, FakeCluster, _through_the_wire
 from tests.messages import set_message
 from tests.node.collection_cases import call, draw_call, draw_change
@@ -100,7 +100,7 @@ def test_replies_counters_and_eviction_state_are_those_of_the_general_path(seed)
 
 @pytest.mark.parametrize("packs", [True, False])
 def test_reads_of_collections_are_those_of_the_general_path(monkeypatch, packs):
-    monkeypatch.setattr("dynacache.versioning.collections.record.packs", packs)
+    monkeypatch.setattr("dynacache.common.versioning.collections.record.packs", packs)
     answered = Counter()
     namespaces = {**NAMESPACES, "app": {"default_ttl_ms": 1_000, "sliding": True}}
     direct = history(int(packs), answered, draw_change, draw_call, namespaces)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.storage.tables import Table
-from dynacache.wire.messages import COMMAND, REPORTED
+from dynacache.common.wire.messages import COMMAND, REPORTED
+from dynacache.core.storage.tables import Table
 from tests.builds import in_pure_build
 from tests.fake_cluster import FakeCluster
 from tests.node.services.factors import written

@@ -5,12 +5,12 @@ from typing import Any
 
 import pytest
 
+from dynacache.common.versioning.records.packed import RAW, strip_local
+from dynacache.common.wire.messages import COMMAND, DELETE, DONE, GET, MISS, REPORTED, SET, VALUE, WRITE
+from dynacache.common.wire.peers import BELOW_WATERMARK
 from dynacache.config import Config, StorageSettings
 from dynacache.errors import OutOfMemory, ReplicasFull
 from dynacache.types import Level
-from dynacache.versioning.records.packed import RAW, strip_local
-from dynacache.wire.messages import COMMAND, DELETE, DONE, GET, MISS, REPORTED, SET, VALUE, WRITE
-from dynacache.wire.peers import BELOW_WATERMARK
 from tests.fake_cluster import FakeCluster
 from tests.messages import named, set_message
 from tests.node.outages import drop_hints, isolate

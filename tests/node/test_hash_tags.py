@@ -1,8 +1,8 @@
 """Keys with the same hash tag share a partition in writes, repair, state transfer, scans and invalidations."""
 
-from dynacache.namespaces.names import prefix, qualify
+from dynacache.common.namespaces.names import prefix, qualify
+from dynacache.common.wire.messages import COMMAND, DONE, GET, INVALIDATE, MISS, REPORT, SCAN, SET, VALUE
 from dynacache.types import Level
-from dynacache.wire.messages import COMMAND, DONE, GET, INVALIDATE, MISS, REPORT, SCAN, SET, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

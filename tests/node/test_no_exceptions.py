@@ -5,12 +5,12 @@ from random import Random
 import attrs
 import pytest
 
-from dynacache.cluster.metadata import catalogue
+from dynacache.common.metadata import catalogue
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire import messages as m
+from dynacache.common.wire.marker_names import TAG
 from dynacache.config import Config
 from dynacache.errors import NotReady
-from dynacache.namespaces.names import qualify
-from dynacache.wire import messages as m
-from dynacache.wire.marker_names import TAG
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.node.catalogue.few_markers import LIMIT, RETIRE_S, small
 from tests.node.services.factors import set_factor, written
@@ -90,7 +90,7 @@ def test_misplaced_entries_wait_until_the_namespace_settings_are_known():
 
 
 def test_markers_stay_when_the_catalogue_has_no_room_to_fold_them(monkeypatch):
-    monkeypatch.setattr("dynacache.node.catalogue.marker_retirement.WATERMARKS_LIMIT", 0)
+    monkeypatch.setattr("dynacache.core.node.catalogue.marker_retirement.WATERMARKS_LIMIT", 0)
     cluster = small()
     cluster.ask_many("n1", [[m.INVALIDATE, TAG, b"", b"%d" % number] for number in range(LIMIT + 2)], 1.0)
     monkeypatch.setattr(catalogue, "ENTRIES_LIMIT", 1)

@@ -1,8 +1,8 @@
 """Dispatch of peer messages, and the handling of unknown, malformed and late ones."""
 
-from dynacache.events import Close, Note
+from dynacache.common.events import Close, Note
+from dynacache.common.wire.messages import BIRTH, DELETE, DONE, ERROR, GET, SET, VALUE
 from dynacache.types import Level
-from dynacache.wire.messages import BIRTH, DELETE, DONE, ERROR, GET, SET, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.messages import PEER_MESSAGES, set_message
 

@@ -4,10 +4,22 @@ from typing import Any
 
 import pytest
 
-from dynacache.cluster.placement.table import MemberState
-from dynacache.namespaces.names import prefix, qualify, with_factor
+from dynacache.common.namespaces.names import prefix, qualify, with_factor
+from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.messages import (
+    COMMAND,
+    DELETE,
+    DONE,
+    ERROR,
+    GET,
+    MISS,
+    REPORT,
+    REPORTED,
+    SCAN,
+    SCANNED,
+    VALUE,
+)
 from dynacache.types import Level
-from dynacache.wire.messages import COMMAND, DELETE, DONE, ERROR, GET, MISS, REPORT, REPORTED, SCAN, SCANNED, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

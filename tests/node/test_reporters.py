@@ -2,9 +2,9 @@
 
 import pytest
 
+from dynacache.common.wire.messages import MUTED, SET, SUBSCRIBE
+from dynacache.common.wire.requests import build
 from dynacache.types import KeyChange
-from dynacache.wire.messages import MUTED, SET, SUBSCRIBE
-from dynacache.wire.requests import build
 from tests.coordinator.push.watching import pending_events, watched
 from tests.fake_cluster import FakeCluster
 

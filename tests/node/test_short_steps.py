@@ -13,12 +13,12 @@ import pytest
 import trio
 import trio.testing
 
+from dynacache.common.versioning.layout import HEAD_END, KIND_AT
+from dynacache.common.wire.messages import COMPARE, DONE, ENTRIES, GET
 from dynacache.config import Config, RepairConfig, StorageSettings
+from dynacache.core.storage.merkle.contributions import PLAIN_HEADS
 from dynacache.server.monitor import Monitor
-from dynacache.storage.merkle.contributions import PLAIN_HEADS
 from dynacache.types import Level
-from dynacache.versioning.layout import HEAD_END, KIND_AT
-from dynacache.wire.messages import COMPARE, DONE, ENTRIES, GET
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
 from tests.persistence.lone import Lone, disk_of

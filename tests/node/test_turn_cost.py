@@ -2,8 +2,8 @@
 
 import sys
 
-from dynacache.node import Node
-from dynacache.wire.messages import DONE, SET, WRITE, WRITE_ACK
+from dynacache.common.wire.messages import DONE, SET, WRITE, WRITE_ACK
+from dynacache.core.node import Node
 from tests.builds import in_pure_build
 from tests.fake_cluster import FakeCluster
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.observability.activity import namespace_activity, total_activity
+from dynacache.core.observability.activity import namespace_activity, total_activity
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,8 @@ import attrs
 import pytest
 
 from dynacache.config import AlertConfig
+from dynacache.core.observability.alerts import merge_alerts
 from dynacache.errors import InvalidOption
-from dynacache.observability.alerts import merge_alerts
 from tests.observability.watched import Watched
 
 TROUBLES = [

@@ -3,8 +3,8 @@
 import attrs
 import pytest
 
-from dynacache.observability.busy_keys import KEPT_S, BusyKeys
-from dynacache.observability.cpu_load import RECOVERY_S, WINDOW_S, CpuLoad
+from dynacache.core.observability.busy_keys import KEPT_S, BusyKeys
+from dynacache.core.observability.cpu_load import RECOVERY_S, WINDOW_S, CpuLoad
 
 
 @attrs.define

@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.observability.hot_keys import HALVING_S, HOT_KEYS_LIMIT, SAMPLED_ONE_IN, HotKeys
-from dynacache.wire.messages import CALL, GET, SET
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.wire.messages import CALL, GET, SET
+from dynacache.core.observability.hot_keys import HALVING_S, HOT_KEYS_LIMIT, SAMPLED_ONE_IN, HotKeys
 
 
 def feed(hot: HotKeys, messages: list[list[object]]) -> None:

@@ -5,8 +5,8 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.observability.miss_counts import PREFIXES_LIMIT, MissCounts
-from dynacache.observability.prefixes import PREFIX_LIMIT_BYTES
+from dynacache.core.observability.miss_counts import PREFIXES_LIMIT, MissCounts
+from dynacache.core.observability.prefixes import PREFIX_LIMIT_BYTES
 from dynacache.types import MissReason
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.observability.prefixes import is_function, prefix_of_key
+from dynacache.core.observability.prefixes import is_function, prefix_of_key
 
 
 @pytest.mark.parametrize(

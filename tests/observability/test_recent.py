@@ -1,6 +1,6 @@
 """Recent counts cover about a minute, and keep their sums however many names there are."""
 
-from dynacache.observability.recent import NAMES_LIMIT, OTHERS, Recent
+from dynacache.core.observability.recent import NAMES_LIMIT, OTHERS, Recent
 
 
 def test_a_count_is_kept_for_a_minute():

@@ -5,11 +5,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.namespaces.names import qualify
-from dynacache.observability.latency import BOUNDS_S, bucket_of, merged, quantile_s
-from dynacache.observability.requests import FOLLOWED_LIMIT, SAMPLES_PER_TICK, RequestMeter
-from dynacache.wire.messages import (
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import (
     BATCH,
     CALL,
     DONE,
@@ -26,6 +24,8 @@ from dynacache.wire.messages import (
     TIME,
     VALUE,
 )
+from dynacache.core.observability.latency import BOUNDS_S, bucket_of, merged, quantile_s
+from dynacache.core.observability.requests import FOLLOWED_LIMIT, SAMPLES_PER_TICK, RequestMeter
 
 NUMBERS = {operation.name: number for number, operation in OPERATIONS.items()}
 

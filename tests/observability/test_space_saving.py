@@ -5,7 +5,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.observability.space_saving import Counted, SpaceSaving
+from dynacache.core.observability.space_saving import Counted, SpaceSaving
 
 _STREAMS = st.lists(st.tuples(st.integers(0, 30), st.integers(1, 5)), max_size=300)
 

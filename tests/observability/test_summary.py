@@ -2,10 +2,10 @@
 
 from collections import defaultdict
 
-from dynacache.namespaces.names import qualify
-from dynacache.observability.latency import bucket_of, merged
-from dynacache.observability.readings import Reading, Window
-from dynacache.observability.summary import combine, hottest, summarize
+from dynacache.common.namespaces.names import qualify
+from dynacache.core.observability.latency import bucket_of, merged
+from dynacache.core.observability.readings import Reading, Window
+from dynacache.core.observability.summary import combine, hottest, summarize
 
 
 def summary(latency_s, **counts):

@@ -1,9 +1,9 @@
 """Alerts that are fed with readings."""
 
 from dynacache.config import AlertConfig
-from dynacache.observability.alerts import Alerts
-from dynacache.observability.latency import bucket_of, merged
-from dynacache.observability.readings import History, Reading
+from dynacache.core.observability.alerts import Alerts
+from dynacache.core.observability.latency import bucket_of, merged
+from dynacache.core.observability.readings import History, Reading
 
 GAUGES = {"memory_at_floor": 0, "unevictable_bytes": 5, "storage_limit_bytes": 100, "collections_nearly_full": 0}
 PER_SECOND = {"hits": 90, "misses": 10, "probes": 1, "probes_failed": 0, "out_of_memory": 0}

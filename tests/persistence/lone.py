@@ -4,18 +4,18 @@ from random import Random
 
 import attrs
 
-from dynacache.cluster.bootstrap.core import Bootstrap
+from dynacache.common.events import Connected
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire import messages as wire
 from dynacache.config import Config, PersistenceConfig
-from dynacache.events import Connected
-from dynacache.node import Node
-from dynacache.persistence.core import PersistentNode
-from dynacache.persistence.loading import refusing_malformed
-from dynacache.persistence.reader import scan
-from dynacache.persistence.state import durable_tables, known_cluster
-from dynacache.persistence.writer import LogWriter
+from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.node import Node
+from dynacache.core.persistence.core import PersistentNode
+from dynacache.core.persistence.loading import refusing_malformed
+from dynacache.core.persistence.reader import scan
+from dynacache.core.persistence.state import durable_tables, known_cluster
+from dynacache.core.persistence.writer import LogWriter
 from dynacache.types import Instant, Role
-from dynacache.versioning.records import packed
-from dynacache.wire import messages as wire
 from sim.scenario.draws import Draws
 from sim.world.disks import Disk
 

@@ -1,6 +1,6 @@
 """Writes to one persistent node and restarts it."""
 
-from dynacache.events import Note
+from dynacache.common.events import Note
 from tests.persistence.lone import Lone, disk_of
 
 

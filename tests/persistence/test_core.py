@@ -3,14 +3,14 @@
 import attrs
 import pytest
 
+from dynacache.common.events import Close
+from dynacache.common.wire import messages as wire
 from dynacache.config import Config, StorageSettings
 from dynacache.config.memory import MemoryConfig
+from dynacache.core.persistence.core import HELD_LIMIT, STALL_S, WINDOW_S
+from dynacache.core.persistence.reader import scan
+from dynacache.core.storage.memory.governor import FIRST_SHARE
 from dynacache.errors import DataDirectoryRefused, Unconfirmed
-from dynacache.events import Close
-from dynacache.persistence.core import HELD_LIMIT, STALL_S, WINDOW_S
-from dynacache.persistence.reader import scan
-from dynacache.storage.memory.governor import FIRST_SHARE
-from dynacache.wire import messages as wire
 from tests.persistence.lone import CLIENT, Lone, disk_of
 
 

@@ -2,10 +2,10 @@
 
 import pytest
 
+from dynacache.common.wire import messages as wire
 from dynacache.config import Config, StorageSettings
-from dynacache.persistence.layout import MANIFEST
-from dynacache.persistence.reader import scan
-from dynacache.wire import messages as wire
+from dynacache.core.persistence.layout import MANIFEST
+from dynacache.core.persistence.reader import scan
 from tests.persistence.lone import disk_of, files_of
 from tests.persistence.restarts import dropped, restarted, written
 

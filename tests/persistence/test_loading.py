@@ -5,14 +5,14 @@ from random import Random
 import attrs
 import pytest
 
-from dynacache import fast_paths
+from dynacache.common import fast_paths
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire import messages as wire
 from dynacache.config import Config, StorageSettings
-from dynacache.namespaces.names import qualify
-from dynacache.persistence.core import PersistentNode
-from dynacache.persistence.layout import segment_number
-from dynacache.storage.loading import BulkLoader
-from dynacache.storage.uses import uses_of
-from dynacache.wire import messages as wire
+from dynacache.core.persistence.core import PersistentNode
+from dynacache.core.persistence.layout import segment_number
+from dynacache.core.storage.loading import BulkLoader
+from dynacache.core.storage.uses import uses_of
 from tests.messages import set_message
 from tests.persistence.lone import Lone, disk_of, files_of
 
@@ -74,7 +74,7 @@ def test_the_bulk_loader_gives_the_same_store_as_the_general_path(monkeypatch, l
 
         return BulkLoader(*others, load_singly)
 
-    monkeypatch.setattr("dynacache.persistence.records.BulkLoader", counting_loader)
+    monkeypatch.setattr("dynacache.core.persistence.records.BulkLoader", counting_loader)
     bulk = Lone(disk_of(files), now_s=1_000, config=limited(50_000_000))
     left_by_bulk = sum(singly)
     singly.clear()

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.versioning.collections import record as collection_record
-from dynacache.versioning.collections.packed_pages import is_packed
+from dynacache.common.versioning.collections import record as collection_record
+from dynacache.common.versioning.collections.packed_pages import is_packed
 from sim.world.network import Network
 from tests.persistence.clusters import node, start, stored
 

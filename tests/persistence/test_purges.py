@@ -1,6 +1,6 @@
 """A purge that a restart interrupts."""
 
-from dynacache.storage.purges import Purges
+from dynacache.core.storage.purges import Purges
 from tests.persistence.clusters import node, start
 
 

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from dynacache.core.persistence.layout import MANIFEST, Frame, Kind
 from dynacache.errors import DataDirectoryRefused
-from dynacache.persistence.layout import MANIFEST, Frame, Kind
 from sim.world.disks import PowerCut
 from tests.persistence.lone import Lone, disk_of, files_of
 

@@ -2,11 +2,11 @@
 
 import pytest
 
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import COMMAND
 from dynacache.config import Config, StorageSettings
+from dynacache.core.persistence.records import RecordLoader
 from dynacache.errors import DataDirectoryRefused
-from dynacache.namespaces.names import qualify
-from dynacache.persistence.records import RecordLoader
-from dynacache.wire.messages import COMMAND
 from tests.persistence.lone import Lone, disk_of
 from tests.persistence.restarts import dropped, restarted, written
 from tests.storage.system import System

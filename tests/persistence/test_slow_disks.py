@@ -2,15 +2,15 @@
 
 import pytest
 
-from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.coordinator.write.replica import Replica
+from dynacache.common.events import Effects, Note
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire import messages as wire
+from dynacache.common.wire.peers import UNSYNCED
+from dynacache.core.coordinator.write.replica import Replica
+from dynacache.core.observability.restart_gate import why_incomplete
+from dynacache.core.persistence.core import STALL_S, WINDOW_S
 from dynacache.errors import DynacacheError, InvalidRequest, OutOfMemory, ReplicasFull, Unconfirmed
-from dynacache.events import Effects, Note
-from dynacache.observability.restart_gate import why_incomplete
-from dynacache.persistence.core import STALL_S, WINDOW_S
-from dynacache.versioning.records import packed
-from dynacache.wire import messages as wire
-from dynacache.wire.peers import UNSYNCED
 from sim.cluster import SimulatedCluster
 from tests.persistence.lone import CLIENT, Lone, disk_of
 

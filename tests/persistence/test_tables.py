@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from dynacache.persistence.tables import WAITING_LIMIT, DurableTables
+from dynacache.core.runtime.durable_tables import WAITING_LIMIT, DurableTables
 
 
 def test_without_a_directory_nothing_is_logged_and_nobody_waits():

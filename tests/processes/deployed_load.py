@@ -11,9 +11,9 @@ import sys
 from pathlib import Path
 
 from dynacache import Client, NearCache
-from dynacache.harness.checker import acknowledged_keys, check_writes
-from dynacache.harness.read_back import read_back
-from dynacache.harness.workload import Shape, Workload
+from dynacache.cli.harness.checker import acknowledged_keys, check_writes
+from dynacache.cli.harness.read_back import read_back
+from dynacache.cli.harness.workload import Shape, Workload
 from tests.processes.nodes import until
 
 KEYS = tuple(b"deployed:%04d" % number for number in range(600))

@@ -19,7 +19,7 @@ from django.http import HttpResponse
 from psycopg import sql
 
 from dynacache import testing
-from dynacache.client.patterns.transactions import tracking
+from dynacache.caching.transactions import tracking
 from tests.processes.django_interleavings import Interleaving
 from tests.processes.nodes import HOST
 from tests.processes.postgres import running_postgres
@@ -229,7 +229,9 @@ def test_an_error_of_ours_does_not_reach_django(server, monkeypatch, caplog):
 
 @pytest.mark.parametrize("name", ["__init__", "enter", "note_statement"])
 def test_nothing_is_stored_from_a_transaction_whose_tracking_has_failed(monkeypatch, caplog, name):
-    monkeypatch.setattr(f"dynacache.contrib.django_transactions._Transaction.{name}", lambda *_, **__: 1 / 0)
+    monkeypatch.setattr(
+        f"dynacache.caching.transactions.integrations.django_transactions._Transaction.{name}", lambda *_, **__: 1 / 0
+    )
     with rolled_back():
         execute()
         monkeypatch.undo()

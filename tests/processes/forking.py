@@ -130,8 +130,8 @@ def _fork_for_each_request():
 def _run_template():
     import dynacache.cli.app
     import dynacache.cli.node
-    import dynacache.gateway.http.service
-    import dynacache.gateway.resp.service
+    import dynacache.server.gateway.http.service
+    import dynacache.server.gateway.resp.service
 
     gc.collect()
     os.write(sys.stdout.fileno(), b"ready\n")

@@ -3,7 +3,7 @@
 import socket
 import threading
 
-from dynacache.harness.network_lab import enter
+from dynacache.cli.harness.network_lab import enter
 
 
 def opened_in(namespace: str, address: tuple[str, int], timeout_s: float = 5.0) -> socket.socket:

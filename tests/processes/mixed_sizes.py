@@ -4,11 +4,11 @@ import itertools
 from collections.abc import Iterable, Iterator
 from random import Random
 
-from dynacache.bench.load.generator import Run
-from dynacache.bench.load.job import Batch, Job
+from dynacache.cli.bench.load.generator import Run
+from dynacache.cli.bench.load.job import Batch, Job
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.messages import DELETE, GET, PAYLOAD_RAW, SET
 from dynacache.types import Level
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import DELETE, GET, PAYLOAD_RAW, SET
 
 _KEYS = 22_000
 _DEPTH = 32

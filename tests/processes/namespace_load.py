@@ -14,9 +14,9 @@ import sys
 import threading
 from pathlib import Path
 
+from dynacache.cli.harness.read_back import read_back
+from dynacache.cli.harness.workload import Shape, Worker
 from dynacache.client.io.blocking.client import Client
-from dynacache.harness.read_back import read_back
-from dynacache.harness.workload import Shape, Worker
 
 VALUE_BYTES = 200
 

@@ -11,7 +11,7 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.harness.network_lab import Lab, NamespacesRefused, lab_of
+from dynacache.cli.harness.network_lab import Lab, NamespacesRefused, lab_of
 from tests.processes.lab_sockets import opened_in
 from tests.processes.nodes import ROOT, Caller, until
 

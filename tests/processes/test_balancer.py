@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from dynacache.harness.processes import ProcessGroup
+from dynacache.cli.harness.processes import ProcessGroup
 from tests.processes.nodes import HOST, free_ports, until
 from tests.processes.recipes import FOLDER, guide_text
 

@@ -11,10 +11,10 @@ import pytest
 import yaml
 from cryptography import x509
 
-from dynacache.node.admin.release import RELEASE
-from dynacache.security.grants import TokenRole
+from dynacache.common.security.grants import TokenRole
+from dynacache.common.wire.credentials import is_token, verifier_of
+from dynacache.core.node.admin.release import RELEASE
 from dynacache.server.credential_files import read_token_file
-from dynacache.wire.credentials import is_token, verifier_of
 from tests.processes import kube_api
 from tests.processes.nodes import ROOT
 from tests.processes.recipes import FOLDER, by_kind_and_name, guide_text, manifests

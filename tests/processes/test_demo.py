@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from dynacache.cli import main
-from dynacache.harness import processes
+from dynacache.cli.harness import processes
 from tests.traces import generated_trace
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
-MAIN = "from dynacache import cli; from dynacache.harness import processes; processes.PORTS = {}; exit(cli.main())"
+MAIN = "from dynacache import cli; from dynacache.cli.harness import processes; processes.PORTS = {}; exit(cli.main())"
 PORTS = range(19_000, 19_700)
 """The demo takes consecutive ports, so they must lie below those that other tests draw from."""
 

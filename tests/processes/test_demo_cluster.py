@@ -8,10 +8,10 @@ import urllib.request
 import pytest
 
 import dynacache
-from dynacache.bench.redis_servers import ask
+from dynacache.cli.bench.redis_servers import ask
 from dynacache.cli.demo.node import DemoNode
 from dynacache.cli.demo.state import state_folder
-from dynacache.harness.processes import dynacache_command, wait_until
+from dynacache.cli.harness.processes import dynacache_command, wait_until
 from tests import installed_wheel
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]

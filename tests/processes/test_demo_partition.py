@@ -8,13 +8,13 @@ import urllib.request
 import pytest
 
 import dynacache
-from dynacache.bench.redis_servers import ask
 from dynacache.cli import main
+from dynacache.cli.bench.redis_servers import ask
 from dynacache.cli.connection import Connection, open_client
 from dynacache.cli.demo.cluster import DemoCluster, free_first_port
 from dynacache.cli.demo.state import state_folder
+from dynacache.cli.harness.processes import wait_until
 from dynacache.errors import UnavailableError
-from dynacache.harness.processes import wait_until
 from tests.cli.terminal import in_terminal
 from tests.pages import ROOT, read
 

@@ -14,7 +14,7 @@ import time
 
 import pytest
 
-from dynacache.harness.network_lab import NamespacesRefused, lab_of
+from dynacache.cli.harness.network_lab import NamespacesRefused, lab_of
 from tests.processes.deployment import MACHINES, NODES, SERVICE, Deployment
 from tests.processes.nodes import until
 

@@ -179,7 +179,7 @@ def test_other_sums_are_atomic_and_keep_the_timeout(cache):
 
 
 def test_get_or_set_returns_a_value_that_cannot_be_stored(cache, caplog, monkeypatch):
-    monkeypatch.setattr("dynacache.contrib.django_loads._logged_types", set())
+    monkeypatch.setattr("dynacache.caching.django.loads._logged_types", set())
     for value in (*UNPICKLABLE, bytes(VALUE_LIMIT_BYTES + 1), Unloadable()):
         assert cache.get_or_set("k", lambda value=value: value) is value
         assert "k" not in cache

@@ -13,7 +13,7 @@ from functools import partial
 import attrs
 import pytest
 
-from dynacache.wire.messages import DONE, GET, SET, VALUE
+from dynacache.common.wire.messages import DONE, GET, SET, VALUE
 from tests.processes.nodes import Nodes, Process, free_ports, until
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]

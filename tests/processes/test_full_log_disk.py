@@ -8,7 +8,7 @@ import sys
 import pytest
 
 import dynacache
-from dynacache.harness.processes import child_environment
+from dynacache.cli.harness.processes import child_environment
 from tests.processes.nodes import HOST, free_ports, until
 
 pytestmark = [

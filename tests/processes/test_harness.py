@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.harness.local_cluster import running_cluster
-from dynacache.harness.processes import wait_until
+from dynacache.cli.harness.local_cluster import running_cluster
+from dynacache.cli.harness.processes import wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 

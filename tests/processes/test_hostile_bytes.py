@@ -7,11 +7,11 @@ from contextlib import ExitStack
 
 import pytest
 
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.messages import DONE, ERROR, GET, SET, VALUE
 from dynacache.errors import FrameTooLarge
 from dynacache.types import Role
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.messages import DONE, ERROR, GET, SET, VALUE
 from tests.messages import PEER_MESSAGES
 from tests.processes.nodes import HOST, Caller, Process, free_ports, nodes_in, until
 

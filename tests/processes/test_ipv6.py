@@ -8,7 +8,7 @@ import time
 import pytest
 
 from dynacache.cli import main
-from dynacache.harness.processes import ProcessGroup, free_ports
+from dynacache.cli.harness.processes import ProcessGroup, free_ports
 from tests.processes.nodes import until
 
 pytestmark = pytest.mark.processes

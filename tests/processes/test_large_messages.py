@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from dynacache import Client
-from dynacache.wire.messages import EVENTS, LISTEN, SUBSCRIBED
+from dynacache.common.wire.messages import EVENTS, LISTEN, SUBSCRIBED
 from tests.gateway.resp.link import Link, error_of, port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, free_ports, peak_bytes, until
 

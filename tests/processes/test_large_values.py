@@ -5,8 +5,8 @@ import sys
 import pytest
 
 from dynacache import Client
+from dynacache.cli.harness.local_cluster import running_cluster
 from dynacache.errors import InvalidRequest
-from dynacache.harness.local_cluster import running_cluster
 from tests.processes.nodes import peak_bytes
 
 pytestmark = [pytest.mark.processes, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]

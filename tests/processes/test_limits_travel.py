@@ -7,7 +7,7 @@ import redis
 
 import dynacache
 from dynacache.cli.app import run
-from dynacache.observability.restart_gate import why_incomplete
+from dynacache.core.observability.restart_gate import why_incomplete
 from tests.processes.nodes import HOST, PATIENT_NODE, founding, free_ports, until
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]

@@ -7,9 +7,9 @@ from random import Random
 
 import pytest
 
-from dynacache.bench.running import sampling
-from dynacache.harness.local_cluster import running_cluster
-from dynacache.harness.resources import resident_bytes
+from dynacache.cli.bench.running import sampling
+from dynacache.cli.harness.local_cluster import running_cluster
+from dynacache.cli.harness.resources import resident_bytes
 from tests.processes.mixed_sizes import churn, fill
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]

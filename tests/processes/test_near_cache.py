@@ -11,7 +11,7 @@ import pytest
 
 import dynacache
 from dynacache import NearCache
-from dynacache.cluster.placement.partitions import key_hash
+from dynacache.common.placement.partitions import key_hash
 from tests.processes.nodes import HOST, free_ports, until
 from tests.processes.urls import url_of
 

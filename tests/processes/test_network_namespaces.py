@@ -17,10 +17,10 @@ from typing import Any
 
 import pytest
 
-from dynacache.harness.checker import Verdict, acknowledged_keys, check_writes
-from dynacache.harness.journal import Journal
-from dynacache.harness.network_lab import Lab
-from dynacache.harness.workload import Counts
+from dynacache.cli.harness.checker import Verdict, acknowledged_keys, check_writes
+from dynacache.cli.harness.journal import Journal
+from dynacache.cli.harness.network_lab import Lab
+from dynacache.cli.harness.workload import Counts
 from tests.processes.namespace_load import key_of
 from tests.processes.nodes import until
 from tests.processes.partitioned import KEYS, NODES, USERS, WEST, Cluster, lab

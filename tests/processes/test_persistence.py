@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from dynacache import Client
+from dynacache.core.persistence.layout import FORMAT
 from dynacache.errors import Unconfirmed
-from dynacache.persistence.layout import FORMAT
 from tests.processes.nodes import HOST, ROOT, Nodes, Process, filled, founding, free_ports, nodes_in, until
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]

@@ -18,7 +18,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import dynacache
 from dynacache import testing
-from dynacache.client.io.savepoints import protection
+from dynacache.caching.transactions.savepoints import protection
 from dynacache.contrib.savepoints import savepoint_hook
 from tests.client.patterns.transactions.application import elsewhere, tracked
 from tests.processes.postgres import running_postgres

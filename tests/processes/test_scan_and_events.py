@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 import dynacache
-from dynacache.coordinator.push.key_events import SUBSCRIPTIONS_LIMIT
+from dynacache.core.coordinator.push.key_events import SUBSCRIPTIONS_LIMIT
 from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.types import KeyChange
 from tests.processes.nodes import HOST, Nodes, filled, free_ports

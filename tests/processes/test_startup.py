@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import pytest
 
 import dynacache
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.handshake import Acceptor, refusal_of
 from dynacache.errors import VersionMismatch
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.handshake import Acceptor, refusal_of
 from tests.processes.nodes import HOST, Nodes, Process, founding, free_ports, until
 
 pytestmark = pytest.mark.processes

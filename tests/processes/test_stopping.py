@@ -8,9 +8,9 @@ import sys
 
 import pytest
 
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.messages import DONE, ERROR, GET, VALUE
 from dynacache.errors import NotReady
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import DONE, ERROR, GET, VALUE
 from tests.messages import set_message
 from tests.processes.nodes import HOST, Nodes, free_ports, until
 

@@ -19,11 +19,11 @@ import pytest
 
 import dynacache
 from dynacache import Change, RowRefused, WriteBehind
-from dynacache.client.patterns.backing import backed_cache, write_behind
+from dynacache.caching.backing import backed_cache, write_behind
+from dynacache.common.wire.messages import DELETE, FLAG_MAY_MISS, GET
 from dynacache.contrib.postgres import PostgresStore
 from dynacache.contrib.sqlite import SQLiteStore
 from dynacache.errors import ReplicasFull
-from dynacache.wire.messages import DELETE, FLAG_MAY_MISS, GET
 from tests.processes.nodes import HOST, ROOT, free_ports, until
 from tests.processes.postgres import running_postgres
 from tests.processes.urls import url_of

@@ -15,8 +15,8 @@ import pytest
 
 import dynacache
 from dynacache import Client
-from dynacache.bench.redis_servers import ask
-from dynacache.harness.processes import dynacache_command
+from dynacache.cli.bench.redis_servers import ask
+from dynacache.cli.harness.processes import dynacache_command
 from tests.processes.nodes import HOST, ROOT, Process, founding, free_ports, until
 from tests.processes.slow_reads import SLOW_READS
 

@@ -15,9 +15,9 @@ from urllib.parse import urlparse
 import pytest
 
 import dynacache
-from dynacache.client.io.patterns.runtime import RealRuntime
-from dynacache.client.patterns.loading import load
-from dynacache.client.patterns.transactions import enclosing, held, repeats
+from dynacache.caching.io.runtime import RealRuntime
+from dynacache.caching.loading import load
+from dynacache.caching.transactions import enclosing, held, repeats
 
 PATIENT = {"timeout": 60, "lease": 60}
 TIME_OUT = ["SELECT set_config('statement_timeout', '20', true)", "SELECT pg_sleep(60)"]

@@ -7,13 +7,13 @@ from typing import Any
 
 import attrs
 
+from dynacache.cli.harness.checker import acknowledged_keys, check_writes
+from dynacache.cli.harness.journal import Journal, stamp
+from dynacache.cli.harness.local_cluster import LocalCluster, running_cluster
+from dynacache.cli.harness.processes import StartFailed, wait_until
+from dynacache.cli.harness.read_back import read_back
+from dynacache.cli.harness.workload import Shape, Workload
 from dynacache.client.io.blocking.client import Client
-from dynacache.harness.checker import acknowledged_keys, check_writes
-from dynacache.harness.journal import Journal, stamp
-from dynacache.harness.local_cluster import LocalCluster, running_cluster
-from dynacache.harness.processes import StartFailed, wait_until
-from dynacache.harness.read_back import read_back
-from dynacache.harness.workload import Shape, Workload
 
 _SHAPE = Shape(tuple(b"trial:%08d" % number for number in range(8_000)), (), 0.0, 0.5, 512, rate=200, workers=4, seed=1)
 _FILL_BATCH = 250

@@ -8,7 +8,7 @@ import re
 
 import attrs
 
-from dynacache.redis.table import COMMANDS
+from dynacache.core.redis.table import COMMANDS
 
 _KEYS = {
     "string": ["s1", "s2", "{t}s", "\0s"],

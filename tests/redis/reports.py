@@ -1,7 +1,7 @@
 """Reads what a `Local` node reports about limits."""
 
-from dynacache.events import Note
-from dynacache.wire.messages import REPORT
+from dynacache.common.events import Note
+from dynacache.common.wire.messages import REPORT
 
 
 def report(local, *grant):

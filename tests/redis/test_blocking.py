@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.redis.blocking import STALL_TIMEOUT_MS
+from dynacache.core.redis.blocking import STALL_TIMEOUT_MS
 from tests.redis.local import Local
 
 

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from dynacache.redis.channel_updates import ChannelUpdates
+from dynacache.core.redis.channel_updates import ChannelUpdates
 
 
 def test_a_node_that_has_the_list_gets_only_changes():

@@ -6,13 +6,13 @@ from random import Random
 
 import pytest
 
-from dynacache.bench.load.resp import encode_command
-from dynacache.cluster.placement.partitions import slot_of
-from dynacache.cluster.placement.table import MemberState
-from dynacache.node.redis_host import NodeHost
-from dynacache.redis.client import Client, Shared
-from dynacache.redis.session import Session
-from dynacache.wire.messages import COMMAND, GET, REPORTED, VALUE
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.placement.partitions import slot_of
+from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.messages import COMMAND, GET, REPORTED, VALUE
+from dynacache.core.node.redis_host import NodeHost
+from dynacache.core.redis.client import Client, Shared
+from dynacache.core.redis.session import Session
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.gateway.resp.link import NIL, OK, Link, error_of, words_of
 from tests.messages import set_message

@@ -2,12 +2,12 @@
 
 import pytest
 
-from dynacache.cluster.placement.partitions import SLOT_COUNT, slot_of
+from dynacache.common.placement.partitions import SLOT_COUNT, slot_of
+from dynacache.common.wire.messages import ERROR
+from dynacache.common.wire.requests import RID_AT
+from dynacache.core.redis.cluster_session import HOLD_S, INTERVAL_S, LETTUCE_BACKOFF_MS, ClusterSession, RedirectLimit
+from dynacache.core.redis.slot_map import Primary, assign_slots
 from dynacache.errors import NotEnoughReplicas, Overloaded
-from dynacache.redis.cluster_session import HOLD_S, INTERVAL_S, LETTUCE_BACKOFF_MS, ClusterSession, RedirectLimit
-from dynacache.redis.slot_map import Primary, assign_slots
-from dynacache.wire.messages import ERROR
-from dynacache.wire.requests import RID_AT
 from tests.redis.local import Local
 
 ADDRESSES = {"a": ("10.0.0.1", 7001), "b": ("10.0.0.2", 7002)}

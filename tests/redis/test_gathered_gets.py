@@ -2,10 +2,10 @@
 
 import pytest
 
-from dynacache.redis.gathered_gets import SKIPPED_COUNT
-from dynacache.redis.replies import encode
+from dynacache.common.wire.messages import FORWARD, GET, GET_HITS, HIT_LIMIT_BYTES, PAYLOAD_RAW, SET
+from dynacache.core.redis.gathered_gets import SKIPPED_COUNT
+from dynacache.core.redis.replies import encode
 from dynacache.types import Level
-from dynacache.wire.messages import FORWARD, GET, GET_HITS, HIT_LIMIT_BYTES, PAYLOAD_RAW, SET
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.redis.local import Local
 

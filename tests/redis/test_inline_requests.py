@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.wire.requests import RID_AT, field_of
+from dynacache.common.wire.requests import RID_AT, field_of
 from tests.messages import set_message
 from tests.redis.local import Local
 

@@ -3,7 +3,7 @@
 from random import Random
 from unittest.mock import patch
 
-from dynacache.redis.inline import InlineCommands
+from dynacache.core.redis.inline import InlineCommands
 from tests.redis.local import Local
 
 COMMANDS = (

@@ -4,11 +4,11 @@ from random import Random
 
 import pytest
 
+from dynacache.common.wire.messages import DELETE, ERROR
+from dynacache.core.redis.key_steps import by_key
+from dynacache.core.redis.table import lookup
+from dynacache.core.runtime.jobs import run_at_once
 from dynacache.errors import NotEnoughReplicas
-from dynacache.redis.key_steps import by_key
-from dynacache.redis.table import lookup
-from dynacache.runtime.jobs import run_at_once
-from dynacache.wire.messages import DELETE, ERROR
 from tests.gateway.resp.link import words_of
 from tests.redis.local import Local
 

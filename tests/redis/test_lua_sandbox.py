@@ -4,11 +4,11 @@ import itertools
 
 import pytest
 
-from dynacache.redis.lua import budget, scripts
-from dynacache.redis.lua.budget import Budget, LimitExceeded
-from dynacache.redis.lua.interpreter import Interpreter
-from dynacache.redis.lua.sources import SCRIPT_LIMIT_BYTES, Source
-from dynacache.redis.replies import CommandError
+from dynacache.core.redis.lua import budget, scripts
+from dynacache.core.redis.lua.budget import Budget, LimitExceeded
+from dynacache.core.redis.lua.interpreter import Interpreter
+from dynacache.core.redis.lua.sources import SCRIPT_LIMIT_BYTES, Source
+from dynacache.core.redis.replies import CommandError
 
 
 @pytest.fixture

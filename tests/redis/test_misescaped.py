@@ -1,7 +1,7 @@
 """``DEL`` removes the wrongly escaped keys that its listener has listed."""
 
-from dynacache.redis import misescaped
-from dynacache.wire.messages import PAYLOAD_RAW, SET
+from dynacache.common.wire.messages import PAYLOAD_RAW, SET
+from dynacache.core.redis import misescaped
 from tests.redis.local import Local
 
 

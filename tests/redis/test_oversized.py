@@ -2,15 +2,15 @@
 
 import pytest
 
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.security.grants import Grant, TokenRole
+from dynacache.common.security.rules import authorize
+from dynacache.common.wire.codec import SKIPPED
+from dynacache.common.wire.limits import KEY_REMEDY, Limit
+from dynacache.common.wire.messages import ERROR, GET, PAYLOAD_RAW, PUBLISH, SET
+from dynacache.core.observability.limits import limit_notes, merge_limits
+from dynacache.core.redis.table import COMMANDS
 from dynacache.errors import PermissionDenied
-from dynacache.namespaces.names import qualify
-from dynacache.observability.limits import limit_notes, merge_limits
-from dynacache.redis.table import COMMANDS
-from dynacache.security.grants import Grant, TokenRole
-from dynacache.security.rules import authorize
-from dynacache.wire.codec import SKIPPED
-from dynacache.wire.limits import KEY_REMEDY, Limit
-from dynacache.wire.messages import ERROR, GET, PAYLOAD_RAW, PUBLISH, SET
 from tests.redis.local import Local
 from tests.redis.reports import logged, report, reported
 

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.bench.load.resp import encode_command
-from dynacache.redis.parser import LINE_LIMIT_BYTES, Parser, Portion
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.core.redis.parser import LINE_LIMIT_BYTES, Parser, Portion
 
 LIMIT_BYTES = 1024 * 1024
 WORDS = st.lists(st.sampled_from([b"\r\n", b"$1", b"*1", b"a", b"\n"]), max_size=3).map(b"".join)

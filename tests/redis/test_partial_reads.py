@@ -4,7 +4,7 @@ from io import BytesIO
 
 import pytest
 
-from dynacache.features import NEWEST_VERSION, OLDEST_VERSION
+from dynacache.common.features import NEWEST_VERSION, OLDEST_VERSION
 from tests.datatypes.large import pages_taken_apart
 from tests.gateway.resp.link import Link
 from tests.redis.local import Local

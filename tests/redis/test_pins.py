@@ -1,7 +1,7 @@
 """Pins last their full time, and spare other keys."""
 
-from dynacache.namespaces.names import COLOCATED, SLOTTED
-from dynacache.redis.pins import PIN_S, Pins
+from dynacache.common.namespaces.names import COLOCATED, SLOTTED
+from dynacache.core.redis.pins import PIN_S, Pins
 
 
 def test_many_pins_rarely_divert_another_key():

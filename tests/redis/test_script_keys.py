@@ -2,15 +2,15 @@
 
 import pytest
 
-from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.coordinator.transaction import key_listing
-from dynacache.namespaces.names import COLOCATED, prefix, qualify
-from dynacache.redis.pins import Pins
-from dynacache.redis.programs import LANGUAGE
-from dynacache.runtime.cluster_view import ClusterView
-from dynacache.storage import sorted_keys
+from dynacache.common.namespaces.names import COLOCATED, prefix, qualify
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.wire.messages import COMMAND, DONE, ERROR, INCREMENT, RESULT, TRANSACT
+from dynacache.core.coordinator.transaction import key_listing
+from dynacache.core.redis.pins import Pins
+from dynacache.core.redis.programs import LANGUAGE
+from dynacache.core.runtime.cluster_view import ClusterView
+from dynacache.core.storage import sorted_keys
 from dynacache.types import Level
-from dynacache.wire.messages import COMMAND, DONE, ERROR, INCREMENT, RESULT, TRANSACT
 from tests.coordinator.transaction.pending import answer, is_free, send
 from tests.coordinator.transaction.programs import put
 from tests.fake_cluster import CLIENT, FakeCluster

@@ -5,13 +5,9 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache import fast_paths
-from dynacache.errors import ConnectionLost, NotEnoughReplicas, OutOfMemory
-from dynacache.namespaces.names import COLOCATED, namespace_of, qualify
-from dynacache.redis import native
-from dynacache.redis.pins import PIN_S, Pins
-from dynacache.redis.session import OUTPUT_LIMIT_BYTES, SMALL_WINDOW, WINDOW
-from dynacache.wire.messages import (
+from dynacache.common import fast_paths
+from dynacache.common.namespaces.names import COLOCATED, namespace_of, qualify
+from dynacache.common.wire.messages import (
     CALL,
     DELETE,
     DONE,
@@ -23,6 +19,10 @@ from dynacache.wire.messages import (
     SET,
     VALUE,
 )
+from dynacache.core.redis import native
+from dynacache.core.redis.pins import PIN_S, Pins
+from dynacache.core.redis.session import OUTPUT_LIMIT_BYTES, SMALL_WINDOW, WINDOW
+from dynacache.errors import ConnectionLost, NotEnoughReplicas, OutOfMemory
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.redis.local import LIMIT_BYTES, Local
 

@@ -6,10 +6,10 @@ from itertools import product
 import msgpack
 import pytest
 
-from dynacache.features import NEWEST_VERSION, OLDEST_VERSION
-from dynacache.redis.session import Session
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import SET
+from dynacache.common.features import NEWEST_VERSION, OLDEST_VERSION
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.messages import SET
+from dynacache.core.redis.session import Session
 from tests.gateway.resp.link import Link, error_of
 from tests.redis.local import Local
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynacache.common.wire.messages import COMMAND
 from dynacache.config import Config, StorageSettings
-from dynacache.wire.messages import COMMAND
 from tests.redis.local import Local
 
 STORE_BYTES = 4 << 20

@@ -10,7 +10,7 @@ from tests.redis.local import Local
 @pytest.fixture
 def local(monkeypatch):
     monkeypatch.setitem(sys.modules, "lupa.lua51", None)
-    monkeypatch.delitem(sys.modules, "dynacache.redis.lua.interpreter", raising=False)
+    monkeypatch.delitem(sys.modules, "dynacache.core.redis.lua.interpreter", raising=False)
     return Local()
 
 

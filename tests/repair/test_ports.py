@@ -1,6 +1,6 @@
 """The node's adapter implements the port that the repair cores use."""
 
-from dynacache.repair.ports import RepairPort
+from dynacache.core.repair.ports import RepairPort
 from tests.fake_cluster import FakeCluster
 
 

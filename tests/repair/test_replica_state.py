@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pyroaring import BitMap
 
-from dynacache.repair.replica_state import (
+from dynacache.core.repair.replica_state import (
     STATE_LIMIT_BYTES,
     pack_partitions,
     pack_state,

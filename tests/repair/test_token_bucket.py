@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.repair.token_bucket import TokenBucket
+from dynacache.core.repair.token_bucket import TokenBucket
 
 
 def test_the_burst_is_a_tenth_of_a_second() -> None:

@@ -1,6 +1,6 @@
 """The log of bugs is bounded."""
 
-from dynacache.runtime.bugs import INTERVAL_S, LOCATIONS_LIMIT, BugLog
+from dynacache.core.runtime.bugs import INTERVAL_S, LOCATIONS_LIMIT, BugLog
 
 
 def raised_at(line):

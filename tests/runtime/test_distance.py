@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from dynacache.runtime.distance import LAG_MEMORY_S, RECENT_ANSWERS, Distance, LoopLags
+from dynacache.core.runtime.distance import LAG_MEMORY_S, RECENT_ANSWERS, Distance, LoopLags
 
 
 def after(distance, *answers_s, lag_s=0.0):

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.cluster.placement.identity import location
-from dynacache.cluster.placement.placement import Placement
-from dynacache.runtime.fallbacks import fallback_candidates
+from dynacache.common.placement.identity import location
+from dynacache.common.placement.placement import Placement
+from dynacache.core.runtime.fallbacks import fallback_candidates
 from tests.cluster.placement.strategies import entry, table_of
 
 

@@ -4,12 +4,12 @@ from random import Random
 
 import pytest
 
+from dynacache.common.wire.messages import ERROR
+from dynacache.core.runtime.in_flight import InFlight
+from dynacache.core.runtime.jobs import Deadline, Event, Pause, run_at_once
+from dynacache.core.runtime.sorting import sorted_in_slices
+from dynacache.core.storage.memory.workspace import STALL_S, Use, Workspace
 from dynacache.errors import Overloaded, UncertainError
-from dynacache.runtime.in_flight import InFlight
-from dynacache.runtime.jobs import Deadline, Event, Pause, run_at_once
-from dynacache.runtime.sorting import sorted_in_slices
-from dynacache.storage.memory.workspace import STALL_S, Use, Workspace
-from dynacache.wire.messages import ERROR
 from tests.redis.local import Local
 
 CLIENT = 77

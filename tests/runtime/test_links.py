@@ -1,7 +1,7 @@
 """Links: connections and reachability."""
 
 from dynacache.config import CoordinationConfig
-from dynacache.runtime.links import Links
+from dynacache.core.runtime.links import Links
 
 
 def _linked() -> Links:

@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynacache.common.wire.messages import ERROR, GET
 from dynacache.types import Level
-from dynacache.wire.messages import ERROR, GET
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -1,6 +1,6 @@
 """The bounded memory of each key's latest miss."""
 
-from dynacache.runtime.misses import MISSES_LIMIT, MissHistory
+from dynacache.core.runtime.misses import MISSES_LIMIT, MissHistory
 from dynacache.types import Level, MissReason
 
 

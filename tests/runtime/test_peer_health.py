@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.runtime.peer_health import PeerHealth, PeerState
+from dynacache.core.runtime.peer_health import PeerHealth, PeerState
 
 STEPS = {
     "open": lambda health: health.set_reachable(True),

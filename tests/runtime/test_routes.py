@@ -4,11 +4,11 @@ import attrs
 import pytest
 from pyroaring import BitMap
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.config import CoordinationConfig
-from dynacache.runtime.links import Links
-from dynacache.runtime.routes import Routes
+from dynacache.core.runtime.links import Links
+from dynacache.core.runtime.routes import Routes
 from dynacache.types import Level
 
 NAMES = ("a", "b", "c", "d", "e")

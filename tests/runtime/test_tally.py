@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.runtime.tally import Tally, required_answers
+from dynacache.core.runtime.tally import Tally, required_answers
 from dynacache.types import Level
 
 OWNERS = ("a", "b", "c")

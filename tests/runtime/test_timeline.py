@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.runtime.timeline import TIMEOUT_CLASSES_MS, Timeline, timeout_class_ms
+from dynacache.core.runtime.timeline import TIMEOUT_CLASSES_MS, Timeline, timeout_class_ms
 
 
 @given(st.integers(1, 100_000))

@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from statistics import mean
 
 import dynacache
-from dynacache.harness.network_lab import NamespacesRefused, enter, lab_of
-from dynacache.harness.processes import ProcessGroup, StartFailed, terminate_as_exit
+from dynacache.cli.harness.network_lab import NamespacesRefused, enter, lab_of
+from dynacache.cli.harness.processes import ProcessGroup, StartFailed, terminate_as_exit
 from tests.scale.load import Load
 from tests.scale.machines import ZONES, Machines
 

@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 import dynacache
-from dynacache.harness.processes import Child, ProcessGroup, StartFailed, child_environment, wait_until
+from dynacache.cli.harness.processes import Child, ProcessGroup, StartFailed, child_environment, wait_until
 from tests.processes.recipes import balancer_config
 
 BALANCER = "127.0.0.1"

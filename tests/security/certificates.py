@@ -6,7 +6,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from dynacache.security.tls.authority import Authority
+from dynacache.common.security.tls.authority import Authority
 
 
 def authority(name, days, parent=None, key=None):

@@ -1,8 +1,8 @@
 """Loads TLS settings and connects two sessions in memory."""
 
+from dynacache.common.security.tls.identity import NodeTls
+from dynacache.common.security.tls.session import TlsSession
 from dynacache.config import TlsConfig
-from dynacache.security.tls.identity import NodeTls
-from dynacache.security.tls.session import TlsSession
 
 
 def load(folder, host="cache1", name="cache1", key=None, **options):

@@ -9,10 +9,10 @@ import pytest
 
 from dynacache.cli import main
 from dynacache.cli.app import app
-from dynacache.cluster.bootstrap.outcome import Failed, Joined
+from dynacache.common.security.tls.contexts import client_context
 from dynacache.config import Config, NetworkConfig
+from dynacache.core.cluster.bootstrap.outcome import Failed, Joined
 from dynacache.errors import InvalidOption
-from dynacache.security.tls.contexts import client_context
 from dynacache.server import reloading
 from dynacache.server.credential_files import read_secret_file, read_token_file
 from tests.cluster.bootstrap.steps import bootstrap, settle

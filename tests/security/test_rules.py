@@ -6,13 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.common.namespaces.names import qualify, with_factor
+from dynacache.common.security.grants import parse_grant
+from dynacache.common.security.rules import KINDS, authorize
+from dynacache.common.wire import messages as m
+from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG
+from dynacache.common.wire.requests import REQUESTS
 from dynacache.errors import InvalidRequest, PermissionDenied
-from dynacache.namespaces.names import qualify, with_factor
-from dynacache.security.grants import parse_grant
-from dynacache.security.rules import KINDS, authorize
-from dynacache.wire import messages as m
-from dynacache.wire.marker_names import FLUSH, PATTERN, TAG
-from dynacache.wire.requests import REQUESTS
 from tests.messages import PEER_MESSAGES
 
 

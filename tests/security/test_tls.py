@@ -6,11 +6,11 @@ import msgpack
 import pytest
 
 from dynacache.cli import main
-from dynacache.cluster.swim.datagram import DatagramCodec, Packet, Rejection
+from dynacache.common.security.tls.authority import Authority
+from dynacache.common.security.tls.contexts import client_context
 from dynacache.config import MembershipConfig
+from dynacache.core.cluster.swim.datagram import DatagramCodec, Packet, Rejection
 from dynacache.errors import InvalidOption, TlsFailed
-from dynacache.security.tls.authority import Authority
-from dynacache.security.tls.contexts import client_context
 from tests.security.sessions import connect, load
 
 

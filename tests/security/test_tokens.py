@@ -6,18 +6,18 @@ import itertools
 import pytest
 
 from dynacache.cli import main
-from dynacache.cluster.metadata.catalogue import Catalogue
+from dynacache.common.metadata.catalogue import Catalogue
+from dynacache.common.security import tokens as tokens_module
+from dynacache.common.security.grants import parse_grant
+from dynacache.common.security.tokens import Tokens
+from dynacache.common.wire.codec import pack_message
+from dynacache.common.wire.credentials import format_token, token_key, verifier_of
+from dynacache.common.wire.handshake import Acceptor, Initiator
+from dynacache.common.wire.messages import PROOF
 from dynacache.errors import AuthenticationFailed, InvalidOption, InvalidRequest, Overloaded
-from dynacache.security import tokens as tokens_module
-from dynacache.security.grants import parse_grant
-from dynacache.security.tokens import Tokens
 from dynacache.server.access import FAILURES_PER_S, Access
 from dynacache.server.credential_files import read_secrets, read_token_file
 from dynacache.types import Role
-from dynacache.wire.codec import pack_message
-from dynacache.wire.credentials import format_token, token_key, verifier_of
-from dynacache.wire.handshake import Acceptor, Initiator
-from dynacache.wire.messages import PROOF
 
 TOKEN = format_token(bytes(range(32)))
 

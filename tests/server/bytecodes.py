@@ -2,7 +2,7 @@
 
 import sys
 
-from dynacache.extensions.loading import is_compiled
+from dynacache.common.extensions.loading import is_compiled
 
 SLACK = 1.15
 OUTDATED_SHARE = 0.7
@@ -10,7 +10,7 @@ OUTDATED_SHARE = 0.7
 
 def by_build(compiled, pure):
     """Return this build's budget. A build without the compiled loop, as on macOS, has that of pure Python."""
-    return compiled if is_compiled("dynacache.compiled.loop") else pure
+    return compiled if is_compiled("dynacache.server.compiled.loop") else pure
 
 
 def check_budget(name, count, budget):
@@ -23,7 +23,7 @@ def check_budget(name, count, budget):
 
 def _has_measured_build():
     """Later Pythons need fewer bytecodes, and so does a compiled build without the loop."""
-    return sys.version_info[:2] == (3, 11) and is_compiled() == is_compiled("dynacache.compiled.loop")
+    return sys.version_info[:2] == (3, 11) and is_compiled() == is_compiled("dynacache.server.compiled.loop")
 
 
 def count_bytecodes(cluster, operation):

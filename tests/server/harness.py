@@ -7,18 +7,18 @@ from typing import Any
 import attrs
 import trio
 
+from dynacache.common.entropy import draw_nonce, monotonic_now
+from dynacache.common.events import Effects, Input, Message, Received, Writable
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.handshake import Acceptor, Initiator
+from dynacache.common.wire.messages import DONE
 from dynacache.config import NetworkConfig
-from dynacache.entropy import draw_nonce, monotonic_now
-from dynacache.events import Effects, Input, Message, Received, Writable
 from dynacache.server.access import Access
 from dynacache.server.data_loop import DataLoop, Other
 from dynacache.server.listener import bind
 from dynacache.server.transport import Transport
 from dynacache.types import Instant, Role
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.handshake import Acceptor, Initiator
-from dynacache.wire.messages import DONE
 
 CLUSTER = b"c" * 16
 WAKE = Writable(0)

@@ -18,11 +18,11 @@ import attrs
 import trio
 
 from dynacache import Client
+from dynacache.cli.harness.processes import free_ports
 from dynacache.client.io.monitor import Monitor
+from dynacache.common.entropy import instant_now
+from dynacache.common.extensions.loading import is_compiled
 from dynacache.config import ClusterConfig, Config, NetworkConfig
-from dynacache.entropy import instant_now
-from dynacache.extensions.loading import is_compiled
-from dynacache.harness.processes import free_ports
 from dynacache.server import data_loop
 from dynacache.server.logs import LogWriter
 from dynacache.server.poller import READABLE, UNREAD
@@ -44,8 +44,8 @@ class Lockstep:
 
     def use_compiled_loops(self) -> None:
         """From now on, serve the sockets through the compiled loop if this build has it, as a running node does."""
-        if is_compiled("dynacache.compiled.loop"):
-            from dynacache.compiled.loop import ReadLoop
+        if is_compiled("dynacache.server.compiled.loop"):
+            from dynacache.server.compiled.loop import ReadLoop
 
             clocks = (lambda: self.now.monotonic_s, lambda: self.now.wall_ms * 10**6)
             self.compiled_loops = [ReadLoop(server.loop, READABLE, UNREAD, *clocks) for server in self.servers]

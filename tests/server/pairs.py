@@ -2,13 +2,13 @@
 
 import socket
 
-from dynacache.events import Note
+from dynacache.common.events import Note
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.handshake import Acceptor, Initiator
 from dynacache.server.connections import Connection
 from dynacache.server.transport import Transport
 from dynacache.types import Role
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.handshake import Acceptor, Initiator
 from tests.server.harness import CLUSTER
 
 

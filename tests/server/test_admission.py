@@ -6,18 +6,30 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 import trio
 
-from dynacache.admission.core import Admission
-from dynacache.admission.ports import STALL_S
-from dynacache.admission.reply_sizes import ReplySizes
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.messages import (
+    CALL,
+    DONE,
+    ERROR,
+    FLAG_APPEND,
+    FLAG_METADATA,
+    GET,
+    RESULT,
+    SET,
+    STAMP,
+    TOUCH,
+    VALUE,
+)
+from dynacache.common.wire.requests import build
 from dynacache.config import NetworkConfig
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.node import Node
+from dynacache.core.admission.core import Admission
+from dynacache.core.admission.ports import STALL_S
+from dynacache.core.admission.reply_sizes import ReplySizes
+from dynacache.core.node import Node
+from dynacache.core.storage.memory.workspace import Workspace
 from dynacache.server.transport import Transport
-from dynacache.storage.memory.workspace import Workspace
 from dynacache.types import Level
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import CALL, DONE, ERROR, FLAG_APPEND, FLAG_METADATA, GET, RESULT, SET, STAMP, TOUCH, VALUE
-from dynacache.wire.requests import build
 from tests.fake_cluster import FakeCluster
 from tests.server.harness import ScriptedCore, calling, running_loop
 from tests.server.pairs import never, pair, quiet

@@ -4,7 +4,8 @@ import attrs
 import pytest
 import trio
 
-from dynacache.cluster.bootstrap.outcome import BootstrapOutcome, Failed, Founded, Joined
+from dynacache.common.wire.messages import BIRTH, ERROR, GET, TABLE
+from dynacache.core.cluster.bootstrap.outcome import BootstrapOutcome, Failed, Founded, Joined
 from dynacache.errors import (
     AuthenticationFailed,
     ClusterMismatch,
@@ -14,7 +15,6 @@ from dynacache.errors import (
     error_from_code,
 )
 from dynacache.types import Role
-from dynacache.wire.messages import BIRTH, ERROR, GET, TABLE
 from tests.server.harness import Bench, ScriptedCore, calling, until
 from tests.server.ports import free_port
 from tests.server.starting import Wish, starting

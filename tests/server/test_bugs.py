@@ -18,17 +18,17 @@ import pytest
 import trio
 
 import dynacache
-from dynacache.admission.core import Admission
+from dynacache.common.extensions.modules import TYPED_MODULES
+from dynacache.common.wire.messages import PING
 from dynacache.config.coordination import CoordinationConfig
-from dynacache.coordinator.read.operation import ReadOperation
-from dynacache.coordinator.transaction.operations import Operations
-from dynacache.coordinator.write.group import WriteGroup
-from dynacache.coordinator.write.replica import Replica
-from dynacache.extensions.modules import TYPED_MODULES
-from dynacache.node.health.orphans import Orphans
-from dynacache.redis.session import Session
-from dynacache.strong.operations import KeyOperation
-from dynacache.wire.messages import PING
+from dynacache.core.admission.core import Admission
+from dynacache.core.coordinator.read.operation import ReadOperation
+from dynacache.core.coordinator.transaction.operations import Operations
+from dynacache.core.coordinator.write.group import WriteGroup
+from dynacache.core.coordinator.write.replica import Replica
+from dynacache.core.node.health.orphans import Orphans
+from dynacache.core.redis.session import Session
+from dynacache.core.strong.operations import KeyOperation
 from sim.world.loop_call import NoDirectWrites
 from tests.gateway.exchanges import exchange, request
 from tests.gateway.resp.link import OK, Link, error_of
@@ -40,7 +40,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.processes, pytest.mark.xdist_group("
 
 SAMPLES = int(os.environ.get("DYNACACHE_TEST_SEEDS", "2").split()[-1])
 PACKAGE = str(Path(dynacache.__file__).parent)
-STORAGE = str(Path(PACKAGE, "storage"))
+STORAGE = str(Path(PACKAGE, "core/storage"))
 FOR_CLIENTS = {
     "DataLoop._receive_all", "DataLoop.deliver", "Admission.resume", "RespListener.resume", "HttpService.resume",
     "Node._serve_client", "PeerMessages.serve", "InFlight.fire_timers", "Turn.run_alarms", "Node._end_turn",
@@ -267,7 +267,7 @@ def test_an_exception_while_a_stream_is_cancelled_spares_the_node(rig, monkeypat
         finally:
             raise Injected
 
-    monkeypatch.setattr("dynacache.gateway.http.api.channels._next", raise_when_cancelled)
+    monkeypatch.setattr("dynacache.server.gateway.http.api.channels._next", raise_when_cancelled)
     case, key = CASES["HTTP stream"], next(rig.keys[0])
     rig.calm()
     bugs = rig.cluster.bugs()
@@ -343,7 +343,7 @@ def test_a_write_whose_message_to_the_replicas_raises_is_uncertain(rig, monkeypa
 
 
 def test_every_bug_is_counted_and_a_repeated_one_is_logged_once(monkeypatch):
-    monkeypatch.setattr("dynacache.runtime.bugs.INTERVAL_S", 3_600)
+    monkeypatch.setattr("dynacache.core.runtime.bugs.INTERVAL_S", 3_600)
     poison(monkeypatch, Session, "_start", lambda session, slot, name, plan: name)
     with threaded(1) as cluster:
         for _ in range(20):

@@ -7,14 +7,14 @@ from random import Random
 
 import pytest
 
-from dynacache.datatypes.collections import Terms, inspect, perform
-from dynacache.datatypes.members import Call
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.datatypes.sorted_views import SortedViews
-from dynacache.events import Note
+from dynacache.common.datatypes.collections import Terms, inspect, perform
+from dynacache.common.datatypes.members import Call
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.sorted_views import SortedViews
+from dynacache.common.events import Note
+from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.server import collector
 from dynacache.server.collector import FULL_INTERVAL_S, YOUNG_THRESHOLD, FullCollections, calm
-from dynacache.versioning.actors import ActorIssuer
 from tests.storage.builders import START_MS, table_of
 
 

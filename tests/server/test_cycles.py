@@ -16,12 +16,12 @@ import pytest
 
 import dynacache
 from dynacache.cli import main
+from dynacache.common.wire import messages as kinds
+from dynacache.common.wire.credentials import format_token, verifier_of
+from dynacache.common.wire.requests import build
 from dynacache.config.security import TlsConfig
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
-from dynacache.wire import messages as kinds
-from dynacache.wire.credentials import format_token, verifier_of
-from dynacache.wire.requests import build
 from tests.gateway.exchanges import CLOSING, KEEPING, converse, request
 from tests.gateway.resp.link import Link
 from tests.processes.nodes import HOST, until

@@ -9,9 +9,8 @@ import attrs
 import pytest
 import trio
 
-from dynacache.config import NetworkConfig
-from dynacache.entropy import monotonic_now
-from dynacache.events import (
+from dynacache.common.entropy import monotonic_now
+from dynacache.common.events import (
     Blocked,
     Close,
     Connected,
@@ -23,12 +22,13 @@ from dynacache.events import (
     Note,
     Writable,
 )
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.messages import DONE, FRAME_LIMIT_BYTES, GET, PING, PONG, VALUE
+from dynacache.config import NetworkConfig
 from dynacache.server import data_loop
 from dynacache.server.connections import Connection
 from dynacache.server.data_loop import SWEEP_INTERVAL_S, THROTTLED_BYTES
 from dynacache.types import Role
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import DONE, FRAME_LIMIT_BYTES, GET, PING, PONG, VALUE
 from tests.server.harness import WAKE, Bench, Caller, ScriptedCore, calling, running_loop
 
 

@@ -5,9 +5,9 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache.bench.load.resp import encode_command
-from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.security.grants import Grant, TokenRole
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.security.grants import Grant, TokenRole
 from tests.gateway.exchanges import request
 from tests.gateway.services import serve_all_protocols
 from tests.server import lockstep

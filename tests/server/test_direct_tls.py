@@ -1,7 +1,7 @@
 """A client with TLS and a credential gets direct reads too."""
 
 from dynacache import Client
-from dynacache.bench.credentials import temporary_credentials
+from dynacache.cli.bench.credentials import temporary_credentials
 from dynacache.config import TlsConfig
 from tests.processes.nodes import HOST, until
 from tests.server.threaded import threaded

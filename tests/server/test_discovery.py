@@ -6,10 +6,10 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 
-from dynacache.cluster.bootstrap.messages import decode
-from dynacache.cluster.bootstrap.outcome import Failed, Founded, Joined
+from dynacache.cli.harness.processes import free_ports
+from dynacache.core.cluster.bootstrap.messages import decode
+from dynacache.core.cluster.bootstrap.outcome import Failed, Founded, Joined
 from dynacache.errors import AuthenticationFailed, ConnectionLost
-from dynacache.harness.processes import free_ports
 from dynacache.server.discovery import Discovery
 from tests.server.harness import until
 from tests.server.starting import Wish, starting

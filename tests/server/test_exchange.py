@@ -3,13 +3,13 @@
 import pytest
 import trio
 
-from dynacache.entropy import draw_nonce
+from dynacache.common.entropy import draw_nonce
+from dynacache.common.events import Message
+from dynacache.common.wire.handshake import Initiator
+from dynacache.common.wire.messages import BIRTH, ERROR, TOPOLOGY
 from dynacache.errors import AuthenticationFailed, ConnectionLost, NotReady, ProtocolError
-from dynacache.events import Message
 from dynacache.server.exchange import ask, dial
 from dynacache.types import Role
-from dynacache.wire.handshake import Initiator
-from dynacache.wire.messages import BIRTH, ERROR, TOPOLOGY
 from tests.server.harness import ScriptedCore, running_loop
 from tests.server.ports import free_port
 

@@ -9,9 +9,9 @@ from typing import Any
 import attrs
 import pytest
 
+from dynacache.common.events import Note
 from dynacache.config import Config, HintConfig, MemoryConfig
 from dynacache.errors import InvalidOption
-from dynacache.events import Note
 from dynacache.server.memory import (
     TRIM_NOTICE_S,
     MeasurementFilter,

@@ -12,13 +12,13 @@ import pytest
 import trio
 
 import dynacache
-from dynacache import entropy
-from dynacache.admission import core as admission
 from dynacache.client.io.host import THIS_MACHINE
 from dynacache.client.io.monitor import Monitor
 from dynacache.client.routing import backpressure
+from dynacache.common import entropy
 from dynacache.config import ClusterConfig, Config, NetworkConfig
-from dynacache.node import Node
+from dynacache.core.admission import core as admission
+from dynacache.core.node import Node
 from dynacache.server.data_loop import EVENT_LIMIT, DataLoop
 from dynacache.server.logs import LogWriter
 from dynacache.server.server import serve

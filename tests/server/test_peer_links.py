@@ -10,16 +10,16 @@ import attrs
 import pytest
 import trio
 
+from dynacache.common.entropy import draw_nonce, monotonic_now
+from dynacache.common.events import Connected, Disconnected, Effects, Note
+from dynacache.common.wire.deadlines import LINK_SILENCE_LIMIT_S
+from dynacache.common.wire.handshake import Initiator
+from dynacache.common.wire.messages import DONE, GET
 from dynacache.config import NetworkConfig
-from dynacache.entropy import draw_nonce, monotonic_now
 from dynacache.errors import ConnectionLost
-from dynacache.events import Connected, Disconnected, Effects, Note
 from dynacache.server.access import Access
 from dynacache.server.peer_links import BACKOFF_FIRST_S, BACKOFF_LIMIT_S, PeerLinks, backoff_s
 from dynacache.types import Role
-from dynacache.wire.deadlines import LINK_SILENCE_LIMIT_S
-from dynacache.wire.handshake import Initiator
-from dynacache.wire.messages import DONE, GET
 from tests.server.harness import CLUSTER, Bench, running_loop
 from tests.server.ports import free_port
 

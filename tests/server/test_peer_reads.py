@@ -3,12 +3,12 @@
 import attrs
 import pytest
 
-from dynacache.admission.reply_sizes import ReplySizes
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.wire.messages import CALL, DELETE, DONE, FORWARD_REPLY, GET, PAYLOAD_RAW, RESULT, SET, VALUE
+from dynacache.core.admission.reply_sizes import ReplySizes
+from dynacache.core.storage.memory.workspace import Use, Workspace
 from dynacache.server.peer_reads import LINK_PATIENCE_S, MEMORY_PATIENCE_S, PeerReads
-from dynacache.storage.memory.workspace import Use, Workspace
 from dynacache.types import Level
-from dynacache.wire.messages import CALL, DELETE, DONE, FORWARD_REPLY, GET, PAYLOAD_RAW, RESULT, SET, VALUE
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
 
@@ -69,7 +69,7 @@ def test_a_write_does_not_overtake_a_read_of_its_key():
 
 def test_a_write_in_the_next_frame_does_not_overtake_a_waiting_read(monkeypatch):
     paced = Paced()
-    monkeypatch.setattr("dynacache.coordinator.request.forward.ANSWERS_LIMIT_BYTES", 0)
+    monkeypatch.setattr("dynacache.core.coordinator.request.forward.ANSWERS_LIMIT_BYTES", 0)
     paced.unsent_bytes = SIZE
     read = [GET, b"k"]
     assert paced.ask(read, [SET, b"k", 1, b"new"])[1][0] == DONE

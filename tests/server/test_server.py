@@ -9,9 +9,12 @@ import attrs
 import pytest
 import trio
 
-from dynacache.cluster.bootstrap.core import Bootstrap
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.events import Halt
+from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.handshake import Initiator
+from dynacache.common.wire.messages import DONE, GET, SET, TOPOLOGY, VALUE
 from dynacache.config import ClusterConfig, Config, NetworkConfig
+from dynacache.core.cluster.bootstrap.core import Bootstrap
 from dynacache.errors import (
     AddressInUse,
     AuthenticationFailed,
@@ -20,12 +23,9 @@ from dynacache.errors import (
     SeedsUnreachable,
     StartupError,
 )
-from dynacache.events import Halt
 from dynacache.server.logs import LogWriter
 from dynacache.server.server import Server, serve
 from dynacache.types import Level, Role
-from dynacache.wire.handshake import Initiator
-from dynacache.wire.messages import DONE, GET, SET, TOPOLOGY, VALUE
 from tests.server.harness import Caller, calling
 from tests.server.ports import free_port
 

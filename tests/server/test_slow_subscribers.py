@@ -6,13 +6,13 @@ import socket
 
 import pytest
 
-from dynacache.admission.core import Admission
-from dynacache.admission.reply_sizes import ReplySizes
+from dynacache.common.entropy import monotonic_now
+from dynacache.common.events import NATIVE_ROUTING
+from dynacache.common.wire.messages import HAPPENED, SET, VALUE
 from dynacache.config import NetworkConfig
-from dynacache.entropy import monotonic_now
-from dynacache.events import NATIVE_ROUTING
+from dynacache.core.admission.core import Admission
+from dynacache.core.admission.reply_sizes import ReplySizes
 from dynacache.server.transport import Transport
-from dynacache.wire.messages import HAPPENED, SET, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.server.pairs import never
 

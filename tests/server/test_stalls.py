@@ -5,8 +5,8 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache.bench.load.resp import encode_command
-from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.placement.partitions import partition_of_key
 from dynacache.server.poller import READABLE
 from tests.gateway.services import serve_all_protocols
 from tests.server import lockstep

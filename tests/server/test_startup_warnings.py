@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynacache.extensions import loading
+from dynacache.common.extensions import loading
 from dynacache.server.settings import load_config
 from dynacache.server.startup_warnings import startup_warnings
 

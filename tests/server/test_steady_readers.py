@@ -5,10 +5,10 @@ import sys
 
 import pytest
 
-from dynacache.admission.core import Admission
+from dynacache.common.entropy import monotonic_now
+from dynacache.common.events import NATIVE_ROUTING
 from dynacache.config import NetworkConfig
-from dynacache.entropy import monotonic_now
-from dynacache.events import NATIVE_ROUTING
+from dynacache.core.admission.core import Admission
 from dynacache.server.transport import Transport
 from tests.server.pairs import never, quiet
 

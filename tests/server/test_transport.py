@@ -8,8 +8,13 @@ import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from dynacache.common.entropy import draw_nonce, monotonic_now
+from dynacache.common.events import Connected, Disconnected, Message, Note
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.handshake import Acceptor, Initiator
+from dynacache.common.wire.messages import DONE, ERROR, GET, PROOF
 from dynacache.config import NetworkConfig
-from dynacache.entropy import draw_nonce, monotonic_now
 from dynacache.errors import (
     AuthenticationFailed,
     ClusterMismatch,
@@ -18,13 +23,8 @@ from dynacache.errors import (
     ProtocolError,
     error_from_code,
 )
-from dynacache.events import Connected, Disconnected, Message, Note
 from dynacache.server.transport import PEER_LIMIT_FACTOR, Transport
 from dynacache.types import Role
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.handshake import Acceptor, Initiator
-from dynacache.wire.messages import DONE, ERROR, GET, PROOF
 from tests.server.harness import CLUSTER, Bench, Caller, calling, running_loop
 from tests.server.pairs import never, pair, quiet
 

@@ -6,12 +6,12 @@ from random import Random
 
 import pytest
 
-from dynacache.datatypes.reading import read
+from dynacache.common.datatypes.reading import read
+from dynacache.common.versioning.records import packed
+from dynacache.core.persistence.snapshot import snapshot_slices
+from dynacache.core.storage.memory.workspace import Use, Workspace
 from dynacache.errors import WrongType
-from dynacache.persistence.snapshot import snapshot_slices
 from dynacache.server.transport import Transport
-from dynacache.storage.memory.workspace import Use, Workspace
-from dynacache.versioning.records import packed
 from tests.persistence.lone import Lone, disk_of, files_of
 from tests.server.lockstep import lockstep
 from tests.storage.builders import START_MS, engine_of, value

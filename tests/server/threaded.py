@@ -10,12 +10,12 @@ from functools import partial
 import attrs
 import trio
 
+from dynacache.cli.harness.processes import free_ports
 from dynacache.config import ClusterConfig, Config, HttpConfig, NetworkConfig
 from dynacache.config.observability import ObservabilityConfig
 from dynacache.config.resp import RespConfig
-from dynacache.gateway.http.service import HttpService
-from dynacache.gateway.resp.service import RespService
-from dynacache.harness.processes import free_ports
+from dynacache.server.gateway.http.service import HttpService
+from dynacache.server.gateway.resp.service import RespService
 from dynacache.server.logs import LogWriter
 from dynacache.server.server import Server, serve
 from tests.processes.nodes import HOST, until

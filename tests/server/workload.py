@@ -9,14 +9,14 @@ from itertools import count
 import attrs
 import h11
 
-from dynacache.bench.load.resp import encode_command
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire import messages as kinds
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.requests import build
+from dynacache.core.redis.native import call_of
 from dynacache.errors import error_from_code
-from dynacache.namespaces.names import qualify
-from dynacache.redis.native import call_of
 from dynacache.types import Level
-from dynacache.wire import messages as kinds
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.requests import build
 from tests.gateway.exchanges import request, responses_in
 from tests.gateway.resp.link import Link, words_of
 from tests.processes.nodes import HOST, Caller

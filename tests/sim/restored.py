@@ -9,9 +9,9 @@ from typing import Any
 
 import attrs
 
-from dynacache.coordinator.read.operation import ReadOperation
-from dynacache.versioning.kernel import BLIND, EXPIRED, TOMBSTONE
-from dynacache.versioning.records import last_write_wins
+from dynacache.common.versioning.kernel import BLIND, EXPIRED, TOMBSTONE
+from dynacache.common.versioning.records import last_write_wins
+from dynacache.core.coordinator.read.operation import ReadOperation
 from sim.checkers.case import Case
 from sim.directed.script import Script
 from tests.sim.planted.bug import Bug, Patch

@@ -10,14 +10,14 @@ from typing import Any
 
 import attrs
 
-from dynacache.datatypes.collections import Terms, inspect, perform
-from dynacache.datatypes.members import Call
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.datatypes.sorted_views import SortedViews
+from dynacache.common.datatypes.collections import Terms, inspect, perform
+from dynacache.common.datatypes.members import Call
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.sorted_views import SortedViews
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.context import make_context, parse_context
 from dynacache.types import Level
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.context import make_context, parse_context
 from sim.faults.schedule import Fault
 from sim.options import Options
 from sim.recording.evidence import Evidence, NodeSnapshot

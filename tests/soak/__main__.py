@@ -26,9 +26,9 @@ import sys
 import tempfile
 from pathlib import Path
 
-from dynacache.harness.network_lab import NamespacesRefused, enter, lab_of
-from dynacache.harness.processes import ProcessGroup, terminate_as_exit
-from dynacache.parsing import parse_duration
+from dynacache.cli.harness.network_lab import NamespacesRefused, enter, lab_of
+from dynacache.cli.harness.processes import ProcessGroup, terminate_as_exit
+from dynacache.common.parsing import parse_duration
 from tests.acceptance import releases
 from tests.soak import report
 from tests.soak.cluster import HOSTS, MACHINES, Cluster, SoakFailed

@@ -13,8 +13,8 @@ from collections import Counter
 import attrs
 from prometheus_client.parser import text_string_to_metric_families
 
-from dynacache.harness.processes import dynacache_command
-from dynacache.storage.eviction.ghosts import GHOST_BYTES
+from dynacache.cli.harness.processes import dynacache_command
+from dynacache.core.storage.eviction.ghosts import GHOST_BYTES
 from tests.processes.nodes import ROOT
 from tests.processes.recipes import FOLDER
 from tests.soak.clients import CLUSTER_PORT, HTTP_PORT, NATIVE_PORT, REDIS_PORT, Endpoint

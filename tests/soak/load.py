@@ -8,7 +8,7 @@ from random import Random
 
 import attrs
 
-from dynacache.harness.network_lab import enter
+from dynacache.cli.harness.network_lab import enter
 from tests.soak.clients import Endpoint
 from tests.soak.history import Call, CallFailed, History
 

@@ -11,9 +11,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import dynacache
-from dynacache.bench.running import run_isolated
+from dynacache.cli.bench.running import run_isolated
+from dynacache.cli.harness.processes import StartFailed
 from dynacache.errors import Overloaded
-from dynacache.harness.processes import StartFailed
 from tests.soak.clients import KEPT, NATIVE_PORT
 from tests.soak.cluster import PATIENCE_S, WORKERS, SoakFailed
 from tests.soak.history import Outcome

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynacache.harness.network_lab import Lab
-from dynacache.harness.processes import ProcessGroup
+from dynacache.cli.harness.network_lab import Lab
+from dynacache.cli.harness.processes import ProcessGroup
 from tests.soak import partial_faults, report, rolling_restart, spike, stalls, watch
 from tests.soak.cluster import HOSTS, Cluster, SoakFailed, balancer_config
 from tests.soak.faults import KINDS

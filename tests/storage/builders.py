@@ -4,15 +4,15 @@ import random
 import struct
 from typing import Any
 
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
 from dynacache.config.storage import StorageSettings
-from dynacache.storage.changes import Cause
-from dynacache.storage.engine import Engine
-from dynacache.storage.expiry.wheel import ExpiryWheel
-from dynacache.storage.primitives import key_hash
-from dynacache.storage.segments import OFFSET_BITS, Log, Queue
-from dynacache.storage.tables import Table
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
+from dynacache.core.storage.changes import Cause
+from dynacache.core.storage.engine import Engine
+from dynacache.core.storage.expiry.wheel import ExpiryWheel
+from dynacache.core.storage.primitives import key_hash
+from dynacache.core.storage.segments import OFFSET_BITS, Log, Queue
+from dynacache.core.storage.tables import Table
 
 START_MS = 1_700_000_000_000
 _DEFAULT_ISSUER = ActorIssuer(1)

@@ -1,9 +1,9 @@
 """Invalidates and sweeps an engine."""
 
-from dynacache.storage.engine import Engine
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.attachments import pack_tags
-from dynacache.versioning.records import packed
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.attachments import pack_tags
+from dynacache.common.versioning.records import packed
+from dynacache.core.storage.engine import Engine
 from tests.storage.builders import START_MS
 
 SKEW_MS = 100

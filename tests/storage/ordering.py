@@ -1,6 +1,6 @@
 """A record and an ordering, for tests of sorted keys."""
 
-from dynacache.storage.sorted_keys import SortedKeys
+from dynacache.core.storage.sorted_keys import SortedKeys
 
 RECORD = bytes(21)
 

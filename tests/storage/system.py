@@ -7,7 +7,7 @@ import mmap
 import types
 import weakref
 
-from dynacache.storage import segments
+from dynacache.core.storage import segments
 
 
 class System:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.storage.engine import Engine
-from dynacache.storage.merkle.contributions import DELETED, LEAVES_TOMBSTONE
+from dynacache.core.storage.engine import Engine
+from dynacache.core.storage.merkle.contributions import DELETED, LEAVES_TOMBSTONE
 from dynacache.types import MissReason
 from tests.storage.builders import START_MS, engine_of, key_of, value
 

@@ -4,13 +4,13 @@ from collections.abc import Callable
 
 import pytest
 
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records.packed import strip_local
+from dynacache.common.wire.marker_names import FLUSH
+from dynacache.core.storage.changes import Cause, departures
+from dynacache.core.storage.engine import Engine
 from dynacache.errors import OutOfMemory
-from dynacache.storage.changes import Cause, departures
-from dynacache.storage.engine import Engine
 from dynacache.types import KeyChange
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records.packed import strip_local
-from dynacache.wire.marker_names import FLUSH
 from tests.storage.builders import START_MS, Mirror, engine_of, tombstone, value
 
 KEY = b"key"

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.coordinator.request.parse import TTL_LIMIT_MS
-from dynacache.storage.records import due_of
-from dynacache.versioning import layout
+from dynacache.common.versioning import layout
+from dynacache.core.coordinator.request.parse import TTL_LIMIT_MS
+from dynacache.core.storage.records import due_of
 from tests.storage.builders import START_MS, engine_of, key_of, key_with_hash, timers_of, value
 
 U64_MAX = 2**64 - 1

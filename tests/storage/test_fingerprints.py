@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from dynacache.storage.fingerprints import Fingerprints
+from dynacache.core.storage.fingerprints import Fingerprints
 
 
 @pytest.mark.parametrize("order", [list, sorted])

@@ -6,13 +6,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from dynacache.common.namespaces.names import prefix
+from dynacache.common.wire.marker_names import FLUSH
+from dynacache.core.storage.engine import Engine
+from dynacache.core.storage.eviction.groups import GroupSettings
+from dynacache.core.storage.memory.accounting import stored_bytes
+from dynacache.core.storage.records import is_tombstone
 from dynacache.errors import OutOfMemory
-from dynacache.namespaces.names import prefix
-from dynacache.storage.engine import Engine
-from dynacache.storage.eviction.groups import GroupSettings
-from dynacache.storage.memory.accounting import stored_bytes
-from dynacache.storage.records import is_tombstone
-from dynacache.wire.marker_names import FLUSH
 from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
 
 LIMIT_BYTES = 400_000

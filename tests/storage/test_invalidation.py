@@ -8,17 +8,17 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.storage.engine import WITNESSED, Engine
-from dynacache.storage.eviction.groups import GroupSettings
-from dynacache.storage.invalidation import SWEEP_REST_MS
+from dynacache.common.versioning import invalidation_rules, kernel
+from dynacache.common.versioning.actors import ActorIssuer, Dot
+from dynacache.common.versioning.attachments import pack_tags, tags_of
+from dynacache.common.versioning.kernel import EMPTY, State
+from dynacache.common.versioning.layout import decode
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG
+from dynacache.core.storage.engine import WITNESSED, Engine
+from dynacache.core.storage.eviction.groups import GroupSettings
+from dynacache.core.storage.invalidation import SWEEP_REST_MS
 from dynacache.types import MissReason
-from dynacache.versioning import invalidation_rules, kernel
-from dynacache.versioning.actors import ActorIssuer, Dot
-from dynacache.versioning.attachments import pack_tags, tags_of
-from dynacache.versioning.kernel import EMPTY, State
-from dynacache.versioning.layout import decode
-from dynacache.versioning.records import packed
-from dynacache.wire.marker_names import FLUSH, PATTERN, TAG
 from tests.storage.builders import START_MS, engine_of, key_of, timers_of
 from tests.storage.invalidations import SKEW_MS, invalidate, sound, sweep, tagged
 

@@ -7,15 +7,15 @@ from unittest.mock import patch
 import pytest
 from pyroaring import BitMap
 
-from dynacache.storage.buckets import FULL_BYTES
-from dynacache.storage.fingerprints import Fingerprints
-from dynacache.storage.merkle.contributions import REST_BITS
-from dynacache.storage.merkle.index import SETTLED_PER_SLICE
-from dynacache.storage.primitives import key_hash
-from dynacache.storage.refill import Refill
-from dynacache.storage.segments import Segment
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.wire.marker_names import FLUSH, marker_name
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.wire.marker_names import FLUSH, marker_name
+from dynacache.core.storage.buckets import FULL_BYTES
+from dynacache.core.storage.fingerprints import Fingerprints
+from dynacache.core.storage.merkle.contributions import REST_BITS
+from dynacache.core.storage.merkle.index import SETTLED_PER_SLICE
+from dynacache.core.storage.primitives import key_hash
+from dynacache.core.storage.refill import Refill
+from dynacache.core.storage.segments import Segment
 from tests.builds import in_pure_build
 from tests.storage.builders import START_MS, engine_of, key_of, key_with_hash, tombstone, value
 

@@ -1,7 +1,7 @@
 """The bulk loader. ``tests/persistence/test_loading.py`` compares it with the general path."""
 
-from dynacache.storage.loading import BulkLoader
-from dynacache.storage.uses import SavedUses, restoring
+from dynacache.core.storage.loading import BulkLoader
+from dynacache.core.storage.uses import SavedUses, restoring
 from tests.storage.builders import START_MS, engine_of, key_of, value
 
 

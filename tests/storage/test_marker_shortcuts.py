@@ -7,19 +7,19 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache import fast_paths
-from dynacache.datatypes import counter
-from dynacache.datatypes.collections import Terms, perform
-from dynacache.datatypes.sorted_views import SortedViews
+from dynacache.common import fast_paths
+from dynacache.common.datatypes import counter
+from dynacache.common.datatypes.collections import Terms, perform
+from dynacache.common.datatypes.sorted_views import SortedViews
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.attachments import ANY_TAG, join_tags
+from dynacache.common.versioning.layout import KIND_AT, MANY
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.fast_merge import successor
+from dynacache.common.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG
+from dynacache.core.storage import markers as markers_module
+from dynacache.core.storage.markers import Markers
 from dynacache.errors import WrongType
-from dynacache.storage import markers as markers_module
-from dynacache.storage.markers import Markers
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.attachments import ANY_TAG, join_tags
-from dynacache.versioning.layout import KIND_AT, MANY
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.fast_merge import successor
-from dynacache.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG
 from tests.datatypes.replicas import BY_NAME
 from tests.storage.builders import START_MS, engine_of, value
 

@@ -4,13 +4,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.attachments import ANY_TAG, join_tags, pack_tags
+from dynacache.common.versioning.kernel import BLIND, EXPIRED, MAY_BE_OUTLIVED, TAGGED
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG
+from dynacache.core.storage.markers import Markers
 from dynacache.errors import InvalidRequest
-from dynacache.storage.markers import Markers
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.attachments import ANY_TAG, join_tags, pack_tags
-from dynacache.versioning.kernel import BLIND, EXPIRED, MAY_BE_OUTLIVED, TAGGED
-from dynacache.versioning.records import packed
-from dynacache.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG
 
 MARGIN = 100
 NOW_MS = 1_000

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.pattern_index import PatternIndex
-from dynacache.wire.patterns import compile_pattern, literals_of
+from dynacache.common.wire.patterns import compile_pattern, literals_of
+from dynacache.core.storage.pattern_index import PatternIndex
 
 _PARTS = st.sampled_from([b"a", b"b", b"*", b"?", b"[a]", b"[ab]", b"[^a]", b"\\*", b"\\", b"["])
 _PATTERNS = st.lists(_PARTS, min_size=1, max_size=4).map(b"".join)

@@ -3,10 +3,10 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.primitives import read_times
-from dynacache.storage.records import deleted_ms, due_of, is_tombstone, value_bytes
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
+from dynacache.core.storage.primitives import read_times
+from dynacache.core.storage.records import deleted_ms, due_of, is_tombstone, value_bytes
 from tests.storage.builders import START_MS, tombstone, value
 
 

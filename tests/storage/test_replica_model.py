@@ -7,12 +7,12 @@ from hypothesis import assume, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
+from dynacache.core.storage.engine import REFUSED, TAKEN, Engine
+from dynacache.core.storage.refill import Refill
+from dynacache.core.storage.snapshot import unpack_ghosts
 from dynacache.errors import OutOfMemory
-from dynacache.storage.engine import REFUSED, TAKEN, Engine
-from dynacache.storage.refill import Refill
-from dynacache.storage.snapshot import unpack_ghosts
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
 from tests.storage.builders import START_MS, Mirror, engine_of, key_of
 
 PARTITIONS = 4

@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
-from dynacache.storage.formats import HEADER_BYTES
-from dynacache.storage.segments import Log, Queue
-from dynacache.storage.tables import Table
+from dynacache.core.storage.formats import HEADER_BYTES
+from dynacache.core.storage.segments import Log, Queue
+from dynacache.core.storage.tables import Table
 
 
 def table_with(records):

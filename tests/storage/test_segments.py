@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import initialize
 
 from dynacache.config.storage import EVICTION_POLICIES
+from dynacache.core.storage import sorted_keys
+from dynacache.core.storage.eviction.groups import GroupSettings
+from dynacache.core.storage.segments import segment_bytes_for
 from dynacache.errors import OutOfMemory
-from dynacache.storage import sorted_keys
-from dynacache.storage.eviction.groups import GroupSettings
-from dynacache.storage.segments import segment_bytes_for
 from tests.builds import in_pure_build
 from tests.storage.builders import START_MS, Mirror, engine_of, key_of, table_of, tombstone, value
 from tests.storage.engine_model import AgainstModel

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage import sorted_keys
-from dynacache.storage.sorted_keys import IDLE_MS, ORDERS_LIMIT_COUNT, RUN_COUNT, SortedKeys
-from dynacache.wire.messages import KEY_LIMIT_BYTES
+from dynacache.common.wire.messages import KEY_LIMIT_BYTES
+from dynacache.core.storage import sorted_keys
+from dynacache.core.storage.sorted_keys import IDLE_MS, ORDERS_LIMIT_COUNT, RUN_COUNT, SortedKeys
 from tests.storage.builders import table_of
 from tests.storage.ordering import RECORD, ordered
 

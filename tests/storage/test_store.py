@@ -2,9 +2,9 @@
 
 import pytest
 
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
 from dynacache.errors import InvalidOption
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
 from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
 
 

@@ -4,13 +4,13 @@ from itertools import product
 
 import pytest
 
-from dynacache.namespaces.names import qualify
-from dynacache.storage import invalidation
-from dynacache.storage.invalidation import SWEEP_REST_MS
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.attachments import ANY_TAG, SLIDING_BYTES, join_tags
-from dynacache.versioning.records import packed
-from dynacache.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.attachments import ANY_TAG, SLIDING_BYTES, join_tags
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG
+from dynacache.core.storage import invalidation
+from dynacache.core.storage.invalidation import SWEEP_REST_MS
 from tests.storage.builders import START_MS, engine_of, key_of, tombstone
 from tests.storage.invalidations import invalidate, sweep, tagged
 

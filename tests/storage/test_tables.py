@@ -5,8 +5,8 @@ import random
 import pytest
 from hypothesis import settings
 
-from dynacache.storage import buckets
-from dynacache.storage.formats import SLOT_BYTES
+from dynacache.core.storage import buckets
+from dynacache.core.storage.formats import SLOT_BYTES
 from tests.storage.builders import engine_of, key_of, table_of, value
 from tests.storage.table_model import Tables
 

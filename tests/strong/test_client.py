@@ -14,8 +14,8 @@ from dynacache import AsyncLock, ConnectionLost, InvalidRequest, Lock, LockLost,
 from dynacache.client.io.host import Host
 from dynacache.client.locks import Lease
 from dynacache.client.retries import attempt_deadline_s, settle, settle_all
-from dynacache.wire.messages import FLAG_RECORD, FLAG_RETRY, GET, NUMBER, RESULT
-from dynacache.wire.requests import field_of, mark_retry
+from dynacache.common.wire.messages import FLAG_RECORD, FLAG_RETRY, GET, NUMBER, RESULT
+from dynacache.common.wire.requests import field_of, mark_retry
 from tests.strong.nodes import REQUESTS, Nodes, strong_cluster
 
 STRONG = attrs.evolve(REQUESTS, strong={"s"})

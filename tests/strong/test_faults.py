@@ -2,12 +2,12 @@
 
 import pytest
 
+from dynacache.common.events import Effects, TablesSynced
+from dynacache.common.wire.messages import ERROR, HOLDS, LOCK, PAXOS, PAXOS_REPLY, PAXOS_STATUS, SET
+from dynacache.core.runtime.durable_tables import DurableTables
+from dynacache.core.strong.acceptor import BALLOT, NO_BALLOT, QUERY, Acceptor
+from dynacache.core.strong.configuration import Configuration, Member
 from dynacache.errors import InvalidRequest, NotEnoughReplicas, UncertainError
-from dynacache.events import Effects, TablesSynced
-from dynacache.persistence.tables import DurableTables
-from dynacache.strong.acceptor import BALLOT, NO_BALLOT, QUERY, Acceptor
-from dynacache.strong.configuration import Configuration, Member
-from dynacache.wire.messages import ERROR, HOLDS, LOCK, PAXOS, PAXOS_REPLY, PAXOS_STATUS, SET
 from tests.strong.nodes import LIFETIME_S, REQUESTS, Nodes, strong_cluster
 
 KEY = b"\x00\x01sk"

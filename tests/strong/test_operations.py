@@ -3,6 +3,10 @@
 import pytest
 
 from dynacache.client.requests import Requests
+from dynacache.common.wire.limits import STRONG_VALUE_LIMIT_BYTES
+from dynacache.common.wire.messages import BATCH, CALL, ERROR, FLAG_RETRY, INCREMENT, LOCK, NUMBER, PAXOS, SCAN, SET
+from dynacache.common.wire.metadata import META_CONTEXT
+from dynacache.core.strong.state import RECENT_LIMIT
 from dynacache.errors import (
     InvalidContext,
     InvalidRequest,
@@ -13,11 +17,7 @@ from dynacache.errors import (
     WrongType,
     error_from_code,
 )
-from dynacache.strong.state import RECENT_LIMIT
 from dynacache.types import Level, MissReason
-from dynacache.wire.limits import STRONG_VALUE_LIMIT_BYTES
-from dynacache.wire.messages import BATCH, CALL, ERROR, FLAG_RETRY, INCREMENT, LOCK, NUMBER, PAXOS, SCAN, SET
-from dynacache.wire.metadata import META_CONTEXT
 from tests.messages import set_message
 from tests.strong.nodes import LIFETIME_S, REQUESTS, Nodes, config, strong_cluster
 

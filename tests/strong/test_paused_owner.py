@@ -3,7 +3,7 @@
 import pytest
 
 from dynacache.client.strong import exactly_once
-from dynacache.wire.requests import mark_retry
+from dynacache.common.wire.requests import mark_retry
 from tests.strong.nodes import REQUESTS, strong_cluster
 
 KEY = b"\x00\x01sk"

@@ -4,8 +4,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from rich.cells import cell_len
 
-from dynacache.terminal.layout import lay_out, lay_out_unwrapped, wrap_prose
-from dynacache.terminal.tables import Table
+from dynacache.cli.terminal.layout import lay_out, lay_out_unwrapped, wrap_prose
+from dynacache.cli.terminal.tables import Table
 
 LATENCIES = Table("", ("Phase", "Median latency", "Slowest"), (("before", "1.1 ms", "5 s"),), right_aligned=(1, 2))
 words = st.text("ab-:.7界", min_size=1, max_size=45)

@@ -2,14 +2,14 @@
 
 from collections.abc import Sequence
 
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.collections.merge import expire
-from dynacache.versioning.collections.record import Collection, decode_collection
-from dynacache.versioning.collections.write import Edit, Shape, resumed, write
-from dynacache.versioning.kernel import EMPTY, REGISTER, State, Version
-from dynacache.versioning.layout import HEADER, OWN_BASE, encode
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.context import Context, make_context, parse_context
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.collections.merge import expire
+from dynacache.common.versioning.collections.record import Collection, decode_collection
+from dynacache.common.versioning.collections.write import Edit, Shape, resumed, write
+from dynacache.common.versioning.kernel import EMPTY, REGISTER, State, Version
+from dynacache.common.versioning.layout import HEADER, OWN_BASE, encode
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.context import Context, make_context, parse_context
 
 NOW = 1_000_000
 

@@ -2,10 +2,10 @@
 
 import pytest
 
+from dynacache.common.versioning.actors import ACTIVE_ACTORS, FLOOR, INCARNATION_LIMIT, ActorIssuer, active_actor
+from dynacache.common.versioning.layout import decode
+from dynacache.common.versioning.records import packed
 from dynacache.errors import InvalidRequest
-from dynacache.versioning.actors import ACTIVE_ACTORS, FLOOR, INCARNATION_LIMIT, ActorIssuer, active_actor
-from dynacache.versioning.layout import decode
-from dynacache.versioning.records import packed
 from tests.versioning.builders import put
 
 

@@ -4,8 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.errors import InvalidRequest
-from dynacache.versioning.attachments import (
+from dynacache.common.versioning.attachments import (
     SLIDING_BYTES,
     TAG_LIMIT_BYTES,
     TAGS_LIMIT,
@@ -19,7 +18,8 @@ from dynacache.versioning.attachments import (
     tags_of,
     value_start,
 )
-from dynacache.versioning.kernel import MAY_BE_OUTLIVED, REGISTER, SLIDING, TAGGED, TOMBSTONE, Version
+from dynacache.common.versioning.kernel import MAY_BE_OUTLIVED, REGISTER, SLIDING, TAGGED, TOMBSTONE, Version
+from dynacache.errors import InvalidRequest
 
 TAGS = st.lists(st.binary(min_size=1, max_size=TAG_LIMIT_BYTES), min_size=1, max_size=TAGS_LIMIT)
 FLAGS = st.sampled_from([0, TAGGED, SLIDING, TAGGED | SLIDING])

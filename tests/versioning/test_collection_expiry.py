@@ -5,13 +5,13 @@ from random import Random
 import attrs
 import pytest
 
-from dynacache.versioning.actors import ActorIssuer, Dot
-from dynacache.versioning.collections.cells import cell_dot, listed
-from dynacache.versioning.collections.record import Collection, decode_collection
-from dynacache.versioning.collections.write import Edit, Shape, resumed, write
-from dynacache.versioning.kernel import EMPTY
-from dynacache.versioning.layout import OWN_BASE, decode
-from dynacache.versioning.records import packed
+from dynacache.common.versioning.actors import ActorIssuer, Dot
+from dynacache.common.versioning.collections.cells import cell_dot, listed
+from dynacache.common.versioning.collections.record import Collection, decode_collection
+from dynacache.common.versioning.collections.write import Edit, Shape, resumed, write
+from dynacache.common.versioning.kernel import EMPTY
+from dynacache.common.versioning.layout import OWN_BASE, decode
+from dynacache.common.versioning.records import packed
 from tests.versioning.builders import A_SET, NOW, collect
 
 MEMBERS = (b"a", b"b", b"c")

@@ -4,7 +4,7 @@ import struct
 
 import pytest
 
-from dynacache.versioning import encoding
+from dynacache.common.versioning import encoding
 
 WIDTHS_BYTES = {
     "pack_header": (1, 1, 1, 1, 1, 8, 8, 8),

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.versioning.hybrid_clock import HybridClock, milliseconds
+from dynacache.common.versioning.hybrid_clock import HybridClock, milliseconds
 
 walls = st.integers(0, 2**40)
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.versioning.invalidation_rules import ALIVE, DEAD, GUARDED, invalidate, oldest_of
-from dynacache.versioning.kernel import (
+from dynacache.common.versioning.invalidation_rules import ALIVE, DEAD, GUARDED, invalidate, oldest_of
+from dynacache.common.versioning.kernel import (
     BLIND,
     COLLECTION,
     COUNTER,

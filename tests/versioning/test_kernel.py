@@ -6,10 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.errors import TooManySiblings
-from dynacache.versioning import expiry, kernel, ttl_changes
-from dynacache.versioning.actors import Actor, Dot
-from dynacache.versioning.kernel import (
+from dynacache.common.versioning import expiry, kernel, ttl_changes
+from dynacache.common.versioning.actors import Actor, Dot
+from dynacache.common.versioning.kernel import (
     BLIND,
     COLLECTION,
     COUNTER,
@@ -23,6 +22,7 @@ from dynacache.versioning.kernel import (
     State,
     Version,
 )
+from dynacache.errors import TooManySiblings
 from tests.strategies import instants, states
 
 A: Actor = (1, 1)

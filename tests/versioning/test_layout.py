@@ -3,9 +3,9 @@
 import pytest
 from hypothesis import given
 
-from dynacache.versioning.kernel import COUNTER, REGISTER, State, Version
-from dynacache.versioning.kernel import TOMBSTONE as TOMBSTONE_VERSION
-from dynacache.versioning.layout import (
+from dynacache.common.versioning.kernel import COUNTER, REGISTER, State, Version
+from dynacache.common.versioning.kernel import TOMBSTONE as TOMBSTONE_VERSION
+from dynacache.common.versioning.layout import (
     ENTRY_LIMIT,
     HEADER,
     HEADER_BYTES,

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.common.versioning.marks import MARK_BYTES, make_mark, parse_mark
 from dynacache.errors import InvalidRequest
-from dynacache.versioning.marks import MARK_BYTES, make_mark, parse_mark
 
 NUMBERS = st.integers(0, 2**64 - 1)
 

@@ -1,9 +1,9 @@
 """Touch and expiry of packed records."""
 
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.kernel import BLIND, EXPIRED, MAY_BE_OUTLIVED
-from dynacache.versioning.layout import HEADER, OWN_BASE, TOMBSTONE, VALUE, decode
-from dynacache.versioning.records import packed
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.kernel import BLIND, EXPIRED, MAY_BE_OUTLIVED
+from dynacache.common.versioning.layout import HEADER, OWN_BASE, TOMBSTONE, VALUE, decode
+from dynacache.common.versioning.records import packed
 
 NOW = 1_000_000
 

@@ -6,21 +6,21 @@ from random import Random
 import msgpack
 import pytest
 
-from dynacache.datatypes.collections import Terms, perform
-from dynacache.datatypes.counter import increment
-from dynacache.datatypes.pruning import prune
-from dynacache.datatypes.reading import read
-from dynacache.datatypes.sorted_views import SortedViews
-from dynacache.versioning import kernel
-from dynacache.versioning.actors import FLOOR, ActorIssuer, active_since
-from dynacache.versioning.collections.cells import listed, make_cell
-from dynacache.versioning.collections.pages import pages_of
-from dynacache.versioning.collections.record import Collection, decode_collection, encode_collection
-from dynacache.versioning.kernel import COLLECTION, COUNTER, REGISTER, State, Version
-from dynacache.versioning.layout import ENTRY_LIMIT, decode
-from dynacache.versioning.pruning import PRUNE_ABOVE_ACTORS
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.context import current
+from dynacache.common.datatypes.collections import Terms, perform
+from dynacache.common.datatypes.counter import increment
+from dynacache.common.datatypes.pruning import prune
+from dynacache.common.datatypes.reading import read
+from dynacache.common.datatypes.sorted_views import SortedViews
+from dynacache.common.versioning import kernel
+from dynacache.common.versioning.actors import FLOOR, ActorIssuer, active_since
+from dynacache.common.versioning.collections.cells import listed, make_cell
+from dynacache.common.versioning.collections.pages import pages_of
+from dynacache.common.versioning.collections.record import Collection, decode_collection, encode_collection
+from dynacache.common.versioning.kernel import COLLECTION, COUNTER, REGISTER, State, Version
+from dynacache.common.versioning.layout import ENTRY_LIMIT, decode
+from dynacache.common.versioning.pruning import PRUNE_ABOVE_ACTORS
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.context import current
 from tests.datatypes.replicas import BY_NAME
 from tests.versioning.builders import NOW, context_of, put, remove
 

@@ -1,9 +1,9 @@
 """What a stale replica keeps of a counter."""
 
-from dynacache.datatypes.counter import increment
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.layout import decode
-from dynacache.versioning.records import packed
+from dynacache.common.datatypes.counter import increment
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.layout import decode
+from dynacache.common.versioning.records import packed
 
 NOW_MS = 1_700_000_000_000
 

@@ -7,11 +7,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.common.wire import codec
+from dynacache.common.wire.codec import LENGTH_BYTES, frame_of_messages, frame_of_packed, messages_of_body, pack_message
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.messages import MESSAGE_LIMIT_COUNT
 from dynacache.errors import ProtocolError
-from dynacache.wire import codec
-from dynacache.wire.codec import LENGTH_BYTES, frame_of_messages, frame_of_packed, messages_of_body, pack_message
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.messages import MESSAGE_LIMIT_COUNT
 from tests.wire.strategies import batches
 
 

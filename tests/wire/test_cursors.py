@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.common.wire.cursors import CURSOR_LIMIT_BYTES, pack_cursor, unpack_cursor
+from dynacache.common.wire.messages import KEY_LIMIT_BYTES
 from dynacache.errors import InvalidRequest
-from dynacache.wire.cursors import CURSOR_LIMIT_BYTES, pack_cursor, unpack_cursor
-from dynacache.wire.messages import KEY_LIMIT_BYTES
 
 
 @given(partition=st.integers(0, 65_535), after=st.binary(max_size=KEY_LIMIT_BYTES))

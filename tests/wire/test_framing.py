@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
 from dynacache.errors import FrameTooLarge, ProtocolError
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
 from tests.wire.strategies import batches
 
 

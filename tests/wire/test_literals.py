@@ -4,14 +4,10 @@ from unittest.mock import ANY
 
 import pytest
 
-from dynacache.coordinator.write.group import ACK_DELAY_SHARE
-from dynacache.errors import InvalidRequest
-from dynacache.runtime.timeline import timeout_class_ms
-from dynacache.types import Level, MissReason
-from dynacache.versioning.hybrid_clock import milliseconds
-from dynacache.versioning.records import packed
-from dynacache.wire import requests
-from dynacache.wire.messages import (
+from dynacache.common.versioning.hybrid_clock import milliseconds
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire import requests
+from dynacache.common.wire.messages import (
     FLAG_METADATA,
     FORWARD,
     FORWARD_REPLY,
@@ -26,9 +22,13 @@ from dynacache.wire.messages import (
     WRITE,
     WRITE_ACK,
 )
-from dynacache.wire.peers import Forward, ForwardReply, Read, ReadReply, Write, WriteAck
-from dynacache.wire.replies import Done, Error, Hits, Miss, Number, Value
-from dynacache.wire.rows import build, with_field
+from dynacache.common.wire.peers import Forward, ForwardReply, Read, ReadReply, Write, WriteAck
+from dynacache.common.wire.replies import Done, Error, Hits, Miss, Number, Value
+from dynacache.common.wire.rows import build, with_field
+from dynacache.core.coordinator.write.group import ACK_DELAY_SHARE
+from dynacache.core.runtime.timeline import timeout_class_ms
+from dynacache.errors import InvalidRequest
+from dynacache.types import Level, MissReason
 from tests.coordinator.direct.rig import without_direct_writes
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import named, set_message

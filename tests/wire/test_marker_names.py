@@ -4,7 +4,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.wire.marker_names import ALL_TAGS, FLUSH, MARKER_PREFIX, PATTERN, TAG, marker_name, parse_marker_name
+from dynacache.common.wire.marker_names import (
+    ALL_TAGS,
+    FLUSH,
+    MARKER_PREFIX,
+    PATTERN,
+    TAG,
+    marker_name,
+    parse_marker_name,
+)
 
 namespaces = st.one_of(st.just(b""), st.binary(min_size=1, max_size=64))
 parts = st.one_of(

@@ -1,7 +1,7 @@
 """The numbers of the wire: unique, unchanged, and inside their limits."""
 
-from dynacache.wire import messages
-from dynacache.wire.requests import REQUESTS
+from dynacache.common.wire import messages
+from dynacache.common.wire.requests import REQUESTS
 from tests.messages import PEER_MESSAGES
 
 KINDS = {

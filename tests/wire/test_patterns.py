@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.common.wire.patterns import PATTERN_LIMIT_BYTES, compile_pattern, literal_prefix
 from dynacache.errors import InvalidRequest
-from dynacache.wire.patterns import PATTERN_LIMIT_BYTES, compile_pattern, literal_prefix
 
 _PIECES = st.sampled_from([b"*", b"?", b"a", b"b", b":", b"\\*", b"\\?", b"[ab]", b"[^a]", b"[a-c]", b"[c-a]", b"["])
 _KEYS = st.binary(max_size=8) | st.text("abc:*?[", max_size=8).map(str.encode)

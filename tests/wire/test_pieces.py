@@ -3,10 +3,10 @@
 import msgpack
 import pytest
 
-from dynacache.wire.codec import pack_message, pieces_of_packed
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.messages import FRAME_LIMIT_BYTES
-from dynacache.wire.pieces import LARGE_BYTES, pack_in_pieces
+from dynacache.common.wire.codec import pack_message, pieces_of_packed
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.messages import FRAME_LIMIT_BYTES
+from dynacache.common.wire.pieces import LARGE_BYTES, pack_in_pieces
 
 LARGE = bytes(LARGE_BYTES + 1)
 

@@ -2,9 +2,9 @@
 
 import pytest
 
+from dynacache.common.wire import messages as m
+from dynacache.common.wire.requests import REQUESTS, build, field_of, fields_of
 from dynacache.errors import InvalidRequest
-from dynacache.wire import messages as m
-from dynacache.wire.requests import REQUESTS, build, field_of, fields_of
 
 RELEASED = {
     m.GET: "key level timeout_ms flags context seen part lease",

@@ -3,11 +3,11 @@
 import pytest
 
 from docs.generators.text import field_docs
-from dynacache.features import NEWEST_VERSION
-from dynacache.wire import positions
-from dynacache.wire.control import CONTROL
-from dynacache.wire.messages import FENCE, LAG, STANDBY_ACK, WRITE_ACK
-from dynacache.wire.peers import (
+from dynacache.common.features import NEWEST_VERSION
+from dynacache.common.wire import positions
+from dynacache.common.wire.control import CONTROL
+from dynacache.common.wire.messages import FENCE, LAG, STANDBY_ACK, WRITE_ACK
+from dynacache.common.wire.peers import (
     PEERS,
     Compare,
     Entries,
@@ -25,9 +25,9 @@ from dynacache.wire.peers import (
     numbered,
     unnumbered,
 )
-from dynacache.wire.replies import REPLIES, Done, Number, Result
-from dynacache.wire.requests import REQUESTS, RESULT_AT
-from dynacache.wire.rows import build, position, unpack, with_field
+from dynacache.common.wire.replies import REPLIES, Done, Number, Result
+from dynacache.common.wire.requests import REQUESTS, RESULT_AT
+from dynacache.common.wire.rows import build, position, unpack, with_field
 from tests.architecture_rules import KIND_NAMES
 
 COMMON_FIELDS = {"rid", "metadata", "request_id", "clock", "digest", "state"}

@@ -3,11 +3,11 @@
 import msgpack
 import pytest
 
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.codec import SKIPPED, frame_of_messages, pack_in_place, pack_message, pieces_of_packed
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.sizing import Sizer
 from dynacache.errors import ProtocolError
-from dynacache.namespaces.names import qualify
-from dynacache.wire.codec import SKIPPED, frame_of_messages, pack_in_place, pack_message, pieces_of_packed
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.sizing import Sizer
 
 LIMIT = 1_000
 NUMBERS = [sign * (1 << bits) for sign in (1, -1) for bits in (0, 7, 8, 16, 32)]

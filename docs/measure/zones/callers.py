@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from docs.measure.zones.network import ZONES
 from docs.measure.zones.servers import Cluster, RedisGroup
-from dynacache.harness.network_lab import enter
+from dynacache.cli.harness.network_lab import enter
 
 VALUE = random.Random(1).randbytes(1000)
 _KEYS = [f"key:{number}" for number in range(1000)]

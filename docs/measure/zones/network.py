@@ -9,8 +9,8 @@ from typing import TypeVar
 
 import attrs
 
-from dynacache.harness.network_lab import Lab, enter, lab_of
-from dynacache.harness.processes import Child, ProcessGroup, StartFailed, wait_until
+from dynacache.cli.harness.network_lab import Lab, enter, lab_of
+from dynacache.cli.harness.processes import Child, ProcessGroup, StartFailed, wait_until
 
 T = TypeVar("T")
 

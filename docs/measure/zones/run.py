@@ -13,9 +13,9 @@ from docs.measure.zones import callers
 from docs.measure.zones.callers import CALLS, GET, MISS, MIX, SET, Opener
 from docs.measure.zones.network import ZONES, Network
 from docs.measure.zones.servers import Setup, started_cluster, started_redis
-from dynacache.bench.report import log
-from dynacache.bench.rounds import run_rounds
-from dynacache.bench.running import worker
+from dynacache.cli.bench.report import log
+from dynacache.cli.bench.rounds import run_rounds
+from dynacache.cli.bench.running import worker
 
 PLAIN = "dynacache"
 LOCAL = "With local reads"

@@ -9,10 +9,10 @@ import redis
 
 from docs.measure.zones.network import ZONES, Network, check_running
 from dynacache import Client, DynacacheError
-from dynacache.bench.credentials import temporary_credentials
-from dynacache.harness.local_cluster import NO_STOP_WAIT, agreed
-from dynacache.harness.processes import ProcessGroup, dynacache_command, free_ports, wait_until
-from dynacache.parsing import format_address
+from dynacache.cli.bench.credentials import temporary_credentials
+from dynacache.cli.harness.local_cluster import NO_STOP_WAIT, agreed
+from dynacache.cli.harness.processes import ProcessGroup, dynacache_command, free_ports, wait_until
+from dynacache.common.parsing import format_address
 
 _REDIS_PORT = 6379
 _FULL_BYTES = 108 * 2**20

@@ -13,12 +13,12 @@ from dynacache.cli.options import (
     LevelOption,
 )
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_cell
+from dynacache.common.parsing import parse_duration
+from dynacache.common.text_files import read_text
 from dynacache.errors import (
     ConditionFailed,
     InvalidRequest,
 )
-from dynacache.parsing import parse_duration
-from dynacache.text_files import read_text
 
 
 def _seconds(word: str) -> float:

@@ -7,26 +7,26 @@ from typing import Annotated, Any, Literal
 
 from cyclopts import App, Parameter
 
-from dynacache.backup import export
-from dynacache.backup.archive import FULLER_FACTOR, ID, Archive, Listed
-from dynacache.backup.cluster import Cluster
-from dynacache.backup.core.restoring import DELETED, EXPIRED, INVALIDATED, KEPT, RESTORED, UNSURE
-from dynacache.backup.format import DamagedBackup, Manifest
-from dynacache.backup.loader import REFUSED, Loader
-from dynacache.backup.redis_source import GONE, Destination, RedisSource
-from dynacache.backup.restore import Restore
-from dynacache.backup.targets import open_target
-from dynacache.backup.tokens import restore_tokens
+from dynacache.cli.backup import export
+from dynacache.cli.backup.archive import FULLER_FACTOR, ID, Archive, Listed
+from dynacache.cli.backup.cluster import Cluster
+from dynacache.cli.backup.format import DamagedBackup, Manifest
+from dynacache.cli.backup.loader import REFUSED, Loader
+from dynacache.cli.backup.redis_source import GONE, Destination, RedisSource
+from dynacache.cli.backup.restore import Restore
+from dynacache.cli.backup.targets import open_target
+from dynacache.cli.backup.tokens import restore_tokens
 from dynacache.cli.command import Context, cluster_command
 from dynacache.cli.database_zero import database_zero
 from dynacache.cli.members import warn_of_missing_addresses
 from dynacache.cli.options import LEVEL, Flag, OutputOption, check_minimum, encode_key
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_key, plural, show
 from dynacache.cli.progress import progress_bar
+from dynacache.common.backup.restoring import DELETED, EXPIRED, INVALIDATED, KEPT, RESTORED, UNSURE
+from dynacache.common.formatting import format_bytes, format_duration, format_timestamp
+from dynacache.common.namespaces.names import check_name
+from dynacache.core.redis.mapping import namespace_of_database
 from dynacache.errors import DynacacheError, InvalidOption
-from dynacache.formatting import format_bytes, format_duration, format_timestamp
-from dynacache.namespaces.names import check_name
-from dynacache.redis.mapping import namespace_of_database
 from dynacache.types import Level
 
 _Target = Annotated[str, Parameter(help="The folder or `s3://BUCKET/PREFIX` that holds the backups.")]

@@ -14,15 +14,15 @@ from dynacache.cli.options import (
 )
 from dynacache.cli.output import Result, Table, format_cell, plural
 from dynacache.cli.room import planned_changes, room_warnings
-from dynacache.cluster.placement import plan as planner
-from dynacache.cluster.placement.identity import location, shortened, split_location
-from dynacache.cluster.placement.plan import ChangeKind, Plan, PlannedChange
-from dynacache.cluster.placement.table import MemberTable
+from dynacache.common.formatting import format_bytes
+from dynacache.common.parsing import format_address
+from dynacache.common.placement import plan as planner
+from dynacache.common.placement.identity import location, shortened, split_location
+from dynacache.common.placement.plan import ChangeKind, Plan, PlannedChange
+from dynacache.common.placement.table import MemberTable
 from dynacache.errors import (
     InvalidOption,
 )
-from dynacache.formatting import format_bytes
-from dynacache.parsing import format_address
 
 _MEMBER_COLUMNS = ("node", "address", "place", "zone", "machine", "weight", "removal", "generation", "version")
 _WORKERS_LIMIT = 256

@@ -10,11 +10,11 @@ from dynacache.cli.labels import in_namespace, split_qualified
 from dynacache.cli.members import ClusterView, Report, cluster_view, report_from_all
 from dynacache.cli.options import Flag, check_minimum
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_key, plural
+from dynacache.core.observability.machines import alerts_by_machine, machines_of
+from dynacache.core.observability.restart_gate import why_incomplete, why_siblings_incomplete
 from dynacache.errors import (
     NotReady,
 )
-from dynacache.observability.machines import alerts_by_machine, machines_of
-from dynacache.observability.restart_gate import why_incomplete, why_siblings_incomplete
 
 
 @cluster_command
@@ -71,7 +71,7 @@ def alerts(context: Context) -> Result:
 
     Exits with 3 if there are any. Otherwise exits with 4 if a running member could not be checked.
     """
-    from dynacache.observability.alerts import merge_alerts
+    from dynacache.core.observability.alerts import merge_alerts
 
     members = cluster_view(context).present
     replies = report_from_all(context, "alerts", members=members)

@@ -17,9 +17,9 @@ def explain(context: Context, key: str) -> Result:
     for three writes coordinated by n1; a process that has since exited appears as a hexadecimal id. Exits with 4 if no
     replica responds.
     """
-    from dynacache.cluster.placement.table import MemberTable
-    from dynacache.namespaces.names import qualify
-    from dynacache.observability.explanation import COLUMNS, explain_key
+    from dynacache.common.namespaces.names import qualify
+    from dynacache.common.placement.table import MemberTable
+    from dynacache.core.observability.explanation import COLUMNS, explain_key
 
     placement = context.client.owners(key)
     table = MemberTable.from_wire(context.client.report("table", address=context.connection.view)["table"])

@@ -20,12 +20,12 @@ from dynacache.cli.options import (
     parse_version,
 )
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_cell, format_value, value_bytes, value_result
+from dynacache.common.formatting import format_bytes, format_timestamp
 from dynacache.errors import (
     DynacacheError,
     InvalidRequest,
     WrongType,
 )
-from dynacache.formatting import format_bytes, format_timestamp
 
 _Index = Parameter(allow_leading_hyphen=True)
 _NOTHING = object()

@@ -9,8 +9,8 @@ from dynacache.cli.labels import format_rate, in_namespace, prefix_label, split_
 from dynacache.cli.members import Report, report_from_all
 from dynacache.cli.options import Flag, check_minimum
 from dynacache.cli.output import Result, Table, format_key
-from dynacache.formatting import format_duration
-from dynacache.observability.activity import REASONS
+from dynacache.common.formatting import format_duration
+from dynacache.core.observability.activity import REASONS
 
 _SCOPES = ("flush", "pattern", "tag")
 """Among equally frequent invalidations, the widest come first."""

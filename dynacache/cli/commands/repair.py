@@ -15,11 +15,11 @@ from dynacache.cli.options import (
 )
 from dynacache.cli.output import Result, Table, format_cell, plural
 from dynacache.cli.progress import wait_for
+from dynacache.common.formatting import format_bytes, format_duration
 from dynacache.errors import (
     InvalidRequest,
     UnavailableError,
 )
-from dynacache.formatting import format_bytes, format_duration
 
 repair = App(name="repair")
 hints = App(name="hints")

@@ -24,7 +24,7 @@ from dynacache.cli.output import (
     jsonable,
     plural,
 )
-from dynacache.formatting import format_timestamp
+from dynacache.common.formatting import format_timestamp
 
 _Changes = Annotated[
     tuple[Literal["set", "delete", "expire", "evict"], ...], Parameter(negative=(), show_default=False)

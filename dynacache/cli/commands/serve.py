@@ -17,8 +17,8 @@ from dynacache.server.credential_files import read_secrets
 from dynacache.server.memory_limits import parse_memory, within_cgroup
 
 if TYPE_CHECKING:
+    from dynacache.common.events import Note
     from dynacache.config import Config
-    from dynacache.events import Note
 
 
 @Parameter(name="*")
@@ -148,7 +148,7 @@ def serve(*, options: ServeOptions = _DEFAULTS) -> int:
     Flags take precedence over environment variables (`DYNACACHE_SECTION_OPTION`), which take precedence over the
     configuration file.
     """
-    from dynacache.cluster.bootstrap.core import NO_CLUSTER
+    from dynacache.core.cluster.bootstrap.core import NO_CLUSTER
     from dynacache.server.directory_checks import check_directory
     from dynacache.server.settings import load_config
     from dynacache.server.startup_warnings import startup_warnings

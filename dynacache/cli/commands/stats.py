@@ -8,15 +8,15 @@ from typing import Any, Final, NoReturn
 
 import attrs
 
-from dynacache import features
 from dynacache.cli.command import Context, key_command
 from dynacache.cli.labels import format_rate
 from dynacache.cli.members import Replies, Report, cluster_view, report_from_all
 from dynacache.cli.options import Flag
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, plural, print_error, show
+from dynacache.common import features
+from dynacache.common.formatting import format_bytes
+from dynacache.core.observability.activity import REASONS, namespace_activity, total_activity
 from dynacache.errors import UnavailableError, UncertainError
-from dynacache.formatting import format_bytes
-from dynacache.observability.activity import REASONS, namespace_activity, total_activity
 
 WATCH_INTERVAL_S: Final = 2.0
 NAMESPACES_SHOWN: Final = 20

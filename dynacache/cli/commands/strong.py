@@ -6,8 +6,8 @@ from dynacache.cli.command import Context, cluster_command
 from dynacache.cli.members import report_from_all
 from dynacache.cli.options import Flag
 from dynacache.cli.output import Result, Table
+from dynacache.common.formatting import format_bytes
 from dynacache.errors import InvalidRequest, UnavailableError
-from dynacache.formatting import format_bytes
 
 app = App(name="strong")
 

@@ -9,8 +9,8 @@ from cyclopts import App
 
 from dynacache.cli.options import OutputOption, Repeated
 from dynacache.cli.output import Result, Table, show
+from dynacache.common.security.tls.authority import AUTHORITY_DAYS, Authority, subject_name
 from dynacache.errors import InvalidOption
-from dynacache.security.tls.authority import AUTHORITY_DAYS, Authority, subject_name
 
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 

@@ -15,9 +15,9 @@ from dynacache.cli.demo.node import DemoNode
 from dynacache.cli.demo.process import DemoProcess
 from dynacache.cli.demo.sides import SIDES_FILE, read_sides
 from dynacache.cli.demo.state import state_path
+from dynacache.cli.harness.local_cluster import agreed
+from dynacache.cli.harness.processes import StartFailed, free_ports, wait_until
 from dynacache.errors import InvalidOption
-from dynacache.harness.local_cluster import agreed
-from dynacache.harness.processes import StartFailed, free_ports, wait_until
 
 NODES_LIMIT: Final = 64
 _FILE: Final = "cluster.json"

@@ -16,11 +16,11 @@ from dynacache.cli.demo.node import REDIS_OFFSET, DemoNode
 from dynacache.cli.demo.partition import parse_sides, rejoin, split
 from dynacache.cli.demo.run import demo
 from dynacache.cli.demo.state import locked, state_folder
+from dynacache.cli.harness.processes import StartFailed, terminate_as_exit, wait_until
 from dynacache.cli.options import Flag, OutputOption, check_minimum, check_ranges
 from dynacache.cli.output import Result, escape_controls, print_message, show
-from dynacache.extensions.loading import slow_build_warning
-from dynacache.harness.processes import StartFailed, terminate_as_exit, wait_until
-from dynacache.parsing import parse_size
+from dynacache.common.extensions.loading import slow_build_warning
+from dynacache.common.parsing import parse_size
 
 _Arguments = ParamSpec("_Arguments")
 _Name = Annotated[str, Parameter(help="Names of nodes, such as n2.")]

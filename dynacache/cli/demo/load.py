@@ -15,9 +15,9 @@ from typing import Final
 
 import attrs
 
+from dynacache.cli.harness.zipf import KeySampler
 from dynacache.client.io.blocking.client import Client
 from dynacache.errors import DynacacheError
-from dynacache.harness.zipf import KeySampler
 
 _INTERVAL_S: Final = 0.01
 _KEY_COUNT: Final = 1000

@@ -8,9 +8,9 @@ from typing import Any, Final
 import attrs
 
 from dynacache.cli.demo.process import DemoProcess
+from dynacache.cli.harness.processes import dynacache_command
 from dynacache.client.io.blocking.client import Client
 from dynacache.errors import DynacacheError
-from dynacache.harness.processes import dynacache_command
 
 HOST: Final = "127.0.0.1"
 HTTP_OFFSET: Final = 100

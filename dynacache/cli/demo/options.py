@@ -7,7 +7,7 @@ import attrs
 from cyclopts import Parameter
 
 from dynacache.cli.options import DURATION, SIZE, Flag, check_ranges
-from dynacache.parsing import parse_size
+from dynacache.common.parsing import parse_size
 
 
 @Parameter(name="*")

@@ -7,8 +7,8 @@ from typing import Any, Final
 from dynacache.cli.demo.cluster import DemoCluster, names_of
 from dynacache.cli.demo.node import DemoNode
 from dynacache.cli.demo.sides import write_sides
+from dynacache.cli.harness.processes import wait_until
 from dynacache.errors import InvalidOption
-from dynacache.harness.processes import wait_until
 
 _TIMEOUT_S: Final = 60.0
 _INTERVAL_S: Final = 0.25

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import attrs
 
-from dynacache.harness.processes import StartFailed, child_environment
+from dynacache.cli.harness.processes import StartFailed, child_environment
 
 
 @attrs.frozen

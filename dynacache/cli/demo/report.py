@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from dynacache.cli.demo.options import DemoOptions
-from dynacache.harness.checker import Verdict
-from dynacache.harness.workload import Counts
+from dynacache.cli.harness.checker import Verdict
+from dynacache.cli.harness.workload import Counts
 
 
 def figures_of(

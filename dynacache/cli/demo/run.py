@@ -20,17 +20,17 @@ from dynacache.cli.demo.report import figures_of, passed, print_verdict
 from dynacache.cli.demo.scaling import Scaling
 from dynacache.cli.demo.screen import NodeRow, Screen, Snapshot
 from dynacache.cli.demo.scripted import scripted_cluster
+from dynacache.cli.harness.checker import acknowledged_keys, check_writes
+from dynacache.cli.harness.local_cluster import LocalCluster
+from dynacache.cli.harness.processes import StartFailed, terminate_as_exit, wait_until
+from dynacache.cli.harness.read_back import read_back
+from dynacache.cli.harness.resources import resident_bytes
+from dynacache.cli.harness.traces import read_trace
+from dynacache.cli.harness.workload import Counts, Shape, Workload
 from dynacache.cli.output import show
 from dynacache.client.io.blocking.client import Client
+from dynacache.common.extensions.loading import slow_build_warning
 from dynacache.errors import InvalidOption
-from dynacache.extensions.loading import slow_build_warning
-from dynacache.harness.checker import acknowledged_keys, check_writes
-from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import StartFailed, terminate_as_exit, wait_until
-from dynacache.harness.read_back import read_back
-from dynacache.harness.resources import resident_bytes
-from dynacache.harness.traces import read_trace
-from dynacache.harness.workload import Counts, Shape, Workload
 
 _SNAPSHOT_INTERVAL_S = 0.5
 _TRACE_LIMIT = 1_000_000

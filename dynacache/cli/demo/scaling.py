@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import StartFailed
+from dynacache.cli.harness.local_cluster import LocalCluster
+from dynacache.cli.harness.processes import StartFailed
 
 OVERTIME_S = 120.0
 """How far joining and leaving may extend the run."""

@@ -12,8 +12,8 @@ import attrs
 from dynacache.cli.demo.cluster import DemoCluster, free_first_port, remove_cluster
 from dynacache.cli.demo.options import DemoOptions
 from dynacache.cli.demo.state import locked, state_folder
-from dynacache.harness.local_cluster import NO_STOP_WAIT, LocalCluster
-from dynacache.harness.processes import Child, ProcessGroup
+from dynacache.cli.harness.local_cluster import NO_STOP_WAIT, LocalCluster
+from dynacache.cli.harness.processes import Child, ProcessGroup
 
 
 @attrs.define(eq=False)

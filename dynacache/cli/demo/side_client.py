@@ -10,7 +10,7 @@ from dynacache.cli.demo.node import HOST
 from dynacache.cli.demo.sides import Position, SideHost
 from dynacache.client.io.blocking.client import Client
 from dynacache.client.settings import Settings
-from dynacache.parsing import Address
+from dynacache.common.parsing import Address
 
 _LOOPBACK: Final = (HOST, "localhost", "0.0.0.0")
 

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from dynacache.harness.processes import StartFailed
+from dynacache.cli.harness.processes import StartFailed
 
 
 def state_path() -> Path:

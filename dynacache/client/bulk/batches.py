@@ -10,17 +10,17 @@ from typing import Any, Final
 from dynacache.client.calls import PAYLOAD_AT, Call, call_of
 from dynacache.client.options import Duration, Options, optional_timeout_s
 from dynacache.client.results import Reply, returned_payload
-from dynacache.errors import ConditionFailed, InvalidRequest, ProtocolError
-from dynacache.namespaces.names import split
-from dynacache.types import Level
-from dynacache.wire.messages import (
+from dynacache.common.namespaces.names import split
+from dynacache.common.wire.messages import (
     BATCH,
     BATCH_LIMIT_BYTES,
     BATCH_LIMIT_COUNT,
     BATCHED,
     SET,
 )
-from dynacache.wire.requests import IN_BATCH, LEVEL_AT, OPERATION_ID_AT, build
+from dynacache.common.wire.requests import IN_BATCH, LEVEL_AT, OPERATION_ID_AT, build
+from dynacache.errors import ConditionFailed, InvalidRequest, ProtocolError
+from dynacache.types import Level
 
 _SHOWN_COUNT: Final = 3
 _SHOWN_CHARACTERS: Final = 60

@@ -16,13 +16,7 @@ from dynacache.client.requests import LevelName, Requests
 from dynacache.client.results import Decode, read_value
 from dynacache.client.routing.backpressure import ended_busy
 from dynacache.client.steps import Steps
-from dynacache.errors import (
-    DynacacheError,
-    InvalidRequest,
-    ProtocolError,
-)
-from dynacache.types import Level
-from dynacache.wire.messages import (
+from dynacache.common.wire.messages import (
     GET_HITS,
     HIT_MISSED,
     HITS,
@@ -30,7 +24,13 @@ from dynacache.wire.messages import (
     PAYLOAD_RAW,
     VALUE,
 )
-from dynacache.wire.requests import TIMEOUT_AT, position
+from dynacache.common.wire.requests import TIMEOUT_AT, position
+from dynacache.errors import (
+    DynacacheError,
+    InvalidRequest,
+    ProtocolError,
+)
+from dynacache.types import Level
 
 Grouping = Callable[[list[bytes]], Iterable[list[bytes]]]
 """Returns the keys that each node should be asked for. It may leave keys out."""

@@ -8,8 +8,8 @@ values are written uncompressed and reading a compressed one raises an error tha
 import contextlib
 from typing import Any, Final
 
+from dynacache.common.wire.messages import PAYLOAD_COMPRESSED, VALUE_LIMIT_BYTES
 from dynacache.errors import ProtocolError
-from dynacache.wire.messages import PAYLOAD_COMPRESSED, VALUE_LIMIT_BYTES
 
 try:
     import zstandard

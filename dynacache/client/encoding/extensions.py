@@ -1,7 +1,7 @@
 """MessagePack extension types for standard-library values and for the output of serializers.
 
 The codes and formats are stored data, so they never change. Codes 7 to 9 are in `dynacache.client.encoding.values`.
-Codes 20 and 21 occur only within `TYPED` (`dynacache.client.patterns.results.object_encoding`).
+Codes 20 and 21 occur only within `TYPED` (`dynacache.caching.results.object_encoding`).
 """
 
 import json
@@ -17,7 +17,7 @@ from dynacache.errors import ProtocolError
 
 JSON, PICKLE, CUSTOM = 16, 17, 18
 TYPED: Final = 19
-"""Objects that only an annotation can decode (`dynacache.client.patterns.results.typed_values`)."""
+"""Objects that only an annotation can decode (`dynacache.caching.results.typed_values`)."""
 
 _TIMEDELTA: Final = struct.Struct(">iii")
 

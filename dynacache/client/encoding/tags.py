@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from dynacache.client.encoding.values import Key, listed
+from dynacache.common.wire.patterns import PATTERN_LIMIT_BYTES
 from dynacache.errors import InvalidRequest
 from dynacache.types import TAG_LIMIT_BYTES, TAGS_LIMIT
-from dynacache.wire.patterns import PATTERN_LIMIT_BYTES
 
 
 def shortened(name: Key, limit_bytes: int = TAG_LIMIT_BYTES) -> Key:

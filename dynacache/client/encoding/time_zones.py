@@ -13,7 +13,7 @@ from datetime import UTC, datetime, time, timezone, tzinfo
 from typing import Any, Final, TypeVar
 from zoneinfo import ZoneInfo
 
-from dynacache.imports import IMPORTING
+from dynacache.common.imports import IMPORTING
 
 Clock = TypeVar("Clock", datetime, time)
 

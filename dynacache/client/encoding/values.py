@@ -22,15 +22,15 @@ import msgpack
 from dynacache.client.encoding.compression import decompress
 from dynacache.client.encoding.extensions import EXTENDED_TYPES, decode_extension, encode_extension
 from dynacache.client.encoding.subclasses import check_subclass
-from dynacache.errors import InvalidRequest, ProtocolError
-from dynacache.namespaces.names import DEFAULT, qualify
-from dynacache.wire.messages import (
+from dynacache.common.namespaces.names import DEFAULT, qualify
+from dynacache.common.wire.messages import (
     PAYLOAD_COMPRESSED,
     PAYLOAD_MSGPACK,
     PAYLOAD_RAW,
     USER_KEY_LIMIT_BYTES,
     VALUE_LIMIT_BYTES,
 )
+from dynacache.errors import InvalidRequest, ProtocolError
 
 T = TypeVar("T")
 
@@ -50,7 +50,7 @@ _ESCAPED: Final = frozenset(b"\0{")
 SET, FROZENSET = 7, 8
 """Extension types."""
 TUPLE: Final = 9
-"""The extension type of a tuple in a loaded value (`dynacache.client.patterns.results.builtin_types`)."""
+"""The extension type of a tuple in a loaded value (`dynacache.caching.results.builtin_types`)."""
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None), bytes})
 _SCALAR_BASES: Final = (str, int, float, bytes, bytearray, memoryview, *EXTENDED_TYPES)

@@ -12,7 +12,7 @@ from dynacache.client.encoding.values import Key
 from dynacache.client.handles.base import Handle, Reading, Writing, operation, results_of, returned, several
 from dynacache.client.options import Duration
 from dynacache.client.steps import Steps
-from dynacache.imports import IMPORTING
+from dynacache.common.imports import IMPORTING
 
 _plain = returned()
 
@@ -40,7 +40,7 @@ class HyperLogLog(Handle[ModeT]):
     def count_union(self, *others: Key, **options: Unpack[Reading]) -> Steps[int]:
         """Return the estimated number of distinct items in this and other HyperLogLogs together."""
         with IMPORTING:
-            from dynacache.datatypes.hyperloglog_registers import estimate, merged
+            from dynacache.common.datatypes.hyperloglog_registers import estimate, merged
 
         calls = [self._call("blocks", [], _plain, key=key, **options) for key in (self.key, *others)]
         return estimate(merged((yield from results_of(calls)))[1::2])
@@ -52,7 +52,7 @@ class HyperLogLog(Handle[ModeT]):
         Safe to repeat after an error.
         """
         with IMPORTING:
-            from dynacache.datatypes.hyperloglog_registers import merged
+            from dynacache.common.datatypes.hyperloglog_registers import merged
 
         reads = [self._call("blocks", [], _plain, key=key, **options) for key in others]
         blocks = merged((yield from results_of(reads)))

@@ -13,7 +13,7 @@ from dynacache.client.encoding.members import Member, decode_member, encode_memb
 from dynacache.client.encoding.values import listed
 from dynacache.client.handles.base import Handle, Reading, Writing, operation, paged, returned
 from dynacache.client.handles.scans import PAGE_COUNT, MemberScan
-from dynacache.datatypes.codes import (
+from dynacache.common.datatypes.codes import (
     ABOVE_MINIMUM,
     BELOW_MAXIMUM,
     COUNT_CHANGED,

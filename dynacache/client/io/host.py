@@ -26,7 +26,7 @@ from dynacache.client.routing.router import Router
 from dynacache.client.settings import Settings
 from dynacache.client.shortcuts import Shortcuts
 from dynacache.client.steps import Steps
-from dynacache.parsing import Address
+from dynacache.common.parsing import Address
 
 T = TypeVar("T")
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.parsing import Address
+from dynacache.common.parsing import Address
 
 
 @attrs.define(eq=False)

@@ -24,10 +24,10 @@ from dynacache.client.routing.health.breaker import Outage, is_unanswered
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.routing.router import Router
 from dynacache.client.settings import Settings
+from dynacache.common.parsing import Address
+from dynacache.common.wire.messages import PING
+from dynacache.common.wire.requests import build
 from dynacache.errors import UnavailableError
-from dynacache.parsing import Address
-from dynacache.wire.messages import PING
-from dynacache.wire.requests import build
 
 _POLL_S: Final = 0.02
 

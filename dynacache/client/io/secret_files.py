@@ -11,9 +11,9 @@ from pathlib import Path
 import attrs
 
 from dynacache.client.settings import Settings
+from dynacache.common.text_files import read_text
+from dynacache.common.wire.credentials import secret_in
 from dynacache.errors import InvalidRequest
-from dynacache.text_files import read_text
-from dynacache.wire.credentials import secret_in
 
 
 @attrs.define(eq=False, repr=False)

@@ -19,10 +19,10 @@ from typing import Final
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.common.wire.busy import is_busy, is_quorum_get, is_removal
+from dynacache.common.wire.messages import BATCH, CALL, DELETE, GET_HITS, WRITE_MANY
+from dynacache.common.wire.requests import PACED_BY_CLIENT, field_of
 from dynacache.errors import Overloaded
-from dynacache.wire.busy import is_busy, is_quorum_get, is_removal
-from dynacache.wire.messages import BATCH, CALL, DELETE, GET_HITS, WRITE_MANY
-from dynacache.wire.requests import PACED_BY_CLIENT, field_of
 
 RETRYING_LIMIT: Final = 32
 BURST_FACTOR: Final = 16

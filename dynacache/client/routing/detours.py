@@ -14,7 +14,7 @@ import attrs
 
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.routing.router import Router
-from dynacache.parsing import Address
+from dynacache.common.parsing import Address
 
 DIRECT_SHARE: Final = 0.3
 """The share of the connect timeout for a member's own address. A handshake takes three round trips anyway."""

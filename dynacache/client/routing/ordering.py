@@ -16,9 +16,9 @@ from dynacache.client.calls import Call
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.routing.router import Router
 from dynacache.client.strong import is_strong
+from dynacache.common.wire.messages import DELETE, SET
+from dynacache.common.wire.requests import OPERATION_ID_AT, field_of
 from dynacache.errors import UncertainError
-from dynacache.wire.messages import DELETE, SET
-from dynacache.wire.requests import OPERATION_ID_AT, field_of
 
 _IS_PREFERRED: Final = attrgetter("is_preferred")
 

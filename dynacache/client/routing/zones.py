@@ -22,12 +22,12 @@ from dynacache.client.calls import Call
 from dynacache.client.options import LEVEL_DEFAULT
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.routing.router import Router
-from dynacache.cluster.placement.identity import split_location
-from dynacache.cluster.placement.table import MemberTable
-from dynacache.namespaces.names import namespace_of
+from dynacache.common.namespaces.names import namespace_of
+from dynacache.common.placement.identity import split_location
+from dynacache.common.placement.table import MemberTable
+from dynacache.common.wire.messages import GET, GET_HITS
+from dynacache.common.wire.requests import LEVEL_AT, only_reads
 from dynacache.types import Level
-from dynacache.wire.messages import GET, GET_HITS
-from dynacache.wire.requests import LEVEL_AT, only_reads
 
 _LOCAL_LEVELS: Final = (LEVEL_DEFAULT, int(Level.ONE))
 """If a namespace's default level is higher, the owner in the zone coordinates the read at that level."""

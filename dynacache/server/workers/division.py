@@ -5,12 +5,12 @@ from pathlib import Path
 
 import attrs
 
+from dynacache.common.parsing import format_address
 from dynacache.config import Config
 from dynacache.config.resp import RespConfig
+from dynacache.core.storage.memory.governor import first_limit
 from dynacache.errors import InvalidOption
-from dynacache.parsing import format_address
 from dynacache.server.listener import bind
-from dynacache.storage.memory.governor import first_limit
 
 
 def divide(config: Config, supervisor_bytes: int) -> list[Config]:

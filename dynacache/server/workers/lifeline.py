@@ -16,7 +16,7 @@ from typing import Final
 import attrs
 import trio
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 from dynacache.config import Config
 from dynacache.errors import DynacacheError
 from dynacache.server.server import Server, Service

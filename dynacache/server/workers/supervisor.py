@@ -20,9 +20,9 @@ from typing import Final
 import attrs
 import trio
 
+from dynacache.common.events import Note
 from dynacache.config import Config
 from dynacache.errors import DataDirectoryRefused, DynacacheError
-from dynacache.events import Note
 from dynacache.server.logs import LogWriter
 from dynacache.server.memory import ResidentMemory
 from dynacache.server.server import SIGNALS

@@ -13,7 +13,7 @@ import math
 import attrs
 
 from dynacache.config.hints import HintConfig
-from dynacache.repair.hints.store import HINT_OVERHEAD_BYTES
+from dynacache.core.repair.hints.store import HINT_OVERHEAD_BYTES
 
 from .operation_costs import OperationCosts
 

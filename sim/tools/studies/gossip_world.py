@@ -17,11 +17,11 @@ from typing import Any
 import attrs
 import msgpack
 
-from dynacache.cluster.swim.core import Swim
-from dynacache.cluster.swim.effects import Effect, MemberChanged, SendDatagram, SendStream
-from dynacache.cluster.swim.messages import PULL, PUSH, exchange_payload
-from dynacache.cluster.swim.state import Address, Liveness, Member
 from dynacache.config.membership import MembershipConfig
+from dynacache.core.cluster.swim.core import Swim
+from dynacache.core.cluster.swim.effects import Effect, MemberChanged, SendDatagram, SendStream
+from dynacache.core.cluster.swim.messages import PULL, PUSH, exchange_payload
+from dynacache.core.cluster.swim.state import Address, Liveness, Member
 
 from ...scenario.draws import Draws, Stream
 

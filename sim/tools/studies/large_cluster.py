@@ -11,7 +11,7 @@ from typing import Annotated, Final, NamedTuple
 from cyclopts import Parameter, validators
 from rich.console import Console
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 
 from ...checkers import CHECKERS
 from ...faults.schedule import Fault

@@ -16,14 +16,14 @@ from typing import Any
 
 import attrs
 
-from dynacache.cluster.bootstrap.core import Bootstrap
-from dynacache.cluster.bootstrap.outcome import Founded, Joined
-from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.common.events import Connect, Connected, DatagramReceived, Effects, Input, Message
+from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.common.wire.codec import LENGTH_BYTES, frame_of_messages, frame_of_packed, messages_of_body, pack_message
 from dynacache.config import Config
-from dynacache.events import Connect, Connected, DatagramReceived, Effects, Input, Message
-from dynacache.node import Node
+from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.cluster.bootstrap.outcome import Founded, Joined
+from dynacache.core.node import Node
 from dynacache.types import Instant, Role
-from dynacache.wire.codec import LENGTH_BYTES, frame_of_messages, frame_of_packed, messages_of_body, pack_message
 
 _EPOCH_MS = 1_700_000_000_000
 CLIENT = 1_000_000

@@ -17,8 +17,8 @@ from collections.abc import Callable, Sequence
 
 import attrs
 
-from dynacache.cluster.swim.state import Address, Liveness, Member
 from dynacache.config.membership import MembershipConfig
+from dynacache.core.cluster.swim.state import Address, Liveness, Member
 
 from ...scenario.draws import Stream
 from .gossip_world import GossipNode, GossipWorld, Traffic

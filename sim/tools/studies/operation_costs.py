@@ -11,13 +11,13 @@ from typing import Any
 
 import attrs
 
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.hybrid_clock import timestamp_at
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import GET, PAYLOAD_RAW, REPORT, SET, VALUE
 from dynacache.config.storage import StorageSettings
-from dynacache.storage.engine import Engine
+from dynacache.core.storage.engine import Engine
 from dynacache.types import Level
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.hybrid_clock import timestamp_at
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import GET, PAYLOAD_RAW, REPORT, SET, VALUE
 
 from .lean_wire import LeanWire, Meter
 

@@ -6,8 +6,8 @@ hedged read asks one more owner when an answer is late, and messages on a connec
 
 from typing import Any
 
+from dynacache.common.wire.messages import GET, PAYLOAD_RAW, SET
 from dynacache.types import Level
-from dynacache.wire.messages import GET, PAYLOAD_RAW, SET
 
 from ...scenario.draws import Draws
 from .lean_wire import LeanWire

@@ -8,10 +8,10 @@ import socket
 import redis
 
 import dynacache
-from dynacache.harness.processes import ProcessGroup, free_ports
-from dynacache.observability.restart_gate import why_incomplete
-from dynacache.security.tls.authority import Authority
-from dynacache.wire.credentials import format_token, verifier_of
+from dynacache.cli.harness.processes import ProcessGroup, free_ports
+from dynacache.common.security.tls.authority import Authority
+from dynacache.common.wire.credentials import format_token, verifier_of
+from dynacache.core.observability.restart_gate import why_incomplete
 from tests.acceptance.cluster_clients.drivers import Endpoint
 from tests.processes.nodes import HOST, PATIENT_NODE, until
 

@@ -5,12 +5,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.bench.load.dialects import DynacacheDialect, FramesReader, RedisDialect
-from dynacache.bench.load.job import Job
-from dynacache.bench.load.requests import Request, payload_of
-from dynacache.wire.codec import frame_of_messages, pack_message
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.messages import DONE, ERROR, GET, MISS, PAYLOAD_RAW, TOPOLOGY, VALUE, WRITE
+from dynacache.cli.bench.load.dialects import DynacacheDialect, FramesReader, RedisDialect
+from dynacache.cli.bench.load.job import Job
+from dynacache.cli.bench.load.requests import Request, payload_of
+from dynacache.common.wire.codec import frame_of_messages, pack_message
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.messages import DONE, ERROR, GET, MISS, PAYLOAD_RAW, TOPOLOGY, VALUE, WRITE
 from tests.messages import set_message
 
 JOB = Job("dynacache", (("127.0.0.1", 1),), value_bytes=10, read_level=2, write_level=4)

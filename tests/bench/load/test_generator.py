@@ -7,10 +7,10 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.bench.load.generator import run_generator, run_job
-from dynacache.bench.load.job import Job
-from dynacache.harness.processes import StartFailed
-from dynacache.wire.messages import DONE, ERROR, GET, SET
+from dynacache.cli.bench.load.generator import run_generator, run_job
+from dynacache.cli.bench.load.job import Job
+from dynacache.cli.harness.processes import StartFailed
+from dynacache.common.wire.messages import DONE, ERROR, GET, SET
 from tests.bench.fake_node import FakeNode
 
 

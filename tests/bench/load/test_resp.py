@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.bench.load.job import Batch
-from dynacache.bench.load.resp import RespReader
+from dynacache.cli.bench.load.job import Batch
+from dynacache.cli.bench.load.resp import RespReader
 
 REPLIES = {"r": [b"$3\r\nabc\r\n", b"$0\r\n\r\n", b"$-1\r\n", b"-ERR no\r\n"], "w": [b"+OK\r\n", b"-ERR full\r\n"]}
 OUTCOMES = {b"$3\r\nabc\r\n": "ok", b"$0\r\n\r\n": "ok", b"$-1\r\n": "miss", b"+OK\r\n": "ok"}

@@ -1,9 +1,9 @@
 """`cluster status` shows the nodes that requests treat differently."""
 
-from dynacache.node.admin.conditions import observed_conditions
-from dynacache.observability.conditions import broken_links, merge_conditions
-from dynacache.wire.limits import Limit
-from dynacache.wire.messages import PAYLOAD_RAW, SET
+from dynacache.common.wire.limits import Limit
+from dynacache.common.wire.messages import PAYLOAD_RAW, SET
+from dynacache.core.node.admin.conditions import observed_conditions
+from dynacache.core.observability.conditions import broken_links, merge_conditions
 
 
 def test_a_paused_node_is_silent_and_recovers(command, cores):

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from dynacache.common.wire.messages import GET
 from dynacache.errors import NotReady
-from dynacache.wire.messages import GET
 from tests.cli.conftest import Ran
 
 

@@ -3,8 +3,8 @@
 import pytest
 
 from dynacache.cli.output import Result
+from dynacache.common.wire.messages import CALL, DELETE, GET
 from dynacache.types import Level
-from dynacache.wire.messages import CALL, DELETE, GET
 from tests.cli.core_client import CoreClient, acquainted
 from tests.messages import set_message
 

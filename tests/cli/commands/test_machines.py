@@ -3,9 +3,9 @@
 import attrs
 import pytest
 
-from dynacache.formatting import format_bytes
-from dynacache.node.admin.release import RELEASE
-from dynacache.persistence.core import DiskFigures
+from dynacache.common.formatting import format_bytes
+from dynacache.core.node.admin.release import RELEASE
+from dynacache.core.persistence.core import DiskFigures
 from tests.fake_cluster import FakeCluster
 
 

@@ -2,9 +2,9 @@
 
 import json
 
-from dynacache.node.admin.reports import Reports
-from dynacache.wire.marker_names import FLUSH, PATTERN, TAG
-from dynacache.wire.messages import GET, INVALIDATE
+from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG
+from dynacache.common.wire.messages import GET, INVALIDATE
+from dynacache.core.node.admin.reports import Reports
 
 
 def test_misses_of_all_members_are_added_up(command, cores):

@@ -6,17 +6,17 @@ from types import SimpleNamespace
 import attrs
 import pytest
 
-from dynacache.bench.load.resp import encode_command
+from dynacache.cli.bench.load.resp import encode_command
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import ERROR, GET, PAYLOAD_RAW, SET, VALUE
+from dynacache.core.node.redis_host import NodeHost
+from dynacache.core.redis.client import Client, Shared
+from dynacache.core.redis.replies import translated
+from dynacache.core.redis.session import Session
+from dynacache.core.runtime.node_state import NodeState
 from dynacache.errors import ClockUnsafe, NotReady, Overloaded
-from dynacache.gateway.http.health import ENDPOINTS
-from dynacache.gateway.http.messages import Request
-from dynacache.namespaces.names import qualify
-from dynacache.node.redis_host import NodeHost
-from dynacache.redis.client import Client, Shared
-from dynacache.redis.replies import translated
-from dynacache.redis.session import Session
-from dynacache.runtime.node_state import NodeState
-from dynacache.wire.messages import ERROR, GET, PAYLOAD_RAW, SET, VALUE
+from dynacache.server.gateway.http.health import ENDPOINTS
+from dynacache.server.gateway.http.messages import Request
 from tests.fake_cluster import CLIENT
 
 KEY = qualify("shop", b"key")

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from dynacache.client.watching import EventsLost, KeyEvent
+from dynacache.common.wire.messages import EVENTS, UNSUBSCRIBE
 from dynacache.types import KeyChange
-from dynacache.wire.messages import EVENTS, UNSUBSCRIBE
 from tests.cli.conftest import Ran
 from tests.client.io.fake_node import FakeCluster, FakeNode
 from tests.processes.nodes import until

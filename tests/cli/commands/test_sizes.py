@@ -5,12 +5,12 @@ import pytest
 from dynacache.cli import sizes
 from dynacache.cli.measuring import Measured
 from dynacache.client.encoding.members import encode_member
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import CALL, COMMAND, DONE, RESULT
+from dynacache.core.node.admin import sizes as node_sizes
+from dynacache.core.node.admin.reports import Reports
 from dynacache.errors import InvalidRequest
-from dynacache.namespaces.names import qualify
-from dynacache.node.admin import sizes as node_sizes
-from dynacache.node.admin.reports import Reports
-from dynacache.wire.messages import CALL, COMMAND, DONE, RESULT
 from tests.cli.core_client import CoreClient, acquainted
 from tests.messages import set_message
 

@@ -6,12 +6,12 @@ import attrs
 import pytest
 
 from dynacache.cli.commands import stats
+from dynacache.common.security.grants import Grant, TokenRole
+from dynacache.common.security.rules import authorize
+from dynacache.common.wire.messages import GET, REPORT, SET
 from dynacache.config import Config
+from dynacache.core.node.admin.reports import Reports
 from dynacache.errors import NotReady, PermissionDenied
-from dynacache.node.admin.reports import Reports
-from dynacache.security.grants import Grant, TokenRole
-from dynacache.security.rules import authorize
-from dynacache.wire.messages import GET, REPORT, SET
 from tests.cli.core_client import CoreClient
 from tests.coordinator.direct.rig import plain
 from tests.fake_cluster import FakeCluster

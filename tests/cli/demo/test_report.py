@@ -8,8 +8,8 @@ import pytest
 
 from dynacache.cli.demo import report
 from dynacache.cli.demo.options import DemoOptions
-from dynacache.harness.checker import Verdict
-from dynacache.harness.workload import Counts
+from dynacache.cli.harness.checker import Verdict
+from dynacache.cli.harness.workload import Counts
 
 VERDICT = Verdict(10, 5, 0, 0, 0, 0, ())
 

@@ -11,9 +11,9 @@ import pytest
 
 from dynacache.cli.demo import run as director
 from dynacache.cli.demo.options import DemoOptions
+from dynacache.cli.harness.local_cluster import LocalCluster
+from dynacache.cli.harness.processes import StartFailed
 from dynacache.errors import InvalidOption, NotEnoughReplicas
-from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import StartFailed
 from tests.cli.fakes import FakeClient
 
 WANTED = ("requests", "failed", "unknown", "lost_acknowledged_writes", "evicted", "hit_ratio", "p50_ms", "p99_ms")

@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 from dynacache.cli.demo.scaling import OVERTIME_S, Scaling
-from dynacache.harness.processes import StartFailed
+from dynacache.cli.harness.processes import StartFailed
 
 
 @attrs.define

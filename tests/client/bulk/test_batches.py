@@ -5,8 +5,7 @@ import pytest
 from dynacache.client.bulk.batches import batch_call
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.errors import ConditionFailed, InvalidRequest, UncertainError
-from dynacache.wire.messages import (
+from dynacache.common.wire.messages import (
     BATCH,
     BATCH_LIMIT_COUNT,
     BATCHED,
@@ -20,7 +19,8 @@ from dynacache.wire.messages import (
     TOUCH,
     VALUE_LIMIT_BYTES,
 )
-from dynacache.wire.metadata import META_PREVIOUS
+from dynacache.common.wire.metadata import META_PREVIOUS
+from dynacache.errors import ConditionFailed, InvalidRequest, UncertainError
 
 REQUESTS = Requests(Options(write_level="all"), b"client-1")
 KEY = b"\x00\x00{t}k"

@@ -5,8 +5,8 @@ import pytest
 from dynacache.client.bulk.multi_key import delete_calls, found_values, get_calls, raise_failed, set_calls
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
+from dynacache.common.wire.messages import DELETE, DONE, GET, MISS, SET, VALUE
 from dynacache.errors import InvalidRequest, NotEnoughReplicas, TimedOut
-from dynacache.wire.messages import DELETE, DONE, GET, MISS, SET, VALUE
 
 REQUESTS = Requests(Options(), b"client-1")
 

@@ -10,8 +10,8 @@ from dynacache.client.encoding.compression import COMPRESS_FROM_BYTES, compress,
 from dynacache.client.encoding.values import decode_value, encode_value
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
+from dynacache.common.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, PAYLOAD_RAW
 from dynacache.errors import ProtocolError
-from dynacache.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, PAYLOAD_RAW
 
 FLAGS = st.sampled_from([PAYLOAD_MSGPACK, PAYLOAD_RAW])
 

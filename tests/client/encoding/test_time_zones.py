@@ -13,7 +13,7 @@ from dateutil import tz
 from dynacache import Client, InvalidRequest
 from dynacache.client.encoding import time_zones
 from dynacache.client.encoding.values import decode_value, encode_value
-from dynacache.wire.messages import PAYLOAD_MSGPACK
+from dynacache.common.wire.messages import PAYLOAD_MSGPACK
 
 ZONES = [
     ZoneInfo("Europe/Berlin"),

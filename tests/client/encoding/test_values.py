@@ -24,8 +24,8 @@ from dynacache.client.encoding.values import (
     encode_value,
     listed,
 )
+from dynacache.common.wire.messages import PAYLOAD_MSGPACK, PAYLOAD_RAW, VALUE_LIMIT_BYTES
 from dynacache.errors import InvalidRequest, ProtocolError
-from dynacache.wire.messages import PAYLOAD_MSGPACK, PAYLOAD_RAW, VALUE_LIMIT_BYTES
 
 TEXT = st.text(st.characters(codec="utf-8"))
 SCALARS = (

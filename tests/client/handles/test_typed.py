@@ -2,7 +2,7 @@
 
 from dynacache.client.handles.base import Handle
 from dynacache.client.handles.typed import Typed
-from dynacache.datatypes.operations import TYPE_NAMES
+from dynacache.common.datatypes.operations import TYPE_NAMES
 from tests.client.handles.cores import Cores
 
 

@@ -16,12 +16,12 @@ from typing import Any
 
 import attrs
 
-from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.handshake import Acceptor, refusal_of
+from dynacache.common.wire.messages import ERROR, TOPOLOGY
 from dynacache.errors import DynacacheError
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.handshake import Acceptor, refusal_of
-from dynacache.wire.messages import ERROR, TOPOLOGY
 from tests.client.io.fake_services import answer
 
 CLUSTER_ID = b"fake-cluster-id!"

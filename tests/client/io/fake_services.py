@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgpack
 
-from dynacache.versioning.marks import make_mark
-from dynacache.wire.messages import (
+from dynacache.common.versioning.marks import make_mark
+from dynacache.common.wire.messages import (
     BATCH,
     BATCHED,
     COMMAND,
@@ -41,8 +41,8 @@ from dynacache.wire.messages import (
     VALUE,
     WRITE_MANY,
 )
-from dynacache.wire.metadata import META_RECEIPT, META_SESSION_MARK
-from dynacache.wire.requests import single_writes
+from dynacache.common.wire.metadata import META_RECEIPT, META_SESSION_MARK
+from dynacache.common.wire.requests import single_writes
 
 if TYPE_CHECKING:
     from tests.client.io.fake_node import FakeNode

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from dynacache.common.wire.messages import BATCH
 from dynacache.errors import ConditionFailed, ConnectionLost, InvalidRequest
-from dynacache.wire.messages import BATCH
 from tests.client.io.fake_node import SERVE_AND_HANG_UP, FakeCluster
 from tests.client.io.shells import SHELLS, run
 

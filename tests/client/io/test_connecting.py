@@ -14,9 +14,9 @@ from dynacache.client import watching
 from dynacache.client.io.host import THIS_MACHINE
 from dynacache.client.io.link import Link
 from dynacache.client.routing.health import endpoints
+from dynacache.common.wire.handshake import Acceptor
+from dynacache.common.wire.messages import GET, PING, SET
 from dynacache.errors import NotReady
-from dynacache.wire.handshake import Acceptor
-from dynacache.wire.messages import GET, PING, SET
 from tests.client.io.balancer import balancer
 from tests.client.io.fake_node import CLUSTER_ID, FakeCluster, answer_all
 from tests.client.io.shells import SHELLS, run

@@ -7,10 +7,10 @@ import uuid
 
 import pytest
 
+from dynacache.caching.loading.policy import Policy
 from dynacache.client.io import hooks
-from dynacache.client.patterns.loading.policy import Policy
+from dynacache.common.wire.messages import GET, SET
 from dynacache.contrib.django import DynacacheCache
-from dynacache.wire.messages import GET, SET
 
 
 @pytest.fixture

@@ -64,7 +64,7 @@ is_importing, is_forking = threading.Event(), threading.Event()
 
 
 def pause_the_import(event, arguments):
-    if event == "exec" and "patterns" in arguments[0].co_filename and not is_forking.is_set():
+    if event == "exec" and "caching" in arguments[0].co_filename and not is_forking.is_set():
         is_importing.set()
         is_forking.wait()
 
@@ -89,7 +89,7 @@ def test_a_child_that_is_forked_during_the_first_load_can_load():
 FIRST_ASYNC_CALL = """
 import asyncio, sys
 import dynacache
-from dynacache.imports import IMPORTING
+from dynacache.common.imports import IMPORTING
 
 unlocked = []
 

@@ -44,14 +44,31 @@ django.setup()
 django.core.cache.cache.get_or_set("k", lambda: 1)
 """
 
-NUMBERS = {"datatypes", "datatypes.arguments", "datatypes.codes", "datatypes.listings", "datatypes.probing"}
+NUMBERS = {
+    "common.datatypes",
+    "common.datatypes.arguments",
+    "common.datatypes.codes",
+    "common.datatypes.listings",
+    "common.datatypes.probing",
+}
 FORMATS = {
     *NUMBERS,
-    *("datatypes.register", "versioning", "versioning.actors", "versioning.attachments", "versioning.fill_times"),
-    *("versioning.hybrid_clock", "versioning.kernel", "versioning.marks", "versioning.ttl_changes"),
-    "versioning.version",
+    *(
+        "common.datatypes.register",
+        "common.versioning",
+        "common.versioning.actors",
+        "common.versioning.attachments",
+        "common.versioning.fill_times",
+    ),
+    *(
+        "common.versioning.hybrid_clock",
+        "common.versioning.kernel",
+        "common.versioning.marks",
+        "common.versioning.ttl_changes",
+    ),
+    "common.versioning.version",
 }
-SERVER_PACKAGES = ("compiled", "coordinator", "datatypes", "node", "server", "storage", "versioning")
+SERVER_PACKAGES = ("common.datatypes", "common.versioning", "core", "server")
 
 
 @pytest.mark.parametrize(
@@ -66,4 +83,4 @@ def test_a_client_loads_only_these_modules_of_the_server(use, allowed, unused_ad
     own = {name.removeprefix("dynacache.") for name in loaded if name.startswith("dynacache.")}
     assert {name for name in own if name.startswith(SERVER_PACKAGES)} <= allowed
     assert not loaded & {"pyroaring", "sortedcontainers", "trio"}
-    assert ("client.patterns.decorator" in own) == (allowed is FORMATS)
+    assert ("caching.decorator" in own) == (allowed is FORMATS)

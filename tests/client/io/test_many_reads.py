@@ -4,8 +4,8 @@ import pytest
 import trio
 
 import dynacache
+from dynacache.common.wire.messages import GET, GET_HITS
 from dynacache.errors import InvalidRequest
-from dynacache.wire.messages import GET, GET_HITS
 from tests.client.io.fake_node import ANSWER, HANG_UP, SILENCE, FakeCluster
 
 VALUES = {f"k{number}": [number] if number % 2 else b"%d" % number for number in range(600)}

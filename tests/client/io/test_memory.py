@@ -18,7 +18,7 @@ import time_machine
 import dynacache
 from dynacache import testing
 from dynacache.contrib.django import DynacacheCache
-from dynacache.node import Node
+from dynacache.core.node import Node
 
 URL = "memory://own"
 
@@ -221,7 +221,7 @@ def test_a_bug_in_the_node_is_logged_and_the_node_restarts(cache, monkeypatch, c
 PROGRAM = """
 import gc, logging, signal, sys
 from dynacache import Client
-assert "dynacache.node" not in sys.modules
+assert "dynacache.core.node" not in sys.modules
 
 def settings():
     handlers = [signal.getsignal(each) for each in (signal.SIGINT, signal.SIGTERM)]
@@ -234,7 +234,8 @@ cache = Client("memory://")
 cache.set("k", 1)
 assert settings() == before
 assert not events & {"socket.bind", "socket.connect", "socket.getaddrinfo", "subprocess.Popen", "os.fork"}
-assert not {"lupa", "trio", "dynacache.server", "opentelemetry"} & sys.modules.keys()
+assert not {"lupa", "trio", "opentelemetry"} & sys.modules.keys()
+assert all(name.startswith("dynacache.server.in_process") for name in sys.modules if "dynacache.server." in name)
 """
 
 

@@ -10,7 +10,7 @@ from dynacache import ConnectionLost, DynacacheError, Overloaded, RetryPolicy, W
 from dynacache.client.calls import BATCH_LIMIT_CALLS, chunks
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.wire.messages import GET, SET
+from dynacache.common.wire.messages import GET, SET
 from tests.client.io.fake_node import ANSWER, HANG_UP, SERVE_AND_HANG_UP, FakeCluster
 from tests.client.io.shells import SHELLS, run
 

@@ -11,7 +11,7 @@ import pytest
 import dynacache
 from dynacache import DynacacheError, NotReady, RetryPolicy, UnavailableError
 from dynacache.client.io import pinger
-from dynacache.wire.messages import PING
+from dynacache.common.wire.messages import PING
 from tests.client.io.fake_node import ANSWER, SILENCE, FakeCluster, answer_all
 from tests.client.io.shells import SHELLS, run
 from tests.processes.nodes import until

@@ -6,8 +6,8 @@ import pytest
 
 from dynacache.client.calls import BATCH_LIMIT_CALLS
 from dynacache.client.io import pipelines
+from dynacache.common.wire.messages import INCREMENT
 from dynacache.errors import ConnectionLost, InvalidRequest, WrongType
-from dynacache.wire.messages import INCREMENT
 from tests.client.io.fake_node import ANSWER, SERVE_AND_HANG_UP, FakeCluster, FakeNode
 from tests.client.io.shells import SHELLS, run
 

@@ -18,10 +18,10 @@ from dynacache.client.protocol import request_timeout_ms
 from dynacache.client.requests import Requests
 from dynacache.client.retries import RetryPolicy, attempt_deadline_s, first_timeout_ms
 from dynacache.client.serializers import codec_of
-from dynacache.cluster.placement.partitions import key_hash, partition_of_key
+from dynacache.common.placement.partitions import key_hash, partition_of_key
+from dynacache.common.wire.messages import DONE, GET, PONG, SET, TIME, VALUE
+from dynacache.common.wire.requests import field_of
 from dynacache.errors import DynacacheError, Overloaded, ProtocolError, TimedOut, UncertainError
-from dynacache.wire.messages import DONE, GET, PONG, SET, TIME, VALUE
-from dynacache.wire.requests import field_of
 from tests.client.io import fake_node
 from tests.client.io.fake_node import ANSWER, HANG_UP, SERVE_AND_HANG_UP, SILENCE, FakeCluster
 from tests.client.io.shells import ASYNCHRONOUS, SHELLS, Awaitably, run

@@ -6,13 +6,13 @@ import attrs
 import pytest
 
 import dynacache
-from dynacache import fast_paths
+from dynacache.caching.loading import exchanges
 from dynacache.client.calls import Call
 from dynacache.client.io.blocking.pool import BlockingPool
-from dynacache.client.patterns.loading import exchanges
 from dynacache.client.retries import RetryPolicy
+from dynacache.common import fast_paths
+from dynacache.common.wire.requests import field_of
 from dynacache.errors import Overloaded, TimedOut
-from dynacache.wire.requests import field_of
 from tests.client.io.fake_node import ANSWER, HANG_UP, SILENCE, FakeCluster
 
 pytestmark = pytest.mark.usefixtures("without_probes")

@@ -4,9 +4,9 @@ import pytest
 
 from dynacache import TimedOut
 from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING
+from dynacache.common.wire.messages import GET, INCREMENT, TOPOLOGY
+from dynacache.common.wire.requests import field_of
 from dynacache.types import MEMBER_ISOLATED
-from dynacache.wire.messages import GET, INCREMENT, TOPOLOGY
-from dynacache.wire.requests import field_of
 from tests.client.io.fake_node import ANSWER, SILENCE, FakeCluster
 from tests.client.io.shells import run
 from tests.processes.nodes import until

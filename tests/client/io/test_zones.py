@@ -7,9 +7,9 @@ import pytest
 
 import dynacache
 from dynacache.client.io.link import Link
-from dynacache.cluster.placement.partitions import key_hash
+from dynacache.common.placement.partitions import key_hash
+from dynacache.common.wire.messages import PING
 from dynacache.contrib.django import DynacacheCache
-from dynacache.wire.messages import PING
 from sim.cluster import SimulatedCluster
 
 ZONE_LATENCY_S = 0.005

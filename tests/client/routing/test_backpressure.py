@@ -2,7 +2,7 @@
 
 from dynacache.client.calls import Call
 from dynacache.client.routing.backpressure import Urgency, urgency_of
-from dynacache.wire.requests import REQUESTS
+from dynacache.common.wire.requests import REQUESTS
 
 
 def urgency_of_write(row):

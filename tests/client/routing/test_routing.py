@@ -14,11 +14,11 @@ from dynacache.client.routing.health.endpoints import (
     Endpoint,
 )
 from dynacache.client.routing.router import Router
-from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.namespaces.names import prefix, qualify, with_factor
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberState
 from dynacache.errors import ClusterMismatch, ProtocolError
-from dynacache.namespaces.names import prefix, qualify, with_factor
 from dynacache.types import MEMBER_STOPPING
 from tests.client.routers import CLUSTER, FIVE, KEYS, entry, owners_of, router_of, table
 

@@ -4,9 +4,9 @@ import pytest
 
 from dynacache.client.calls import call_of
 from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING
+from dynacache.common.wire.messages import GET, INCREMENT, SET
+from dynacache.common.wire.requests import build, field_of
 from dynacache.types import MEMBER_ISOLATED, MEMBER_SLOW, Level
-from dynacache.wire.messages import GET, INCREMENT, SET
-from dynacache.wire.requests import build, field_of
 from tests.client.routers import entry, owners_of, router_of, table
 
 THREE = table(entry(1), entry(2), entry(3))

@@ -11,7 +11,7 @@ from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.routing.zones import ZoneRouter
 from dynacache.client.settings import parse_settings
-from dynacache.cluster.placement.identity import location
+from dynacache.common.placement.identity import location
 from dynacache.errors import InvalidRequest
 from dynacache.types import MEMBER_SLOW
 from tests.client.routers import KEYS, entry, owners_of, table

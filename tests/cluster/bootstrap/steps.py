@@ -2,13 +2,13 @@
 
 from typing import Any
 
-from dynacache.cluster.bootstrap.core import (
+from dynacache.core.cluster.bootstrap.core import (
     Address,
     AskState,
     Bootstrap,
     Failed,
 )
-from dynacache.cluster.bootstrap.pacing import ASK_INTERVAL_S
+from dynacache.core.cluster.bootstrap.pacing import ASK_INTERVAL_S
 from dynacache.errors import DynacacheError
 
 

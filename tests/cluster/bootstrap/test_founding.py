@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.bootstrap.founding import MAX_RENUMBERINGS, Founding, is_later
-from dynacache.cluster.bootstrap.messages import Lock, Numbers, Promise, Standing
-from dynacache.cluster.placement.bootstrap_record import Candidate, Incarnations
+from dynacache.common.placement.bootstrap_record import Candidate, Incarnations
+from dynacache.core.cluster.bootstrap.founding import MAX_RENUMBERINGS, Founding, is_later
+from dynacache.core.cluster.bootstrap.messages import Lock, Numbers, Promise, Standing
 
 
 def candidate(node_id: str, incarnation: int = 1) -> Candidate:
@@ -193,7 +193,7 @@ def test_a_rival_that_keeps_raising_its_incarnation_wins_the_name() -> None:
 
 
 def test_the_highest_candidates_are_dropped_at_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dynacache.cluster.bootstrap.founding.MAX_CANDIDATES", 3)
+    monkeypatch.setattr("dynacache.core.cluster.bootstrap.founding.MAX_CANDIDATES", 3)
     z = founding("z", 2)
     for node_id in ("d", "c", "b", "a"):
         z.absorb(Standing(node_id, z.numbers, (candidate(node_id),), None, None))

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.cluster.bootstrap.core import Bootstrap
-from dynacache.cluster.bootstrap.outcome import Founded
+from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.cluster.bootstrap.outcome import Founded
 
 COUNT = 24
 SEEDS = tuple(("host", port) for port in range(1, COUNT + 1, 4))

@@ -5,15 +5,15 @@ import random
 import attrs
 import pytest
 
-from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Bootstrap
-from dynacache.cluster.bootstrap.messages import Known, encode
-from dynacache.cluster.bootstrap.outcome import Founded, Joined
-from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.handshake import Initiator
+from dynacache.common.wire.messages import BIRTH, PROOF, TABLE
+from dynacache.core.cluster.bootstrap.core import REJOIN_WAIT_S, Bootstrap
+from dynacache.core.cluster.bootstrap.messages import Known, encode
+from dynacache.core.cluster.bootstrap.outcome import Founded, Joined
+from dynacache.core.cluster.bootstrap.rejoin import NodeAcceptor
 from dynacache.errors import AddressInUse, AuthenticationFailed, ClusterMismatch
 from dynacache.types import Role
-from dynacache.wire.handshake import Initiator
-from dynacache.wire.messages import BIRTH, PROOF, TABLE
 from tests.cluster.bootstrap.steps import address, bootstrap, exchange, failure, settle
 
 

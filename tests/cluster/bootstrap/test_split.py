@@ -3,11 +3,11 @@
 import attrs
 import pytest
 
-from dynacache.cluster.bootstrap.core import Bootstrap
-from dynacache.cluster.bootstrap.messages import Known
-from dynacache.cluster.bootstrap.outcome import Joined
-from dynacache.cluster.bootstrap.split import FORGET_AFTER_S
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
+from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.cluster.bootstrap.messages import Known
+from dynacache.core.cluster.bootstrap.outcome import Joined
+from dynacache.core.cluster.bootstrap.split import FORGET_AFTER_S
 from dynacache.errors import AddressInUse
 from tests.cluster.bootstrap.steps import bootstrap, failure, settle
 

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.metadata import catalogue as module
-from dynacache.cluster.metadata.catalogue import NAME_LIMIT_BYTES, VALUE_LIMIT_BYTES, Catalogue, Entry, check_entry
+from dynacache.common.metadata import catalogue as module
+from dynacache.common.metadata.catalogue import NAME_LIMIT_BYTES, VALUE_LIMIT_BYTES, Catalogue, Entry, check_entry
 from dynacache.errors import InvalidRequest, Overloaded
 
 ENTRIES = st.lists(

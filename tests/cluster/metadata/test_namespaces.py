@@ -4,13 +4,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.metadata import namespaces as module
-from dynacache.cluster.metadata.catalogue import Catalogue
-from dynacache.cluster.metadata.namespaces import Namespaces, namespace_concerned
+from dynacache.common.metadata import namespaces as module
+from dynacache.common.metadata.catalogue import Catalogue
+from dynacache.common.metadata.namespaces import Namespaces, namespace_concerned
+from dynacache.common.namespaces.names import qualify, with_factor
+from dynacache.common.namespaces.settings import DEFAULTS, GROUPS_LIMIT
+from dynacache.common.wire.marker_names import FLUSH, TAG, marker_name
 from dynacache.errors import InvalidRequest, NotReady, Overloaded
-from dynacache.namespaces.names import qualify, with_factor
-from dynacache.namespaces.settings import DEFAULTS, GROUPS_LIMIT
-from dynacache.wire.marker_names import FLUSH, TAG, marker_name
 
 
 def changed(namespaces: Namespaces, name: str, stamp: int = 1, **options: object) -> None:

@@ -1,6 +1,6 @@
 """Members with zones and weights, for tests of placement."""
 
-from dynacache.cluster.placement.rendezvous import Holder
+from dynacache.common.placement.rendezvous import Holder
 
 
 def holders(count: int, zones: tuple[str, ...] = ("",), weights: tuple[int, ...] = (1,)) -> tuple[Holder, ...]:

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from hypothesis import strategies as st
 
-from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
 
 CLUSTER_ID = bytes(range(16))
 

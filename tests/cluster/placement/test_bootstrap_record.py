@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.placement.bootstrap_record import BootstrapRecord, Candidate, incarnations_from_wire
-from dynacache.cluster.placement.checks import WireValueError
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.bootstrap_record import BootstrapRecord, Candidate, incarnations_from_wire
+from dynacache.common.placement.checks import WireValueError
+from dynacache.common.placement.table import MemberState
 
 candidates = st.lists(
     st.builds(

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.placement.checks import WireValueError, integer, octets, sequence, shown, text
+from dynacache.common.placement.checks import WireValueError, integer, octets, sequence, shown, text
 from dynacache.errors import ProtocolError
 
 

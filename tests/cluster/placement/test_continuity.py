@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pyroaring import BitMap
 
-from dynacache.cluster.placement.continuity import gained
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.rendezvous import distance
-from dynacache.cluster.placement.table import MemberState, MemberTable
+from dynacache.common.placement.continuity import gained
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.rendezvous import distance
+from dynacache.common.placement.table import MemberState, MemberTable
 from tests.cluster.placement.strategies import cluster, entry
 from tests.sim.ring_model import table as model
 

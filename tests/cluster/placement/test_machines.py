@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.placement.checks import WireValueError
-from dynacache.cluster.placement.identity import location, shortened, split_location
-from dynacache.cluster.placement.rendezvous import Holder, assign, distance
+from dynacache.common.placement.checks import WireValueError
+from dynacache.common.placement.identity import location, shortened, split_location
+from dynacache.common.placement.rendezvous import Holder, assign, distance
 
 PARTITIONS = 16
 copy_counts = st.integers(1, 5)

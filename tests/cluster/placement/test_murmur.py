@@ -5,7 +5,7 @@ from random import Random
 import mmh3
 import pytest
 
-from dynacache.cluster.placement.murmur import python_hash_32, python_hash_128
+from dynacache.common.placement.murmur import python_hash_32, python_hash_128
 
 
 @pytest.mark.parametrize("seed", [0, 1, 2**32 - 1])

@@ -4,8 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.placement.checks import WireValueError
-from dynacache.cluster.placement.partitions import (
+from dynacache.common.namespaces.names import FACTOR_LIMIT, qualify
+from dynacache.common.placement.checks import WireValueError
+from dynacache.common.placement.partitions import (
     DEFAULT_PARTITION_COUNT,
     MAX_FACTOR,
     factor_in,
@@ -17,7 +18,6 @@ from dynacache.cluster.placement.partitions import (
     partition_shift,
     tag_in,
 )
-from dynacache.namespaces.names import FACTOR_LIMIT, qualify
 
 counts = st.sampled_from([2**power for power in range(4, 17)])
 hashes = st.integers(0, 2**32 - 1)

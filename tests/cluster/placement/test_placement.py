@@ -4,8 +4,8 @@ import attrs
 import pytest
 from hypothesis import given
 
-from dynacache.cluster.placement.placement import Placement, Readers
-from dynacache.cluster.placement.table import MemberState, MemberTable
+from dynacache.common.placement.placement import Placement, Readers
+from dynacache.common.placement.table import MemberState, MemberTable
 from tests.cluster.placement.strategies import cluster, entry, table_of, tables
 
 HOLDING = [state for state in MemberState if state not in (MemberState.OUTSIDE, MemberState.LEFT, MemberState.REMOVED)]

@@ -3,9 +3,9 @@
 import attrs
 import pytest
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.plan import ChangeKind, PlannedChange, plan
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.plan import ChangeKind, PlannedChange, plan
+from dynacache.common.placement.table import MemberState
 from dynacache.errors import InvalidRequest
 from tests.cluster.placement.strategies import cluster, entry, table_of
 

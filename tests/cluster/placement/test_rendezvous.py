@@ -10,7 +10,7 @@ from itertools import pairwise
 
 import pytest
 
-from dynacache.cluster.placement.rendezvous import Assignment, Holder, Rendezvous, assign, distance
+from dynacache.common.placement.rendezvous import Assignment, Holder, Rendezvous, assign, distance
 from tests.cluster.placement.holders import holders
 
 Q = 1024
@@ -45,7 +45,7 @@ def test_owners_never_change() -> None:
 SCRIPT = """
 import json
 from tests.cluster.placement.holders import holders
-from dynacache.cluster.placement.rendezvous import assign
+from dynacache.common.placement.rendezvous import assign
 assignment = assign(holders(7, ("a", "b", "c"), (1, 2)), 256, 3)
 print(json.dumps([assignment.owners, [assignment.preference(p) for p in range(256)]]))
 """

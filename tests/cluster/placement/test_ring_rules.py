@@ -3,8 +3,8 @@
 import attrs
 import pytest
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.ring_rules import (
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.ring_rules import (
     blocking,
     enough_know,
     has_majority,
@@ -15,7 +15,7 @@ from dynacache.cluster.placement.ring_rules import (
     witnesses,
     yields_to,
 )
-from dynacache.cluster.placement.table import MemberState, MemberTable
+from dynacache.common.placement.table import MemberState, MemberTable
 from tests.cluster.placement.strategies import cluster, entry
 
 S = MemberState

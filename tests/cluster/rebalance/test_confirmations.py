@@ -3,10 +3,10 @@
 import attrs
 from pyroaring import BitMap
 
-from dynacache.cluster.placement.table import MemberState
-from dynacache.cluster.rebalance.confirmations import ASK_INTERVAL_S, Confirmations
-from dynacache.repair.replica_state import unpack_state
-from dynacache.wire.messages import FENCE, FENCED
+from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.messages import FENCE, FENCED
+from dynacache.core.cluster.rebalance.confirmations import ASK_INTERVAL_S, Confirmations
+from dynacache.core.repair.replica_state import unpack_state
 from tests.cluster.placement.strategies import entry
 from tests.cluster.rebalance.world import FakeRing, RingWorld, world
 

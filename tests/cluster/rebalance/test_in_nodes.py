@@ -3,11 +3,11 @@
 import attrs
 import pytest
 
-from dynacache.cluster.placement.table import MemberEntry, MemberState
+from dynacache.common.placement.table import MemberEntry, MemberState
+from dynacache.common.wire.messages import DONE, GET, VALUE
 from dynacache.config import ClusterConfig, Config
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
-from dynacache.wire.messages import DONE, GET, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 from dynacache.config.cluster import ClusterConfig
 from dynacache.errors import InvalidRequest
 from tests.cluster.placement.strategies import entry

@@ -7,16 +7,16 @@ from typing import Any
 import attrs
 from pyroaring import BitMap
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
-from dynacache.cluster.rebalance.change import RingChange
+from dynacache.common.events import ConnectionId, Message
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.common.wire.messages import FENCED
+from dynacache.common.wire.peers import Fence, unnumbered
 from dynacache.config.cluster import ClusterConfig
-from dynacache.events import ConnectionId, Message
-from dynacache.repair.ports import Waiter
-from dynacache.repair.replica_state import pack_state
+from dynacache.core.cluster.rebalance.change import RingChange
+from dynacache.core.repair.ports import Waiter
+from dynacache.core.repair.replica_state import pack_state
 from dynacache.types import NodeId
-from dynacache.wire.messages import FENCED
-from dynacache.wire.peers import Fence, unnumbered
 from tests.cluster.placement.strategies import cluster, entry
 from tests.messages import named
 

@@ -14,12 +14,12 @@ from collections.abc import Callable, Iterable, Sequence
 import attrs
 import msgpack
 
-from dynacache.cluster.swim.core import Swim
-from dynacache.cluster.swim.datagram import DatagramCodec, Packet
-from dynacache.cluster.swim.effects import Effect, MemberChanged, NameConflict, SendDatagram, SendStream
-from dynacache.cluster.swim.messages import Message, encode_claim
-from dynacache.cluster.swim.state import Address, Liveness, Member
 from dynacache.config.membership import MembershipConfig
+from dynacache.core.cluster.swim.core import Swim
+from dynacache.core.cluster.swim.datagram import DatagramCodec, Packet
+from dynacache.core.cluster.swim.effects import Effect, MemberChanged, NameConflict, SendDatagram, SendStream
+from dynacache.core.cluster.swim.messages import Message, encode_claim
+from dynacache.core.cluster.swim.state import Address, Liveness, Member
 
 WALL_EPOCH_MS = 1_700_000_000_000
 

@@ -2,7 +2,7 @@
 
 from hypothesis import strategies as st
 
-from dynacache.cluster.swim.state import Claim, Liveness, Member
+from dynacache.core.cluster.swim.state import Claim, Liveness, Member
 
 
 def texts(limit_bytes: int) -> st.SearchStrategy[str]:

@@ -1,6 +1,6 @@
 """A budget refills after its interval, and does not carry over."""
 
-from dynacache.cluster.swim.budget import Budget
+from dynacache.core.cluster.swim.budget import Budget
 
 
 def test_no_more_than_the_limit_in_an_interval() -> None:

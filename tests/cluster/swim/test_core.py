@@ -7,11 +7,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.cluster.swim.core import Swim
-from dynacache.cluster.swim.effects import MemberChanged
-from dynacache.cluster.swim.messages import Exchange, encode_claim, exchange_payload, read_stream
-from dynacache.cluster.swim.state import Claim, Liveness, Member
 from dynacache.config.membership import MembershipConfig
+from dynacache.core.cluster.swim.core import Swim
+from dynacache.core.cluster.swim.effects import MemberChanged
+from dynacache.core.cluster.swim.messages import Exchange, encode_claim, exchange_payload, read_stream
+from dynacache.core.cluster.swim.state import Claim, Liveness, Member
 from tests.cluster.swim.harness import Bench, Network, node_name
 
 DOWN = (Liveness.SUSPECT, Liveness.DEAD)

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.swim import datagram
-from dynacache.cluster.swim.datagram import MESSAGES_LIMIT, DatagramCodec, Packet, Rejection
-from dynacache.cluster.swim.messages import ACK, PING, Ack, Ping
 from dynacache.config.membership import MembershipConfig
+from dynacache.core.cluster.swim import datagram
+from dynacache.core.cluster.swim.datagram import MESSAGES_LIMIT, DatagramCodec, Packet, Rejection
+from dynacache.core.cluster.swim.messages import ACK, PING, Ack, Ping
 
 NOW_MS = 1_700_000_000_000
 PING_PACKED: bytes = msgpack.packb([PING, 7, "b"])

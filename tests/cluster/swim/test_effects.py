@@ -3,8 +3,8 @@
 import attrs
 import pytest
 
-from dynacache.cluster.swim.effects import MemberChanged, NameConflict, Note, NoteKind, SendDatagram, SendStream
-from dynacache.cluster.swim.state import Liveness, Member
+from dynacache.core.cluster.swim.effects import MemberChanged, NameConflict, Note, NoteKind, SendDatagram, SendStream
+from dynacache.core.cluster.swim.state import Liveness, Member
 
 MEMBER = Member("a", "10.0.0.1", 7000, generation=1)
 

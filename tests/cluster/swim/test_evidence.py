@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.swim.effects import Effect, MemberChanged, NameConflict, Note, NoteKind
-from dynacache.cluster.swim.messages import PING, Ack, encode_claim, exchange_payload
-from dynacache.cluster.swim.state import Claim, Liveness, Member
 from dynacache.config.membership import MembershipConfig
+from dynacache.core.cluster.swim.effects import Effect, MemberChanged, NameConflict, Note, NoteKind
+from dynacache.core.cluster.swim.messages import PING, Ack, encode_claim, exchange_payload
+from dynacache.core.cluster.swim.state import Claim, Liveness, Member
 from tests.cluster.swim.harness import Bench
 from tests.cluster.swim.strategies import claims
 

@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.swim.messages import (
+from dynacache.core.cluster.swim.messages import (
     ACK,
     CLAIM,
     LAG_NOTICE,
@@ -28,7 +28,7 @@ from dynacache.cluster.swim.messages import (
     read_messages,
     read_stream,
 )
-from dynacache.cluster.swim.state import Claim, Liveness, Member
+from dynacache.core.cluster.swim.state import Claim, Liveness, Member
 from tests.cluster.swim.strategies import members
 
 MEMBER = Member("a", "10.0.0.1", 7000, generation=5)

@@ -1,8 +1,8 @@
 """Rumors are piggybacked, packets fit, and a silenced core sends nothing."""
 
-from dynacache.cluster.swim.effects import NameConflict, SendDatagram
-from dynacache.cluster.swim.messages import PING, Ack, encode_claim
-from dynacache.cluster.swim.state import Claim, Member
+from dynacache.core.cluster.swim.effects import NameConflict, SendDatagram
+from dynacache.core.cluster.swim.messages import PING, Ack, encode_claim
+from dynacache.core.cluster.swim.state import Claim, Member
 from tests.cluster.swim.harness import Bench
 
 PEER = ("10.9.9.9", 7000)

@@ -5,10 +5,20 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.cluster.swim.effects import Effect, Note, NoteKind, SendStream
-from dynacache.cluster.swim.messages import ACK, NACK, PING, PING_REQUEST, Ack, Nack, Ping, PingRequest, encode_claim
-from dynacache.cluster.swim.state import Claim, Liveness, Member
 from dynacache.config.membership import MembershipConfig
+from dynacache.core.cluster.swim.effects import Effect, Note, NoteKind, SendStream
+from dynacache.core.cluster.swim.messages import (
+    ACK,
+    NACK,
+    PING,
+    PING_REQUEST,
+    Ack,
+    Nack,
+    Ping,
+    PingRequest,
+    encode_claim,
+)
+from dynacache.core.cluster.swim.state import Claim, Liveness, Member
 from tests.cluster.swim.harness import Bench
 
 A = Member("a", "10.0.0.2", 7000, 1)

@@ -6,9 +6,9 @@ import random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.swim.probes import Probe, ProbeOrder, RoundTrips
-from dynacache.cluster.swim.state import Member
 from dynacache.config.membership import MembershipConfig
+from dynacache.core.cluster.swim.probes import Probe, ProbeOrder, RoundTrips
+from dynacache.core.cluster.swim.state import Member
 
 
 @given(st.integers(0, 2**32), st.sets(st.integers(0, 50), min_size=1, max_size=20))

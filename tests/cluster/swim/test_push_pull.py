@@ -4,10 +4,10 @@ import itertools
 
 import pytest
 
-from dynacache.cluster.swim.effects import Effect, Note, NoteKind, SendStream
-from dynacache.cluster.swim.messages import PULL, PUSH, claim_fields, exchange_payload
-from dynacache.cluster.swim.state import Liveness, Member
 from dynacache.config.membership import MembershipConfig
+from dynacache.core.cluster.swim.effects import Effect, Note, NoteKind, SendStream
+from dynacache.core.cluster.swim.messages import PULL, PUSH, claim_fields, exchange_payload
+from dynacache.core.cluster.swim.state import Liveness, Member
 from tests.cluster.swim.harness import Bench
 
 A = Member("a", "10.0.0.2", 7000, 1)

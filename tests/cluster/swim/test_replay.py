@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.swim.replay import ReplayWindow
+from dynacache.core.cluster.swim.replay import ReplayWindow
 
 
 @given(

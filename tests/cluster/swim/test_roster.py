@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.swim.roster import Roster
-from dynacache.cluster.swim.state import Liveness, Member
 from dynacache.config.membership import MembershipConfig
+from dynacache.core.cluster.swim.roster import Roster
+from dynacache.core.cluster.swim.state import Liveness, Member
 from tests.cluster.swim.strategies import members
 
 OWN = Member("self", "10.0.0.1", 7000, generation=1)

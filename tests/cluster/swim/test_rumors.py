@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.swim.rumors import RumorQueue, sends_limit
+from dynacache.core.cluster.swim.rumors import RumorQueue, sends_limit
 
 
 def queue(limit: int = 100) -> RumorQueue:

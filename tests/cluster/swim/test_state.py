@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.swim.state import PRECEDENCE, Liveness, Member
+from dynacache.core.cluster.swim.state import PRECEDENCE, Liveness, Member
 from tests.cluster.swim.strategies import members
 
 

@@ -1,9 +1,9 @@
 """Statistics are snapshots."""
 
-from dynacache.cluster.swim.datagram import Rejection
-from dynacache.cluster.swim.effects import Note, NoteKind
-from dynacache.cluster.swim.state import Liveness, Member
-from dynacache.cluster.swim.statistics import Counters
+from dynacache.core.cluster.swim.datagram import Rejection
+from dynacache.core.cluster.swim.effects import Note, NoteKind
+from dynacache.core.cluster.swim.state import Liveness, Member
+from dynacache.core.cluster.swim.statistics import Counters
 from tests.cluster.swim.harness import Bench
 
 

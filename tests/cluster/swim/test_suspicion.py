@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.swim.suspicion import SuspicionTable, timeout_s
 from dynacache.config.membership import MembershipConfig
+from dynacache.core.cluster.swim.suspicion import SuspicionTable, timeout_s
 
 NOTICE_S = MembershipConfig().probe_period_s
 

@@ -5,11 +5,11 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache import fast_paths
-from dynacache.coordinator.transaction.missed_writes import content_of
+from dynacache.common import fast_paths
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import CALL, COMMAND, DELETE, ERROR, GET, INCREMENT, SET, STAMP, TOUCH, WRITE
+from dynacache.core.coordinator.transaction.missed_writes import content_of
 from dynacache.errors import NotReady
-from dynacache.namespaces.names import qualify
-from dynacache.wire.messages import CALL, COMMAND, DELETE, ERROR, GET, INCREMENT, SET, STAMP, TOUCH, WRITE
 from tests.coordinator.direct.rig import DirectCluster, key_of
 from tests.coordinator.transaction.broken_link import after_a_missed, holding
 from tests.coordinator.ttl_requests import KEY, NUMBERS

@@ -5,17 +5,17 @@ from random import Random
 
 import pytest
 
+from dynacache.common.namespaces.names import qualify, with_factor
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire import messages as wire
+from dynacache.common.wire.messages import COMMAND, DONE, ERROR, GET, SET, STAMP, WRITE_MANY
+from dynacache.common.wire.metadata import META_FILL_TOKEN
 from dynacache.config import Config, PersistenceConfig
-from dynacache.coordinator.direct.runs import VALUE_LIMIT_BYTES
+from dynacache.core.coordinator.direct.runs import VALUE_LIMIT_BYTES
+from dynacache.core.persistence.core import WINDOW_S
+from dynacache.core.redis.pins import Pins
 from dynacache.errors import OutOfMemory
-from dynacache.namespaces.names import qualify, with_factor
-from dynacache.persistence.core import WINDOW_S
-from dynacache.redis.pins import Pins
 from dynacache.types import KeyChange
-from dynacache.versioning.records import packed
-from dynacache.wire import messages as wire
-from dynacache.wire.messages import COMMAND, DONE, ERROR, GET, SET, STAMP, WRITE_MANY
-from dynacache.wire.metadata import META_FILL_TOKEN
 from tests.coordinator.direct.rig import POLICIES, DirectCluster, is_taken, key_of, plain
 from tests.fake_cluster import CLIENT
 from tests.node.read_cases import load

@@ -4,14 +4,14 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache.coordinator.direct.runs import VALUE_LIMIT_BYTES
-from dynacache.coordinator.write.group import GROUP_LIMIT_BYTES
-from dynacache.namespaces.names import qualify, user_key
-from dynacache.runtime.in_flight import InFlight
-from dynacache.runtime.turn import Turn
-from dynacache.wire.messages import COMMAND, DELETE, DONE, FORWARD, INCREMENT, PING, PONG, SET, WRITE
-from dynacache.wire.peers import Write
-from dynacache.wire.rows import position
+from dynacache.common.namespaces.names import qualify, user_key
+from dynacache.common.wire.messages import COMMAND, DELETE, DONE, FORWARD, INCREMENT, PING, PONG, SET, WRITE
+from dynacache.common.wire.peers import Write
+from dynacache.common.wire.rows import position
+from dynacache.core.coordinator.direct.runs import VALUE_LIMIT_BYTES
+from dynacache.core.coordinator.write.group import GROUP_LIMIT_BYTES
+from dynacache.core.runtime.in_flight import InFlight
+from dynacache.core.runtime.turn import Turn
 from tests.coordinator.direct.rig import POLICIES, DirectCluster
 from tests.fake_cluster import CLIENT
 

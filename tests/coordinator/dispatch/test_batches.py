@@ -5,14 +5,11 @@ from typing import Any
 import msgpack
 import pytest
 
-from dynacache.config import Config, HintConfig, StorageSettings
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.errors import InvalidRequest, LevelNotAvailable, NotEnoughReplicas, OutOfMemory, WrongType
-from dynacache.namespaces.names import qualify
-from dynacache.types import Level, WriteCondition
-from dynacache.versioning.marks import make_mark, parse_mark
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import (
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.versioning.marks import make_mark, parse_mark
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import (
     BATCH,
     BATCH_LIMIT_COUNT,
     BATCHED,
@@ -34,7 +31,10 @@ from dynacache.wire.messages import (
     VALUE,
     WRITE,
 )
-from dynacache.wire.metadata import META_CONTEXT, META_SESSION_MARK
+from dynacache.common.wire.metadata import META_CONTEXT, META_SESSION_MARK
+from dynacache.config import Config, HintConfig, StorageSettings
+from dynacache.errors import InvalidRequest, LevelNotAvailable, NotEnoughReplicas, OutOfMemory, WrongType
+from dynacache.types import Level, WriteCondition
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -6,10 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.errors import ClockUnsafe, InvalidRequest, LevelNotAvailable, NotReady, UncertainError
-from dynacache.events import Close
-from dynacache.types import Level
-from dynacache.wire.messages import (
+from dynacache.common.events import Close
+from dynacache.common.wire.messages import (
     COMMAND,
     DELETE,
     DONE,
@@ -25,6 +23,8 @@ from dynacache.wire.messages import (
     VALUE,
     WRITE,
 )
+from dynacache.errors import ClockUnsafe, InvalidRequest, LevelNotAvailable, NotReady, UncertainError
+from dynacache.types import Level
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
 from tests.node.health.draining import drain
@@ -209,7 +209,7 @@ def test_a_delayed_first_attempt_does_not_revive_a_retried_write() -> None:
 def test_a_bug_is_logged_and_answered_and_spares_the_other_requests(monkeypatch):
     cluster = FakeCluster(1)
     cluster.nodes["n1"].turn.raises_bugs = False
-    monkeypatch.setattr("dynacache.coordinator.write.writer.packed.write", lambda *_: len(5))
+    monkeypatch.setattr("dynacache.core.coordinator.write.writer.packed.write", lambda *_: len(5))
     failed, served = cluster.ask_many("n1", [[SET, b"key", 1, b"value"], [GET, b"key"]])
     assert (failed[0], failed.code, served[0]) == (ERROR, UncertainError.code, MISS)
     (note,) = [note for _, note in cluster.notes if note.event == "message.failed"]

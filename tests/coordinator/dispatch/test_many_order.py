@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynacache.common.wire.messages import DONE, GET, INCREMENT, MISS, READ, RESULT, SET, VALUE, WRITE_MANY
 from dynacache.types import Level
-from dynacache.wire.messages import DONE, GET, INCREMENT, MISS, READ, RESULT, SET, VALUE, WRITE_MANY
 from tests.coordinator.direct.rig import DirectCluster
 
 KEY = b"k"

@@ -6,13 +6,11 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache.coordinator.dispatch.plain_fills import PlainFills
-from dynacache.coordinator.read.local import LocalReader
-from dynacache.namespaces.names import qualify
-from dynacache.versioning.marks import make_mark
-from dynacache.wire.leases import SHARE
-from dynacache.wire.marker_names import TAG
-from dynacache.wire.messages import (
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.versioning.marks import make_mark
+from dynacache.common.wire.leases import SHARE
+from dynacache.common.wire.marker_names import TAG
+from dynacache.common.wire.messages import (
     COMMAND,
     DELETE,
     DONE,
@@ -26,7 +24,9 @@ from dynacache.wire.messages import (
     LEASE,
     MISS,
 )
-from dynacache.wire.metadata import META_FILL_TOKEN
+from dynacache.common.wire.metadata import META_FILL_TOKEN
+from dynacache.core.coordinator.dispatch.plain_fills import PlainFills
+from dynacache.core.coordinator.read.local import LocalReader
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 
@@ -100,7 +100,7 @@ def test_a_fill_loses_to_an_invalidation_that_its_coordinator_learns_of_later(in
     cluster.cut_link(second, first)
     cluster.cut_link(second, third)
     assert cluster.ask(second, invalidation)[0] == DONE
-    with patch("dynacache.coordinator.transaction.updater.Single.run", side_effect=AssertionError):
+    with patch("dynacache.core.coordinator.transaction.updater.Single.run", side_effect=AssertionError):
         assert cluster.ask(first, fill(b"k", lease, token, tags=[b"t"]), 0.01).applied is True
     cluster.heal()
     cluster.run(5.0)

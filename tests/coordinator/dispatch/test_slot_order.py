@@ -2,13 +2,13 @@
 
 import pytest
 
-from dynacache.events import Connected
-from dynacache.namespaces.names import qualify, user_key
-from dynacache.redis.client import Caller
-from dynacache.redis.commands import lookup
-from dynacache.redis.pins import Pins
+from dynacache.common.events import Connected
+from dynacache.common.namespaces.names import qualify, user_key
+from dynacache.common.wire.messages import COMMAND, ERROR, GET, SET
+from dynacache.core.redis.client import Caller
+from dynacache.core.redis.commands import lookup
+from dynacache.core.redis.pins import Pins
 from dynacache.types import Role
-from dynacache.wire.messages import COMMAND, ERROR, GET, SET
 from tests.fake_cluster import CLIENT, FakeCluster
 
 

@@ -2,9 +2,9 @@
 
 from typing import Any
 
+from dynacache.common.wire.messages import FLAG_METADATA, GET, MISS
+from dynacache.common.wire.metadata import META_FILL_TOKEN
 from dynacache.types import Level
-from dynacache.wire.messages import FLAG_METADATA, GET, MISS
-from dynacache.wire.metadata import META_FILL_TOKEN
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

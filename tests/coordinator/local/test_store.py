@@ -2,12 +2,12 @@
 
 import pytest
 
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.marker_names import FLUSH
+from dynacache.common.wire.messages import CALL, RESULT, WRITE
 from dynacache.errors import NeedsWhole
 from dynacache.types import Level
-from dynacache.versioning.records import packed
-from dynacache.wire.marker_names import FLUSH
-from dynacache.wire.messages import CALL, RESULT, WRITE
 from tests.fake_cluster import FakeCluster
 
 

@@ -1,6 +1,6 @@
 """Publishing and listening at the first node of a fake cluster."""
 
-from dynacache.wire.messages import EVENTS, LISTEN, NUMBER, PUBLISH, SUBSCRIBED
+from dynacache.common.wire.messages import EVENTS, LISTEN, NUMBER, PUBLISH, SUBSCRIBED
 
 
 def ask(cluster, *message):

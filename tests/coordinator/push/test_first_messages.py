@@ -2,9 +2,9 @@
 
 import pytest
 
+from dynacache.common.wire.messages import ERROR, EVENTS, HAPPENED, LISTEN, SUBSCRIBED, UNSUBSCRIBE
 from dynacache.config import Config
-from dynacache.coordinator.push.subscriptions import IDLE_LIMIT_S
-from dynacache.wire.messages import ERROR, EVENTS, HAPPENED, LISTEN, SUBSCRIBED, UNSUBSCRIBE
+from dynacache.core.coordinator.push.subscriptions import IDLE_LIMIT_S
 from tests.coordinator.push.listening import ask, drain, listen, publish
 from tests.fake_cluster import FakeCluster
 

@@ -8,20 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.coordinator.push.key_events import (
-    EVENT_BYTES,
-    QUEUE_LIMIT_BYTES,
-    QUEUE_LIMIT_COUNT,
-    SUBSCRIPTIONS_LIMIT,
-    KeyEvents,
-    Subscription,
-)
-from dynacache.coordinator.push.subscriptions import BATCH_LIMIT_COUNT, IDLE_LIMIT_S
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.errors import InvalidRequest, Overloaded
-from dynacache.events import Disconnected
-from dynacache.types import KeyChange
-from dynacache.wire.messages import (
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.events import Disconnected
+from dynacache.common.wire.messages import (
     CALL,
     COMMAND,
     DELETE,
@@ -38,6 +27,17 @@ from dynacache.wire.messages import (
     TOUCH,
     UNSUBSCRIBE,
 )
+from dynacache.core.coordinator.push.key_events import (
+    EVENT_BYTES,
+    QUEUE_LIMIT_BYTES,
+    QUEUE_LIMIT_COUNT,
+    SUBSCRIPTIONS_LIMIT,
+    KeyEvents,
+    Subscription,
+)
+from dynacache.core.coordinator.push.subscriptions import BATCH_LIMIT_COUNT, IDLE_LIMIT_S
+from dynacache.errors import InvalidRequest, Overloaded
+from dynacache.types import KeyChange
 from tests.coordinator.push.watching import SWITCHED_ON, pending_events, watched
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
@@ -140,7 +140,7 @@ def test_a_connected_subscriber_is_never_displaced(steps: list[tuple[int | None,
                 assert turn.sent[-1] == (connection, (HAPPENED, 7, None, 0, []))
         else:
             away = [each for each, by in places.items() if by is None]
-            with patch("dynacache.coordinator.push.key_events.SUBSCRIPTIONS_LIMIT", 3):
+            with patch("dynacache.core.coordinator.push.key_events.SUBSCRIPTIONS_LIMIT", 3):
                 if number not in places and len(places) == 3 and not away:
                     with pytest.raises(Overloaded, match="3 clients already subscribe"):
                         events.subscribe(connection, (kind, 7, b"", 15, number), 0)

@@ -1,14 +1,14 @@
 """Subscribes to key events and reads them."""
 
-from dynacache.config import Config
-from dynacache.config.observability import ObservabilityConfig
-from dynacache.types import KeyChange
-from dynacache.wire.messages import (
+from dynacache.common.wire.messages import (
     EVENTS,
     HAPPENED,
     SUBSCRIBE,
     SUBSCRIBED,
 )
+from dynacache.config import Config
+from dynacache.config.observability import ObservabilityConfig
+from dynacache.types import KeyChange
 from tests.fake_cluster import FakeCluster
 
 SWITCHED_ON = Config(observability=ObservabilityConfig(key_events=True))

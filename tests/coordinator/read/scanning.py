@@ -2,7 +2,7 @@
 
 from random import Random
 
-from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.common.placement.partitions import partition_of_key
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.versioning.fill_times import backdated
-from dynacache.wire.messages import DELETE, FLAG_METADATA, GET
-from dynacache.wire.metadata import META_CLOCK_LEAD_MS, META_FILL_TOKEN, META_UPDATED_MS
+from dynacache.common.versioning.fill_times import backdated
+from dynacache.common.wire.messages import DELETE, FLAG_METADATA, GET
+from dynacache.common.wire.metadata import META_CLOCK_LEAD_MS, META_FILL_TOKEN, META_UPDATED_MS
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -1,8 +1,8 @@
 """Batched reads: every item is answered once, even if the peer fails."""
 
-from dynacache.coordinator.read.batch import ReadBatch
+from dynacache.common.wire.messages import GET, READ_REPLY, VALUE
+from dynacache.core.coordinator.read.batch import ReadBatch
 from dynacache.types import Level
-from dynacache.wire.messages import GET, READ_REPLY, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from dynacache.datatypes.members import NotYet
-from dynacache.datatypes.sorted_views import SortedViews
+from dynacache.common.datatypes.members import NotYet
+from dynacache.common.datatypes.sorted_views import SortedViews
+from dynacache.common.wire.messages import CALL, ERROR, RESULT
 from dynacache.errors import error_from_code
 from dynacache.types import Level
-from dynacache.wire.messages import CALL, ERROR, RESULT
 from tests.coordinator.transaction.collection_requests import KEY, NUMBERS, call
 from tests.fake_cluster import FakeCluster
 

@@ -1,5 +1,5 @@
-from dynacache.coordinator.read import flags
-from dynacache.coordinator.request.parse import _KNOWN_FLAGS
+from dynacache.core.coordinator.read import flags
+from dynacache.core.coordinator.request.parse import _KNOWN_FLAGS
 
 
 def test_each_internal_flag_has_a_bit_that_nothing_else_uses():

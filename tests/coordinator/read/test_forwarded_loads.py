@@ -2,9 +2,18 @@
 
 import pytest
 
-from dynacache.versioning.marks import make_mark
-from dynacache.wire.leases import CLAIM_ALWAYS, CLAIM_IF_MISSING
-from dynacache.wire.messages import DELETE, FLAG_MAY_MISS, FLAG_METADATA, FLAG_UNCOUNTED, GET, MISS, REPORT, VALUE
+from dynacache.common.versioning.marks import make_mark
+from dynacache.common.wire.leases import CLAIM_ALWAYS, CLAIM_IF_MISSING
+from dynacache.common.wire.messages import (
+    DELETE,
+    FLAG_MAY_MISS,
+    FLAG_METADATA,
+    FLAG_UNCOUNTED,
+    GET,
+    MISS,
+    REPORT,
+    VALUE,
+)
 from tests.coordinator.direct.rig import plain
 from tests.local_reads import zoned
 

@@ -6,8 +6,18 @@ import pytest
 
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.namespaces.names import qualify
-from dynacache.wire.messages import COMMAND, ERROR, GET, GET_HITS, HIT_LIMIT_BYTES, HITS, HITS_LIMIT_KEYS, SET, VALUE
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import (
+    COMMAND,
+    ERROR,
+    GET,
+    GET_HITS,
+    HIT_LIMIT_BYTES,
+    HITS,
+    HITS_LIMIT_KEYS,
+    SET,
+    VALUE,
+)
 from tests.fake_cluster import FakeCluster
 
 SETTINGS = {"own": {"replication_factor": 2}, "careful": {"default_read_level": "quorum"}, "agreed": {"mode": "strong"}}

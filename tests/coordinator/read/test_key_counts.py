@@ -2,11 +2,11 @@
 
 import pytest
 
-from dynacache.redis.native import NUMBERS
+from dynacache.common.wire.marker_names import TAG
+from dynacache.common.wire.messages import CALL, FLAG_COUNT, INVALIDATE, SCAN
+from dynacache.common.wire.partition_pages import key_count
+from dynacache.core.redis.native import NUMBERS
 from dynacache.types import Level
-from dynacache.wire.marker_names import TAG
-from dynacache.wire.messages import CALL, FLAG_COUNT, INVALIDATE, SCAN
-from dynacache.wire.partition_pages import key_count
 from tests.coordinator.read.scanning import fill
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

@@ -2,15 +2,13 @@
 
 import pytest
 
-from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.namespaces.names import qualify
-from dynacache.node.health.lag import LagWatch
-from dynacache.types import Level
-from dynacache.versioning.kernel import RAW
-from dynacache.versioning.marks import make_mark
-from dynacache.versioning.records import packed
-from dynacache.wire.cursors import pack_cursor
-from dynacache.wire.messages import (
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.versioning.kernel import RAW
+from dynacache.common.versioning.marks import make_mark
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.cursors import pack_cursor
+from dynacache.common.wire.messages import (
     BATCH,
     DELETE,
     FLAG_LENGTH,
@@ -23,6 +21,8 @@ from dynacache.wire.messages import (
     SET,
     TRANSACT,
 )
+from dynacache.core.node.health.lag import LagWatch
+from dynacache.types import Level
 from tests.coordinator.transaction.programs import A, B, C, call, teach
 from tests.fake_cluster import FakeCluster
 

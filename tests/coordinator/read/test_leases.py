@@ -2,11 +2,11 @@
 
 import pytest
 
-from dynacache.coordinator.read import leases
+from dynacache.common.wire.leases import CLAIM_FALLBACK, FAILED, PAUSE
+from dynacache.common.wire.messages import BATCH, DELETE, ERROR, FLAG_METADATA, GET, LEASE, MISS, SET, VALUE
+from dynacache.common.wire.metadata import META_FILL_TOKEN, META_LEASE
+from dynacache.core.coordinator.read import leases
 from dynacache.errors import InvalidRequest
-from dynacache.wire.leases import CLAIM_FALLBACK, FAILED, PAUSE
-from dynacache.wire.messages import BATCH, DELETE, ERROR, FLAG_METADATA, GET, LEASE, MISS, SET, VALUE
-from dynacache.wire.metadata import META_FILL_TOKEN, META_LEASE
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
 

@@ -2,14 +2,9 @@
 
 import pytest
 
-from dynacache.cluster.placement.partitions import key_hash
-from dynacache.cluster.placement.table import MemberState
-from dynacache.coordinator.read.batch import ReadBatch
-from dynacache.coordinator.read.operation import ReadOperation
-from dynacache.errors import NotEnoughReplicas, TimedOut
-from dynacache.node import Node
-from dynacache.types import Level, MissReason
-from dynacache.wire.messages import (
+from dynacache.common.placement.partitions import key_hash
+from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.messages import (
     DELETE,
     DONE,
     ERROR,
@@ -22,7 +17,7 @@ from dynacache.wire.messages import (
     SET,
     VALUE,
 )
-from dynacache.wire.metadata import (
+from dynacache.common.wire.metadata import (
     META_CONTEXT,
     META_CREATED_MS,
     META_EXPIRE_MS,
@@ -30,6 +25,11 @@ from dynacache.wire.metadata import (
     META_SIBLINGS,
     META_UPDATED_MS,
 )
+from dynacache.core.coordinator.read.batch import ReadBatch
+from dynacache.core.coordinator.read.operation import ReadOperation
+from dynacache.core.node import Node
+from dynacache.errors import NotEnoughReplicas, TimedOut
+from dynacache.types import Level, MissReason
 from tests import fake_cluster
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

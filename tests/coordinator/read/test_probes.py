@@ -2,10 +2,10 @@
 
 import pytest
 
-from dynacache.coordinator.read.probes import Probes
-from dynacache.runtime.counters import Counters
+from dynacache.common.wire.messages import FLAG_RECEIPT, GET, SET
+from dynacache.core.coordinator.read.probes import Probes
+from dynacache.core.runtime.counters import Counters
 from dynacache.types import MissReason
-from dynacache.wire.messages import FLAG_RECEIPT, GET, SET
 from tests.fake_cluster import FakeCluster
 
 

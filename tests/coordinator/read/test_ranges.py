@@ -3,11 +3,9 @@
 import msgpack
 import pytest
 
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.errors import InvalidRequest, NotEnoughReplicas, WrongType
-from dynacache.types import Level
-from dynacache.versioning.marks import make_mark, parse_mark
-from dynacache.wire.messages import (
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.versioning.marks import make_mark, parse_mark
+from dynacache.common.wire.messages import (
     CALL,
     ERROR,
     FLAG_APPEND,
@@ -21,7 +19,9 @@ from dynacache.wire.messages import (
     SET,
     VALUE,
 )
-from dynacache.wire.metadata import META_EXPIRE_MS, META_SESSION_MARK, META_TAGS
+from dynacache.common.wire.metadata import META_EXPIRE_MS, META_SESSION_MARK, META_TAGS
+from dynacache.errors import InvalidRequest, NotEnoughReplicas, WrongType
+from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -3,12 +3,9 @@
 import attrs
 import pytest
 
-from dynacache.config import Config, CoordinationConfig
-from dynacache.errors import Overloaded
-from dynacache.namespaces.names import qualify
-from dynacache.types import Level, MissReason
-from dynacache.wire.codec import pack_message
-from dynacache.wire.messages import (
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.codec import pack_message
+from dynacache.common.wire.messages import (
     DELETE,
     DONE,
     ERROR,
@@ -21,6 +18,9 @@ from dynacache.wire.messages import (
     VALUE,
     WRITE,
 )
+from dynacache.config import Config, CoordinationConfig
+from dynacache.errors import Overloaded
+from dynacache.types import Level, MissReason
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -2,14 +2,14 @@
 
 import pytest
 
-from dynacache.cluster.placement.table import MemberState
-from dynacache.coordinator.read.repair import RepairGroup
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.runtime.routes import Target
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.placement.table import MemberState
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import CALL, DELETE, GET, MISS, REPORT, WRITE
+from dynacache.common.wire.metadata import META_RECEIPT
+from dynacache.core.coordinator.read.repair import RepairGroup
+from dynacache.core.runtime.routes import Target
 from dynacache.types import Level, MissReason
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import CALL, DELETE, GET, MISS, REPORT, WRITE
-from dynacache.wire.metadata import META_RECEIPT
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -10,15 +10,15 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from dynacache.cluster.placement.partitions import key_hash
+from dynacache.common.placement.partitions import key_hash
+from dynacache.common.wire.cursors import CURSOR_LIMIT_BYTES, PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
+from dynacache.common.wire.marker_names import FLUSH, TAG
+from dynacache.common.wire.messages import DELETE, ERROR, FLAG_ONE_PARTITION, INCREMENT, INVALIDATE, SCAN, SCANNED, SET
+from dynacache.common.wire.patterns import compile_pattern
 from dynacache.config import Config
-from dynacache.coordinator.read.scan import EXAMINED_LIMIT_COUNT, PAGE_COUNT, PAGE_LIMIT_BYTES
+from dynacache.core.coordinator.read.scan import EXAMINED_LIMIT_COUNT, PAGE_COUNT, PAGE_LIMIT_BYTES
 from dynacache.errors import InvalidRequest, NotEnoughReplicas
 from dynacache.types import Level
-from dynacache.wire.cursors import CURSOR_LIMIT_BYTES, PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
-from dynacache.wire.marker_names import FLUSH, TAG
-from dynacache.wire.messages import DELETE, ERROR, FLAG_ONE_PARTITION, INCREMENT, INVALIDATE, SCAN, SCANNED, SET
-from dynacache.wire.patterns import compile_pattern
 from tests.coordinator.read.scanning import fill, gathered
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
@@ -315,7 +315,7 @@ def test_a_costly_pattern_is_matched_against_few_keys_in_a_turn(monkeypatch):
         turns.append(cluster.nodes["n1"].turn.effects)
         return compile_pattern(pattern)(key)
 
-    monkeypatch.setattr("dynacache.coordinator.read.scan.compile_pattern", lambda _: matches)
+    monkeypatch.setattr("dynacache.core.coordinator.read.scan.compile_pattern", lambda _: matches)
     replies = cluster.ask_many("n1", [[SCAN, b"", b"", pattern] for _ in range(10)], 1.0)
     assert [reply[0] for reply in replies] == [SCANNED] * 10
     assert sorted(scan(cluster, "n1", b"", pattern)) == sorted(key for key in keys if b"7" in key)

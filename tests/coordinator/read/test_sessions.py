@@ -4,12 +4,12 @@ from typing import Any
 
 import pytest
 
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.versioning.marks import make_mark, parse_mark
+from dynacache.common.wire.messages import BATCH, CALL, DELETE, DONE, ERROR, GET, INCREMENT, MISS, NUMBER, TOUCH, VALUE
+from dynacache.common.wire.metadata import META_SESSION_MARK
 from dynacache.errors import InvalidRequest, NotEnoughReplicas, SessionAhead
 from dynacache.types import Level, MissReason
-from dynacache.versioning.marks import make_mark, parse_mark
-from dynacache.wire.messages import BATCH, CALL, DELETE, DONE, ERROR, GET, INCREMENT, MISS, NUMBER, TOUCH, VALUE
-from dynacache.wire.metadata import META_SESSION_MARK
 from tests.fake_cluster import WALL_MS, FakeCluster
 from tests.messages import set_message
 

@@ -9,10 +9,11 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.cluster.placement.partitions import key_hash
+from dynacache.common.placement.partitions import key_hash
+from dynacache.common.wire.messages import DONE, GET, SET, TOUCHED, VALUE
 from dynacache.config import Config
 from dynacache.config.storage import StorageSettings
-from dynacache.coordinator.read.touch_digests import (
+from dynacache.core.coordinator.read.touch_digests import (
     DIGEST_LIMIT_COUNT,
     HASH_BYTES,
     INTERVAL_S,
@@ -20,7 +21,6 @@ from dynacache.coordinator.read.touch_digests import (
     TouchDigests,
 )
 from dynacache.types import Level
-from dynacache.wire.messages import DONE, GET, SET, TOUCHED, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynacache.common.wire.messages import DELETE, FLAG_RECEIPT, GET, INCREMENT, SET
 from dynacache.types import MissReason
-from dynacache.wire.messages import DELETE, FLAG_RECEIPT, GET, INCREMENT, SET
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -5,10 +5,10 @@ import random
 import msgpack
 import pytest
 
+from dynacache.common.events import Disconnected
+from dynacache.common.wire import messages as m
 from dynacache.errors import Overloaded
-from dynacache.events import Disconnected
 from dynacache.types import Level, WriteCondition
-from dynacache.wire import messages as m
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
 

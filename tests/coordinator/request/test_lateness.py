@@ -2,12 +2,12 @@
 
 import pytest
 
-from dynacache.coordinator.request.lateness import TOO_LATE
+from dynacache.common.wire.deadlines import with_margin_ms, without_margin_ms
+from dynacache.common.wire.messages import BATCH, DONE, ERROR, INCREMENT, PING, SET, STAMP
+from dynacache.common.wire.requests import REQUESTS, build
+from dynacache.core.coordinator.request.lateness import TOO_LATE
 from dynacache.errors import NotReady, Overloaded
 from dynacache.types import Level
-from dynacache.wire.deadlines import with_margin_ms, without_margin_ms
-from dynacache.wire.messages import BATCH, DONE, ERROR, INCREMENT, PING, SET, STAMP
-from dynacache.wire.requests import REQUESTS, build
 from tests.fake_cluster import CLIENT, FakeCluster
 
 KEY = b"key"

@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynacache.common.wire.messages import DONE, GET, GET_HITS, MISS, VALUE
 from dynacache.config import Config
-from dynacache.wire.messages import DONE, GET, GET_HITS, MISS, VALUE
 from tests.coordinator.direct.rig import plain
 from tests.fake_cluster import CLIENT
 from tests.local_reads import zoned

@@ -2,10 +2,10 @@
 
 import pytest
 
-from dynacache.coordinator.request.parse import parse
+from dynacache.common.wire.messages import DELETE, GET, INCREMENT, SET, TOUCH
+from dynacache.core.coordinator.request.parse import parse
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
-from dynacache.wire.messages import DELETE, GET, INCREMENT, SET, TOUCH
 
 
 def test_defaults_are_filled_in() -> None:

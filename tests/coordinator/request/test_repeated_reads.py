@@ -2,11 +2,11 @@
 
 import pytest
 
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.namespaces.names import qualify
-from dynacache.redis.programs import LANGUAGE, is_read_only_program
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import BATCH, CALL, ERROR, GET, INCREMENT, TRANSACT
+from dynacache.core.redis.programs import LANGUAGE, is_read_only_program
 from dynacache.types import Level
-from dynacache.wire.messages import BATCH, CALL, ERROR, GET, INCREMENT, TRANSACT
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from dynacache.events import HTTP_ROUTING
-from dynacache.redis.pins import Pins
+from dynacache.common.events import HTTP_ROUTING
+from dynacache.common.wire.messages import DONE, FLAG_METADATA, FLAG_NO_PAYLOAD, GET, VALUE
+from dynacache.common.wire.metadata import META_NODE_TIME_MS
+from dynacache.core.redis.pins import Pins
 from dynacache.types import Level
-from dynacache.wire.messages import DONE, FLAG_METADATA, FLAG_NO_PAYLOAD, GET, VALUE
-from dynacache.wire.metadata import META_NODE_TIME_MS
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
 

@@ -2,11 +2,9 @@
 
 import itertools
 
-from dynacache.cluster.placement.partitions import key_hash
-from dynacache.events import Disconnected
-from dynacache.redis.programs import LANGUAGE
-from dynacache.types import Level
-from dynacache.wire.messages import (
+from dynacache.common.events import Disconnected
+from dynacache.common.placement.partitions import key_hash
+from dynacache.common.wire.messages import (
     CALL,
     ERROR,
     FLAG_METADATA,
@@ -14,8 +12,10 @@ from dynacache.wire.messages import (
     MISS,
     TRANSACT,
 )
-from dynacache.wire.metadata import META_EXPIRE_MS
-from dynacache.wire.requests import position
+from dynacache.common.wire.metadata import META_EXPIRE_MS
+from dynacache.common.wire.requests import position
+from dynacache.core.redis.programs import LANGUAGE
+from dynacache.types import Level
 from tests.coordinator.ttl_requests import KEY, increment
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

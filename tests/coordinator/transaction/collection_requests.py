@@ -2,12 +2,12 @@
 
 from typing import Any
 
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.types import Level
-from dynacache.wire.messages import (
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.wire.messages import (
     CALL,
     RESULT,
 )
+from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 
 NUMBERS = {operation.name: number for number, operation in OPERATIONS.items()}

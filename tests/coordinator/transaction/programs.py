@@ -1,12 +1,12 @@
 """Runs Python functions as transactions."""
 
-from dynacache.namespaces.names import qualify
-from dynacache.types import Level
-from dynacache.wire.messages import (
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import (
     CALL,
     GET,
     VALUE,
 )
+from dynacache.types import Level
 from tests.coordinator.transaction.collection_requests import NUMBERS
 from tests.messages import set_message
 

@@ -5,13 +5,10 @@ from typing import Any
 import msgpack
 import pytest
 
-from dynacache.config import Config, CoordinationConfig
-from dynacache.errors import InvalidRequest, WrongType
-from dynacache.namespaces.names import qualify
-from dynacache.types import Level
-from dynacache.versioning.collections.record import member_count
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import (
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.versioning.collections.record import member_count
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import (
     BATCH,
     CALL,
     COMMAND,
@@ -32,7 +29,10 @@ from dynacache.wire.messages import (
     VALUE,
     WRITE,
 )
-from dynacache.wire.metadata import META_COLLECTION
+from dynacache.common.wire.metadata import META_COLLECTION
+from dynacache.config import Config, CoordinationConfig
+from dynacache.errors import InvalidRequest, WrongType
+from dynacache.types import Level
 from tests.coordinator.transaction.collection_requests import KEY, NUMBERS, call, members
 from tests.fake_cluster import FakeCluster
 

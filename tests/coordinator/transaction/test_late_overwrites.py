@@ -4,11 +4,11 @@ from contextlib import ExitStack
 
 import pytest
 
+from dynacache.common.events import Disconnected
+from dynacache.common.wire.messages import DELETE, DONE, ERROR, GET, MISS, SET, STAMP, VALUE
+from dynacache.common.wire.requests import build
 from dynacache.errors import Overloaded
-from dynacache.events import Disconnected
 from dynacache.types import Level
-from dynacache.wire.messages import DELETE, DONE, ERROR, GET, MISS, SET, STAMP, VALUE
-from dynacache.wire.requests import build
 from tests.fake_cluster import CLIENT, FakeCluster
 
 KEY = b"key"

@@ -2,12 +2,9 @@
 
 import pytest
 
-from dynacache import features
-from dynacache.coordinator.write.group import BULK_BYTES
-from dynacache.errors import InvalidRequest, NotEnoughReplicas, TimedOut
-from dynacache.types import Level, WriteCondition
-from dynacache.wire import peers
-from dynacache.wire.messages import (
+from dynacache.common import features
+from dynacache.common.wire import peers
+from dynacache.common.wire.messages import (
     BATCH,
     DELETE,
     DONE,
@@ -23,8 +20,11 @@ from dynacache.wire.messages import (
     VALUE,
     WRITE,
 )
-from dynacache.wire.requests import build as build_request
-from dynacache.wire.rows import build
+from dynacache.common.wire.requests import build as build_request
+from dynacache.common.wire.rows import build
+from dynacache.core.coordinator.write.group import BULK_BYTES
+from dynacache.errors import InvalidRequest, NotEnoughReplicas, TimedOut
+from dynacache.types import Level, WriteCondition
 from tests.coordinator.transaction.pending import answer, is_free, send
 from tests.coordinator.transaction.programs import A, B, call, put, run, teach, value
 from tests.fake_cluster import FakeCluster

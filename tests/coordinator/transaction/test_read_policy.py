@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.events import Disconnected
+from dynacache.common.events import Disconnected
+from dynacache.common.wire.messages import CALL, DELETE, DONE, GET, MISS, PAYLOAD_RAW, SET, VALUE
 from dynacache.types import Level
-from dynacache.wire.messages import CALL, DELETE, DONE, GET, MISS, PAYLOAD_RAW, SET, VALUE
 from tests.coordinator.ttl_requests import KEY, KINDS, NUMBERS, add, has_old_content, increment, touch
 from tests.fake_cluster import FakeCluster
 

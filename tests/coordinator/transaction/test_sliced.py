@@ -3,17 +3,12 @@
 import attrs
 import pytest
 
-from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.config import Config
-from dynacache.errors import ConnectionLost, OutOfMemory, Overloaded
-from dynacache.events import Disconnected, RoutingPolicy
-from dynacache.namespaces.names import qualify
-from dynacache.redis.mapping import stored_element
-from dynacache.redis.programs import LANGUAGE
-from dynacache.types import Level
-from dynacache.versioning.collections.record import member_count
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import (
+from dynacache.common.events import Disconnected, RoutingPolicy
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.versioning.collections.record import member_count
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import (
     DELETE,
     DONE,
     ERROR,
@@ -26,6 +21,11 @@ from dynacache.wire.messages import (
     VALUE,
     WRITE,
 )
+from dynacache.config import Config
+from dynacache.core.redis.mapping import stored_element
+from dynacache.core.redis.programs import LANGUAGE
+from dynacache.errors import ConnectionLost, OutOfMemory, Overloaded
+from dynacache.types import Level
 from tests.coordinator.transaction.pending import answer, is_free, send
 from tests.coordinator.transaction.programs import call, put, run, teach, value
 from tests.fake_cluster import CLIENT, FakeCluster

@@ -5,16 +5,16 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.datatypes.arguments import ITEMS_LIMIT
-from dynacache.datatypes.removals import LOOKED_AT
-from dynacache.datatypes.sorted_views import SortedViews
+from dynacache.common.datatypes.arguments import ITEMS_LIMIT
+from dynacache.common.datatypes.removals import LOOKED_AT
+from dynacache.common.datatypes.sorted_views import SortedViews
+from dynacache.common.versioning.collections.cells import CELL_BYTES, listed
+from dynacache.common.versioning.collections.pages import PAGE_MEMBERS, unpack_page
+from dynacache.common.versioning.collections.record import decode_collection, encode_collection, member_count
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import BATCH, CALL, DONE, ERROR, RESULT
 from dynacache.errors import InvalidRequest, Overloaded, TransactionTooLarge, UncertainError, error_from_code
 from dynacache.types import Level
-from dynacache.versioning.collections.cells import CELL_BYTES, listed
-from dynacache.versioning.collections.pages import PAGE_MEMBERS, unpack_page
-from dynacache.versioning.collections.record import decode_collection, encode_collection, member_count
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import BATCH, CALL, DONE, ERROR, RESULT
 from tests.coordinator.transaction.collection_requests import KEY, NUMBERS, call
 from tests.datatypes.large import pages_taken_apart
 from tests.fake_cluster import FakeCluster

@@ -2,10 +2,10 @@
 
 import pytest
 
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.wire.messages import BATCH, CALL, DELETE, DONE, ERROR, GET, VALUE
 from dynacache.config import Config
-from dynacache.datatypes.operations import OPERATIONS
 from dynacache.types import WriteCondition
-from dynacache.wire.messages import BATCH, CALL, DELETE, DONE, ERROR, GET, VALUE
 from tests.local_reads import LOCAL, last_reply, zoned
 from tests.messages import set_message
 

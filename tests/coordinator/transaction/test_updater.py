@@ -4,13 +4,10 @@ import attrs
 import msgpack
 import pytest
 
-from dynacache.config import Config, StorageSettings
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.errors import InvalidContext, NotEnoughReplicas, NotReady, WrongType
-from dynacache.types import Level, MissReason, WriteCondition
-from dynacache.versioning.collections.record import decode_collection
-from dynacache.versioning.records.context import make_context
-from dynacache.wire.messages import (
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.versioning.collections.record import decode_collection
+from dynacache.common.versioning.records.context import make_context
+from dynacache.common.wire.messages import (
     BATCH,
     CALL,
     DELETE,
@@ -26,7 +23,7 @@ from dynacache.wire.messages import (
     TOUCH,
     VALUE,
 )
-from dynacache.wire.metadata import (
+from dynacache.common.wire.metadata import (
     META_CONTEXT,
     META_CREATED_MS,
     META_EXPIRE_MS,
@@ -34,6 +31,9 @@ from dynacache.wire.metadata import (
     META_RECEIPT,
     META_UPDATED_MS,
 )
+from dynacache.config import Config, StorageSettings
+from dynacache.errors import InvalidContext, NotEnoughReplicas, NotReady, WrongType
+from dynacache.types import Level, MissReason, WriteCondition
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
 

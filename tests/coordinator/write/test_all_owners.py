@@ -5,9 +5,9 @@ import pytest
 
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
+from dynacache.common.wire.marker_names import TAG
+from dynacache.common.wire.messages import DONE, ERROR, INVALIDATE
 from dynacache.config import StorageSettings
-from dynacache.wire.marker_names import TAG
-from dynacache.wire.messages import DONE, ERROR, INVALIDATE
 from tests.local_reads import LOCAL, last_reply, zoned
 from tests.node.read_cases import without_id
 

@@ -1,11 +1,11 @@
 """The writes of a batch are replicated, refused and restarted together."""
 
-from dynacache.cluster.placement.table import MemberState
-from dynacache.coordinator.write.group import WriteGroup
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.messages import BATCH, BATCHED, SET, WRITE, WRITE_ACK
+from dynacache.core.coordinator.write.group import WriteGroup
 from dynacache.errors import OutOfMemory
-from dynacache.namespaces.names import qualify
 from dynacache.types import Level
-from dynacache.wire.messages import BATCH, BATCHED, SET, WRITE, WRITE_ACK
 from tests.fake_cluster import FakeCluster
 
 A, B = (qualify("", b"{cart}:" + name) for name in (b"a", b"b"))

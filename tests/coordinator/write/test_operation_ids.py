@@ -1,6 +1,6 @@
 """Operation ids are kept long enough, and their number is bounded."""
 
-from dynacache.coordinator.write.operation_ids import OperationIds
+from dynacache.core.coordinator.write.operation_ids import OperationIds
 
 
 def test_an_id_is_bound_to_its_key() -> None:

@@ -4,17 +4,15 @@ from typing import Any
 
 import pytest
 
-from dynacache.cluster.placement.partitions import fingerprint
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.datatypes.reading import read
-from dynacache.errors import ClockUnsafe, InvalidRequest
-from dynacache.namespaces.names import qualify
-from dynacache.types import Level, MissReason
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.layout import ENTRY_LIMIT, decode, encode_clock
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.context import make_context, parse_context
-from dynacache.wire.messages import (
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.reading import read
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.placement.partitions import fingerprint
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.layout import ENTRY_LIMIT, decode, encode_clock
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.context import make_context, parse_context
+from dynacache.common.wire.messages import (
     BATCH,
     CALL,
     DONE,
@@ -29,7 +27,9 @@ from dynacache.wire.messages import (
     WRITE,
     WRITE_ACK,
 )
-from dynacache.wire.peers import TAKEN_UNCOUNTED, WHOLE_GROUP
+from dynacache.common.wire.peers import TAKEN_UNCOUNTED, WHOLE_GROUP
+from dynacache.errors import ClockUnsafe, InvalidRequest
+from dynacache.types import Level, MissReason
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 
@@ -118,7 +118,7 @@ def test_a_replica_sends_the_shortest_correct_answer() -> None:
     cluster = FakeCluster(3)
     record = _record(cluster)
     digest = cluster.nodes["n2"].cluster.digest
-    from dynacache.versioning.records.packed import version_prefix
+    from dynacache.common.versioning.records.packed import version_prefix
 
     payload = [b"key", version_prefix(record), b"key", None, b"nothing", None]
     ((kind, _, _, answers),) = _deliver(cluster, [READ, 9, _clock(cluster), digest, 100, payload])

@@ -2,11 +2,9 @@
 
 import pytest
 
-from dynacache.coordinator.write.sliding_ttl import RENEWALS_LIMIT, RETRY_AFTER_S, sliding_ttl_of
-from dynacache.namespaces.settings import NEVER_MS
-from dynacache.types import Level
-from dynacache.versioning.layout import HEADER
-from dynacache.wire.messages import (
+from dynacache.common.namespaces.settings import NEVER_MS
+from dynacache.common.versioning.layout import HEADER
+from dynacache.common.wire.messages import (
     COMMAND,
     DELETE,
     DONE,
@@ -22,6 +20,8 @@ from dynacache.wire.messages import (
     TOUCH,
     VALUE,
 )
+from dynacache.core.coordinator.write.sliding_ttl import RENEWALS_LIMIT, RETRY_AFTER_S, sliding_ttl_of
+from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -2,15 +2,15 @@
 
 import pytest
 
-from dynacache.cluster.placement.partitions import key_hash
-from dynacache.coordinator.write.group import WriteGroup
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.events import Effects
+from dynacache.common.placement.partitions import key_hash
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import CALL, DELETE, DONE, ERROR, FLAG_RECEIPT, GET
+from dynacache.common.wire.metadata import META_RECEIPT
+from dynacache.core.coordinator.write.group import WriteGroup
 from dynacache.errors import NotEnoughReplicas, OutOfMemory, TimedOut
-from dynacache.events import Effects
 from dynacache.types import Level, WriteCondition
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import CALL, DELETE, DONE, ERROR, FLAG_RECEIPT, GET
-from dynacache.wire.metadata import META_RECEIPT
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

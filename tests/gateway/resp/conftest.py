@@ -5,8 +5,8 @@ import contextlib
 import pytest
 
 import dynacache
-from dynacache.bench.redis_servers import start_server
-from dynacache.harness.processes import ProcessGroup
+from dynacache.cli.bench.redis_servers import start_server
+from dynacache.cli.harness.processes import ProcessGroup
 from tests.gateway.resp.link import OK, Link, port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, free_ports, nodes_in
 

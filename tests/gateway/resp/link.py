@@ -2,7 +2,7 @@
 
 import socket
 
-from dynacache.bench.load.resp import encode_command
+from dynacache.cli.bench.load.resp import encode_command
 from tests.processes.nodes import HOST, until
 
 

@@ -6,8 +6,8 @@ import pytest
 
 import dynacache
 from dynacache.cli import main
-from dynacache.cluster.placement.partitions import SLOT_COUNT, slot_of
-from dynacache.wire.credentials import format_token, verifier_of
+from dynacache.common.placement.partitions import SLOT_COUNT, slot_of
+from dynacache.common.wire.credentials import format_token, verifier_of
 from tests.gateway.resp.link import OK, Link, error_of, port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, founding, free_ports, nodes_in, until
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynacache.common.wire.messages import ERROR
 from dynacache.errors import ConnectionLost, NotEnoughReplicas, NotReady
-from dynacache.wire.messages import ERROR
 from tests.gateway.resp.link import OK
 from tests.processes.nodes import until
 from tests.redis.local import Local

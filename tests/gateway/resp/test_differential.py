@@ -8,8 +8,8 @@ from random import Random
 
 import pytest
 
-from dynacache.redis.commands import GROUPS
-from dynacache.redis.table import COMMANDS
+from dynacache.core.redis.commands import GROUPS
+from dynacache.core.redis.table import COMMANDS
 from tests.gateway.resp.link import Link, error_of, words_of
 from tests.redis.dumped import KINDS
 from tests.redis.random_commands import SETUP, TEMPLATES, Commands, Drawn, keys_of, tagged

@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 import dynacache
-from dynacache.wire.credentials import format_token, verifier_of
+from dynacache.common.wire.credentials import format_token, verifier_of
 from tests.gateway.resp.link import OK, Link, error_of, port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, free_ports, until
 

@@ -8,7 +8,7 @@ import pytest
 
 import dynacache
 from dynacache.cli import main
-from dynacache.wire.credentials import format_token, token_id, verifier_of
+from dynacache.common.wire.credentials import format_token, token_id, verifier_of
 from tests.gateway.resp.link import OK, Link, error_of, port_of
 from tests.processes.nodes import HOST, free_ports, nodes_in, until
 

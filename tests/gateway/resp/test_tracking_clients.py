@@ -13,7 +13,7 @@ from cashews.backends.memory import Memory
 from redis.cache import CacheConfig
 
 import dynacache
-from dynacache.wire.credentials import format_token, verifier_of
+from dynacache.common.wire.credentials import format_token, verifier_of
 from tests.gateway.resp.link import OK, Link, error_of, port_of
 from tests.processes.nodes import HOST, founding, free_ports, nodes_in, until
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import hiredis
 
-from dynacache.bench.redis_servers import start_redis
-from dynacache.harness.local_cluster import running_cluster
-from dynacache.harness.resources import cpu_seconds
+from dynacache.cli.bench.redis_servers import start_redis
+from dynacache.cli.harness.local_cluster import running_cluster
+from dynacache.cli.harness.resources import cpu_seconds
 
 HOST = "127.0.0.1"
 TIMEOUT_S = 60

@@ -6,10 +6,10 @@ from collections import Counter
 
 import pytest
 
-import dynacache.redis.commands  # noqa: F401 - fills the table
+import dynacache.core.redis.commands  # noqa: F401 - fills the table
 from dynacache import Client
 from dynacache.client.operations import PipelineOperations
-from dynacache.redis.table import COMMANDS
+from dynacache.core.redis.table import COMMANDS
 from tests.measure.costs.__main__ import main
 from tests.measure.costs.cases import Case, templates_of
 from tests.measure.costs.inputs import INPUTS

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from dynacache.wire.messages import COMMAND
+from dynacache.common.wire.messages import COMMAND
 from tests.fake_cluster import FakeCluster
 
 

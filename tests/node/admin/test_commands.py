@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from dynacache.common.wire.messages import COMMAND, ERROR, REPORT, REPORTED
 from dynacache.errors import InvalidRequest, NotReady
-from dynacache.wire.messages import COMMAND, ERROR, REPORT, REPORTED
 from tests.fake_cluster import FakeCluster
 from tests.node.admin.commands import run_command
 

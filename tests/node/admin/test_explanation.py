@@ -2,10 +2,10 @@
 
 import msgpack
 
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import CALL, DELETE, ERROR, GET, REPORT
 from dynacache.types import Level
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import CALL, DELETE, ERROR, GET, REPORT
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.messages import DONE, ERROR, REPORT, REPORTED, SET
 from dynacache.errors import InvalidRequest, NotEnoughReplicas
-from dynacache.wire.messages import DONE, ERROR, REPORT, REPORTED, SET
 from tests.fake_cluster import FakeCluster
 from tests.node.admin.commands import run_command
 

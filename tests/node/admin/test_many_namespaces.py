@@ -2,9 +2,9 @@
 
 from unittest.mock import patch
 
-from dynacache.namespaces.names import qualify
-from dynacache.node.admin.namespaces import NamespaceAdmin
-from dynacache.wire.messages import SET
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import SET
+from dynacache.core.node.admin.namespaces import NamespaceAdmin
 from tests.fake_cluster import FakeCluster
 
 

@@ -4,11 +4,9 @@ from typing import Any
 
 import pytest
 
-from dynacache.errors import InvalidRequest, TimedOut
-from dynacache.namespaces.names import qualify
-from dynacache.types import Level
-from dynacache.versioning.layout import MANY
-from dynacache.wire.messages import (
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.versioning.layout import MANY
+from dynacache.common.wire.messages import (
     COMMAND,
     DONE,
     ERROR,
@@ -25,7 +23,9 @@ from dynacache.wire.messages import (
     TOUCH,
     VALUE,
 )
-from dynacache.wire.metadata import META_EXPIRE_MS, META_RECEIPT
+from dynacache.common.wire.metadata import META_EXPIRE_MS, META_RECEIPT
+from dynacache.errors import InvalidRequest, TimedOut
+from dynacache.types import Level
 from tests.fake_cluster import WALL_MS, FakeCluster
 from tests.messages import set_message
 

@@ -3,7 +3,7 @@
 import tomllib
 from pathlib import Path
 
-from dynacache.node.admin.release import RELEASE
+from dynacache.core.node.admin.release import RELEASE
 
 
 def test_the_release_is_the_version_of_the_project():

@@ -2,10 +2,10 @@
 
 import pytest
 
-from dynacache.cluster.placement.table import MemberTable
+from dynacache.common.namespaces.names import qualify, with_factor
+from dynacache.common.placement.table import MemberTable
+from dynacache.common.wire.messages import ERROR, REPORT, REPORTED, SET
 from dynacache.errors import InvalidRequest
-from dynacache.namespaces.names import qualify, with_factor
-from dynacache.wire.messages import ERROR, REPORT, REPORTED, SET
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

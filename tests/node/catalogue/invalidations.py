@@ -2,13 +2,13 @@
 
 from typing import Any
 
-from dynacache.types import Level
-from dynacache.wire.messages import (
+from dynacache.common.wire.messages import (
     DONE,
     GET,
     INVALIDATE,
     VALUE,
 )
+from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -4,11 +4,11 @@ from itertools import combinations
 
 import pytest
 
-from dynacache.cluster.placement.table import MemberState
-from dynacache.node.catalogue.acknowledgements import CatalogueChange, LevelCheck
+from dynacache.common.placement.table import MemberState
+from dynacache.common.versioning.hybrid_clock import HybridClock
+from dynacache.common.wire.messages import CATALOGUE_TAKEN
+from dynacache.core.node.catalogue.acknowledgements import CatalogueChange, LevelCheck
 from dynacache.types import Level
-from dynacache.versioning.hybrid_clock import HybridClock
-from dynacache.wire.messages import CATALOGUE_TAKEN
 from tests.fake_cluster import FakeCluster
 
 

@@ -1,8 +1,8 @@
 """Markers that a flush includes are dropped in slices, and newer ones stay."""
 
-from dynacache.node.catalogue.markers import DROPPED_COUNT, IncludedMarkers
-from dynacache.wire.marker_names import FLUSH, PATTERN, TAG, marker_name
-from dynacache.wire.messages import DONE
+from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG, marker_name
+from dynacache.common.wire.messages import DONE
+from dynacache.core.node.catalogue.markers import DROPPED_COUNT, IncludedMarkers
 from tests.fake_cluster import FakeCluster
 from tests.node.catalogue.invalidations import invalidate
 

@@ -4,12 +4,23 @@ from typing import Any
 
 import pytest
 
+from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG, marker_name
+from dynacache.common.wire.messages import (
+    DELETE,
+    DONE,
+    ERROR,
+    FLAG_METADATA,
+    GET,
+    INCREMENT,
+    INVALIDATE,
+    MISS,
+    NUMBER,
+    TOUCH,
+)
+from dynacache.common.wire.metadata import META_CONTEXT, META_TAGS
 from dynacache.config import Config, CoordinationConfig, StorageSettings
 from dynacache.errors import InvalidRequest, Overloaded, UncertainError, error_from_code
 from dynacache.types import Level, MissReason
-from dynacache.wire.marker_names import FLUSH, PATTERN, TAG, marker_name
-from dynacache.wire.messages import DELETE, DONE, ERROR, FLAG_METADATA, GET, INCREMENT, INVALIDATE, MISS, NUMBER, TOUCH
-from dynacache.wire.metadata import META_CONTEXT, META_TAGS
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 from tests.node.catalogue.invalidations import found, invalidate, put

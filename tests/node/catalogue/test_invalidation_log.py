@@ -2,9 +2,9 @@
 
 import pytest
 
+from dynacache.common.wire.marker_names import TAG
+from dynacache.core.node.catalogue.invalidation_log import FREQUENT_LIMIT, FREQUENT_S, LIMIT_ENTRIES, InvalidationLog
 from dynacache.errors import InvalidRequest
-from dynacache.node.catalogue.invalidation_log import FREQUENT_LIMIT, FREQUENT_S, LIMIT_ENTRIES, InvalidationLog
-from dynacache.wire.marker_names import TAG
 
 
 def test_a_position_lies_before_every_unfinished_invalidation():

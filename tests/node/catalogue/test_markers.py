@@ -3,9 +3,9 @@
 import attrs
 import pytest
 
+from dynacache.common.wire.marker_names import TAG, marker_name
+from dynacache.common.wire.messages import DONE
 from dynacache.config import Config
-from dynacache.wire.marker_names import TAG, marker_name
-from dynacache.wire.messages import DONE
 from tests.fake_cluster import FakeCluster
 from tests.node.catalogue.invalidations import invalidate, put
 

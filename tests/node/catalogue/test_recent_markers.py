@@ -2,13 +2,13 @@
 
 import pytest
 
-from dynacache.cluster.metadata.catalogue import Catalogue
-from dynacache.cluster.metadata.marker_log import MarkerLog
-from dynacache.cluster.metadata.recent_markers import AUTHORS_LIMIT, is_covered
+from dynacache.common.metadata.catalogue import Catalogue
+from dynacache.common.metadata.marker_log import MarkerLog
+from dynacache.common.metadata.recent_markers import AUTHORS_LIMIT, is_covered
+from dynacache.common.wire.marker_names import TAG, marker_name
+from dynacache.common.wire.messages import DONE, GET, INVALIDATE, MISS, SET, VALUE
+from dynacache.common.wire.requests import build
 from dynacache.types import Level
-from dynacache.wire.marker_names import TAG, marker_name
-from dynacache.wire.messages import DONE, GET, INVALIDATE, MISS, SET, VALUE
-from dynacache.wire.requests import build
 from tests.fake_cluster import FakeCluster
 
 

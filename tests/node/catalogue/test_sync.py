@@ -5,13 +5,22 @@ from typing import Any
 
 import pytest
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
+from dynacache.common.versioning.records.packed import strip_local, write
+from dynacache.common.wire.messages import (
+    CATALOGUE,
+    CATALOGUE_PAGE,
+    CATALOGUE_PULL,
+    GET,
+    PAGE,
+    READ_REPLY,
+    STALE_TABLE,
+    VALUE,
+)
+from dynacache.common.wire.peers import Pull, unnumbered
+from dynacache.core.node.catalogue.sync import CatalogueSync
 from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, TimedOut
-from dynacache.node.catalogue.sync import CatalogueSync
 from dynacache.types import Level
-from dynacache.versioning.records.packed import strip_local, write
-from dynacache.wire.messages import CATALOGUE, CATALOGUE_PAGE, CATALOGUE_PULL, GET, PAGE, READ_REPLY, STALE_TABLE, VALUE
-from dynacache.wire.peers import Pull, unnumbered
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message
 
@@ -103,7 +112,7 @@ def test_a_restarted_node_catches_up_soon() -> None:
 
 
 def test_pages_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dynacache.node.catalogue.sync.PAGE_LIMIT_BYTES", 2_000)
+    monkeypatch.setattr("dynacache.core.node.catalogue.sync.PAGE_LIMIT_BYTES", 2_000)
     cluster = cluster_of(3)
     cluster.kill("n3")
     for number in range(30):
@@ -365,7 +374,7 @@ def test_a_transfer_page_is_requested_again_if_the_catalogue_pull_fails() -> Non
 
 def test_a_full_catalogue_counts_refused_entries_and_keeps_the_link(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = cluster_of(2)
-    monkeypatch.setattr("dynacache.cluster.metadata.catalogue.ENTRIES_LIMIT", 1)
+    monkeypatch.setattr("dynacache.common.metadata.catalogue.ENTRIES_LIMIT", 1)
     cluster.nodes["n1"].catalogue.merge(b"Na", 1, b"\x80")
     cluster.nodes["n1"].catalogue.merge(b"Nb", 1, b"\x80")
     cluster.nodes["n2"].catalogue.merge(b"Nc", 1, b"\x80")
@@ -379,7 +388,7 @@ def test_a_peer_without_room_for_a_change_does_not_count(monkeypatch: pytest.Mon
     cluster = cluster_of(2)
     for name in (b"Na", b"Nb"):
         cluster.nodes["n2"].catalogue.merge(name, 1, b"\x80")
-    monkeypatch.setattr("dynacache.cluster.metadata.catalogue.ENTRIES_LIMIT", 1)
+    monkeypatch.setattr("dynacache.common.metadata.catalogue.ENTRIES_LIMIT", 1)
     (error,) = change(cluster, "n1", b"Nc", level=Level.ALL, wait_s=2.0)
     assert isinstance(error, TimedOut)
 

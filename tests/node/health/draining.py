@@ -1,6 +1,6 @@
 """Starts a graceful stop."""
 
-from dynacache.wire.messages import COMMAND
+from dynacache.common.wire.messages import COMMAND
 from tests.fake_cluster import FakeCluster
 
 

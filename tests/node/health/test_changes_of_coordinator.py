@@ -2,11 +2,11 @@
 
 import pytest
 
-from dynacache.node.health.handover import CLIENTS_RETURN_S
+from dynacache.common.wire.messages import COMMAND, DONE, GET, VALUE
+from dynacache.common.wire.replies import Topology
+from dynacache.common.wire.rows import unpack
+from dynacache.core.node.health.handover import CLIENTS_RETURN_S
 from dynacache.types import MEMBER_STOPPING
-from dynacache.wire.messages import COMMAND, DONE, GET, VALUE
-from dynacache.wire.replies import Topology
-from dynacache.wire.rows import unpack
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

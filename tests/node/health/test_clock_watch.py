@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.node.health.clock_watch import PEERS_PER_ROUND, ClockWatch, Trust
+from dynacache.core.node.health.clock_watch import PEERS_PER_ROUND, ClockWatch, Trust
 from dynacache.types import Instant
 
 WALL_MS = 1_700_000_000_000

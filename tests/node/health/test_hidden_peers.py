@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.node.health import peer_watch
+from dynacache.common.wire.messages import DELETE, DONE, ERROR, GET, INCREMENT, MISS, READ, SET
+from dynacache.core.node.health import peer_watch
 from dynacache.types import Level
-from dynacache.wire.messages import DELETE, DONE, ERROR, GET, INCREMENT, MISS, READ, SET
 from tests.fake_cluster import FakeCluster
 
 WINDOW_S = 5

@@ -3,13 +3,13 @@
 import attrs
 import pytest
 
+from dynacache.common.events import Blocked
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import INCREMENT, PING
 from dynacache.config import Config
-from dynacache.coordinator.read.reconcile import Reconciler
-from dynacache.events import Blocked
-from dynacache.namespaces.names import qualify
+from dynacache.core.coordinator.read.reconcile import Reconciler
 from dynacache.types import Level
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import INCREMENT, PING
 from tests.coordinator.transaction.programs import call
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

@@ -6,16 +6,16 @@ from typing import Any
 import attrs
 import pytest
 
+from dynacache.common.events import MemoryMeasured, Note, TrimMemory
 from dynacache.config import Config, StorageSettings
 from dynacache.config.memory import MemoryConfig
-from dynacache.events import MemoryMeasured, Note, TrimMemory
-from dynacache.node.core import Node
-from dynacache.node.health.cleanup import DRAIN_S, EXPIRY_COUNT, EXPIRY_SLICE_S, PATIENCE_S, SLICE_S, CleanupPacer
-from dynacache.node.health.memory import STEP_BYTES, MemoryManager
-from dynacache.runtime.costs import BACKGROUND_COPIES, CLIENT_BYTES
-from dynacache.storage.engine import Engine
-from dynacache.storage.memory.governor import Governor
-from dynacache.storage.memory.workspace import Workspace
+from dynacache.core.node.core import Node
+from dynacache.core.node.health.cleanup import DRAIN_S, EXPIRY_COUNT, EXPIRY_SLICE_S, PATIENCE_S, SLICE_S, CleanupPacer
+from dynacache.core.node.health.memory import STEP_BYTES, MemoryManager
+from dynacache.core.runtime.costs import BACKGROUND_COPIES, CLIENT_BYTES
+from dynacache.core.storage.engine import Engine
+from dynacache.core.storage.memory.governor import Governor
+from dynacache.core.storage.memory.workspace import Workspace
 from tests.fake_cluster import FakeCluster
 from tests.storage.builders import key_of, value
 

@@ -4,10 +4,10 @@ from collections import Counter
 
 import pytest
 
+from dynacache.common.events import LoopLag
+from dynacache.common.wire.messages import CLOCK, DONE, ERROR, GET, INCREMENT, PING, SET
 from dynacache.errors import TimedOut
-from dynacache.events import LoopLag
 from dynacache.types import MEMBER_ISOLATED, MEMBER_SLOW, Level
-from dynacache.wire.messages import CLOCK, DONE, ERROR, GET, INCREMENT, PING, SET
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -4,14 +4,14 @@ from typing import Any
 
 import pytest
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import DELETE, DONE, ERROR, GET, MISS, VALUE
+from dynacache.common.wire.peers import Clocked
+from dynacache.core.node.health.quarantine import is_dated_after
 from dynacache.errors import ClockUnsafe
-from dynacache.node.health.quarantine import is_dated_after
 from dynacache.types import Instant, Level
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import DELETE, DONE, ERROR, GET, MISS, VALUE
-from dynacache.wire.peers import Clocked
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

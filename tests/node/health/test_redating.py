@@ -2,9 +2,9 @@
 
 import pytest
 
+from dynacache.common.wire.marker_names import FLUSH
+from dynacache.common.wire.messages import DONE, GET, INVALIDATE, MISS
 from dynacache.types import Level
-from dynacache.wire.marker_names import FLUSH
-from dynacache.wire.messages import DONE, GET, INVALIDATE, MISS
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from dynacache.observability.restart_gate import why_incomplete
+from dynacache.core.observability.restart_gate import why_incomplete
 from sim.cluster import SimulatedCluster
 from tests.fake_cluster import FakeCluster
 

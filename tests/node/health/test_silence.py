@@ -1,6 +1,6 @@
 """A node notices a network partition that closes no connection and fails none of its requests."""
 
-from dynacache.wire.messages import DONE, INCREMENT, SET
+from dynacache.common.wire.messages import DONE, INCREMENT, SET
 from tests.fake_cluster import FakeCluster
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynacache.common.wire.messages import DELETE, DONE, GET, MISS, SET
 from dynacache.types import Level
-from dynacache.wire.messages import DELETE, DONE, GET, MISS, SET
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 from tests.repair.transfer.filling import fill, notes

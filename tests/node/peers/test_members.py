@@ -2,11 +2,11 @@
 
 import attrs
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberTable
-from dynacache.events import DatagramReceived, Note
+from dynacache.common.events import DatagramReceived, Note
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberTable
+from dynacache.common.wire.messages import GET, MISS, TABLE, TOPOLOGY
 from dynacache.types import Level
-from dynacache.wire.messages import GET, MISS, TABLE, TOPOLOGY
 from tests.cluster.placement.strategies import entry, table_of
 from tests.fake_cluster import FakeCluster
 

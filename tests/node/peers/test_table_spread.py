@@ -3,8 +3,8 @@
 import attrs
 import pytest
 
-from dynacache.cluster.placement.table import TESTED_MEMBERS, MemberEntry, MemberState
-from dynacache.wire.messages import TABLE
+from dynacache.common.placement.table import TESTED_MEMBERS, MemberEntry, MemberState
+from dynacache.common.wire.messages import TABLE
 from tests.fake_cluster import FakeCluster
 
 

@@ -3,10 +3,10 @@
 import attrs
 import pytest
 
-from dynacache.cluster.swim.state import Liveness, Member
 from dynacache.config import CoordinationConfig
-from dynacache.node.peers.verdicts import ANSWER_VALID_S, is_contradicted
-from dynacache.runtime.links import Links
+from dynacache.core.cluster.swim.state import Liveness, Member
+from dynacache.core.node.peers.verdicts import ANSWER_VALID_S, is_contradicted
+from dynacache.core.runtime.links import Links
 from tests.cluster.placement.strategies import entry
 from tests.fake_cluster import FakeCluster
 

@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from dynacache.namespaces.names import qualify
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.wire.messages import COMMAND, DONE
 from dynacache.types import Level
-from dynacache.wire.messages import COMMAND, DONE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

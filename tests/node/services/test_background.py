@@ -4,10 +4,10 @@ from collections.abc import Mapping
 
 import attrs
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.events import ConnectionId, Message
-from dynacache.repair.ports import Handler
-from dynacache.wire.messages import PULL
+from dynacache.common.events import ConnectionId, Message
+from dynacache.common.placement.placement import Placement
+from dynacache.common.wire.messages import PULL
+from dynacache.core.repair.ports import Handler
 from tests.fake_cluster import FakeCluster
 
 

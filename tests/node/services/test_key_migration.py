@@ -2,16 +2,16 @@
 
 import pytest
 
+from dynacache.common.events import Effects
+from dynacache.common.namespaces.names import qualify, with_factor
+from dynacache.common.wire.marker_names import FLUSH, marker_name
+from dynacache.common.wire.messages import DELETE, DONE, ERROR, GET, MISS, REPORTED, SCAN, SCANNED, VALUE
+from dynacache.core.node.catalogue.acknowledgements import LevelCheck
+from dynacache.core.node.services import key_migration
+from dynacache.core.node.services.key_migration import KeyMigration
+from dynacache.core.repair.hints.store import HintStore
 from dynacache.errors import NotReady
-from dynacache.events import Effects
-from dynacache.namespaces.names import qualify, with_factor
-from dynacache.node.catalogue.acknowledgements import LevelCheck
-from dynacache.node.services import key_migration
-from dynacache.node.services.key_migration import KeyMigration
-from dynacache.repair.hints.store import HintStore
 from dynacache.types import Level, NodeId
-from dynacache.wire.marker_names import FLUSH, marker_name
-from dynacache.wire.messages import DELETE, DONE, ERROR, GET, MISS, REPORTED, SCAN, SCANNED, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 from tests.node.services.factors import set_factor, written

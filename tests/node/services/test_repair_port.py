@@ -4,12 +4,12 @@ from collections.abc import Mapping
 
 import attrs
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.events import ConnectionId, Message
-from dynacache.node.services.repair_port import BUSY_PENDING_COUNT
-from dynacache.repair.ports import Handler, RepairPort
-from dynacache.wire.messages import FENCE, FENCED
-from dynacache.wire.peers import Fence, unnumbered
+from dynacache.common.events import ConnectionId, Message
+from dynacache.common.placement.placement import Placement
+from dynacache.common.wire.messages import FENCE, FENCED
+from dynacache.common.wire.peers import Fence, unnumbered
+from dynacache.core.node.services.repair_port import BUSY_PENDING_COUNT
+from dynacache.core.repair.ports import Handler, RepairPort
 from tests.fake_cluster import FakeCluster
 from tests.messages import named
 

@@ -6,14 +6,14 @@ from typing import Any
 import attrs
 import pytest
 
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.wire.marker_names import FLUSH
+from dynacache.common.wire.messages import CALL, DELETE, GET, INVALIDATE, MISS, REPORT, RESULT, SET, TOUCH
 from dynacache.config import Config
 from dynacache.config.observability import ObservabilityConfig
 from dynacache.config.storage import StorageSettings
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.node.services.sampling import REPORTED_PREFIXES_LIMIT
+from dynacache.core.node.services.sampling import REPORTED_PREFIXES_LIMIT
 from dynacache.types import Level, MissReason
-from dynacache.wire.marker_names import FLUSH
-from dynacache.wire.messages import CALL, DELETE, GET, INVALIDATE, MISS, REPORT, RESULT, SET, TOUCH
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

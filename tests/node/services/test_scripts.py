@@ -4,7 +4,7 @@ import hashlib
 
 import pytest
 
-from dynacache.wire.messages import ERROR, RESULT, SCRIPT
+from dynacache.common.wire.messages import ERROR, RESULT, SCRIPT
 from tests.fake_cluster import FakeCluster
 
 TEXT = b"return 1"

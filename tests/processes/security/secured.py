@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from dynacache import Client
+from dynacache.cli.harness.local_cluster import agreed
+from dynacache.common.security.tls.authority import Authority
+from dynacache.common.wire.credentials import format_token, token_id, verifier_of
 from dynacache.errors import DynacacheError
-from dynacache.harness.local_cluster import agreed
-from dynacache.security.tls.authority import Authority
-from dynacache.wire.credentials import format_token, token_id, verifier_of
 from tests.processes.nodes import HOST, Caller, free_ports, until
 
 RELAY_HOST = "127.0.0.2"

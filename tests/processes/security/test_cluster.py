@@ -13,14 +13,14 @@ import trio
 import dynacache
 from dynacache import Client
 from dynacache.cli import main
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.security.tls.authority import Authority
+from dynacache.common.security.tls.contexts import client_context
+from dynacache.common.wire import change_codes
+from dynacache.common.wire import messages as m
+from dynacache.common.wire.credentials import verifier_of
 from dynacache.errors import AuthenticationFailed, PermissionDenied, TlsFailed
-from dynacache.namespaces.names import qualify
-from dynacache.security.tls.authority import Authority
-from dynacache.security.tls.contexts import client_context
 from dynacache.types import Role
-from dynacache.wire import change_codes
-from dynacache.wire import messages as m
-from dynacache.wire.credentials import verifier_of
 from tests.acceptance.traffic import traffic
 from tests.processes.nodes import HOST, free_ports, nodes_in, until
 from tests.processes.security.secured import RELAY_HOST, SECRET, Secured

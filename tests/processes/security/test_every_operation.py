@@ -14,16 +14,16 @@ import urllib.parse
 
 import pytest
 
+from dynacache.common.security.rules import COMMANDS, KINDS, REPORTS
+from dynacache.common.wire import messages as m
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.credentials import token_id, verifier_of
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.requests import REQUESTS
+from dynacache.core.redis import table as redis_table
 from dynacache.errors import AuthenticationFailed, PermissionDenied
-from dynacache.gateway.http.routes import ENDPOINTS
-from dynacache.gateway.resp.service import RespService  # noqa: F401  # importing it fills the table
-from dynacache.redis import table as redis_table
-from dynacache.security.rules import COMMANDS, KINDS, REPORTS
-from dynacache.wire import messages as m
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.credentials import token_id, verifier_of
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.requests import REQUESTS
+from dynacache.server.gateway.http.routes import ENDPOINTS
+from dynacache.server.gateway.resp.service import RespService  # noqa: F401  # importing it fills the table
 from tests.processes.nodes import HOST
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("secured"), pytest.mark.timeout(300)]
@@ -92,7 +92,7 @@ def test_every_message_needs_the_role_and_the_keys(secured, tokens):
         admin = stack.enter_context(secured.caller(secured.secret))
         callers = {name: stack.enter_context(secured.caller(t)) for name, t in tokens.items() if name != "revoked"}
         for name, (message, rule) in operations(admin).items():
-            assert rule is not None, f"{name} has no rule in dynacache/security/rules.py"
+            assert rule is not None, f"{name} has no rule in dynacache/common/security/rules.py"
             least = "read" if name in READS else "admin" if message[0] == m.COMMAND else rule.role.name.lower()
             assert least != "read" or name in READS or message[0] == m.REPORT, name
             expected = {role: ROLES.index(role) < ROLES.index(least) for role in ROLES}

@@ -2,9 +2,9 @@
 
 from pyroaring import BitMap
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberState
-from dynacache.repair.anti_entropy.core import AntiEntropy
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberState
+from dynacache.core.repair.anti_entropy.core import AntiEntropy
 from tests.repair.anti_entropy.world import World, table_of
 
 

@@ -3,9 +3,9 @@
 import pytest
 from pyroaring import BitMap
 
+from dynacache.core.repair.anti_entropy.context import AntiEntropyContext, size_of
+from dynacache.core.repair.anti_entropy.tree_nodes import TOP
 from dynacache.errors import InvalidRequest, OutOfMemory
-from dynacache.repair.anti_entropy.context import AntiEntropyContext, size_of
-from dynacache.repair.anti_entropy.tree_nodes import TOP
 from tests.repair.anti_entropy.world import Owner, World
 
 

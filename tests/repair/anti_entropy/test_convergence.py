@@ -6,16 +6,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.cluster.placement.partitions import fingerprint
+from dynacache.common.placement.partitions import fingerprint
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import COMPARE, COMPARED, ENTRIES, RECORDS
 from dynacache.config.repair import RepairConfig
 from dynacache.config.storage import StorageSettings
-from dynacache.repair.anti_entropy.core import AntiEntropy
-from dynacache.repair.anti_entropy.differences import Entry
-from dynacache.repair.anti_entropy.session import NOT_NOW
-from dynacache.repair.anti_entropy.tree_nodes import Forest, unpack_numbers
-from dynacache.storage.merkle.listing import GHOST
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import COMPARE, COMPARED, ENTRIES, RECORDS
+from dynacache.core.repair.anti_entropy.core import AntiEntropy
+from dynacache.core.repair.anti_entropy.differences import Entry
+from dynacache.core.repair.anti_entropy.session import NOT_NOW
+from dynacache.core.repair.anti_entropy.tree_nodes import Forest, unpack_numbers
+from dynacache.core.storage.merkle.listing import GHOST
 from tests.repair.anti_entropy.world import Owner, World, replace_method
 
 ROOMY = StorageSettings(limit_bytes=8 << 20)

@@ -5,13 +5,13 @@ from typing import Any
 import pytest
 from pyroaring import BitMap
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.messages import COMPARE, DIFFERENCES, ENTRIES, RECORDS
 from dynacache.config.repair import RepairConfig
 from dynacache.config.storage import StorageSettings
-from dynacache.repair.anti_entropy import core
-from dynacache.repair.anti_entropy.core import REFUSAL_DOUBLINGS, STALE_REFUSAL_DOUBLINGS, AntiEntropy
-from dynacache.repair.anti_entropy.session import Session
-from dynacache.wire.messages import COMPARE, DIFFERENCES, ENTRIES, RECORDS
+from dynacache.core.repair.anti_entropy import core
+from dynacache.core.repair.anti_entropy.core import REFUSAL_DOUBLINGS, STALE_REFUSAL_DOUBLINGS, AntiEntropy
+from dynacache.core.repair.anti_entropy.session import Session
 from tests.repair.anti_entropy.world import START_MS, Owner, World, table_of
 
 ROOMY = StorageSettings(limit_bytes=8 << 20)

@@ -3,11 +3,11 @@
 import attrs
 import pytest
 
-from dynacache.repair.anti_entropy.decisions import Decisions, Side
-from dynacache.repair.anti_entropy.differences import Entry
-from dynacache.repair.anti_entropy.session import Session
-from dynacache.storage.merkle.listing import GHOST, RESIDENT, TOMBSTONE
-from dynacache.versioning.collections.write import Edit
+from dynacache.common.versioning.collections.write import Edit
+from dynacache.core.repair.anti_entropy.decisions import Decisions, Side
+from dynacache.core.repair.anti_entropy.differences import Entry
+from dynacache.core.repair.anti_entropy.session import Session
+from dynacache.core.storage.merkle.listing import GHOST, RESIDENT, TOMBSTONE
 from tests.repair.anti_entropy.world import Owner, World, replace_method
 from tests.versioning.builders import collect
 

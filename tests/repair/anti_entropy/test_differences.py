@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.repair.anti_entropy.differences import (
+from dynacache.core.repair.anti_entropy.differences import (
     BOTH,
     ENTRY_BYTES,
     EVICT,
@@ -18,7 +18,7 @@ from dynacache.repair.anti_entropy.differences import (
     pack_entries,
     unpack_entries,
 )
-from dynacache.storage.merkle.listing import GHOST, REAPED, RESIDENT, TOMBSTONE
+from dynacache.core.storage.merkle.listing import GHOST, REAPED, RESIDENT, TOMBSTONE
 
 ENTRIES = st.builds(
     Entry,

@@ -4,8 +4,8 @@ import math
 
 import pytest
 
+from dynacache.common.wire.messages import DONE
 from dynacache.types import Level
-from dynacache.wire.messages import DONE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -5,8 +5,8 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.repair.anti_entropy.entry_tags import tags_of, unmatched
-from dynacache.storage.merkle.listing import RESIDENT, Listed
+from dynacache.core.repair.anti_entropy.entry_tags import tags_of, unmatched
+from dynacache.core.storage.merkle.listing import RESIDENT, Listed
 
 PAIRS = st.tuples(st.integers(0, 2**64 - 1), st.integers(0, 2**64 - 1))
 ENTRIES = st.lists(PAIRS, max_size=20, unique_by=lambda pair: pair[0])

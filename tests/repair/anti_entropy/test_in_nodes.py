@@ -5,16 +5,10 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.config import Config
-from dynacache.config.hints import HintConfig
-from dynacache.config.repair import RepairConfig
-from dynacache.config.storage import StorageSettings
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.node.catalogue.sync import CatalogueSync
-from dynacache.types import Level
-from dynacache.versioning.records import packed
-from dynacache.wire.marker_names import FLUSH
-from dynacache.wire.messages import (
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.marker_names import FLUSH
+from dynacache.common.wire.messages import (
     CALL,
     COMPARE,
     COMPARED,
@@ -28,6 +22,12 @@ from dynacache.wire.messages import (
     RESULT,
     VALUE,
 )
+from dynacache.config import Config
+from dynacache.config.hints import HintConfig
+from dynacache.config.repair import RepairConfig
+from dynacache.config.storage import StorageSettings
+from dynacache.core.node.catalogue.sync import CatalogueSync
+from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -3,11 +3,11 @@
 import pytest
 from pyroaring import BitMap
 
-from dynacache.repair.anti_entropy.entry_tags import tags_of
-from dynacache.repair.anti_entropy.leaf_repair import LARGE_RECORD_BYTES
-from dynacache.repair.anti_entropy.listing import Budget, Listing
-from dynacache.repair.anti_entropy.tree_nodes import unpack_numbers
-from dynacache.storage.merkle.listing import GHOST
+from dynacache.core.repair.anti_entropy.entry_tags import tags_of
+from dynacache.core.repair.anti_entropy.leaf_repair import LARGE_RECORD_BYTES
+from dynacache.core.repair.anti_entropy.listing import Budget, Listing
+from dynacache.core.repair.anti_entropy.tree_nodes import unpack_numbers
+from dynacache.core.storage.merkle.listing import GHOST
 from tests.repair.anti_entropy.world import Owner, World
 
 PARTITION = 5

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.wire.messages import GET, INCREMENT, VALUE
 from dynacache.config import Config, HintConfig, StorageSettings
-from dynacache.wire.messages import GET, INCREMENT, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.repair.anti_entropy.pace import Pace
-from dynacache.repair.load_meter import LoadMeter
+from dynacache.core.repair.anti_entropy.pace import Pace
+from dynacache.core.repair.load_meter import LoadMeter
 
 
 def test_a_debt_delays_the_next_step() -> None:

@@ -5,9 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pyroaring import BitMap
 
-from dynacache.repair.anti_entropy import peer as peer_module
-from dynacache.repair.anti_entropy.peer import PeerView
-from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, TOP, Forest
+from dynacache.core.repair.anti_entropy import peer as peer_module
+from dynacache.core.repair.anti_entropy.peer import PeerView
+from dynacache.core.repair.anti_entropy.tree_nodes import PREFIX_BITS, TOP, Forest
 
 FOREST = Forest(16)
 ALL = BitMap(range(16))

@@ -4,12 +4,12 @@ import attrs
 import pytest
 from pyroaring import BitMap
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.messages import COMPARE, COMPARED
 from dynacache.config.storage import StorageSettings
-from dynacache.repair.anti_entropy.peer import PeerView
-from dynacache.repair.anti_entropy.rounds import HAND_OVER_LEAVES, hand_over_batch
-from dynacache.repair.anti_entropy.session import Session
-from dynacache.wire.messages import COMPARE, COMPARED
+from dynacache.core.repair.anti_entropy.peer import PeerView
+from dynacache.core.repair.anti_entropy.rounds import HAND_OVER_LEAVES, hand_over_batch
+from dynacache.core.repair.anti_entropy.session import Session
 from tests.builds import in_pure_build
 from tests.repair.anti_entropy.world import World, replace_method, table_of
 

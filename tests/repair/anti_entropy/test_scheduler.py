@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.repair.anti_entropy.scheduler import Ask, Delay, GaveUp, Runner, Steps
-from dynacache.wire.messages import DIFFERENCES, ENTRIES
-from dynacache.wire.peers import Entries
+from dynacache.common.wire.messages import DIFFERENCES, ENTRIES
+from dynacache.common.wire.peers import Entries
+from dynacache.core.repair.anti_entropy.scheduler import Ask, Delay, GaveUp, Runner, Steps
 from tests.repair.anti_entropy.world import World
 
 

@@ -6,12 +6,19 @@ from typing import Any
 import pytest
 from pyroaring import BitMap
 
-from dynacache.repair.anti_entropy.scheduler import Ask, Delay, GaveUp
-from dynacache.repair.anti_entropy.session import DIRECT_LIMIT, NODES_LIMIT, NOT_NOW, OTHER_SET, WAS_COMPARED, Session
-from dynacache.repair.anti_entropy.tree_nodes import TOP, pack_numbers, unpack_numbers
-from dynacache.repair.replica_state import pack_partitions, pack_state
-from dynacache.wire.messages import COMPARED
-from dynacache.wire.peers import Compare
+from dynacache.common.wire.messages import COMPARED
+from dynacache.common.wire.peers import Compare
+from dynacache.core.repair.anti_entropy.scheduler import Ask, Delay, GaveUp
+from dynacache.core.repair.anti_entropy.session import (
+    DIRECT_LIMIT,
+    NODES_LIMIT,
+    NOT_NOW,
+    OTHER_SET,
+    WAS_COMPARED,
+    Session,
+)
+from dynacache.core.repair.anti_entropy.tree_nodes import TOP, pack_numbers, unpack_numbers
+from dynacache.core.repair.replica_state import pack_partitions, pack_state
 from tests.builds import in_pure_build
 from tests.repair.anti_entropy.world import World, replace_method
 

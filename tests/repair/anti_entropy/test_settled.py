@@ -5,9 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pyroaring import BitMap
 
-from dynacache.repair.anti_entropy import settled as exchange_settled
-from dynacache.repair.anti_entropy.settled import Settled
-from dynacache.repair.anti_entropy.tree_nodes import TOP, Forest
+from dynacache.core.repair.anti_entropy import settled as exchange_settled
+from dynacache.core.repair.anti_entropy.settled import Settled
+from dynacache.core.repair.anti_entropy.tree_nodes import TOP, Forest
 
 FOREST = Forest(16)
 LEVEL = 5

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pyroaring import BitMap
 
-from dynacache.repair.anti_entropy.sync_times import SyncTimes
+from dynacache.core.repair.anti_entropy.sync_times import SyncTimes
 
 GRACE_MS = 1000
 LIMIT_MS = 800

@@ -4,7 +4,7 @@ from itertools import count, islice
 
 import pytest
 
-from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.common.placement.partitions import partition_of_key
 from dynacache.config import Config, StorageSettings
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

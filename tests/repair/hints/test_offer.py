@@ -1,11 +1,11 @@
 """An offered hint succeeds when a quorum of every owner set has stored it."""
 
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.repair.hints.offer import Offer, OfferedHint
-from dynacache.repair.hints.store import Hint
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import CALL, DONE, WRITE
+from dynacache.core.repair.hints.offer import Offer, OfferedHint
+from dynacache.core.repair.hints.store import Hint
 from dynacache.types import Level
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import CALL, DONE, WRITE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

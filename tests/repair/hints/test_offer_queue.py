@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.repair.hints.offer_queue import OfferQueue
+from dynacache.core.repair.hints.offer_queue import OfferQueue
 
 
 @pytest.mark.slow

@@ -3,13 +3,13 @@
 import attrs
 import pytest
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.placement.table import MemberState
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import CALL, DONE, INVALIDATE, RESULT, WRITE
 from dynacache.config import Config, CoordinationConfig, HintConfig, StorageSettings
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.repair.hints.store import HINT_OVERHEAD_BYTES
+from dynacache.core.repair.hints.store import HINT_OVERHEAD_BYTES
 from dynacache.types import Level
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import CALL, DONE, INVALIDATE, RESULT, WRITE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -7,21 +7,21 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from dynacache.common.datatypes import sets
+from dynacache.common.datatypes.collections import Terms, inspect, perform
+from dynacache.common.datatypes.counter import increment
+from dynacache.common.datatypes.members import Call
+from dynacache.common.datatypes.operations import SET
+from dynacache.common.datatypes.sorted_views import SortedViews
+from dynacache.common.versioning import invalidation_rules
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.collections.record import decode_collection, encode_collection
+from dynacache.common.versioning.layout import decode
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.invalidate import invalidate
+from dynacache.common.versioning.records.page_diff import gain
 from dynacache.config import HintConfig
-from dynacache.datatypes import sets
-from dynacache.datatypes.collections import Terms, inspect, perform
-from dynacache.datatypes.counter import increment
-from dynacache.datatypes.members import Call
-from dynacache.datatypes.operations import SET
-from dynacache.datatypes.sorted_views import SortedViews
-from dynacache.repair.hints.store import HINT_OVERHEAD_BYTES, SCAN_LIMIT, HintStore
-from dynacache.versioning import invalidation_rules
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.collections.record import decode_collection, encode_collection
-from dynacache.versioning.layout import decode
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.invalidate import invalidate
-from dynacache.versioning.records.page_diff import gain
+from dynacache.core.repair.hints.store import HINT_OVERHEAD_BYTES, SCAN_LIMIT, HintStore
 
 
 def _record(value: bytes, time: int = 1, issuer: ActorIssuer | None = None) -> bytes:

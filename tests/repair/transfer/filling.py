@@ -2,8 +2,8 @@
 
 from typing import Any
 
+from dynacache.common.wire.messages import DONE
 from dynacache.types import Level
-from dynacache.wire.messages import DONE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -3,10 +3,10 @@
 import pytest
 from pyroaring import BitMap
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberState
 from dynacache.config.transfer import TransferConfig
-from dynacache.repair.transfer.warming import Ending
+from dynacache.core.repair.transfer.warming import Ending
 from tests.repair.transfer.world import (
     START_MS,
     World,

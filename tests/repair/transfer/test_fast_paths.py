@@ -5,21 +5,21 @@ from random import Random
 import attrs
 import pytest
 
-from dynacache import fast_paths
-from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.common import fast_paths
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.layout import RECORD_FLAGS_AT
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.marker_names import FLUSH
 from dynacache.config import Config
-from dynacache.namespaces.names import qualify
-from dynacache.repair.transfer.messages import Outcome, Part
-from dynacache.repair.transfer.source import PartialTransfer
-from dynacache.storage.eviction.groups import GroupSettings
-from dynacache.storage.merkle.contributions import DELETED
-from dynacache.storage.purges import Purge
-from dynacache.storage.refill import Refill
-from dynacache.storage.snapshot import pack_ghosts
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.layout import RECORD_FLAGS_AT
-from dynacache.versioning.records import packed
-from dynacache.wire.marker_names import FLUSH
+from dynacache.core.repair.transfer.messages import Outcome, Part
+from dynacache.core.repair.transfer.source import PartialTransfer
+from dynacache.core.storage.eviction.groups import GroupSettings
+from dynacache.core.storage.merkle.contributions import DELETED
+from dynacache.core.storage.purges import Purge
+from dynacache.core.storage.refill import Refill
+from dynacache.core.storage.snapshot import pack_ghosts
 from tests.fake_cluster import FakeCluster
 from tests.storage.builders import key_with_hash, tombstone, value
 

@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from dynacache.cluster.placement.partitions import key_hash
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.partitions import key_hash
+from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.messages import DELETE, DONE, ERROR, GET, MISS, VALUE
 from dynacache.types import Level, MissReason
-from dynacache.wire.messages import DELETE, DONE, ERROR, GET, MISS, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 from tests.repair.transfer.filling import SETTLE_S, fill, notes

@@ -2,16 +2,16 @@
 
 from typing import Any
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.placement.table import MemberState
+from dynacache.common.versioning.records import packed
+from dynacache.common.wire.messages import DONE
+from dynacache.core.repair.transfer.merge import Merger
+from dynacache.core.repair.transfer.messages import GHOST_BYTES, Outcome, Part
+from dynacache.core.repair.transfer.source import PartialTransfer
+from dynacache.core.storage.eviction.groups import GroupSettings
+from dynacache.core.storage.refill import Refill
 from dynacache.errors import InvalidRequest
-from dynacache.namespaces.names import qualify
-from dynacache.repair.transfer.merge import Merger
-from dynacache.repair.transfer.messages import GHOST_BYTES, Outcome, Part
-from dynacache.repair.transfer.source import PartialTransfer
-from dynacache.storage.eviction.groups import GroupSettings
-from dynacache.storage.refill import Refill
-from dynacache.versioning.records import packed
-from dynacache.wire.messages import DONE
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 from tests.repair.transfer.world import FakeStore, Member, World, record_of, table_of

@@ -9,12 +9,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pyroaring import BitMap
 
-from dynacache.cluster.placement.partitions import key_hash, partition_shift
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberTable
+from dynacache.common.placement.partitions import key_hash, partition_shift
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberTable
+from dynacache.common.wire.messages import PAGE, PULL
 from dynacache.config.transfer import PAGE_LIMIT_BYTES
-from dynacache.repair.replica_state import pack_state
-from dynacache.repair.transfer.messages import (
+from dynacache.core.repair.replica_state import pack_state
+from dynacache.core.repair.transfer.messages import (
     GHOST_BYTES,
     PARTITIONS_PER_PULL,
     Outcome,
@@ -24,8 +25,7 @@ from dynacache.repair.transfer.messages import (
     read_page,
     read_pull,
 )
-from dynacache.storage.snapshot import PACKED_GHOST_BYTES
-from dynacache.wire.messages import PAGE, PULL
+from dynacache.core.storage.snapshot import PACKED_GHOST_BYTES
 from tests.repair.transfer.world import record_of
 
 COUNT = 16

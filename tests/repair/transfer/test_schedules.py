@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 from dynacache.config.transfer import TransferConfig
 from tests.repair.transfer.world import World, fill, partition_at, record_of, table_of
 

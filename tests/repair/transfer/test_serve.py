@@ -5,12 +5,12 @@ from typing import Any
 import msgpack
 import pytest
 
-from dynacache.cluster.placement.partitions import key_hash
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.partitions import key_hash
+from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.messages import PULL
 from dynacache.config.transfer import TransferConfig
-from dynacache.repair.transfer.messages import Outcome
-from dynacache.storage.snapshot import PAGE_LOOKS_COUNT
-from dynacache.wire.messages import PULL
+from dynacache.core.repair.transfer.messages import Outcome
+from dynacache.core.storage.snapshot import PAGE_LOOKS_COUNT
 from tests.repair.transfer.world import Member, World, record_of, table_of
 
 THREE = dict.fromkeys("abc", MemberState.NORMAL)

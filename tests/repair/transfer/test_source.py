@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 from pyroaring import BitMap
 
-from dynacache.repair.token_bucket import TokenBucket
-from dynacache.repair.transfer.messages import PARTITIONS_PER_PULL, Outcome, Page, Part
-from dynacache.repair.transfer.source import PartialTransfer, PendingPull, Source
-from dynacache.repair.transfer.warming import ReplicaState
+from dynacache.core.repair.token_bucket import TokenBucket
+from dynacache.core.repair.transfer.messages import PARTITIONS_PER_PULL, Outcome, Page, Part
+from dynacache.core.repair.transfer.source import PartialTransfer, PendingPull, Source
+from dynacache.core.repair.transfer.warming import ReplicaState
 
 
 def source_of(count: int = 1_000) -> Source:

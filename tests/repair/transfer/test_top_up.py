@@ -2,11 +2,11 @@
 
 import pytest
 
+from dynacache.common.wire.messages import DELETE, DONE, GET, MISS
 from dynacache.config import Config
 from dynacache.config.storage import StorageSettings
-from dynacache.observability.restart_gate import why_incomplete
+from dynacache.core.observability.restart_gate import why_incomplete
 from dynacache.types import Level
-from dynacache.wire.messages import DELETE, DONE, GET, MISS
 from tests.fake_cluster import FakeCluster
 from tests.repair.transfer.filling import fill
 

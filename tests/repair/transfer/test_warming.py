@@ -6,9 +6,9 @@ import attrs
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberState
-from dynacache.repair.transfer.warming import Decision, Ending, OwnerSets, ReplicaState, View, decide, owner_sets
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberState
+from dynacache.core.repair.transfer.warming import Decision, Ending, OwnerSets, ReplicaState, View, decide, owner_sets
 from tests.repair.transfer.world import table_of
 
 COMPLETE, STALE, WARMING, UNHEARD = (

@@ -7,14 +7,14 @@ import attrs
 import pytest
 from pyroaring import BitMap
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberState
 from dynacache.config.transfer import TransferConfig
-from dynacache.repair.token_bucket import TokenBucket
-from dynacache.repair.transfer.messages import Page
-from dynacache.repair.transfer.source import PartialTransfer, Source
-from dynacache.repair.transfer.warming import Ending
-from dynacache.repair.transfer.warming_plan import WarmingPlan
+from dynacache.core.repair.token_bucket import TokenBucket
+from dynacache.core.repair.transfer.messages import Page
+from dynacache.core.repair.transfer.source import PartialTransfer, Source
+from dynacache.core.repair.transfer.warming import Ending
+from dynacache.core.repair.transfer.warming_plan import WarmingPlan
 from tests.repair.transfer.world import FakeStore, table_of
 
 COPY = PartialTransfer(0, complete=True, since_ms=50)

@@ -2,9 +2,9 @@ import attrs
 import msgpack
 import pytest
 
+from dynacache.common.versioning.kernel import EXPIRED, RAW, REGISTER, TOMBSTONE, Version
+from dynacache.common.versioning.layout import decode, encode
 from dynacache.types import Level
-from dynacache.versioning.kernel import EXPIRED, RAW, REGISTER, TOMBSTONE, Version
-from dynacache.versioning.layout import decode, encode
 from sim.checkers.case import Case, value_of
 from sim.checkers.exemptions import Exemption
 from sim.checkers.i01_acknowledged import fates

@@ -1,5 +1,5 @@
+from dynacache.common.versioning.records import packed
 from dynacache.types import Level
-from dynacache.versioning.records import packed
 from sim.checkers.i01_acknowledged import check
 from sim.options import Options
 from sim.recording.history import OperationKind, Outcome, StoreCause

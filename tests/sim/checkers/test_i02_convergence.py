@@ -2,8 +2,8 @@ from typing import Any
 
 import attrs
 
-from dynacache.versioning.hybrid_clock import without_counter
-from dynacache.versioning.records import packed
+from dynacache.common.versioning.hybrid_clock import without_counter
+from dynacache.common.versioning.records import packed
 from sim.checkers.i02_convergence import check
 from sim.faults.schedule import Fault
 from sim.recording.evidence import Evidence, MachineEvent

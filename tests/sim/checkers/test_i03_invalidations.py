@@ -5,8 +5,8 @@ from typing import Any
 import attrs
 import pytest
 
+from dynacache.common.wire.marker_names import FLUSH, TAG, marker_name
 from dynacache.types import Level
-from dynacache.wire.marker_names import FLUSH, TAG, marker_name
 from sim.checkers.i03_invalidations import check
 from sim.faults.schedule import Fault
 from sim.recording.evidence import CatalogueEvent, MachineEvent

@@ -3,8 +3,8 @@
 import attrs
 import pytest
 
+from dynacache.common.wire.marker_names import TAG, marker_name
 from dynacache.types import Level
-from dynacache.wire.marker_names import TAG, marker_name
 from sim.checkers.case import Case
 from sim.checkers.i03_members import check
 from sim.recording.evidence import CatalogueEvent, Evidence

@@ -2,11 +2,11 @@ from random import Random
 
 import pytest
 
-from dynacache.datatypes.collections import Terms, perform
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.datatypes.sorted_views import SortedViews
+from dynacache.common.datatypes.collections import Terms, perform
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.sorted_views import SortedViews
+from dynacache.common.versioning.records import packed
 from dynacache.types import Level
-from dynacache.versioning.records import packed
 from sim.checkers.i05_collections import check
 from sim.faults.schedule import Fault
 from sim.recording.evidence import Evidence

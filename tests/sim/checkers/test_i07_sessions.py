@@ -5,8 +5,8 @@ from typing import Any
 import attrs
 import pytest
 
+from dynacache.common.versioning.records.context import make_context
 from dynacache.types import Level, MissReason
-from dynacache.versioning.records.context import make_context
 from sim.checkers.i07_sessions import check
 from sim.recording.history import OperationKind, OperationRecord, StoreCause
 from tests.sim.story import FINGERPRINT, KEY, PARTITION, Story

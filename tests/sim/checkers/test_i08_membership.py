@@ -2,7 +2,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 from sim.checkers.i08_membership import DETECTION_S, check
 from sim.faults.schedule import Fault
 from sim.options import Options

@@ -1,7 +1,7 @@
 import attrs
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
 from sim.checkers.i09_placement import check
 from sim.options import Options
 from sim.recording.evidence import Evidence, NodeSnapshot, TableEvent

@@ -3,10 +3,10 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.collections.record import flat
-from dynacache.versioning.collections.write import Edit
-from dynacache.versioning.kernel import SIBLING_LIMIT
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.collections.record import flat
+from dynacache.common.versioning.collections.write import Edit
+from dynacache.common.versioning.kernel import SIBLING_LIMIT
 from sim.checkers.i11_repair_bytes import (
     BYTES_A_DIFFERENCE,
     BYTES_A_ROUND,

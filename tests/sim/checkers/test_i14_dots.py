@@ -1,9 +1,9 @@
 import attrs
 import pytest
 
-from dynacache.versioning import kernel
-from dynacache.versioning.layout import decode, encode
-from dynacache.versioning.records.context import make_context
+from dynacache.common.versioning import kernel
+from dynacache.common.versioning.layout import decode, encode
+from dynacache.common.versioning.records.context import make_context
 from sim.checkers.i14_dots import check
 from sim.recording.history import OperationKind, StoreCause
 from tests.sim.story import FINGERPRINT, KEY, Story

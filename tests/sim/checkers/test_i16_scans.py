@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from dynacache.common.wire.marker_names import FLUSH, marker_name
 from dynacache.types import Level
-from dynacache.wire.marker_names import FLUSH, marker_name
 from sim.checkers.i16_scans import check
 from sim.recording.evidence import CatalogueEvent, Evidence, TableEvent
 from sim.recording.history import OperationKind, Outcome, StoreCause

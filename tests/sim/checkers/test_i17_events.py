@@ -5,8 +5,8 @@ from typing import Any
 import attrs
 import pytest
 
+from dynacache.common.versioning.records import packed
 from dynacache.types import KeyChange
-from dynacache.versioning.records import packed
 from sim.checkers.i17_events import check
 from sim.recording.evidence import Evidence, KeyHappening, Notification, Subscriber
 from sim.recording.history import OperationKind, StoreCause

@@ -4,7 +4,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.versioning.layout import decode
+from dynacache.common.versioning.layout import decode
 from sim.checkers.i18_batches import check
 from sim.recording.evidence import BatchTaken, Evidence
 from sim.recording.history import OperationKind, Outcome, StoreCause

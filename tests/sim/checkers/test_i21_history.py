@@ -5,8 +5,8 @@ from collections import Counter
 import attrs
 import pytest
 
+from dynacache.common.versioning.records.packed import time_of
 from dynacache.types import Level, MissReason
-from dynacache.versioning.records.packed import time_of
 from sim.checkers.exemptions import counting, used
 from sim.checkers.i21_history import check
 from sim.faults.schedule import Fault

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.persistence.core import PersistentNode
+from dynacache.core.persistence.core import PersistentNode
 from sim.directed.script import Script
 from sim.recording.history import StoreCause
 from sim.runner.run import run_scenario

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG, marker_name
+from dynacache.common.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG, marker_name
 from sim.checkers.invalidations import Invalidations, concerns, matches, namespace_of
 from sim.recording.evidence import CatalogueEvent
 from sim.recording.history import OperationKind

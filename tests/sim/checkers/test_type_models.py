@@ -2,7 +2,7 @@ from typing import Any
 
 import pytest
 
-from dynacache.datatypes.hyperloglog_registers import pack_registers, register_of
+from dynacache.common.datatypes.hyperloglog_registers import pack_registers, register_of
 from sim.checkers.type_models import added, shown, taken, type_of, written
 from sim.recording.history import OperationKind, OperationRecord, Outcome
 from tests.sim.story import Story

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynacache.wire.marker_names import FLUSH, marker_name
+from dynacache.common.wire.marker_names import FLUSH, marker_name
 from sim.checkers.invalidations import lost_unsynced
 from sim.faults.schedule import Fault
 from sim.recording.history import OperationKind

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.versioning.kernel import State
-from dynacache.versioning.layout import decode, encode
+from dynacache.common.versioning.kernel import State
+from dynacache.common.versioning.layout import decode, encode
 from sim.checkers import i03_resurrection, i14_dots
 from sim.recording.history import Outcome
 from tests.sim.story import KEY, Story

@@ -2,8 +2,8 @@
 
 import msgpack
 
-from dynacache.versioning.attachments import attach_sliding_ttl
-from dynacache.versioning.records import packed
+from dynacache.common.versioning.attachments import attach_sliding_ttl
+from dynacache.common.versioning.records import packed
 from sim.checkers.i03_ttls import check
 from sim.options import Options
 from sim.recording.evidence import CatalogueEvent

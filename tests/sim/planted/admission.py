@@ -2,11 +2,11 @@
 
 from collections.abc import Callable
 
-from dynacache.admission import core
-from dynacache.admission.coordinators import ANY_NODE, Coordinators
-from dynacache.admission.lanes import CREDIT_LIMIT
-from dynacache.admission.shedding import Waited
-from dynacache.events import Message
+from dynacache.common.events import Message
+from dynacache.core.admission import core
+from dynacache.core.admission.coordinators import ANY_NODE, Coordinators
+from dynacache.core.admission.lanes import CREDIT_LIMIT
+from dynacache.core.admission.shedding import Waited
 from sim.directed.crowds import crowd_at_a_slow_node
 from sim.runner.run import Scenario
 from tests.sim.planted.bug import Bug, Patch

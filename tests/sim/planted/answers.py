@@ -8,12 +8,12 @@ from typing import Any
 
 import attrs
 
-from dynacache.coordinator.request.key_order import KeyOrder
-from dynacache.coordinator.request.parse import Request
-from dynacache.coordinator.transaction import read_policy
+from dynacache.core.coordinator.request.key_order import KeyOrder
+from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.coordinator.transaction import read_policy
+from dynacache.core.runtime.cluster_view import ClusterView
+from dynacache.core.storage.memory.admission import RoomMaker
 from dynacache.errors import OutOfMemory
-from dynacache.runtime.cluster_view import ClusterView
-from dynacache.storage.memory.admission import RoomMaker
 from dynacache.types import Level
 from sim.directed.script import Script
 from sim.recording.history import OperationKind

@@ -6,9 +6,9 @@ Repair fixes a partly replicated batch within seconds, so the final state alone 
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordinator.request.parse import Request
-from dynacache.coordinator.transaction.batches import Batch
-from dynacache.coordinator.write.group import WriteGroup
+from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.coordinator.transaction.batches import Batch
+from dynacache.core.coordinator.write.group import WriteGroup
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario

@@ -10,7 +10,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.extensions.loading import is_compiled
+from dynacache.common.extensions.loading import is_compiled
 from sim.runner.run import Scenario
 
 

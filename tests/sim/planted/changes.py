@@ -8,8 +8,8 @@ from typing import Any
 
 from pyroaring import BitMap
 
-from dynacache.cluster.rebalance.change import RingChange
-from dynacache.repair.transfer import core as transfer
+from dynacache.core.cluster.rebalance.change import RingChange
+from dynacache.core.repair.transfer import core as transfer
 from sim.directed.script import Script
 from sim.runner.run import Scenario
 from tests.sim.planted.bug import Bug, Patch

@@ -11,20 +11,20 @@ from typing import Any, Final
 import attrs
 import msgpack
 
-from dynacache.coordinator.read.collection_calls import CollectionReader
-from dynacache.coordinator.write import replica
-from dynacache.datatypes import additions, collections
-from dynacache.repair.hints import store as hints
+from dynacache.common.datatypes import additions, collections
+from dynacache.common.versioning import ttl_changes
+from dynacache.common.versioning.collections import merge as collection_merge
+from dynacache.common.versioning.collections import write as collection_write
+from dynacache.common.versioning.collections.cells import Cells, listed
+from dynacache.common.versioning.collections.pages import Pages, unpack_page
+from dynacache.common.versioning.collections.record import Collection, decode_collection, encode_collection, flat
+from dynacache.common.versioning.collections.write import Edit
+from dynacache.common.versioning.kernel import State
+from dynacache.common.versioning.records import packed
+from dynacache.core.coordinator.read.collection_calls import CollectionReader
+from dynacache.core.coordinator.write import replica
+from dynacache.core.repair.hints import store as hints
 from dynacache.types import Level
-from dynacache.versioning import ttl_changes
-from dynacache.versioning.collections import merge as collection_merge
-from dynacache.versioning.collections import write as collection_write
-from dynacache.versioning.collections.cells import Cells, listed
-from dynacache.versioning.collections.pages import Pages, unpack_page
-from dynacache.versioning.collections.record import Collection, decode_collection, encode_collection, flat
-from dynacache.versioning.collections.write import Edit
-from dynacache.versioning.kernel import State
-from dynacache.versioning.records import packed
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario

@@ -1,4 +1,4 @@
-"""Planted bugs in the collection types of ``dynacache.datatypes``, with the scenarios of ``collections``.
+"""Planted bugs in the collection types of ``dynacache.common.datatypes``, with the scenarios of ``collections``.
 
 The write that must survive is made at a quorum, at 4 s. A bug that keeps only the newest write shows if the other
 writer comes later.
@@ -7,8 +7,8 @@ writer comes later.
 from collections.abc import Callable
 from typing import Any, Final
 
-from dynacache.datatypes import additions, bit_layers, bitmaps, collections, hashes, hyperloglogs, lists
-from dynacache.versioning.hybrid_clock import timestamp_at
+from dynacache.common.datatypes import additions, bit_layers, bitmaps, collections, hashes, hyperloglogs, lists
+from dynacache.common.versioning.hybrid_clock import timestamp_at
 from tests.sim.planted.bug import Bug, Patch
 from tests.sim.planted.collections import apart
 

@@ -4,17 +4,17 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from dynacache.coordinator.direct.additions import Additions
-from dynacache.coordinator.direct.promotion import PendingFlight
-from dynacache.coordinator.direct.runs import Rule, Runs
-from dynacache.coordinator.request.relayed import Relayed
-from dynacache.node.services.direct_writes import DirectWrites
-from dynacache.persistence.core import PersistentNode
-from dynacache.runtime.in_flight import Pending, Promotion
+from dynacache.common.wire import requests, rows
+from dynacache.common.wire.messages import SET
+from dynacache.common.wire.peers import Write
+from dynacache.core.coordinator.direct.additions import Additions
+from dynacache.core.coordinator.direct.promotion import PendingFlight
+from dynacache.core.coordinator.direct.runs import Rule, Runs
+from dynacache.core.coordinator.request.relayed import Relayed
+from dynacache.core.node.services.direct_writes import DirectWrites
+from dynacache.core.persistence.core import PersistentNode
+from dynacache.core.runtime.in_flight import Pending, Promotion
 from dynacache.types import Level
-from dynacache.wire import requests, rows
-from dynacache.wire.messages import SET
-from dynacache.wire.peers import Write
 from sim.directed.promotions import FLIGHTS, GETS, steady
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario

@@ -5,10 +5,10 @@ The scenarios have a namespace with five replicas where the cluster's factor is 
 
 from collections.abc import Callable
 
-from dynacache.coordinator.read import answers
-from dynacache.coordinator.read import reader as read
-from dynacache.namespaces.names import qualify
-from dynacache.runtime import routes, tally
+from dynacache.common.namespaces.names import qualify
+from dynacache.core.coordinator.read import answers
+from dynacache.core.coordinator.read import reader as read
+from dynacache.core.runtime import routes, tally
 from dynacache.types import Level
 from sim.directed.script import Script
 from sim.options import FIRST_NAMESPACE

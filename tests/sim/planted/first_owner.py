@@ -5,17 +5,17 @@ from typing import Any
 
 import attrs
 
-from dynacache.coordinator.dispatch import many
-from dynacache.coordinator.read.reader import Reader
-from dynacache.coordinator.request.parse import Request
-from dynacache.coordinator.transaction import checked_writes, mutations, read_policy
-from dynacache.coordinator.transaction.missed_writes import Fate
-from dynacache.coordinator.write import replica
-from dynacache.coordinator.write.group import WriteGroup
-from dynacache.coordinator.write.quorum import Quorum
-from dynacache.runtime.cluster_view import ClusterView
-from dynacache.runtime.routes import Route
-from dynacache.wire.messages import DONE, TOUCH, WRITE_ACK
+from dynacache.common.wire.messages import DONE, TOUCH, WRITE_ACK
+from dynacache.core.coordinator.dispatch import many
+from dynacache.core.coordinator.read.reader import Reader
+from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.coordinator.transaction import checked_writes, mutations, read_policy
+from dynacache.core.coordinator.transaction.missed_writes import Fate
+from dynacache.core.coordinator.write import replica
+from dynacache.core.coordinator.write.group import WriteGroup
+from dynacache.core.coordinator.write.quorum import Quorum
+from dynacache.core.runtime.cluster_view import ClusterView
+from dynacache.core.runtime.routes import Route
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario

@@ -3,12 +3,12 @@
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordinator.local.store import LocalStore
-from dynacache.coordinator.read import operation
-from dynacache.coordinator.read.keys_in_use import KeysInUse
-from dynacache.coordinator.read.operation import ReadOperation
-from dynacache.coordinator.transaction import transaction
-from dynacache.storage.refill import Refill
+from dynacache.core.coordinator.local.store import LocalStore
+from dynacache.core.coordinator.read import operation
+from dynacache.core.coordinator.read.keys_in_use import KeysInUse
+from dynacache.core.coordinator.read.operation import ReadOperation
+from dynacache.core.coordinator.transaction import transaction
+from dynacache.core.storage.refill import Refill
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario, draw_scenario

@@ -5,14 +5,14 @@ from typing import Any
 
 import attrs
 
-from dynacache.coordinator.request.routing import Router
-from dynacache.coordinator.transaction.transaction import Transaction
-from dynacache.events import HTTP_ROUTING, RoutingPolicy
-from dynacache.redis import spread
-from dynacache.redis.client import Client
-from dynacache.redis.commands import lists, transactions
-from dynacache.redis.pins import Pins
-from dynacache.redis.session import Session
+from dynacache.common.events import HTTP_ROUTING, RoutingPolicy
+from dynacache.core.coordinator.request.routing import Router
+from dynacache.core.coordinator.transaction.transaction import Transaction
+from dynacache.core.redis import spread
+from dynacache.core.redis.client import Client
+from dynacache.core.redis.commands import lists, transactions
+from dynacache.core.redis.pins import Pins
+from dynacache.core.redis.session import Session
 from dynacache.types import Level
 from sim.directed.script import Script
 from sim.faults.draw import node_names

@@ -1,6 +1,6 @@
 """Planted bugs in the handover of coordination."""
 
-from dynacache.node.health.handover import Handover
+from dynacache.core.node.health.handover import Handover
 from sim.directed.script import Script
 from sim.runner.run import Scenario
 from sim.scenario.draws import Draws

@@ -7,15 +7,15 @@ into twenty.
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordinator.write.replica import Replica
-from dynacache.node.health.lost_coordinators import LostCoordinators
-from dynacache.node.health.quarantine import Quarantine
-from dynacache.repair.anti_entropy.context import AntiEntropyContext
-from dynacache.repair.anti_entropy.core import AntiEntropy
-from dynacache.repair.anti_entropy.responder import Responder
-from dynacache.repair.hints.replay import HintReplay
-from dynacache.storage.eviction.ghosts import Ghosts
-from dynacache.versioning.records import packed
+from dynacache.common.versioning.records import packed
+from dynacache.core.coordinator.write.replica import Replica
+from dynacache.core.node.health.lost_coordinators import LostCoordinators
+from dynacache.core.node.health.quarantine import Quarantine
+from dynacache.core.repair.anti_entropy.context import AntiEntropyContext
+from dynacache.core.repair.anti_entropy.core import AntiEntropy
+from dynacache.core.repair.anti_entropy.responder import Responder
+from dynacache.core.repair.hints.replay import HintReplay
+from dynacache.core.storage.eviction.ghosts import Ghosts
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario

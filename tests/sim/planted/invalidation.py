@@ -5,24 +5,24 @@ from typing import Any
 
 import attrs
 
-from dynacache.coordinator.local.fills import parse_fill
-from dynacache.coordinator.transaction import operations
-from dynacache.node.catalogue import marker_retirement
-from dynacache.node.catalogue.acknowledgements import LevelCheck
-from dynacache.node.catalogue.invalidate import Invalidator
-from dynacache.node.catalogue.marker_retirement import MarkerRetirement
-from dynacache.node.catalogue.markers import MarkerKeeper
-from dynacache.node.catalogue.sync import CatalogueSync
-from dynacache.node.health.clock_watch import ClockWatch
-from dynacache.storage.engine import Engine
-from dynacache.storage.invalidation import Invalidation
-from dynacache.storage.markers import Markers, _NamespaceMarkers
-from dynacache.versioning import kernel
-from dynacache.versioning.attachments import join_tags, tags_of
-from dynacache.versioning.hybrid_clock import milliseconds, timestamp_at
-from dynacache.versioning.records.context import reaches
-from dynacache.versioning.records.packed import TAGGED
-from dynacache.wire.marker_names import marker_name
+from dynacache.common.versioning import kernel
+from dynacache.common.versioning.attachments import join_tags, tags_of
+from dynacache.common.versioning.hybrid_clock import milliseconds, timestamp_at
+from dynacache.common.versioning.records.context import reaches
+from dynacache.common.versioning.records.packed import TAGGED
+from dynacache.common.wire.marker_names import marker_name
+from dynacache.core.coordinator.local.fills import parse_fill
+from dynacache.core.coordinator.transaction import operations
+from dynacache.core.node.catalogue import marker_retirement
+from dynacache.core.node.catalogue.acknowledgements import LevelCheck
+from dynacache.core.node.catalogue.invalidate import Invalidator
+from dynacache.core.node.catalogue.marker_retirement import MarkerRetirement
+from dynacache.core.node.catalogue.markers import MarkerKeeper
+from dynacache.core.node.catalogue.sync import CatalogueSync
+from dynacache.core.node.health.clock_watch import ClockWatch
+from dynacache.core.storage.engine import Engine
+from dynacache.core.storage.invalidation import Invalidation
+from dynacache.core.storage.markers import Markers, _NamespaceMarkers
 from sim.directed.script import Script
 from sim.faults.draw import node_names
 from sim.recording.history import OperationKind

@@ -3,10 +3,10 @@
 import math
 from collections.abc import Callable
 
-from dynacache.coordinator.request import parse
-from dynacache.coordinator.request.lateness import Lateness
-from dynacache.coordinator.transaction.transaction import Transaction
-from dynacache.wire.messages import WRITE_MANY
+from dynacache.common.wire.messages import WRITE_MANY
+from dynacache.core.coordinator.request import parse
+from dynacache.core.coordinator.request.lateness import Lateness
+from dynacache.core.coordinator.transaction.transaction import Transaction
 from sim.directed.script import Script
 from sim.runner.run import Scenario
 from sim.workload.late_writes import Stall, races

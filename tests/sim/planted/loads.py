@@ -5,10 +5,10 @@ from typing import Any
 
 import attrs
 
-from dynacache.client.patterns.loading import load
-from dynacache.coordinator.dispatch import plain_fills
-from dynacache.coordinator.read.leases import Leases
-from dynacache.coordinator.request.forward import Forwarder
+from dynacache.caching.loading import load
+from dynacache.core.coordinator.dispatch import plain_fills
+from dynacache.core.coordinator.read.leases import Leases
+from dynacache.core.coordinator.request.forward import Forwarder
 from sim.checkers.i13_loaders import SETTLED_S
 from sim.directed.script import Script
 from sim.recording.history import OperationKind

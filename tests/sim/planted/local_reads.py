@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordinator.write.quorum import Quorum
+from dynacache.core.coordinator.write.quorum import Quorum
 from sim.directed.local_reads import reads_behind_writes
 from tests.sim.planted.bug import Bug, Patch
 

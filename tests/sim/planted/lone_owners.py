@@ -4,11 +4,11 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.coordinator.request.key_order import KeyOrder
-from dynacache.coordinator.transaction import lone_owner
-from dynacache.coordinator.transaction.lone_owner import LoneOwner
-from dynacache.node.catalogue.acknowledgements import LevelCheck
-from dynacache.runtime.cluster_view import ClusterView
+from dynacache.core.coordinator.request.key_order import KeyOrder
+from dynacache.core.coordinator.transaction import lone_owner
+from dynacache.core.coordinator.transaction.lone_owner import LoneOwner
+from dynacache.core.node.catalogue.acknowledgements import LevelCheck
+from dynacache.core.runtime.cluster_view import ClusterView
 from sim.options import Options
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario, scenario_of

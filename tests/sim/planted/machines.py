@@ -1,6 +1,6 @@
 """Planted bugs that mistake a worker for a machine."""
 
-from dynacache.runtime.machines import Machines
+from dynacache.core.runtime.machines import Machines
 from sim.directed.script import Script
 from sim.faults.draw import node_names
 from sim.runner.run import Scenario

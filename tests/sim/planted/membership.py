@@ -5,10 +5,10 @@ from typing import Any
 
 import attrs
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberTable
-from dynacache.cluster.swim import suspicion
-from dynacache.cluster.swim.evidence import Evidence
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberTable
+from dynacache.core.cluster.swim import suspicion
+from dynacache.core.cluster.swim.evidence import Evidence
 from sim.checkers.i08_membership import DETECTION_S
 from sim.directed.script import Script
 from sim.runner.run import Scenario

@@ -3,11 +3,11 @@
 from collections.abc import Callable
 from typing import Final
 
-from dynacache.coordinator.write import replica
-from dynacache.repair.anti_entropy.context import AntiEntropyContext
-from dynacache.repair.hints.check import Testimony
-from dynacache.storage.absence import Absence
-from dynacache.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT, Ghost
+from dynacache.core.coordinator.write import replica
+from dynacache.core.repair.anti_entropy.context import AntiEntropyContext
+from dynacache.core.repair.hints.check import Testimony
+from dynacache.core.storage.absence import Absence
+from dynacache.core.storage.eviction.ghost_shard import GHOST_FINGERPRINT_AT, Ghost
 from dynacache.types import Level
 from sim.checkers import i36_tokens
 from sim.directed.full_stores import FULL, PAGES, refill_of_a_smaller_store, write_pages

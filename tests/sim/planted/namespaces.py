@@ -3,20 +3,20 @@
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordinator.push.key_events import KeyEvents, Subscription
-from dynacache.coordinator.push.subscriptions import Batch
-from dynacache.coordinator.write.sliding_ttl import SlidingTtls, sliding_ttl_of
-from dynacache.coordinator.write.writer import PlainSet, Writer
-from dynacache.namespaces.names import qualify
-from dynacache.node.services.reporters import Reporters
-from dynacache.storage.cleanup import Cleanup
-from dynacache.storage.invalidation import Invalidation
-from dynacache.storage.memory.admission import RoomMaker
-from dynacache.storage.store import Store
-from dynacache.versioning.attachments import value_start
-from dynacache.versioning.hybrid_clock import timestamp_at
-from dynacache.versioning.records.packed import SLIDING, TAGGED
-from dynacache.wire.messages import DONE
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.versioning.attachments import value_start
+from dynacache.common.versioning.hybrid_clock import timestamp_at
+from dynacache.common.versioning.records.packed import SLIDING, TAGGED
+from dynacache.common.wire.messages import DONE
+from dynacache.core.coordinator.push.key_events import KeyEvents, Subscription
+from dynacache.core.coordinator.push.subscriptions import Batch
+from dynacache.core.coordinator.write.sliding_ttl import SlidingTtls, sliding_ttl_of
+from dynacache.core.coordinator.write.writer import PlainSet, Writer
+from dynacache.core.node.services.reporters import Reporters
+from dynacache.core.storage.cleanup import Cleanup
+from dynacache.core.storage.invalidation import Invalidation
+from dynacache.core.storage.memory.admission import RoomMaker
+from dynacache.core.storage.store import Store
 from sim.checkers.i35_reported_expiries import PREFIX
 from sim.directed.script import Script
 from sim.recording.history import OperationKind

@@ -2,10 +2,10 @@
 
 from typing import Any, Final
 
-from dynacache.coordinator.transaction import read_policy
-from dynacache.node.health.lag import LagWatch
-from dynacache.repair.anti_entropy import leaf_repair
-from dynacache.runtime.routes import Routes
+from dynacache.core.coordinator.transaction import read_policy
+from dynacache.core.node.health.lag import LagWatch
+from dynacache.core.repair.anti_entropy import leaf_repair
+from dynacache.core.runtime.routes import Routes
 from dynacache.types import Level
 from sim.directed.script import Script
 from sim.recording.history import OperationKind

@@ -5,14 +5,14 @@ from typing import Any
 
 import attrs
 
-from dynacache.coordinator.write.replica import Replica
-from dynacache.events import Effects
-from dynacache.persistence.core import PersistentNode
-from dynacache.persistence.records import RecordChanges
-from dynacache.persistence.state import StateLoader
-from dynacache.persistence.writer import Batch, LogWriter
-from dynacache.storage.changes import Cause
-from dynacache.storage.records import is_tombstone
+from dynacache.common.events import Effects
+from dynacache.core.coordinator.write.replica import Replica
+from dynacache.core.persistence.core import PersistentNode
+from dynacache.core.persistence.records import RecordChanges
+from dynacache.core.persistence.state import StateLoader
+from dynacache.core.persistence.writer import Batch, LogWriter
+from dynacache.core.storage.changes import Cause
+from dynacache.core.storage.records import is_tombstone
 from dynacache.types import Level
 from sim.directed.script import Script
 from sim.recording.history import OperationKind

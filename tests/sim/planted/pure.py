@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable
 from typing import TypeVar
 
-from dynacache.extensions.loading import VARIABLE, Mode
+from dynacache.common.extensions.loading import VARIABLE, Mode
 
 _A = TypeVar("_A")
 _R = TypeVar("_R")

@@ -10,11 +10,11 @@ from dynacache.client.channels import Listening
 from dynacache.client.near import Heartbeat, NearStore
 from dynacache.client.near_prefixes import InvalidatedPrefixes
 from dynacache.client.routing.spreading import Spreader
-from dynacache.coordinator.push.change_log import ChangeLog
-from dynacache.node.services.push import Push
-from dynacache.redis.tracking.feed import Feed
-from dynacache.storage.changes import Cause
-from dynacache.wire.metadata import META_NEAR_GRANT
+from dynacache.common.wire.metadata import META_NEAR_GRANT
+from dynacache.core.coordinator.push.change_log import ChangeLog
+from dynacache.core.node.services.push import Push
+from dynacache.core.redis.tracking.feed import Feed
+from dynacache.core.storage.changes import Cause
 from sim.directed.script import Script
 from sim.faults.draw import node_names, reader_names
 from sim.recording.history import OperationKind

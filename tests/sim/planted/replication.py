@@ -7,14 +7,14 @@ write must survive.
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordinator.read.repair import ReadRepair
-from dynacache.coordinator.write.replica import Replica
-from dynacache.coordinator.write.writer import Writer
-from dynacache.node import Node
-from dynacache.repair.hints.replay import HintReplay
-from dynacache.repair.hints.store import HintStore
-from dynacache.runtime import routes
-from dynacache.runtime.tally import Tally
+from dynacache.core.coordinator.read.repair import ReadRepair
+from dynacache.core.coordinator.write.replica import Replica
+from dynacache.core.coordinator.write.writer import Writer
+from dynacache.core.node import Node
+from dynacache.core.repair.hints.replay import HintReplay
+from dynacache.core.repair.hints.store import HintStore
+from dynacache.core.runtime import routes
+from dynacache.core.runtime.tally import Tally
 from dynacache.types import Level
 from sim.directed.script import Script
 from sim.recording.history import OperationKind

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from dynacache.observability.miss_counts import MissCounts
-from dynacache.observability.space_saving import SpaceSaving
+from dynacache.core.observability.miss_counts import MissCounts
+from dynacache.core.observability.space_saving import SpaceSaving
 from sim.directed.script import Script
 from sim.runner.run import Scenario
 from tests.sim.planted.bug import Bug, Patch

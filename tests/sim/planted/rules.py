@@ -11,14 +11,14 @@ from typing import Any
 
 from pyroaring import BitMap
 
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberState
-from dynacache.cluster.rebalance.change import RingChange
-from dynacache.node.peer_messages import PeerMessages
-from dynacache.repair.anti_entropy.core import AntiEntropy
-from dynacache.repair.transfer import warming
-from dynacache.repair.transfer.warming import Ending
-from dynacache.repair.transfer.warming_plan import WarmingPlan
+from dynacache.common.placement.placement import Placement
+from dynacache.common.placement.table import MemberState
+from dynacache.core.cluster.rebalance.change import RingChange
+from dynacache.core.node.peer_messages import PeerMessages
+from dynacache.core.repair.anti_entropy.core import AntiEntropy
+from dynacache.core.repair.transfer import warming
+from dynacache.core.repair.transfer.warming import Ending
+from dynacache.core.repair.transfer.warming_plan import WarmingPlan
 from sim.directed.script import Script
 from sim.faults.draw import node_names
 from sim.runner.run import Scenario

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Any
 
 from dynacache.client.scanning import ScanWalk
-from dynacache.coordinator.read import scan
-from dynacache.storage.sorted_keys import SortedKeys
+from dynacache.core.coordinator.read import scan
+from dynacache.core.storage.sorted_keys import SortedKeys
 from dynacache.types import Level
 from sim.directed.script import Script
 from sim.recording.history import OperationKind

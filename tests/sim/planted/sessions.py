@@ -5,11 +5,11 @@ One client reaches an owner that is behind, another reaches the others, and one 
 
 from collections.abc import Callable
 
-from dynacache.coordinator.dispatch import dispatcher
-from dynacache.coordinator.local.store import LocalStore
-from dynacache.runtime.turn import Turn
+from dynacache.common.versioning.marks import parse_mark
+from dynacache.core.coordinator.dispatch import dispatcher
+from dynacache.core.coordinator.local.store import LocalStore
+from dynacache.core.runtime.turn import Turn
 from dynacache.types import Level
-from dynacache.versioning.marks import parse_mark
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario

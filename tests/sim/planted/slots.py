@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from dynacache.coordinator.dispatch.slot_order import SlotOrder
-from dynacache.coordinator.request.sequences import Sequences
+from dynacache.core.coordinator.dispatch.slot_order import SlotOrder
+from dynacache.core.coordinator.request.sequences import Sequences
 from sim.directed.script import Script
 from sim.runner.run import Scenario
 from sim.workload import slot_pipelines

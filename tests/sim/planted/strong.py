@@ -5,13 +5,13 @@ from typing import Any
 
 import attrs
 
-from dynacache.namespaces.names import qualify
-from dynacache.strong.acceptor import Acceptor
-from dynacache.strong.configuration import Configuration
-from dynacache.strong.proposer import Proposer
-from dynacache.strong.reclamation import Reclamation
-from dynacache.strong.reconfiguration import Reconfiguration
-from dynacache.strong.state import State
+from dynacache.common.namespaces.names import qualify
+from dynacache.core.strong.acceptor import Acceptor
+from dynacache.core.strong.configuration import Configuration
+from dynacache.core.strong.proposer import Proposer
+from dynacache.core.strong.reclamation import Reclamation
+from dynacache.core.strong.reconfiguration import Reconfiguration
+from dynacache.core.strong.state import State
 from dynacache.types import Level
 from sim.directed.script import Script
 from sim.runner.run import Scenario

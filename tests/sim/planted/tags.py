@@ -6,13 +6,13 @@ In all scenarios client 1 writes at the first owner, which has missed the invali
 from collections.abc import Callable
 from typing import Any, Final
 
-from dynacache.datatypes import collections
+from dynacache.common.datatypes import collections
+from dynacache.common.versioning import invalidation_rules
+from dynacache.common.versioning.collections import invalidation as collection_invalidation
+from dynacache.common.versioning.collections import write as collection_write
+from dynacache.common.versioning.collections.cells import make_cell
+from dynacache.common.versioning.kernel import Version
 from dynacache.types import Level
-from dynacache.versioning import invalidation_rules
-from dynacache.versioning.collections import invalidation as collection_invalidation
-from dynacache.versioning.collections import write as collection_write
-from dynacache.versioning.collections.cells import make_cell
-from dynacache.versioning.kernel import Version
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario

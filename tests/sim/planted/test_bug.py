@@ -2,7 +2,7 @@ from typing import Any
 
 import pytest
 
-from dynacache.cluster.placement.partitions import key_hash
+from dynacache.common.placement.partitions import key_hash
 from sim.directed.script import Script
 from sim.options import Options
 from sim.recording.history import OperationKind

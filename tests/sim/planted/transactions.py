@@ -4,11 +4,11 @@ from collections.abc import Callable
 from itertools import product
 from typing import Any
 
-from dynacache.coordinator.local.key_locks import KeyLocks
-from dynacache.coordinator.request.routing import Router
-from dynacache.coordinator.transaction import coalescing
-from dynacache.coordinator.transaction.transaction import Transaction
-from dynacache.repair.anti_entropy.core import AntiEntropy
+from dynacache.core.coordinator.local.key_locks import KeyLocks
+from dynacache.core.coordinator.request.routing import Router
+from dynacache.core.coordinator.transaction import coalescing
+from dynacache.core.coordinator.transaction.transaction import Transaction
+from dynacache.core.repair.anti_entropy.core import AntiEntropy
 from sim.directed.script import Script
 from sim.runner.run import Scenario
 from sim.workload.transactions import CALM_GROUP, VOLLEY, key_of, operation

@@ -10,12 +10,12 @@ from zlib import crc32
 
 import attrs
 
-from dynacache.coordinator.read.operation import ReadOperation
-from dynacache.node import Node
-from dynacache.versioning import kernel, ttl_changes
-from dynacache.versioning.actors import Actor, Dot
-from dynacache.versioning.kernel import State, Version
-from dynacache.versioning.records import packed, writing
+from dynacache.common.versioning import kernel, ttl_changes
+from dynacache.common.versioning.actors import Actor, Dot
+from dynacache.common.versioning.kernel import State, Version
+from dynacache.common.versioning.records import packed, writing
+from dynacache.core.coordinator.read.operation import ReadOperation
+from dynacache.core.node import Node
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario

@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordinator.transaction import transaction
-from dynacache.coordinator.transaction.ballots import Ballot, Outcome
-from dynacache.coordinator.write.votes import Voter
+from dynacache.core.coordinator.transaction import transaction
+from dynacache.core.coordinator.transaction.ballots import Ballot, Outcome
+from dynacache.core.coordinator.write.votes import Voter
 from sim.directed.decided_races import races_of_two_coordinators
 from sim.runner.run import Scenario
 from tests.sim.planted.bug import Bug, Patch

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.versioning.kernel import BLIND, EXPIRED, LEGACY, TOMBSTONE, State, Version
-from dynacache.versioning.layout import encode
+from dynacache.common.versioning.kernel import BLIND, EXPIRED, LEGACY, TOMBSTONE, State, Version
+from dynacache.common.versioning.layout import encode
 from sim.recording.states import decode
 
 

@@ -1,10 +1,10 @@
 """Joins, leaves and removals in the ring model.
 
-These rules specify ``cluster.placement.ring_rules``, ``ring_change`` and ``ring_removal``, which must follow them.
+These rules specify ``common.placement.ring_rules``, ``ring_change`` and ``ring_removal``, which must follow them.
 Each ``mutation`` breaks one rule.
 """
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 from tests.sim.ring_model.copies import Copies
 from tests.sim.ring_model.table import (
     BEING_REMOVED,

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 import attrs
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 from tests.sim.ring_model.clients import Clients
 from tests.sim.ring_model.table import BEING_REMOVED, CONDEMNED, GONE, NODES, TRANSITIONS, Entry, put, read_owners
 from tests.sim.ring_model.world import FAULT_END, OPERATION_TIMEOUT, Node

@@ -5,14 +5,14 @@ The nodes rank A, B, X, C, E. A, B and C are the first owners, X displaces C whe
 ``merge`` is a join, in which a later ``place`` wins. Within one, the node's own state and its removal advance
 independently, so a table shows how far a member had come when it was removed.
 
-``cluster.placement.table`` is too slow for millions of messages, so these functions are separate and cached.
+``common.placement.table`` is too slow for millions of messages, so these functions are separate and cached.
 ``tests/sim/ring_model`` compares the two.
 """
 
 from functools import lru_cache
 from typing import NamedTuple
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 
 NODES = ("A", "B", "X", "C", "E")
 """Nearest first; X is outside at the start."""

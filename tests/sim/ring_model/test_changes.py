@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 from tests.sim.ring_model.changes import Changes
 from tests.sim.ring_model.table import CONDEMNED, NODES, Entry, first_view, put
 

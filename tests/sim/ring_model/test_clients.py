@@ -1,6 +1,6 @@
 """Reads and writes of the model."""
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 from tests.sim.ring_model.clients import Clients
 from tests.sim.ring_model.table import Entry, first_view, put
 

@@ -1,6 +1,6 @@
 """Replicas in the model: refusal, warming, state transfer and handoff."""
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 from tests.sim.ring_model.copies import Copies
 from tests.sim.ring_model.table import Entry, first_view, put
 

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 from tests.sim.ring_model import table
 from tests.sim.ring_model.table import NODES, Entry, first_view, merge, put
 

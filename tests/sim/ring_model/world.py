@@ -11,7 +11,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.cluster.placement.table import MemberState
+from dynacache.common.placement.table import MemberState
 from tests.sim.ring_model.table import NODES, Entry, View, first_view, write_sets
 
 WRITE_END = 150.0

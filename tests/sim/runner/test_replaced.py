@@ -5,15 +5,15 @@ from typing import Any
 import pytest
 
 from dynacache.client.encoding import compression
-from dynacache.coordinator.read import repair as read_repair
-from dynacache.datatypes import sorted_views
-from dynacache.observability import hot_keys
-from dynacache.versioning.collections import pages
-from dynacache.versioning.collections.cells import Cells
-from dynacache.versioning.collections.pages import pages_of
-from dynacache.versioning.records import page_diff
-from dynacache.versioning.records.page_diff import gain
-from dynacache.wire.messages import GET, PAYLOAD_COMPRESSED
+from dynacache.common.datatypes import sorted_views
+from dynacache.common.versioning.collections import pages
+from dynacache.common.versioning.collections.cells import Cells
+from dynacache.common.versioning.collections.pages import pages_of
+from dynacache.common.versioning.records import page_diff
+from dynacache.common.versioning.records.page_diff import gain
+from dynacache.common.wire.messages import GET, PAYLOAD_COMPRESSED
+from dynacache.core.coordinator.read import repair as read_repair
+from dynacache.core.observability import hot_keys
 from sim.options import Options
 from sim.runner.replaced import replaced
 from sim.runner.run import run

@@ -8,8 +8,8 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.extensions.loading import is_compiled
-from dynacache.node import Node
+from dynacache.common.extensions.loading import is_compiled
+from dynacache.core.node import Node
 from dynacache.types import Level
 from sim import checkers
 from sim.checkers import i06_linearizable

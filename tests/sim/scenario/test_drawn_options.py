@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from dynacache.storage.engine import Engine
+from dynacache.core.storage.engine import Engine
 from sim.faults.draw import node_names
 from sim.runner.run import draw_scenario
 from sim.scenario.drawn_options import draw

@@ -2,7 +2,7 @@
 
 import attrs
 
-from dynacache.namespaces.settings import DEFAULTS
+from dynacache.common.namespaces.settings import DEFAULTS
 from sim.options import Options
 from sim.scenario.drawn_settings import change_of, first_of
 from sim.scenario.draws import Draws

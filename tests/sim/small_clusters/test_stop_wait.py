@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.node.health.stop_wait import Need, StopWait
-from dynacache.observability.restart_gate import why_incomplete
+from dynacache.core.node.health.stop_wait import Need, StopWait
+from dynacache.core.observability.restart_gate import why_incomplete
 from tests.sim.small_clusters.events import BATCHES, START_S
 from tests.sim.small_clusters.operating import logged, node_of, restart, stop
 

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 
-from dynacache.observability.restart_gate import why_incomplete
+from dynacache.core.observability.restart_gate import why_incomplete
 from sim.world.network import Network
 from tests.sim.small_clusters.events import START_S
 from tests.sim.small_clusters.operating import logged, node_of

@@ -1,6 +1,6 @@
 """Calls on collections in the workload: drawn apart, of every kind, and read whole at the end."""
 
-from dynacache.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import OPERATIONS
 from dynacache.types import Level
 from sim.options import Options
 from sim.recording.history import WRITING_CALLS, OperationKind

@@ -1,6 +1,6 @@
 import pytest
 
-from dynacache.wire.requests import REQUESTS
+from dynacache.common.wire.requests import REQUESTS
 from sim.runner.run import run
 from sim.workload.late_writes import NATIVE, NOT_SENT, REDIS
 

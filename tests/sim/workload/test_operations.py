@@ -2,7 +2,7 @@
 
 import attrs
 
-from dynacache.namespaces.settings import DEFAULTS
+from dynacache.common.namespaces.settings import DEFAULTS
 from sim.checkers.invalidations import INVALIDATORS
 from sim.options import Options
 from sim.recording.history import OperationKind

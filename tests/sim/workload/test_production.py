@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from dynacache.runtime.in_flight import Promotion
+from dynacache.core.runtime.in_flight import Promotion
 from sim.runner.run import run
 from sim.scenario.drawn_options import draw
 from sim.world.paths import ADDITIONS, DIRECT_ADDITIONS, DIRECT_SETS, RELAYED_GETS, SETS, flight_promoted

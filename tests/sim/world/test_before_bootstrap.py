@@ -2,11 +2,11 @@
 
 from typing import Any
 
-from dynacache.cluster.bootstrap.core import Bootstrap
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.messages import BIRTH, ERROR, GET, WRITE
+from dynacache.core.cluster.bootstrap.core import Bootstrap
 from dynacache.errors import NotReady
 from dynacache.types import Role
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.messages import BIRTH, ERROR, GET, WRITE
 from sim.scenario.draws import Draws
 from sim.world.before_bootstrap import answer_before_bootstrap
 from sim.world.connections import Connection, Connections

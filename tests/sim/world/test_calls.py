@@ -6,8 +6,8 @@ import pytest
 
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.wire.marker_names import FLUSH, PATTERN, TAG
-from dynacache.wire.messages import (
+from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG
+from dynacache.common.wire.messages import (
     BATCH,
     COMMAND,
     DELETE,
@@ -20,7 +20,7 @@ from dynacache.wire.messages import (
     SET,
     VALUE,
 )
-from dynacache.wire.metadata import META_FILL_TOKEN
+from dynacache.common.wire.metadata import META_FILL_TOKEN
 from sim.recording.history import OperationKind
 from sim.workload.operations import Operation
 from sim.world.calls import first_call, following

@@ -4,8 +4,8 @@ from itertools import pairwise
 
 import pytest
 
-from dynacache.events import LoopLag
-from dynacache.node import Node
+from dynacache.common.events import LoopLag
+from dynacache.core.node import Node
 from sim.options import Options
 from sim.recording.history import OperationKind, StoreCause
 from sim.workload.operations import Operation

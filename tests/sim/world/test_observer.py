@@ -3,9 +3,9 @@ from typing import Any, cast
 
 import pytest
 
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.wire.messages import WRITE
 from dynacache.errors import InvalidRequest
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.wire.messages import WRITE
 from sim.recording.history import HINT, StoreCause
 from sim.world.heap import Heap
 from sim.world.observer import Observer

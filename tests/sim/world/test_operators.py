@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynacache.core.node import Node
 from dynacache.errors import InvalidRequest
-from dynacache.node import Node
 from sim.options import Options
 from sim.world.operators import command, wants_to_join
 from sim.world.world import World

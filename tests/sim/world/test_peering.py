@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynacache.common.wire.deadlines import LINK_SILENCE_LIMIT_S
 from dynacache.types import Role
-from dynacache.wire.deadlines import LINK_SILENCE_LIMIT_S
 from sim.options import Options
 from sim.world.machine import Machine
 from sim.world.process import Process

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.namespaces.names import qualify
+from dynacache.common.namespaces.names import qualify
 from dynacache.types import Level
 from sim.directed.script import Script
 from sim.recording.history import OperationKind, Outcome

@@ -2,7 +2,7 @@
 
 import attrs
 
-from dynacache.node.core import Node
+from dynacache.core.node.core import Node
 from sim.options import Options
 from sim.recording.history import OperationKind
 from sim.workload.operations import Operation

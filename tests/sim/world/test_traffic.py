@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
-from dynacache.node.peers.members import Members
-from dynacache.wire.framing import FrameReader
-from dynacache.wire.messages import FORWARD_REPLY, PONG, TABLE, VALUE, WRITE
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.messages import FORWARD_REPLY, PONG, TABLE, VALUE, WRITE
+from dynacache.core.node.peers.members import Members
 from sim.options import Options
 from sim.world.connections import Connection
 from sim.world.heap import Heap

@@ -10,7 +10,7 @@ import math
 
 import attrs
 
-from dynacache.harness.zipf import KeySampler
+from dynacache.cli.harness.zipf import KeySampler
 from tests.soak.clients import CACHE
 from tests.soak.history import SKEW_S, Degraded, Finding, by_key, why_stale
 

@@ -2,9 +2,9 @@
 
 import random
 
-from dynacache.storage.eviction.groups import make_policy
-from dynacache.storage.memory.accounting import stored_bytes
-from dynacache.storage.primitives import key_hash
+from dynacache.core.storage.eviction.groups import make_policy
+from dynacache.core.storage.memory.accounting import stored_bytes
+from dynacache.core.storage.primitives import key_hash
 from tests.storage.builders import table_of
 
 POLICIES = ("s3fifo", "lru", "lfu", "ttl", "random")

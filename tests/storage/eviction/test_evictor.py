@@ -4,14 +4,14 @@ import cProfile
 
 import pytest
 
+from dynacache.common.namespaces.names import prefix
+from dynacache.common.wire.marker_names import PATTERN
+from dynacache.core.storage.changes import departures
+from dynacache.core.storage.engine import Engine
+from dynacache.core.storage.eviction.evictor import EVICT_COUNT, HURRIED_RESERVE_COUNT
+from dynacache.core.storage.eviction.groups import GroupSettings
+from dynacache.core.storage.primitives import key_hash
 from dynacache.errors import InvalidRequest, OutOfMemory
-from dynacache.namespaces.names import prefix
-from dynacache.storage.changes import departures
-from dynacache.storage.engine import Engine
-from dynacache.storage.eviction.evictor import EVICT_COUNT, HURRIED_RESERVE_COUNT
-from dynacache.storage.eviction.groups import GroupSettings
-from dynacache.storage.primitives import key_hash
-from dynacache.wire.marker_names import PATTERN
 from tests.builds import in_pure_build
 from tests.storage.builders import START_MS, engine_of, key_of, timers_of, tombstone, value
 

@@ -3,14 +3,14 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.eviction.ghost_shard import (
+from dynacache.core.storage.eviction.ghost_shard import (
     GHOST_CONTRIBUTION_AT,
     GHOST_FINGERPRINT_AT,
     GHOST_TIME_AT,
     Ghost,
     GhostShard,
 )
-from dynacache.storage.merkle.contributions import DELETED
+from dynacache.core.storage.merkle.contributions import DELETED
 
 STEPS = st.lists(st.tuples(st.sampled_from(["leave", "leave", "take"]), st.integers(0, 40)), max_size=200)
 

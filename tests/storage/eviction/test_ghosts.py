@@ -6,12 +6,12 @@ from itertools import islice
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.placement.table import MemberState
-from dynacache.storage.eviction.ghost_shard import Ghost
-from dynacache.storage.eviction.ghosts import GHOST_BYTES, GHOST_SHARD_BYTES, PART_COUNT, Ghosts
-from dynacache.storage.eviction.miss_reasons import MissReasons
-from dynacache.storage.merkle.contributions import DELETED, LEAVES_TOMBSTONE
-from dynacache.storage.merkle.trees import Trees
+from dynacache.common.placement.table import MemberState
+from dynacache.core.storage.eviction.ghost_shard import Ghost
+from dynacache.core.storage.eviction.ghosts import GHOST_BYTES, GHOST_SHARD_BYTES, PART_COUNT, Ghosts
+from dynacache.core.storage.eviction.miss_reasons import MissReasons
+from dynacache.core.storage.merkle.contributions import DELETED, LEAVES_TOMBSTONE
+from dynacache.core.storage.merkle.trees import Trees
 from tests.fake_cluster import FakeCluster
 
 NOW_S = 1_000

@@ -6,13 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.common.namespaces.settings import GROUPS_LIMIT
+from dynacache.core.storage.eviction.groups import Group, Groups, GroupSettings, make_policy
+from dynacache.core.storage.eviction.policy import EvictionPolicy
+from dynacache.core.storage.eviction.s3fifo import S3Fifo
+from dynacache.core.storage.eviction.sampling import LeastRecentlyUsed
+from dynacache.core.storage.primitives import key_hash
 from dynacache.errors import InvalidOption
-from dynacache.namespaces.settings import GROUPS_LIMIT
-from dynacache.storage.eviction.groups import Group, Groups, GroupSettings, make_policy
-from dynacache.storage.eviction.policy import EvictionPolicy
-from dynacache.storage.eviction.s3fifo import S3Fifo
-from dynacache.storage.eviction.sampling import LeastRecentlyUsed
-from dynacache.storage.primitives import key_hash
 from tests.storage.builders import table_of
 
 RECORD = bytes(100)

@@ -5,9 +5,9 @@ from collections import defaultdict, deque
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.eviction.miss_reasons import PLACES, MissReasons, cells_of
-from dynacache.storage.merkle.contributions import fingerprint
-from dynacache.storage.primitives import digest
+from dynacache.core.storage.eviction.miss_reasons import PLACES, MissReasons, cells_of
+from dynacache.core.storage.merkle.contributions import fingerprint
+from dynacache.core.storage.primitives import digest
 from dynacache.types import MissReason
 
 _KEYS = st.integers(0, 30).map(lambda number: b"%d" % number)

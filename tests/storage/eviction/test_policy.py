@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.eviction.policy import LEAST_CELLS, EvictionPolicy
-from dynacache.storage.primitives import key_hash
+from dynacache.core.storage.eviction.policy import LEAST_CELLS, EvictionPolicy
+from dynacache.core.storage.primitives import key_hash
 from tests.storage.builders import key_of, table_of
 from tests.storage.eviction.stores import POLICIES, Store
 

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.eviction.s3fifo import LFU, PATIENCE_COUNT, PATIENCE_PER_VICTIM, S3FIFO, S3Fifo
-from dynacache.storage.eviction.use_cells import RECENT_PERIODS
-from dynacache.storage.primitives import key_hash
+from dynacache.core.storage.eviction.s3fifo import LFU, PATIENCE_COUNT, PATIENCE_PER_VICTIM, S3FIFO, S3Fifo
+from dynacache.core.storage.eviction.use_cells import RECENT_PERIODS
+from dynacache.core.storage.primitives import key_hash
 from tests.storage.builders import key_of
 from tests.storage.eviction.stores import Store
 

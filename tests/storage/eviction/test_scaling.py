@@ -5,11 +5,11 @@ from itertools import islice
 
 import pytest
 
-from dynacache.namespaces.names import prefix
-from dynacache.storage.eviction.groups import GroupSettings
-from dynacache.storage.eviction.policy import EvictionPolicy
-from dynacache.storage.eviction.watermarks import TRACE_LIMIT
-from dynacache.storage.primitives import key_hash
+from dynacache.common.namespaces.names import prefix
+from dynacache.core.storage.eviction.groups import GroupSettings
+from dynacache.core.storage.eviction.policy import EvictionPolicy
+from dynacache.core.storage.eviction.watermarks import TRACE_LIMIT
+from dynacache.core.storage.primitives import key_hash
 from tests.builds import in_pure_build
 from tests.storage.builders import START_MS, engine_of, key_of, table_of, value
 

@@ -7,12 +7,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.changes import departures
-from dynacache.storage.engine import Engine
-from dynacache.storage.eviction.groups import GroupSettings
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
+from dynacache.core.storage.changes import departures
+from dynacache.core.storage.engine import Engine
+from dynacache.core.storage.eviction.groups import GroupSettings
 from dynacache.types import KeyChange, MissReason
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
 from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
 from tests.storage.eviction.stores import POLICIES
 

@@ -2,8 +2,8 @@
 
 from pyroaring import BitMap
 
-from dynacache.storage.expiry.reaper import HELD_RETRY_MS, SWEEP_INTERVAL_MS, Reaper
-from dynacache.storage.tables import Table
+from dynacache.core.storage.expiry.reaper import HELD_RETRY_MS, SWEEP_INTERVAL_MS, Reaper
+from dynacache.core.storage.tables import Table
 from tests.storage.builders import START_MS, table_of, tombstone
 
 GRACE_MS = 1_000_000

@@ -17,10 +17,10 @@ from pathlib import Path
 
 import attrs
 
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
 from dynacache.config.storage import StorageSettings
-from dynacache.storage.engine import Engine
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
+from dynacache.core.storage.engine import Engine
 
 PARTITIONS = 1024
 START_MS = 1_700_000_000_000

@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynacache.core.storage.eviction.groups import GroupSettings
 from dynacache.errors import InvalidRequest, OutOfMemory
-from dynacache.storage.eviction.groups import GroupSettings
 from tests.storage.builders import START_MS, engine_of, tombstone, value
 
 

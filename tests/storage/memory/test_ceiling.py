@@ -2,8 +2,8 @@
 
 import pytest
 
+from dynacache.core.storage.memory.ceiling import HEADROOM_BYTES, LIFT_MS, RESERVE_BYTES
 from dynacache.errors import OutOfMemory
-from dynacache.storage.memory.ceiling import HEADROOM_BYTES, LIFT_MS, RESERVE_BYTES
 from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
 from tests.storage.system import System
 

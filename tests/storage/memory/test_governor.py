@@ -6,8 +6,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from dynacache.config.memory import MemoryConfig
+from dynacache.core.storage.memory.governor import SETTLE_S, Governor, first_limit
 from dynacache.errors import InvalidOption
-from dynacache.storage.memory.governor import SETTLE_S, Governor, first_limit
 
 MIB = 2**20
 LIMIT = 1_000 * MIB

@@ -4,12 +4,12 @@ import random
 
 import pytest
 
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
+from dynacache.core.storage.engine import Engine
+from dynacache.core.storage.memory import namespace_usage as module
+from dynacache.core.storage.memory.accounting import stored_bytes
 from dynacache.errors import OutOfMemory
-from dynacache.storage.engine import Engine
-from dynacache.storage.memory import namespace_usage as module
-from dynacache.storage.memory.accounting import stored_bytes
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
 from tests.storage.builders import START_MS, engine_of, tombstone, value
 
 NAMES = (b"\x00\x03web", b"\x00\x01a", b"\x00\x00\x00", b"")

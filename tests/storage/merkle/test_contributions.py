@@ -3,8 +3,10 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.placement import partitions
-from dynacache.storage.merkle.contributions import (
+from dynacache.common.placement import partitions
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
+from dynacache.core.storage.merkle.contributions import (
     CONTRIBUTION_MASK,
     DELETED,
     LEAVES_TOMBSTONE,
@@ -14,10 +16,8 @@ from dynacache.storage.merkle.contributions import (
     contribution,
     fingerprint,
 )
-from dynacache.storage.primitives import digest, key_hash
-from dynacache.storage.records import is_tombstone
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
+from dynacache.core.storage.primitives import digest, key_hash
+from dynacache.core.storage.records import is_tombstone
 from tests.storage.builders import START_MS, tombstone, value
 
 SEED = 0xDEADBEEF

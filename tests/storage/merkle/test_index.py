@@ -1,7 +1,7 @@
 """Deferred leaf updates are reported, accounted for, and applied before any comparison."""
 
-from dynacache.storage.cleanup import SETTLE_COUNT
-from dynacache.storage.merkle.index import PENDING_BYTES, SETTLED_PER_SLICE
+from dynacache.core.storage.cleanup import SETTLE_COUNT
+from dynacache.core.storage.merkle.index import PENDING_BYTES, SETTLED_PER_SLICE
 from tests.storage.builders import START_MS, engine_of, key_of, value
 
 

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.merkle.contributions import PREFIX_BITS
-from dynacache.storage.merkle.trees import (
+from dynacache.core.storage.merkle.contributions import PREFIX_BITS
+from dynacache.core.storage.merkle.trees import (
     KEYS_PER_LEAF,
     LEAST_LEVEL,
     MOST_LEVEL,
@@ -18,7 +18,7 @@ from dynacache.storage.merkle.trees import (
     leaves_bytes,
     wanted_level,
 )
-from dynacache.storage.primitives import key_hash
+from dynacache.core.storage.primitives import key_hash
 
 Entry = tuple[int, int]
 entries = st.lists(st.tuples(st.integers(0, 2**PREFIX_BITS - 1), st.integers(1, 2**64 - 1)), max_size=60)

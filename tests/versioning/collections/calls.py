@@ -2,10 +2,10 @@
 
 from random import Random
 
-from dynacache.datatypes.collections import Terms, inspect, perform
-from dynacache.datatypes.members import Call
-from dynacache.datatypes.operations import OPERATIONS
-from dynacache.datatypes.sorted_views import SortedViews
+from dynacache.common.datatypes.collections import Terms, inspect, perform
+from dynacache.common.datatypes.members import Call
+from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.sorted_views import SortedViews
 from dynacache.errors import DynacacheError
 
 BY_NAME = {each.name: each for each in OPERATIONS.values()}

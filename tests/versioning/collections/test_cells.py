@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.versioning.attachments import join_tags, tags_of
-from dynacache.versioning.collections.cells import (
+from dynacache.common.versioning.attachments import join_tags, tags_of
+from dynacache.common.versioning.collections.cells import (
     CELL_BYTES,
     TIME_LIMIT,
     cell_dated_tags,
@@ -19,7 +19,7 @@ from dynacache.versioning.collections.cells import (
     make_cell,
     newest_payload,
 )
-from dynacache.versioning.kernel import TAGGED
+from dynacache.common.versioning.kernel import TAGGED
 
 DOT = (7, 3), 2
 times = st.integers(0, TIME_LIMIT - 1)

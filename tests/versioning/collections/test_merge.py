@@ -5,16 +5,16 @@ from random import Random
 import attrs
 import pytest
 
-from dynacache.versioning import kernel
-from dynacache.versioning.actors import ActorIssuer, Dot
-from dynacache.versioning.collections.cells import cell_dot, listed
-from dynacache.versioning.collections.merge import without_hidden
-from dynacache.versioning.collections.record import decode_collection, encode_collection
-from dynacache.versioning.collections.write import Edit, Shape
-from dynacache.versioning.kernel import COLLECTION, State, Version
-from dynacache.versioning.layout import decode
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.ttl_extension import confirmed
+from dynacache.common.versioning import kernel
+from dynacache.common.versioning.actors import ActorIssuer, Dot
+from dynacache.common.versioning.collections.cells import cell_dot, listed
+from dynacache.common.versioning.collections.merge import without_hidden
+from dynacache.common.versioning.collections.record import decode_collection, encode_collection
+from dynacache.common.versioning.collections.write import Edit, Shape
+from dynacache.common.versioning.kernel import COLLECTION, State, Version
+from dynacache.common.versioning.layout import decode
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.ttl_extension import confirmed
 from tests.versioning.builders import collect
 
 NOW_MS = 1_000_000

@@ -11,21 +11,21 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache import fast_paths
-from dynacache.datatypes import additions, reading
-from dynacache.datatypes.collections import Terms
+from dynacache.common import fast_paths
+from dynacache.common.datatypes import additions, reading
+from dynacache.common.datatypes.collections import Terms
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.collections import columns
+from dynacache.common.versioning.collections import record as collection_record
+from dynacache.common.versioning.collections.deltas import joined
+from dynacache.common.versioning.collections.packed_pages import is_packed, members_at
+from dynacache.common.versioning.collections.pages import pages_of
+from dynacache.common.versioning.collections.record import decode_collection, flat, held
+from dynacache.common.versioning.collections.settled import settled
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.fast_merge import successor
+from dynacache.common.versioning.records.horizons import with_horizon
 from dynacache.errors import OutOfMemory
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.collections import columns
-from dynacache.versioning.collections import record as collection_record
-from dynacache.versioning.collections.deltas import joined
-from dynacache.versioning.collections.packed_pages import is_packed, members_at
-from dynacache.versioning.collections.pages import pages_of
-from dynacache.versioning.collections.record import decode_collection, flat, held
-from dynacache.versioning.collections.settled import settled
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.fast_merge import successor
-from dynacache.versioning.records.horizons import with_horizon
 from tests.architecture_rules import ROOT
 from tests.builds import compiled
 from tests.storage.builders import engine_of

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.versioning.collections.cells import Cells, cell_dot, cell_time, cells_digest, make_cell
-from dynacache.versioning.collections.pages import (
+from dynacache.common.versioning.collections.cells import Cells, cell_dot, cell_time, cells_digest, make_cell
+from dynacache.common.versioning.collections.pages import (
     END,
     IN_ORDER,
     NO_PAGES,

@@ -7,15 +7,15 @@ from typing import Any
 import msgpack
 import pytest
 
-from dynacache.versioning.actors import ActorIssuer, Dot
-from dynacache.versioning.collections.cells import NEVER_OLD
-from dynacache.versioning.collections.pages import DIGEST_BYTES, pages_of
-from dynacache.versioning.collections.record import Collection, encode_collection, flat
-from dynacache.versioning.collections.validation import is_collection
-from dynacache.versioning.collections.write import Edit
-from dynacache.versioning.kernel import COLLECTION, TAGGED, UNEVEN, State, Version
-from dynacache.versioning.layout import COLLECTED_HEAD, HEADER, MANY
-from dynacache.versioning.records import packed
+from dynacache.common.versioning.actors import ActorIssuer, Dot
+from dynacache.common.versioning.collections.cells import NEVER_OLD
+from dynacache.common.versioning.collections.pages import DIGEST_BYTES, pages_of
+from dynacache.common.versioning.collections.record import Collection, encode_collection, flat
+from dynacache.common.versioning.collections.validation import is_collection
+from dynacache.common.versioning.collections.write import Edit
+from dynacache.common.versioning.kernel import COLLECTION, TAGGED, UNEVEN, State, Version
+from dynacache.common.versioning.layout import COLLECTED_HEAD, HEADER, MANY
+from dynacache.common.versioning.records import packed
 from tests.versioning.builders import collect
 
 

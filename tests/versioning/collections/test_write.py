@@ -2,13 +2,13 @@
 
 import pytest
 
-from dynacache.versioning.actors import Actor, ActorIssuer, Dot
-from dynacache.versioning.collections.cells import cell_dot, listed
-from dynacache.versioning.collections.record import decode_collection
-from dynacache.versioning.collections.write import Edit, Shape, member_actor
-from dynacache.versioning.kernel import COLLECTION, MAY_BE_OUTLIVED
-from dynacache.versioning.layout import OWN_BASE, decode
-from dynacache.versioning.records import packed
+from dynacache.common.versioning.actors import Actor, ActorIssuer, Dot
+from dynacache.common.versioning.collections.cells import cell_dot, listed
+from dynacache.common.versioning.collections.record import decode_collection
+from dynacache.common.versioning.collections.write import Edit, Shape, member_actor
+from dynacache.common.versioning.kernel import COLLECTION, MAY_BE_OUTLIVED
+from dynacache.common.versioning.layout import OWN_BASE, decode
+from dynacache.common.versioning.records import packed
 from tests.sim.story import KEY, Story
 from tests.versioning.builders import A_SET, NOW, collect
 

@@ -4,12 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.errors import InvalidContext
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.kernel import COUNTER
-from dynacache.versioning.layout import decode
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.context import (
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.kernel import COUNTER
+from dynacache.common.versioning.layout import decode
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.context import (
     CONTEXT_LIMIT_BYTES,
     Context,
     covers,
@@ -19,6 +18,7 @@ from dynacache.versioning.records.context import (
     parse_context,
     reaches,
 )
+from dynacache.errors import InvalidContext
 from tests.strategies import record_lists
 
 KEY = 0x1234567890ABCDEF

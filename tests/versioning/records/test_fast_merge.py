@@ -4,11 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.versioning import kernel
-from dynacache.versioning.actors import Actor
-from dynacache.versioning.kernel import REGISTER, State, Version
-from dynacache.versioning.layout import decode, encode
-from dynacache.versioning.records.fast_merge import FAST_ENTRY_LIMIT, dominating
+from dynacache.common.versioning import kernel
+from dynacache.common.versioning.actors import Actor
+from dynacache.common.versioning.kernel import REGISTER, State, Version
+from dynacache.common.versioning.layout import decode, encode
+from dynacache.common.versioning.records.fast_merge import FAST_ENTRY_LIMIT, dominating
 from tests.strategies import actors
 
 

@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.common.versioning.records.context import make_context, parse_context
+from dynacache.common.versioning.records.fill_tokens import FILL_TOKEN_LIMIT_BYTES, make_fill_token, parse_fill_token
 from dynacache.errors import InvalidContext
-from dynacache.versioning.records.context import make_context, parse_context
-from dynacache.versioning.records.fill_tokens import FILL_TOKEN_LIMIT_BYTES, make_fill_token, parse_fill_token
 from tests.strategies import record_lists
 
 prints = st.integers(0, 2**64 - 1)

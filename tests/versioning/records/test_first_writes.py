@@ -6,13 +6,13 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache import fast_paths
-from dynacache.datatypes.collections import Terms
-from dynacache.datatypes.counter import increment
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.fast_merge import is_first_write
-from dynacache.wire.marker_names import FLUSH
+from dynacache.common import fast_paths
+from dynacache.common.datatypes.collections import Terms
+from dynacache.common.datatypes.counter import increment
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.fast_merge import is_first_write
+from dynacache.common.wire.marker_names import FLUSH
 from tests.storage.builders import START_MS, engine_of, timers_of, tombstone, value
 from tests.versioning.collections.calls import run
 from tests.versioning.records.mutations import mutated

@@ -4,12 +4,12 @@ from random import Random
 
 import pytest
 
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.layout import decode
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.horizons import horizon_of, with_horizon
 from dynacache.config import StorageSettings
-from dynacache.storage.engine import Engine
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.layout import decode
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.horizons import horizon_of, with_horizon
+from dynacache.core.storage.engine import Engine
 
 HORIZON = 500
 

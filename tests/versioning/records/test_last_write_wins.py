@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.invalidation_rules import ALIVE, DEAD, invalidate
-from dynacache.versioning.kernel import (
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.invalidation_rules import ALIVE, DEAD, invalidate
+from dynacache.common.versioning.kernel import (
     BLIND,
     COLLECTION,
     COUNTER,
@@ -18,9 +18,9 @@ from dynacache.versioning.kernel import (
     State,
     Version,
 )
-from dynacache.versioning.layout import MANY, VALUE, decode
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.last_write_wins import keep_newest, newest_of
+from dynacache.common.versioning.layout import MANY, VALUE, decode
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.last_write_wins import keep_newest, newest_of
 from tests.strategies import record_lists
 
 NOW = 1_000_000

@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.layout import OWN_BASE, decode
-from dynacache.versioning.records import packed
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.layout import OWN_BASE, decode
+from dynacache.common.versioning.records import packed
 from tests.versioning.builders import (
     NOW,
     issuer,

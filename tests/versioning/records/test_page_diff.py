@@ -4,12 +4,12 @@ from random import Random
 
 import pytest
 
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.collections.cells import cell_dot, listed
-from dynacache.versioning.collections.record import decode_collection
-from dynacache.versioning.collections.write import Edit
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.page_diff import answer, gain, is_large, is_sketch, rebuilt, sketch
+from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.common.versioning.collections.cells import cell_dot, listed
+from dynacache.common.versioning.collections.record import decode_collection
+from dynacache.common.versioning.collections.write import Edit
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.page_diff import answer, gain, is_large, is_sketch, rebuilt, sketch
 from tests.versioning.builders import collect
 
 

@@ -7,12 +7,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.reading import read
-from dynacache.versioning.kernel import COUNTER, EXPIRED, REGISTER, State, Version
-from dynacache.versioning.layout import ENTRY, HEADER, MANY, TOMBSTONE, VALUE, decode, encode
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.context import make_context, parse_context
-from dynacache.versioning.records.validation import DOT_LIMIT, is_well_formed
+from dynacache.common.datatypes.reading import read
+from dynacache.common.versioning.kernel import COUNTER, EXPIRED, REGISTER, State, Version
+from dynacache.common.versioning.layout import ENTRY, HEADER, MANY, TOMBSTONE, VALUE, decode, encode
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.context import make_context, parse_context
+from dynacache.common.versioning.records.validation import DOT_LIMIT, is_well_formed
 from tests.strategies import instants, record_lists, states
 
 anything = st.recursive(

@@ -2,8 +2,7 @@
 
 import pytest
 
-from dynacache.errors import TooManySiblings
-from dynacache.versioning.kernel import (
+from dynacache.common.versioning.kernel import (
     BLIND,
     FILL,
     MAY_BE_OUTLIVED,
@@ -12,9 +11,10 @@ from dynacache.versioning.kernel import (
     State,
     Version,
 )
-from dynacache.versioning.layout import HEADER, MANY, N_LIMIT, OWN_BASE, TOMBSTONE, VALUE, decode, encode
-from dynacache.versioning.records import packed
-from dynacache.versioning.records.context import Context
+from dynacache.common.versioning.layout import HEADER, MANY, N_LIMIT, OWN_BASE, TOMBSTONE, VALUE, decode, encode
+from dynacache.common.versioning.records import packed
+from dynacache.common.versioning.records.context import Context
+from dynacache.errors import TooManySiblings
 from tests.versioning.builders import (
     NOW,
     context_of,

@@ -20,7 +20,7 @@ metadata:
     argocd.argoproj.io/hook: Skip
 {{- end }}
 
-{{/* A token and its hash, as in dynacache/wire/credentials.py. */}}
+{{/* A token and its hash, as in dynacache/common/wire/credentials.py. */}}
 {{- define "dynacache.newToken" -}}
 dct_{{ randBytes 32 | b64dec | b32enc | trimAll "=" | lower }}
 {{- end }}

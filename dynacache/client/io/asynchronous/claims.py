@@ -13,8 +13,8 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.link import AsyncLink
-from dynacache.wire.messages import LISTEN, LOCK, SUBSCRIBE, TRACK, UNSUBSCRIBE
-from dynacache.wire.requests import LEASE_AT, field_of
+from dynacache.common.wire.messages import LISTEN, LOCK, SUBSCRIBE, TRACK, UNSUBSCRIBE
+from dynacache.common.wire.requests import LEASE_AT, field_of
 
 _SUBSCRIPTION_KINDS: Final = frozenset({SUBSCRIBE, LISTEN, TRACK, UNSUBSCRIBE})
 

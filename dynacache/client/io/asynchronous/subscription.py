@@ -28,7 +28,7 @@ from dynacache.client.watching import (
     EventsLost,
     rediscovery,
 )
-from dynacache.entropy import wall_ms_now
+from dynacache.common.entropy import wall_ms_now
 from dynacache.errors import DynacacheError
 
 ItemT = TypeVar("ItemT")

@@ -16,7 +16,7 @@ import anyio
 import attrs
 
 from dynacache.client.io.asynchronous.loops import in_trio_run, trio_lowlevel
-from dynacache.imports import IMPORTING
+from dynacache.common.imports import IMPORTING
 
 
 class Waiter(Protocol):

@@ -4,8 +4,8 @@ from typing import Final
 
 import attrs
 
+from dynacache.common.parsing import Address, format_address
 from dynacache.errors import UnavailableError
-from dynacache.parsing import Address, format_address
 
 FAILURES_BEFORE_AVOIDING: Final = 3
 AVOID_FIRST_S: Final = 1.0

@@ -12,10 +12,10 @@ from typing import Final
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.namespaces.names import is_in_named_namespace, prefix_of
+from dynacache.common.namespaces.names import is_in_named_namespace, prefix_of
+from dynacache.common.wire.messages import DELETE, SET
+from dynacache.common.wire.requests import LEVEL_AT, field_of, only_reads
 from dynacache.types import Level
-from dynacache.wire.messages import DELETE, SET
-from dynacache.wire.requests import LEVEL_AT, field_of, only_reads
 
 PINS_LIMIT: Final = 4_096
 """The most keys that stay at a slow owner. The oldest, whose write has had the most time to replicate, is dropped."""

@@ -7,9 +7,9 @@ import pytest
 
 from dynacache.client.retries import RetryPolicy
 from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING
+from dynacache.common.wire.messages import LISTEN, LOCK, SUBSCRIBE, UNSUBSCRIBE
+from dynacache.common.wire.requests import field_of
 from dynacache.errors import InvalidRequest
-from dynacache.wire.messages import LISTEN, LOCK, SUBSCRIBE, UNSUBSCRIBE
-from dynacache.wire.requests import field_of
 from tests.client.io.fake_node import ANSWER, SILENCE, FakeCluster
 from tests.client.io.shells import ASYNCHRONOUS, run
 

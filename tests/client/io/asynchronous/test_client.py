@@ -11,6 +11,8 @@ import dynacache
 from dynacache.client.requests import Requests
 from dynacache.client.retries import RetryPolicy
 from dynacache.client.routing.router import Router
+from dynacache.common.versioning.marks import MARK_BYTES, parse_mark
+from dynacache.common.wire.messages import GET, SET
 from dynacache.errors import (
     AuthenticationFailed,
     InvalidRequest,
@@ -20,8 +22,6 @@ from dynacache.errors import (
     WrongType,
 )
 from dynacache.types import Level, MissReason
-from dynacache.versioning.marks import MARK_BYTES, parse_mark
-from dynacache.wire.messages import GET, SET
 from tests.client.io.fake_node import ANSWER, FakeCluster, FakeNode
 from tests.client.io.shells import ASYNCHRONOUS, SHELLS, run
 

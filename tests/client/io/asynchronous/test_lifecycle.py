@@ -9,7 +9,7 @@ import pytest
 
 import dynacache
 from dynacache.client.io.asynchronous import link
-from dynacache.wire.messages import SET
+from dynacache.common.wire.messages import SET
 from tests.client.io.fake_node import ANSWER, SILENCE, FakeCluster
 from tests.client.io.shells import ASYNCHRONOUS, run
 

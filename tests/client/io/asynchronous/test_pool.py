@@ -9,8 +9,8 @@ import pytest
 import dynacache
 from dynacache.client.io.asynchronous import pool as links
 from dynacache.client.retries import RetryPolicy
+from dynacache.common.wire.messages import GET, LEASE, PING, TOPOLOGY
 from dynacache.errors import InvalidRequest
-from dynacache.wire.messages import GET, LEASE, PING, TOPOLOGY
 from tests.client.io.fake_node import SILENCE, FakeCluster, FakeNode, answer_all
 from tests.client.io.shells import ASYNCHRONOUS, run
 

@@ -10,6 +10,7 @@ import pytest
 
 import dynacache
 from dynacache.client.retries import RetryPolicy
+from dynacache.common.wire.messages import GET, INCREMENT, PING, SET
 from dynacache.errors import (
     ConnectionLost,
     DynacacheError,
@@ -19,7 +20,6 @@ from dynacache.errors import (
     TimedOut,
     UnavailableError,
 )
-from dynacache.wire.messages import GET, INCREMENT, PING, SET
 from tests.client.io.fake_node import ANSWER, HANG_UP, SERVE_AND_HANG_UP, SILENCE, FakeCluster, FakeNode
 from tests.client.io.shells import ASYNCHRONOUS, SHELLS, run
 

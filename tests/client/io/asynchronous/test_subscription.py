@@ -7,8 +7,8 @@ import anyio
 import pytest
 
 import dynacache
+from dynacache.common.wire.messages import SUBSCRIBE, UNSUBSCRIBE
 from dynacache.errors import InvalidRequest, Overloaded, UnavailableError
-from dynacache.wire.messages import SUBSCRIBE, UNSUBSCRIBE
 from tests.client.io.fake_node import ANSWER, SILENCE, FakeCluster, FakeNode
 from tests.client.io.shells import ASYNCHRONOUS
 

@@ -12,8 +12,8 @@ from dynacache.client.io.blocking.link import BlockingLink, attempt, exchange
 from dynacache.client.io.host import THIS_MACHINE
 from dynacache.client.protocol import needs_stamp
 from dynacache.client.retries import first_timeout_ms
-from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import ERROR, PONG, TIME
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.messages import ERROR, PONG, TIME
 from tests.client.fake_peer import FakePeer
 
 REPLY, PUSH = frame_of_messages([[PONG, 1]]), frame_of_messages([[TIME, 0, 9_000_000]])

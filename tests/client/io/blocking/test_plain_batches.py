@@ -10,12 +10,12 @@ from dynacache.client.calls import Call
 from dynacache.client.io import hooks
 from dynacache.client.io.blocking import fan_out
 from dynacache.client.io.blocking.pool import BlockingPool
-from dynacache.cluster.placement.partitions import key_hash
+from dynacache.common.placement.partitions import key_hash
+from dynacache.common.wire.messages import GET, SET, TIME, TOPOLOGY
+from dynacache.common.wire.requests import field_of
 from dynacache.contrib.django import DynacacheCache
 from dynacache.errors import DynacacheError, InvalidRequest, OutOfMemory, Overloaded
 from dynacache.types import MEMBER_ISOLATED
-from dynacache.wire.messages import GET, SET, TIME, TOPOLOGY
-from dynacache.wire.requests import field_of
 from tests.client.io.fake_node import ANSWER, HANG_UP, SERVE_AND_HANG_UP, SILENCE, FakeCluster
 
 PATIENT = RetryPolicy(circuit_breaker=False, attempt_timeout_s=20, backoff_first_s=0.001)

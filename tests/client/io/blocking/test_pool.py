@@ -12,7 +12,7 @@ import pytest
 import dynacache
 from dynacache.client.io.blocking import pool
 from dynacache.client.io.blocking.pool import Lease
-from dynacache.wire.messages import SET
+from dynacache.common.wire.messages import SET
 from tests.client.io.fake_node import ANSWER, SILENCE, FakeCluster
 
 ONCE = dynacache.RetryPolicy(attempts_limit=1)

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 import dynacache
+from dynacache.common.wire.messages import SET
 from dynacache.errors import UnavailableError
-from dynacache.wire.messages import SET
 from tests.client.io.fake_node import ANSWER, SILENCE, FakeCluster, FakeNode
 
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 import dynacache
+from dynacache.common.wire.messages import EVENTS, SUBSCRIBE, UNSUBSCRIBE
 from dynacache.errors import InvalidRequest, Overloaded, UnavailableError
-from dynacache.wire.messages import EVENTS, SUBSCRIBE, UNSUBSCRIBE
 from tests.client.io.fake_node import ANSWER, HANG_UP, SILENCE, FakeCluster, FakeNode
 
 

@@ -16,8 +16,8 @@ from django.utils import functional as django
 from werkzeug import utils as werkzeug
 
 from dynacache import Client, InvalidRequest, connect
-from dynacache.client.patterns.keys.call_keys import KeyMaker
-from dynacache.client.patterns.keys.descriptions import describe
+from dynacache.caching.keys.call_keys import KeyMaker
+from dynacache.caching.keys.descriptions import describe
 from sim.cluster import SimulatedCluster
 
 

@@ -13,9 +13,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.caching.keys.call_keys import KeyMaker
+from dynacache.caching.keys.descriptions import describe
 from dynacache.client.encoding.tags import shortened
-from dynacache.client.patterns.keys.call_keys import KeyMaker
-from dynacache.client.patterns.keys.descriptions import describe
 
 
 @dataclasses.dataclass

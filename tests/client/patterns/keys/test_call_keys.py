@@ -16,8 +16,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache import InvalidRequest
-from dynacache.client.patterns.keys.call_keys import KeyMaker
-from dynacache.client.patterns.keys.descriptions import describe
+from dynacache.caching.keys.call_keys import KeyMaker
+from dynacache.caching.keys.descriptions import describe
 
 
 def pair(a, b=None):

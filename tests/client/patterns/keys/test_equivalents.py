@@ -13,8 +13,8 @@ from django.utils.safestring import mark_safe
 from werkzeug.local import LocalProxy
 
 import dynacache
-from dynacache import fast_paths
-from dynacache.client.patterns.keys.call_keys import KeyMaker
+from dynacache.caching.keys.call_keys import KeyMaker
+from dynacache.common import fast_paths
 
 OPTIONS = {"ttl": 600, "timeout": 60}
 NUMBERS = itertools.count()
@@ -173,7 +173,7 @@ def test_scripts_share_keys_and_invalidations_but_not_results(cache, order):
 
 def test_a_script_has_the_same_digest_in_every_process():
     source = (
-        "from dynacache.client.patterns.keys.name_collisions import script_digest\n"
+        "from dynacache.caching.keys.name_collisions import script_digest\n"
         "print(script_digest(lambda words: [each in {'a', 'b', 'c', 'd'} for each in words], ()).decode())"
     )
     first, second = (

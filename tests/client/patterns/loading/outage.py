@@ -5,9 +5,9 @@ import threading
 from random import Random
 
 from dynacache import UnavailableError
+from dynacache.caching.loading.load import Load
+from dynacache.caching.loading.policy import Policy
 from dynacache.client.options import Options
-from dynacache.client.patterns.loading.load import Load
-from dynacache.client.patterns.loading.policy import Policy
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Runtime, Sleep
 

@@ -9,14 +9,15 @@ import attrs
 import pytest
 
 import dynacache
-from dynacache import InvalidRequest, fast_paths
+from dynacache import InvalidRequest
+from dynacache.caching.cache_aside import batch_of
+from dynacache.caching.loading.batch_loads import ITEMS_LIMIT
 from dynacache.client.options import Options
-from dynacache.client.patterns.cache_aside import batch_of
-from dynacache.client.patterns.loading.batch_loads import ITEMS_LIMIT
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Sleep
-from dynacache.wire.messages import GET, GET_HITS, MISS, SET
-from dynacache.wire.metadata import META_FILL_TOKEN, META_LEASE
+from dynacache.common import fast_paths
+from dynacache.common.wire.messages import GET, GET_HITS, MISS, SET
+from dynacache.common.wire.metadata import META_FILL_TOKEN, META_LEASE
 from sim.cluster import SimulatedCluster
 from tests.client.patterns.loading.outage import Outage
 

@@ -7,7 +7,7 @@ import pydantic
 import pytest
 
 from dynacache import InvalidRequest, LevelNotAvailable, WrongType
-from dynacache.wire.messages import VALUE_LIMIT_BYTES
+from dynacache.common.wire.messages import VALUE_LIMIT_BYTES
 from sim.cluster import SimulatedCluster
 
 

@@ -7,20 +7,20 @@ import attrs
 import pytest
 
 import dynacache
-from dynacache import fast_paths
+from dynacache.caching.keys.call_keys import KeyMaker
+from dynacache.caching.loading.load import load_steps
+from dynacache.caching.loading.policy import Policy
+from dynacache.caching.results.codec import decode_result, encode_result
+from dynacache.caching.results.entries import SHAPE, freshness_tag
 from dynacache.client.io import hooks
 from dynacache.client.options import Options
-from dynacache.client.patterns.keys.call_keys import KeyMaker
-from dynacache.client.patterns.loading.load import load_steps
-from dynacache.client.patterns.loading.policy import Policy
-from dynacache.client.patterns.results.codec import decode_result, encode_result
-from dynacache.client.patterns.results.entries import SHAPE, freshness_tag
 from dynacache.client.requests import Requests
 from dynacache.client.serializers import BUILT_IN
 from dynacache.client.steps import Invoke
-from dynacache.versioning.marks import make_mark
-from dynacache.wire.messages import GET, LEASE, VALUE
-from dynacache.wire.metadata import META_CONTEXT, META_EXPIRE_MS, META_SESSION_MARK, META_TAGS, META_UPDATED_MS
+from dynacache.common import fast_paths
+from dynacache.common.versioning.marks import make_mark
+from dynacache.common.wire.messages import GET, LEASE, VALUE
+from dynacache.common.wire.metadata import META_CONTEXT, META_EXPIRE_MS, META_SESSION_MARK, META_TAGS, META_UPDATED_MS
 from tests.client.patterns.loading.outage import Outage
 
 

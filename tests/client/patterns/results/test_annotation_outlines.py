@@ -5,7 +5,7 @@ import types
 
 import pytest
 
-from dynacache.client.patterns.results.annotation_outlines import result_digest
+from dynacache.caching.results.annotation_outlines import result_digest
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from typing import TypedDict
 
 import pytest
 
-from dynacache.client.patterns.results.entries import VARIANT_LIFETIME_S
+from dynacache.caching.results.entries import VARIANT_LIFETIME_S
 from sim.cluster import SimulatedCluster
 
 

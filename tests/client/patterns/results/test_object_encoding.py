@@ -18,9 +18,9 @@ import pydantic
 import pytest
 from dateutil import tz
 
+from dynacache.caching.results.object_encoding import Shape
 from dynacache.client.encoding.values import decode_value
-from dynacache.client.patterns.results.object_encoding import Shape
-from dynacache.wire.messages import PAYLOAD_MSGPACK
+from dynacache.common.wire.messages import PAYLOAD_MSGPACK
 
 
 class State(enum.StrEnum):

@@ -6,10 +6,10 @@ import contextvars
 from sqlalchemy import event, text
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
-from dynacache.client.io.savepoints.for_sqlalchemy import TRACKERS
-from dynacache.client.patterns.transactions import tracking
+from dynacache.caching.transactions import tracking
+from dynacache.caching.transactions.integrations.sqlalchemy_transactions.listeners import LISTENERS
+from dynacache.caching.transactions.savepoints.for_sqlalchemy import TRACKERS
 from dynacache.contrib.sqlalchemy import track_transactions
-from dynacache.contrib.sqlalchemy_transactions.listeners import LISTENERS
 
 URL = "memory://transactions"
 OPTIONS = {"ttl": 3600, "timeout": 60}

@@ -10,7 +10,7 @@ from sqlalchemy.orm import Session
 import dynacache
 from dynacache import testing
 from dynacache.client.io import hooks
-from dynacache.wire.requests import REQUESTS
+from dynacache.common.wire.requests import REQUESTS
 from tests.client.patterns.transactions.application import (
     OPTIONS,
     URL,

@@ -8,7 +8,7 @@ from sqlalchemy import create_engine, exc, text
 from sqlalchemy.orm import Session
 
 import dynacache
-from dynacache.client.patterns.transactions import held
+from dynacache.caching.transactions import held
 from tests.client.patterns.transactions.application import (
     OPTIONS,
     URL,

@@ -7,16 +7,16 @@ import pytest
 
 import dynacache
 from dynacache import testing
+from dynacache.caching.loading.lookups import Lookup
+from dynacache.caching.transactions.enclosing import PlainValue
 from dynacache.client.calls import call_of
 from dynacache.client.encoding.values import encode_key
-from dynacache.client.patterns.loading.lookups import Lookup
-from dynacache.client.patterns.transactions.enclosing import PlainValue
-from dynacache.versioning.fill_times import dated
-from dynacache.versioning.hybrid_clock import milliseconds
-from dynacache.versioning.records.fill_tokens import PROBE_TIME
-from dynacache.wire.messages import PAYLOAD_RAW, SET
-from dynacache.wire.metadata import META_LAST_CHANGE
-from dynacache.wire.requests import build
+from dynacache.common.versioning.fill_times import dated
+from dynacache.common.versioning.hybrid_clock import milliseconds
+from dynacache.common.versioning.records.fill_tokens import PROBE_TIME
+from dynacache.common.wire.messages import PAYLOAD_RAW, SET
+from dynacache.common.wire.metadata import META_LAST_CHANGE
+from dynacache.common.wire.requests import build
 from tests.client.patterns.transactions.application import OPTIONS, URL, elsewhere
 
 REMOVALS = {

@@ -5,7 +5,7 @@ from sqlalchemy import event
 from sqlalchemy.orm import Session
 
 import dynacache
-from dynacache.node.catalogue.invalidation_log import InvalidationLog
+from dynacache.core.node.catalogue.invalidation_log import InvalidationLog
 from tests.client.patterns.transactions.application import (
     demote,
     elsewhere,

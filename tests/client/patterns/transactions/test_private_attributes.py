@@ -9,13 +9,7 @@ from sqlalchemy.orm import Session
 import dynacache
 
 PACKAGE = Path(dynacache.__file__).parent
-SOURCES = [
-    "contrib/django_transactions.py",
-    "contrib/commits.py",
-    "contrib/driver_statements.py",
-    "contrib/sqlalchemy_transactions/*.py",
-    "client/io/savepoints/*.py",
-]
+SOURCES = ["caching/transactions/integrations/**/*.py", "caching/transactions/savepoints/*.py"]
 
 
 def test_only_two_are_used():

@@ -3,7 +3,7 @@
 import pytest
 
 import dynacache
-from dynacache.client.patterns.transactions import rounds
+from dynacache.caching.transactions import rounds
 from tests.client.patterns.transactions.application import (
     elsewhere,
     touch,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.client.patterns.transactions.statements import Control, classify
+from dynacache.caching.transactions.statements import Control, classify
 
 
 def test_which_statements_write():

@@ -12,8 +12,8 @@ from sqlalchemy.orm import Session
 
 import dynacache
 from dynacache import testing
-from dynacache.client.patterns.transactions import tracking
-from dynacache.contrib.sqlalchemy_transactions.registry import OfConnection, OfSession
+from dynacache.caching.transactions import tracking
+from dynacache.caching.transactions.integrations.sqlalchemy_transactions.registry import OfConnection, OfSession
 from tests.client.patterns.loading.outage import LOADS, WAITS, Outage, advance
 from tests.client.patterns.transactions.application import (
     OPTIONS,

@@ -4,7 +4,7 @@ import attrs
 import pytest
 
 from dynacache.config.hints import HintConfig
-from dynacache.repair.hints.store import HINT_OVERHEAD_BYTES
+from dynacache.core.repair.hints.store import HINT_OVERHEAD_BYTES
 from sim.tools.studies.capacity import Machine, Workload, nodes_for, plan
 from sim.tools.studies.operation_costs import Cost, OperationCosts
 

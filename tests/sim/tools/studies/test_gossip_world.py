@@ -3,8 +3,8 @@
 import attrs
 import pytest
 
-from dynacache.cluster.swim.state import Claim, Liveness
 from dynacache.config.membership import MembershipConfig
+from dynacache.core.cluster.swim.state import Claim, Liveness
 from sim.tools.studies.gossip_world import GossipNode, GossipWorld, Traffic, Weather, node_id
 
 SEEDS = [("10.0.0.0", 7400)]

@@ -4,8 +4,8 @@ import itertools
 
 import pytest
 
+from dynacache.common.wire.messages import DONE, GET, VALUE
 from dynacache.types import Level
-from dynacache.wire.messages import DONE, GET, VALUE
 from sim.tools.studies.lean_wire import LeanWire
 from tests.messages import set_message
 

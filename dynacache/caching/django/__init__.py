@@ -1,0 +1,1 @@
+"""The parts of the Django backend, `dynacache.contrib.django`."""

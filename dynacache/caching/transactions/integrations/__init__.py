@@ -1,0 +1,1 @@
+"""Follows the transactions of Django, SQLAlchemy and database drivers, and reports them to `tracking`."""

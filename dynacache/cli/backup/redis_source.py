@@ -1,0 +1,267 @@
+"""Reads the keys of a Redis server as entries, in the form in which the Redis listener would store them.
+
+It only reads: SCAN, then each page's types and sizes, then values and TTLs. Redis keeps serving meanwhile.
+
+HyperLogLogs are skipped, because Redis hashes their items differently. Options in the URL that select a decoding or a
+protocol version are ignored.
+"""
+
+import contextlib
+import os
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+import attrs
+
+from dynacache.cli.backup.format import Item
+from dynacache.common.backup.entries import ENTRY_LIMIT_BYTES, PLAIN, Entry, Member, Value
+from dynacache.common.datatypes.operations import HASH, LIST, SET, SORTED_SET
+from dynacache.common.versioning.encoding import pack
+from dynacache.common.versioning.kernel import RAW
+from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES, VALUE_LIMIT_BYTES
+from dynacache.core.redis.mapping import stored_element, stored_member
+from dynacache.errors import AuthenticationFailed, InvalidOption, UnavailableError
+
+GONE: Final = "expired or changed during the import"
+
+_TOO_LARGE: Final = "too large"
+_IGNORED_OPTIONS: Final = ("decode_responses", "encoding", "encoding_errors", "legacy_responses", "protocol", "timeout")
+"""Options in an application's URL that change the form of replies, or belong to its connection pool."""
+_PAGE_COUNT: Final = 500
+_LONGEST_TTL_MS: Final = 2**46
+_MISSING: Final = -2
+"""The TTL that Redis reports for a key or field that does not exist."""
+_READ_BYTES: Final = 8 * 1024 * 1024
+_UNREAD_BYTES: Final = 8 * VALUE_LIMIT_BYTES
+"""A key that takes more of Redis's memory than this cannot fit, and reading it would block Redis."""
+
+
+@attrs.frozen
+class _Type:
+    code: int
+    read: Callable[[Any, bytes], object]
+    members: Callable[[Any], list[Member]] = lambda _: []
+
+
+_TYPES: Final = {
+    b"string": _Type(PLAIN, lambda pipeline, key: pipeline.get(key)),
+    b"set": _Type(
+        SET, lambda pipeline, key: pipeline.smembers(key), lambda found: [(stored_member(m), b"") for m in found]
+    ),
+    b"list": _Type(
+        LIST,
+        lambda pipeline, key: pipeline.lrange(key, 0, -1),
+        lambda found: [(b"", stored_element(value)) for value in found],
+    ),
+    b"hash": _Type(
+        HASH,
+        lambda pipeline, key: pipeline.hgetall(key),
+        lambda found: [(stored_member(field), b"%c%b" % (RAW, value)) for field, value in found.items()],
+    ),
+    b"zset": _Type(
+        SORTED_SET,
+        lambda pipeline, key: pipeline.zrange(key, 0, -1, withscores=True),
+        lambda found: [(stored_member(member), pack(score + 0.0)) for member, score in found],
+    ),
+}
+
+
+@attrs.frozen
+class Destination:
+    """A namespace with its TTL settings, and the cluster's clock."""
+
+    namespace: str
+    default_ttl_ms: int
+    sliding: bool
+    now_ms: Callable[[], int]
+
+    def value(self, read_ms: int, redis_ttl_ms: int) -> Value:
+        """Return an empty value with the TTL that an ordinary write would get. Redis reports -1 for none."""
+        ttl_ms = self.default_ttl_ms if redis_ttl_ms < 0 else min(max(redis_ttl_ms, 1), _LONGEST_TTL_MS)
+        return Value(expire_ms=ttl_ms and read_ms + ttl_ms, sliding_ms=ttl_ms if self.sliding else 0)
+
+
+@attrs.define(eq=False)
+class RedisSource:
+    """A Redis server. Its methods raise ``InvalidOption``, ``AuthenticationFailed`` or ``UnavailableError``."""
+
+    url: str = attrs.field(repr=False)
+    pattern: bytes | None = None
+    skipped: Counter[str] = attrs.field(factory=Counter, init=False)
+    """The number of keys by reason."""
+    examples: dict[str, bytes] = attrs.field(factory=dict, init=False)
+    """One key for each reason."""
+    warnings: list[str] = attrs.field(factory=list, init=False)
+    """What else the import may lack."""
+    is_cluster: bool = attrs.field(default=False, init=False)
+    """Whether `sizes` has found a node of a Redis Cluster."""
+    database: int | None = attrs.field(init=False)
+    """The database that the URL names."""
+    _options: dict[str, Any] = attrs.field(init=False, repr=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._options = _parse_url(self.url)
+        self.database = self._options.get("db")
+
+    def sizes(self) -> dict[int, int]:
+        """Return the number of keys of each database to import: the URL's, or else all that have keys."""
+        with self._connected(self.database or 0) as server:
+            from redis import ResponseError
+
+            try:
+                info = server.info()
+            except ResponseError:
+                info = {}
+            self.is_cluster = bool(info.get("cluster_enabled"))
+            if self.is_cluster:
+                self.warnings.append("this is one node of a Redis Cluster; import each of its primaries")
+            if self.database is not None:
+                return {self.database: server.dbsize()}
+            if not info:
+                raise InvalidOption("source: Redis refuses INFO, which lists its databases; name one in the URL, as /0")
+            return {int(name[2:]): info[name]["keys"] for name in info if name[:2] == "db" and name[2:].isdigit()}
+
+    def items(self, database: int, into: Destination, advance: Callable[[int], None]) -> Iterator[Item]:
+        """Yield the keys of a database. ``advance`` is called for each key that is skipped instead."""
+        with self._connected(database) as server:
+            cursor = None
+            while cursor != 0:
+                cursor, keys = server.scan(cursor or 0, match=self.pattern, count=_PAGE_COUNT)
+                before = self.skipped.total()
+                for group in self._groups(server, keys):
+                    yield from self._read(server, group, into)
+                advance(self.skipped.total() - before)
+
+    def _groups(self, server: Any, keys: Sequence[bytes]) -> Iterator[list[tuple[bytes, _Type]]]:
+        """Yield the keys that can be imported, with their types, in groups that are small enough to read at once."""
+        pipeline = server.pipeline(transaction=False)
+        for key in keys:
+            pipeline.type(key).memory_usage(key)
+        replies = pipeline.execute(raise_on_error=False)
+        group: list[tuple[bytes, _Type]] = []
+        group_bytes = 0
+        for key, name, usage in zip(keys, replies[::2], replies[1::2], strict=True):
+            size_bytes = usage if type(usage) is int else 0  # MEMORY may be disabled
+            if isinstance(name, Exception):
+                raise name
+            if not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
+                self._skip(key, f"key is empty or longer than {USER_KEY_LIMIT_BYTES} bytes")
+            elif name not in _TYPES:
+                self._skip(key, GONE if name == b"none" else f"unsupported type {ascii(name)[2:-1][:40]}")
+            elif size_bytes > _UNREAD_BYTES:
+                self._skip(key, _TOO_LARGE)
+            else:
+                group.append((key, _TYPES[name]))
+                group_bytes += size_bytes
+                if group_bytes >= _READ_BYTES:
+                    yield group
+                    group = []
+                    group_bytes = 0
+        yield group
+
+    def _read(self, server: Any, group: Sequence[tuple[bytes, _Type]], into: Destination) -> Iterator[Item]:
+        pipeline = server.pipeline(transaction=False)
+        for key, kind in group:
+            kind.read(pipeline, key)
+            pipeline.pttl(key)
+        asked_ms = into.now_ms()  # before the read, so that no key outlives its TTL
+        replies = pipeline.execute(raise_on_error=False)
+        hashes = {key: found for (key, _), found in zip(group, replies[::2], strict=True) if type(found) is dict}
+        with_field_ttls = _find_field_ttls(server, hashes)
+        for (key, kind), found, ttl_ms in zip(group, replies[::2], replies[1::2], strict=True):
+            for reply in (found, ttl_ms):
+                if isinstance(reply, Exception) and "WRONGTYPE" not in str(reply):
+                    raise reply
+            if isinstance(found, Exception) or ttl_ms == _MISSING or not (found or found == b""):
+                self._skip(key, GONE)
+            elif kind.code == PLAIN and _is_hyperloglog(found):
+                self._skip(key, "unsupported type HyperLogLog")
+            elif key in with_field_ttls:
+                self._skip(key, "unsupported TTLs of hash fields")
+            elif entry := _packed(kind, found, into.value(asked_ms, ttl_ms)):
+                yield Item(into.namespace, key, entry)
+            else:
+                self._skip(key, _TOO_LARGE)
+
+    def _skip(self, key: bytes, reason: str) -> None:
+        self.skipped[reason] += 1
+        self.examples.setdefault(reason, key)
+
+    @contextlib.contextmanager
+    def _connected(self, database: int) -> Iterator[Any]:
+        import redis
+
+        options = {"password": os.environ.get("REDISCLI_AUTH"), "socket_connect_timeout": 5, "socket_timeout": 60}
+        options |= self._options | {"db": database, "protocol": 2}
+        address = options.get("path") or f"{options.get('host', 'localhost')}:{options.get('port', 6379)}"
+        try:
+            server = redis.Redis.from_pool(redis.ConnectionPool(**options))  # type: ignore[arg-type]
+            server.connection_pool.connection_class(**server.connection_pool.connection_kwargs)  # checks the options
+        except (TypeError, ValueError, redis.RedisError) as error:
+            raise InvalidOption(f"source: {error}") from error
+        try:
+            with server:
+                yield server
+        except redis.AuthenticationError as error:
+            hint = "put the password in the URL or in REDISCLI_AUTH"
+            password = str(options["password"] or "")
+            if password != password.strip():
+                hint = "the password begins or ends with a newline or other whitespace"
+            raise AuthenticationFailed(f"Redis at {address} refused the login; {hint}") from error
+        except redis.RedisError as error:
+            raise UnavailableError(f"Redis at {address}: {ascii(str(error))[1:-1][:200]}") from error
+
+
+def _parse_url(text: str) -> dict[str, Any]:
+    """Return the connection options of a URL as redis-py reads it, or of ``HOST[:PORT][/DATABASE]``."""
+    try:
+        from redis.connection import parse_url
+    except ImportError as error:
+        raise InvalidOption("importing needs the package redis: pip install 'dynacache[redis]'") from error
+    scheme, separator, rest = text.strip().partition("://")
+    url = f"{scheme.lower()}://{rest}" if separator else f"redis://{scheme}"
+    try:
+        options: dict[str, Any] = parse_url(url)  # type: ignore[no-untyped-call]
+        # redis-py ignores a path that is not a number, which here would select all databases.
+        has_bad_path = "path" not in options and "db" not in options and urlsplit(url).path.strip("/")
+        if not scheme or has_bad_path or options.get("db", 0) < 0:
+            raise ValueError
+    except ValueError:  # the text is not shown: it may contain a password
+        raise InvalidOption("source: expected redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]") from None
+    return {name: value for name, value in options.items() if name not in _IGNORED_OPTIONS}
+
+
+def _find_field_ttls(server: Any, hashes: Mapping[bytes, dict[bytes, bytes]]) -> set[bytes]:
+    """Return the keys of hashes in which a field has a TTL. Remove the fields that are gone, and may have expired."""
+    keys = [key for key, fields in hashes.items() if fields]
+    pipeline = server.pipeline(transaction=False)
+    for key in keys:
+        pipeline.execute_command("HPTTL", key, "FIELDS", len(hashes[key]), *hashes[key])
+    found = set()
+    for key, ttls_ms in zip(keys, pipeline.execute(raise_on_error=False), strict=True):
+        if isinstance(ttls_ms, Exception):
+            if "unknown command" in str(ttls_ms) or "WRONGTYPE" in str(ttls_ms):  # the former before Redis 7.4
+                continue
+            raise ttls_ms
+        for field, ttl_ms in zip(list(hashes[key]), ttls_ms, strict=True):
+            if ttl_ms == _MISSING:
+                del hashes[key][field]
+            elif ttl_ms >= 0:
+                found.add(key)
+    return found
+
+
+def _is_hyperloglog(value: bytes) -> bool:
+    """Redis stores one as a string with a 16-byte header. It hashes items differently, so it cannot be converted."""
+    return len(value) >= 16 and value[:8] in (b"HYLL\0\0\0\0", b"HYLL\1\0\0\0")
+
+
+def _packed(kind: _Type, found: Any, value: Value) -> bytes | None:
+    """Return the entry for a reply, or None if it exceeds a limit."""
+    if kind.code == PLAIN:
+        value = value._replace(flags=RAW, payload=found)
+        return Entry(PLAIN, 0, [value]).packed() if len(found) <= VALUE_LIMIT_BYTES else None
+    entry = Entry(kind.code, 0, [value], kind.members(found)).packed()
+    return entry if len(entry) <= ENTRY_LIMIT_BYTES else None

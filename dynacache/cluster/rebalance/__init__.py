@@ -1,1 +1,0 @@
-"""Ring changes: joins, leaves and removals. The rules are in ``cluster.placement.ring_rules``."""

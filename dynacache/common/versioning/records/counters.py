@@ -1,0 +1,225 @@
+"""The fast path of counters: creates, reads, increments and merges them without the kernel's state.
+
+A *plain* counter has cells and at most one register, all with one expiry and without tags, under a short clock. Nearly
+all counters are plain. Each function gives the result of the general rules (``datatypes.counter``, ``kernel.merge``),
+or else None. A peer's record is untrusted: it is rebuilt from the fields that were read, and compared.
+"""
+
+from typing import Any, Final
+
+import msgpack
+
+from dynacache.common.versioning.actors import ACTIVE_ACTORS, Actor
+from dynacache.common.versioning.encoding import (
+    pack,
+    pack_dot,
+    pack_header,
+    part,
+    read_dot,
+    read_header,
+    unpack,
+    with_part,
+)
+from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
+from dynacache.common.versioning.kernel import COUNTER, MAY_BE_OUTLIVED, REGISTER, STAMPED
+from dynacache.common.versioning.layout import (
+    ENTRY_BYTES,
+    ENTRY_COUNT_AT,
+    HEADER_BYTES,
+    LOCAL_AT,
+    MANY,
+    N_LIMIT,
+    OWN_BASE,
+)
+from dynacache.common.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM
+
+_ENTRY, _N, _KIND, _FLAGS, _TIME, _EXPIRE_MS, _CREATED_MS, _PAYLOAD, _TTL_TIME = range(9)
+"""The fields of a version, as ``layout`` lists them."""
+
+_UNUSUAL_FLAGS: Final = ~(MAY_BE_OUTLIVED | STAMPED)
+_INTEGER_LIMIT_BYTES: Final = 9
+_OWN: Final = bytes((OWN_BASE,))
+
+
+def plain_counter(record: bytes) -> list[list[Any]] | None:
+    """Return the versions of a well-formed record, as ``layout`` lists them, or None unless it is a plain counter."""
+    _, kind, flags, count, _, _, _, _ = read_header(record)
+    if kind != MANY or flags or not 0 < count <= ACTIVE_ACTORS or not read_dot(record, HEADER_BYTES)[0]:
+        return None
+    versions: list[list[Any]] = unpack(record, HEADER_BYTES + ENTRY_BYTES * count, len(record))
+    registers = 0
+    for version in versions:
+        if version[_FLAGS] & _UNUSUAL_FLAGS or version[_EXPIRE_MS] != versions[0][_EXPIRE_MS]:
+            return None
+        if version[_KIND] == REGISTER:
+            registers += 1
+        elif version[_KIND] != COUNTER:
+            return None
+    return versions if registers < 2 and registers < len(versions) else None
+
+
+def plain_sum(versions: list[list[Any]]) -> int | None:
+    """Return the value of a ``plain_counter``, or None unless it is a sum of integers within 64 bits."""
+    value = 0
+    for version in versions:
+        number = _integer_of(version[_PAYLOAD])
+        if number is None:
+            return None
+        value += number
+    return value if INTEGER_MINIMUM <= value <= INTEGER_MAXIMUM else None
+
+
+def _integer_of(payload: bytes) -> int | None:
+    try:
+        number = unpack(payload, 0, _INTEGER_LIMIT_BYTES + 1)
+    except (ValueError, TypeError, msgpack.UnpackException):
+        return None
+    return number if type(number) is int else None
+
+
+# At the coordinator
+
+
+def first_cell(
+    actor: Actor, flags: int, time: int, expire_ms: int, created_ms: int, number: int, ttl_time: int
+) -> bytes:
+    """Return the record of a counter's first increment, with byte 0 clear."""
+    return _first(actor, _cell(0, 1, flags, time, expire_ms, created_ms, number, ttl_time))
+
+
+def count_on(
+    old: bytes, writer: int, delta: int, time: int, new_expire_ms: int | None, now_ms: int, needs_mark: bool
+) -> tuple[bytes, bytes, int] | None:
+    """Increment this process's cell. Return (record to store, record to send, value).
+
+    With ``needs_mark``, decline to extend a TTL that a quorum must mark first (``ttl_extension``).
+    """
+    local, _, _, count, _, _, _, _ = read_header(old)
+    versions = plain_counter(old) if local & OWN_BASE else None
+    if versions is None or (value := plain_sum(versions)) is None:
+        return None
+    index = count - 1
+    while index >= 0 and read_dot(old, HEADER_BYTES + ENTRY_BYTES * index)[1] != writer:  # the youngest come last
+        index -= 1
+    own = None
+    mark = ttl_time = 0
+    for version in versions:
+        mark |= version[_FLAGS] & MAY_BE_OUTLIVED
+        if len(version) > _TTL_TIME:
+            ttl_time = max(ttl_time, version[_TTL_TIME])
+        elif version[_KIND] == REGISTER:
+            ttl_time = max(ttl_time, version[_TIME])
+        if version[_ENTRY] == index:
+            own = version
+    if own is None or 0 < own[_EXPIRE_MS] <= now_ms:
+        return None
+    expire_ms = own[_EXPIRE_MS]
+    if new_expire_ms is not None:
+        if len(versions) > 1:  # the other parts get the new date too
+            return None
+        if new_expire_ms != expire_ms and (not 0 < expire_ms < new_expire_ms or (needs_mark and not mark)):
+            return None
+        expire_ms = new_expire_ms
+        ttl_time = max(time, ttl_time + 1)
+    subtotal = unpack(own[_PAYLOAD], 0, _INTEGER_LIMIT_BYTES) + delta
+    value += delta
+    if not (INTEGER_MINIMUM <= subtotal <= INTEGER_MAXIMUM and INTEGER_MINIMUM <= value <= INTEGER_MAXIMUM):
+        return None
+    began_ms = own[_CREATED_MS]
+    if began_ms >= own[_TIME] >> COUNTER_BITS:
+        began_ms = -(-own[_TIME] >> COUNTER_BITS)
+    flags = STAMPED | mark if expire_ms else STAMPED
+    record = _with_cell(old, versions, own, _cell(index, own[_N], flags, time, expire_ms, began_ms, subtotal, ttl_time))
+    return None if record is None else (with_part(record, 0, 1, _OWN), record, value)
+
+
+# At a replica. Input of another shape may raise (see ``fast_merge``).
+
+
+def is_first_cell(record: bytes) -> bool:
+    """Return whether untrusted bytes are a result of ``first_cell``."""
+    birth, writer, n = read_dot(record, HEADER_BYTES)
+    if not birth or n != 1 or record[ENTRY_COUNT_AT] != 1:
+        return False
+    (arrived,) = unpack(record, HEADER_BYTES + ENTRY_BYTES, len(record))
+    return _first((birth, writer), _checked_cell(0, 1, arrived)) == record
+
+
+def next_counter(held: bytes, incoming: bytes) -> bytes | None:
+    """Merge untrusted bytes if they are the next increment after ``held``."""
+    versions = plain_counter(held)
+    if versions is None:
+        return None
+    arrived = unpack(incoming, HEADER_BYTES + ENTRY_BYTES * incoming[ENTRY_COUNT_AT], len(incoming))
+    place = 0
+    while arrived[place][_TIME] == versions[place][_TIME]:
+        place += 1
+    old = versions[place]
+    cell = _checked_cell(old[_ENTRY], old[_N], arrived[place])
+    if not _has_later_ttl(cell, old) or _with_cell(held, versions, old, cell) != incoming:
+        return None
+    return with_part(incoming, 0, 1, part(held, 0, 1)) if held[LOCAL_AT] else incoming
+
+
+def _checked_cell(index: int, n: int, arrived: list[Any]) -> list[Any]:
+    """Return a plain cell with the numbers of an untrusted one. Raises ValueError."""
+    _, _, _, flags, time, expire_ms, created_ms, payload = arrived[:_TTL_TIME]
+    ttl_time = arrived[_TTL_TIME] if len(arrived) > _TTL_TIME else 0
+    for number in (flags, time, expire_ms, created_ms, ttl_time):
+        if type(number) is not int or number < 0:
+            raise ValueError("expected an unsigned integer")
+    subtotal = _integer_of(payload)
+    if flags & _UNUSUAL_FLAGS or subtotal is None or subtotal > INTEGER_MAXIMUM:
+        raise ValueError("expected a plain cell")
+    return _cell(index, n, flags, time, expire_ms, created_ms, subtotal, ttl_time)
+
+
+def _has_later_ttl(cell: list[Any], held: list[Any]) -> bool:
+    """Return whether a cell's TTL wins over that of its form held here, which may have a change that it has missed."""
+    ttl_time: int = cell[_TTL_TIME] if len(cell) > _TTL_TIME else 0
+    held_time: int = held[_TTL_TIME] if len(held) > _TTL_TIME else 0
+    if ttl_time != held_time:
+        return ttl_time > held_time
+    return bool(cell[_EXPIRE_MS] == held[_EXPIRE_MS] or 0 < held[_EXPIRE_MS] < cell[_EXPIRE_MS])
+
+
+# At both
+
+
+def _cell(
+    index: int, n: int, flags: int, time: int, expire_ms: int, created_ms: int, subtotal: int, ttl_time: int
+) -> list[Any]:
+    cell = [index, n, COUNTER, flags, time, expire_ms, created_ms, pack(subtotal)]
+    if ttl_time:
+        cell.append(ttl_time)
+    return cell
+
+
+def _first(actor: Actor, cell: list[Any]) -> bytes:
+    birth, writer = actor
+    return pack_header(0, MANY, 0, 1, 0, cell[_TIME], cell[_EXPIRE_MS], 0) + pack_dot(birth, writer, 1) + pack([cell])
+
+
+def _with_cell(record: bytes, versions: list[list[Any]], old: list[Any], cell: list[Any]) -> bytes | None:
+    """Return a plain counter, with byte 0 clear, after the increment that has turned ``old`` into ``cell``.
+
+    Returns None unless that is its actor's only cell, its time advances, and the counter stays plain.
+    """
+    entry_at = HEADER_BYTES + ENTRY_BYTES * old[_ENTRY]
+    birth, writer, last_n = read_dot(record, entry_at)
+    newest = cell[_TIME]
+    if old[_KIND] != COUNTER or last_n == N_LIMIT or newest <= old[_TIME]:
+        return None
+    listed = []
+    for each in versions:
+        if each is old:
+            listed.append(cell)
+        elif each[_EXPIRE_MS] != cell[_EXPIRE_MS] or (each[_ENTRY] == old[_ENTRY] and each[_KIND] == COUNTER):
+            return None
+        else:
+            listed.append(each)
+            newest = max(newest, each[_TIME])
+    count = record[ENTRY_COUNT_AT]
+    before = pack_header(0, MANY, 0, count, 0, newest, cell[_EXPIRE_MS], 0) + part(record, HEADER_BYTES, entry_at)
+    after = part(record, entry_at + ENTRY_BYTES, HEADER_BYTES + ENTRY_BYTES * count) + pack(listed)
+    return before + pack_dot(birth, writer, last_n + 1) + after

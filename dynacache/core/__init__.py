@@ -1,0 +1,1 @@
+"""The Dynamo node, without I/O. Start at ``node/core.py``, which composes the other packages."""

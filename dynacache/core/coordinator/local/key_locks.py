@@ -1,0 +1,149 @@
+"""Locks the keys of transactions that take several turns. Requests on those keys wait in ``key_order``.
+
+While such a transaction runs, writes to its keys wait and reads see the state before it. While a node stores one, as
+its coordinator or as a replica, reads wait too, so that none sees a part. The coordinator keeps that lock while the
+records are on their way to the replicas, because read repair would overtake them with single keys.
+"""
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final
+
+import attrs
+
+from dynacache.common.namespaces.names import without_factor
+from dynacache.common.versioning.layout import KIND_AT
+from dynacache.common.versioning.records.packed import MANY
+
+_HINTS_LIMIT_COUNT: Final = 4_096
+_MEMBER_BYTES: Final = 64
+_VALUE_BYTES: Final = 4_096
+"""Storing this much of a collection or of a value takes about as long as storing a key."""
+
+Records = Sequence[tuple[bytes, bytes]]
+
+
+def exceeds_hints(records: Records) -> bool:
+    """Return whether only anti-entropy can bring a batch to an owner that has missed it. Hints take a single turn."""
+    if len(records) > _HINTS_LIMIT_COUNT:
+        return True
+    distinct_count = len(dict(records))
+    return distinct_count < len(records)
+
+
+@attrs.define(eq=False)
+class KeyLocks:
+    """The locked keys of one node. A key may be given with or without its layout."""
+
+    slice_count: int = 2_048
+    """The keys or members that are stored in one turn."""
+    is_active: bool = False
+    """Some key may be locked, or the node is paused. The hot path checks only this."""
+    is_paused: bool = False
+    """No new request on any key starts, because coordination is being handed over."""
+    releases: int = 0
+    """Counts the releases, so that waiting requests are checked only after one."""
+    queue: deque[object] = attrs.field(factory=deque)
+    """The transactions of this coordinator. Only the first one runs, so they cannot deadlock."""
+    previous_records: dict[bytes, bytes | None] = attrs.field(factory=dict)
+    """The earlier records of the locked keys that another coordinator has written during the current attempt."""
+    _running: set[bytes] = attrs.field(factory=set)
+    """The keys of the running transaction, which block writes."""
+    _reserved: set[bytes] = attrs.field(factory=set)
+    """The keys of a contending program (``transaction.contention``), which block only this coordinator's writes."""
+    _storing: list[set[bytes]] = attrs.field(factory=list)
+    """The keys of each transaction that is being stored, which block reads too."""
+
+    @property
+    def has_transactions(self) -> bool:
+        """Whether a large transaction is running or being stored."""
+        return bool(self.queue or self._storing)
+
+    def add(self, key: bytes) -> None:
+        """Lock a key for the running transaction."""
+        self._running.add(without_factor(key))
+
+    def release_running(self) -> None:
+        """Unlock the keys of the running transaction, which stays at the head of the queue."""
+        self._running = set()
+        self._released()
+
+    def is_running(self, key: bytes) -> bool:
+        """Return whether the running transaction has locked a key."""
+        return without_factor(key) in self._running
+
+    def reserve(self, key: bytes) -> None:
+        """Reserve a key for the program at the head of the queue."""
+        self._reserved.add(without_factor(key))
+
+    def is_reserved(self, key: bytes) -> bool:
+        """Return whether a program has reserved a key."""
+        return without_factor(key) in self._reserved
+
+    def blocks(self, key: bytes, is_read: bool) -> bool:
+        """Return whether a request on a key must wait."""
+        key = without_factor(key)
+        if not is_read and (key in self._running or key in self._reserved):
+            return True
+        return any(key in keys for keys in self._storing)
+
+    def is_in_transit(self, key: bytes) -> bool:
+        """Return whether a key belongs to a transaction that is being stored or replicated."""
+        return bool(self._storing) and self.blocks(key, is_read=True)
+
+    @contextmanager
+    def queued(self, transaction: object) -> Iterator[None]:
+        """Join the queue. Leaving it releases the transaction's keys."""
+        self.queue.append(transaction)
+        self.is_active = True
+        try:
+            yield
+        finally:
+            if self.queue[0] is transaction:
+                self._running = set()
+                self._reserved = set()
+                self.previous_records = {}
+            self.queue.remove(transaction)
+            self._released()
+
+    @contextmanager
+    def storing(self, keys: Iterable[bytes]) -> Iterator[None]:
+        """Lock keys against all requests."""
+        locked = set(map(without_factor, keys))
+        self._storing.append(locked)
+        self.is_active = True
+        try:
+            yield
+        finally:
+            self._storing = [each for each in self._storing if each is not locked]
+            self._released()
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Make new requests wait. Those that have begun go on, and so does replication."""
+        self.is_paused = True
+        self.is_active = True
+        try:
+            yield
+        finally:
+            self.is_paused = False
+            self._released()
+
+    def slices(self, records: Records) -> list[Records]:
+        """Cut (key, record) pairs into what one turn stores."""
+        parts = []
+        start = 0
+        count = 0
+        for index, (_, record) in enumerate(records):
+            if count >= self.slice_count:
+                parts.append(records[start:index])
+                start = index
+                count = 0
+            is_collection = len(record) > 1 and record[KIND_AT] == MANY
+            count += 1 + len(record) // (_MEMBER_BYTES if is_collection else _VALUE_BYTES)
+        return [*parts, records[start:]]
+
+    def _released(self) -> None:
+        self.releases += 1
+        self.is_active = self.has_transactions or self.is_paused

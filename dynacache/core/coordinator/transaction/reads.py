@@ -1,0 +1,88 @@
+"""Answers a read inside a transaction from its key's working copy."""
+
+from dynacache.common.datatypes.collections import inspect
+from dynacache.common.datatypes.listings import Listing
+from dynacache.common.datatypes.members import Call
+from dynacache.common.datatypes.operations import OPERATIONS, TYPE_NAMES
+from dynacache.common.datatypes.reading import View
+from dynacache.common.events import Message
+from dynacache.common.versioning.hybrid_clock import milliseconds
+from dynacache.common.versioning.kernel import EXPIRED, SLIDING
+from dynacache.common.versioning.records.packed import is_partial
+from dynacache.common.wire.messages import (
+    CALL,
+    FLAG_METADATA,
+    FLAG_NO_PAYLOAD,
+    FLAG_SIBLINGS,
+    GET,
+    MISS,
+    PAYLOAD_FLAGS,
+    RESULT,
+    VALUE,
+)
+from dynacache.common.wire.metadata import META_SIBLINGS
+from dynacache.core.coordinator.read.ranges import part_reply
+from dynacache.core.coordinator.read.reply import metadata_of
+from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.coordinator.transaction.operations import Operations
+from dynacache.core.coordinator.transaction.update import Update
+from dynacache.errors import NotEnoughReplicas, WrongType
+from dynacache.types import MissReason
+
+
+def is_read(request: Request) -> bool:
+    """Return whether a request changes nothing."""
+    return request.operation == GET or (request.operation == CALL and not OPERATIONS[request.call].writes)
+
+
+def reply_to(update: Update, operations: Operations, packs: bool) -> Message:
+    """Return the reply to a get, or to a collection operation that reads. Raises ``DynacacheError``."""
+    request = update.request
+    turn = operations.turn
+    view = operations.decode_current(update)
+    record = update.record
+    if record is not None and is_partial(record):
+        raise NotEnoughReplicas("no replica that holds the whole collection has answered")
+    renews_ttl = view is not None and view.flags & SLIDING and not request.flags & FLAG_NO_PAYLOAD
+    if renews_ttl and record is not None:
+        turn.sliding[request.key] = record
+    if request.operation == CALL:
+        result = _inspect(request, record, operations)
+        while packs and type(result) is Listing and not result.pack():
+            pass
+        return RESULT, request.rid, result
+    if record is None or view is None:
+        return MISS, request.rid, operations.local.gone_reason(update.partition, request.key, evicted=0)
+    metadata = {}
+    if request.flags & FLAG_METADATA:
+        metadata = metadata_of(record, view, request.key, turn.now_ms, operations.local.sorted_views)
+    if request.flags & FLAG_SIBLINGS:
+        metadata[META_SIBLINGS] = [
+            [each.flags & PAYLOAD_FLAGS, each.payload, milliseconds(each.time)] for each in view.siblings
+        ]
+    reply = _value(request, view)
+    return (*reply, metadata) if metadata else reply
+
+
+def _inspect(request: Request, record: bytes | None, operations: Operations) -> object:
+    """Return the result of a collection operation that reads."""
+    turn = operations.turn
+    local = operations.local
+    operation = OPERATIONS[request.call]
+    call = Call(turn.clock.last, turn.now_ms, local.issuer.incarnation, actor=None, random=operations.random)
+    return inspect(
+        record, request.key, operation.type_code, operation.operate, request.arguments, call, local.sorted_views
+    )
+
+
+def _value(request: Request, view: View) -> Message:
+    if not view.found:
+        reason = MissReason.DELETED if view.tombstone and not view.flags & EXPIRED else MissReason.EXPIRED
+        return MISS, request.rid, reason
+    if view.collection and not request.flags & (FLAG_NO_PAYLOAD | FLAG_METADATA):
+        kind = TYPE_NAMES[view.collection].replace("_", " ")
+        raise WrongType(f"the key holds a {kind}; read it with that type's operations")
+    if request.wants_part and not view.collection:
+        return part_reply(request, view.flags & PAYLOAD_FLAGS, view.content)
+    payload = b"" if request.flags & FLAG_NO_PAYLOAD else view.payload
+    return VALUE, request.rid, view.flags & PAYLOAD_FLAGS, payload

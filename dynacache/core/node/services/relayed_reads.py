@@ -1,0 +1,199 @@
+"""Relayed gets: forwards a client's lone get to a healthy owner, and answers it there, between turns.
+
+It works on messages and a time, like a turn, and has no I/O. Its callers are the compiled loop and the simulator:
+
+1. At the client's node, `peer_for` chooses the owner, `start` takes the get, and `take_sends` returns the ``FORWARD``.
+2. At the owner, `requests_in` and `may_answer` check that message. `answer` and `reply_with` make the reply.
+3. Back at the first node, `replies_in` and `answered_by` find the get. Once its client has the reply, `finish` ends it.
+4. `end_call` must follow before a turn or another task runs.
+
+A turn can take over at any point (``coordinator.request.relayed``), and must serve whatever is declined here.
+"""
+
+import math
+from typing import Any, Final
+
+from dynacache.common.events import ConnectionId, Message, RoutingPolicy
+from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
+from dynacache.common.wire.messages import FORWARD, FORWARD_REPLY, GET, MISS, VALUE
+from dynacache.common.wire.peers import Forward, ForwardReply
+from dynacache.common.wire.requests import KEY_AT, RID_AT
+from dynacache.common.wire.rows import position
+from dynacache.core.coordinator.dispatch.fast_path import SMALL_RECORD_BYTES
+from dynacache.core.coordinator.request.relayed import Relayed
+from dynacache.core.node.services.direct_reads import DirectReads
+from dynacache.core.runtime.in_flight import Pending
+
+ANSWERS_LIMIT_COUNT: Final = 256
+"""The replies for this many small records fit in one frame."""
+
+_FORWARD_LENGTH: Final = position(Forward, "requests") + 1
+_REPLY_LENGTH: Final = position(ForwardReply, "replies") + 1
+
+
+class RelayedReads:
+    """An entry point of a node beside ``Node.handle``."""
+
+    by_client: dict[ConnectionId, Pending]
+    """The gets that are neither answered nor promoted. Any further request of their clients needs a turn."""
+
+    def __init__(self, reads: DirectReads) -> None:
+        self._reads = reads
+        self._turn = reads.turn
+        self._local = reads.local
+        self._cluster = reads.local.cluster
+        self._forwarder = reads.local.router.forwarder
+        self._in_flight = self._forwarder.in_flight
+        self._unsent: dict[ConnectionId, list[Message]] = {}
+        self.by_client = self._forwarder.relayed
+
+    # Requests
+
+    def peer_for(self, routing: RoutingPolicy | None, sent_key: bytes, partition: int, now_s: float) -> ConnectionId:
+        """Return the connection that is the forwarder's first choice, or 0 unless all is well with it.
+
+        The node must be current (``DirectReads.advance``), and its replica must not be the one to answer.
+        """
+        links = self._cluster.links
+        route = self._cluster.routes.table[partition]
+        if route is None or routing is None or links.has_relays or not self._forwarder.settings.forward_hops:
+            return 0
+        if route.coordinates and not (route.complete and routing.uses_first_owner):
+            return 0
+        pins = routing.pins
+        if pins is not None and now_s < pins.last_until_s:
+            pins.now_s = now_s
+            if pins.has(sent_key):
+                return 0
+        link = links.by_node.get(route.nearest)
+        if link is None or link.health.is_late or not link.health.rules.coordinates:
+            return 0
+        return link.connection
+
+    def start(
+        self, client: ConnectionId, peer: ConnectionId, message: list[Any], stored_key: bytes, now_s: float
+    ) -> None:
+        """Take a plain get at level ``one``, which is the only unanswered request of its client."""
+        relayed = Relayed()
+        relayed.forwarder = self._forwarder
+        relayed.request_id = self._in_flight.last_id = request_id = self._in_flight.last_id + 1
+        relayed.client = client
+        relayed.peer = peer
+        relayed.message = message
+        relayed.stored_key = stored_key
+        relayed.began_s = now_s
+        self._in_flight.pending[request_id] = self.by_client[client] = relayed
+        request = list(message)
+        request[RID_AT] = request_id
+        request[KEY_AT] = stored_key
+        self._unsent.setdefault(peer, []).append(request)
+        self._count(message)
+
+    def _count(self, message: list[Any]) -> None:
+        """Count a get. The sampler is called only if it would take it."""
+        counters = self._turn.counters
+        counters.reads += 1
+        counters.forwarded += 1
+        sampling = self._reads.sampling
+        if sampling.hot_keys.countdown > 1 and sampling.on_requests is None:
+            sampling.hot_keys.countdown -= 1
+            return
+        sampling.sample([message])
+        if self._reads.members.topology_changed:  # the topology lists hot keys
+            self._reads.wake()
+
+    def take_sends(self) -> dict[ConnectionId, Message] | None:
+        """Return one ``FORWARD`` for each peer, if there are any. The loss of a connection promotes its gets."""
+        if not self._unsent:
+            return None
+        sends: dict[ConnectionId, Message] = {}
+        for peer, requests in self._unsent.items():
+            sends[peer] = (FORWARD, self._turn.clock.last, self._cluster.digest, 1, requests)
+        self._unsent.clear()
+        return sends
+
+    def end_call(self) -> float:
+        """Have the forwarder check on the gets that are still unanswered. Return when that needs a turn."""
+        if not self.by_client:
+            return math.inf
+        self._forwarder.check_soon()
+        return self._turn.alarm_s
+
+    # The owner
+
+    def requests_in(self, message: list[Any], wall_ms: int) -> list[Any] | None:
+        """Return the requests of an unchecked message and merge its clock, or None unless it is a plain ``FORWARD``."""
+        if message[0] != FORWARD or len(message) != _FORWARD_LENGTH:
+            return None
+        requests: list[Any]
+        _, clock, _, hops, requests = message
+        if type(clock) is not int or type(hops) is not int or not _are_messages(requests):
+            return None
+        self._observe(clock, wall_ms)
+        return requests
+
+    def may_answer(self, peer: ConnectionId, message: list[Any]) -> bool:
+        """Return whether that ``FORWARD`` is recent, and replies would overtake nothing. The node must be current."""
+        _, clock, digest, _, _ = message
+        age_ms = self._turn.now_ms - (clock >> COUNTER_BITS)
+        if digest != self._cluster.digest or age_ms > self._local.settings.max_message_age_ms:
+            return False
+        order = self._reads.key_order
+        return not (-peer in order.lanes or -peer in order.sets or self._reads.is_pacing(peer))
+
+    def answer(self, peer: ConnectionId, request: list[Any]) -> Message | None:
+        """Return the reply to a request if it is a get that needs at most a small local record."""
+        if request[0] != GET:
+            return None
+        reply = self._local.get(-peer, request, SMALL_RECORD_BYTES)
+        if self._turn.misses.fresh:
+            self._reads.sampling.end_turn()
+        if self._turn.sliding:
+            self._reads.wake()
+        return reply
+
+    def reply_with(self, requests: list[Any], replies: list[Message]) -> Message:
+        """Remove the leading requests, which these replies answer, and return the message for their peer."""
+        del requests[: len(replies)]
+        self._turn.counters.reads += len(replies)
+        return FORWARD_REPLY, self._turn.clock.last, replies
+
+    # Replies
+
+    def replies_in(self, peer: ConnectionId, message: list[Any], wall_ms: int) -> list[Any] | None:
+        """As `requests_in`, for a plain ``FORWARD_REPLY`` of a healthy peer."""
+        if message[0] != FORWARD_REPLY or len(message) != _REPLY_LENGTH:
+            return None
+        replies: list[Any]
+        _, clock, replies = message
+        if type(clock) is not int or not _are_messages(replies):
+            return None
+        self._observe(clock, wall_ms)
+        link = self._cluster.links.by_connection.get(peer)
+        return None if link is None or link.health.is_late else replies  # an answer changes a late peer's health
+
+    def answered_by(self, reply: list[Any]) -> Relayed | None:
+        """Return the relayed get for which a reply is a value or a miss."""
+        request = self._in_flight.pending.get(reply[RID_AT])
+        return request if type(request) is Relayed and reply[0] in (VALUE, MISS) else None
+
+    def finish(self, relayed: Relayed) -> None:
+        """Forget a get whose reply has been passed on."""
+        del self._in_flight.pending[relayed.request_id]
+        del self.by_client[relayed.client]
+
+    def _observe(self, clock: int, wall_ms: int) -> None:
+        turn = self._turn
+        if clock > turn.clock.last:
+            turn.clock.observe(clock, wall_ms)
+            if clock >> COUNTER_BITS > max(wall_ms, turn.now_ms):  # what has expired there has here too
+                self._reads.until_s = -math.inf
+
+
+def _are_messages(items: Any) -> bool:
+    if type(items) is not list:
+        return False
+    for item in items:
+        if type(item) is not list or len(item) <= RID_AT or type(item[0]) is not int or type(item[RID_AT]) is not int:
+            return False
+    return True

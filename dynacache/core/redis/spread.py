@@ -1,0 +1,174 @@
+"""Runs the commands of a ``MULTI`` that cannot be one transaction, in the rounds that `key_steps` has formed."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby, islice
+from typing import Any, Final
+
+import attrs
+
+from dynacache.core.redis import key_steps
+from dynacache.core.redis.client import Client, Queued
+from dynacache.core.redis.execution import in_slices, may_fit_one_turn, plan_of, transact
+from dynacache.core.redis.key_steps import Part, Step
+from dynacache.core.redis.plans import Ask, Plan, Script, Sleep, each, encoded, is_script
+from dynacache.core.redis.programs import SHORT_BYTES
+from dynacache.core.redis.replies import (
+    CommandError,
+    encode,
+    reply_too_large,
+    rows_of,
+    sum_of_replies,
+    translated,
+    uncertain,
+)
+from dynacache.core.redis.slots import inside_exec
+from dynacache.core.redis.table import WRITE, Command
+from dynacache.errors import DynacacheError, TransactionTooLarge
+
+_ROUND_COUNT: Final = 1_024
+"""The steps that run at once."""
+_READING_ROUND_COUNT: Final = 16
+"""The same if transactions read. Their replies cannot be refused until all have arrived."""
+_PAUSE_BYTES: Final = 256 * 1024
+_SLICED: Final = object()
+"""The plan of a transaction that is too long for one turn."""
+
+
+def run_by_key(client: Client, commands: Sequence[Queued]) -> Script[list[bytes]]:
+    """Run commands so that the steps on each key are isolated."""
+    rounds = yield from key_steps.by_key(commands)
+    return (yield from _Run(client, commands).all_of(rounds))
+
+
+def run_in_order(client: Client, commands: Sequence[Queued]) -> Script[list[bytes]]:
+    """Run one command after the other, without isolation."""
+    return _Run(client, commands).all_of(key_steps.in_order(commands))
+
+
+@attrs.define(eq=False)
+class _Run:
+    """The replies of one ``EXEC``, while they are collected."""
+
+    client: Client
+    commands: Sequence[Queued]
+    _replies: dict[int, bytes] = attrs.field(factory=dict)
+    _divided: dict[int, list[tuple[bytes, bytes]]] = attrs.field(factory=dict)
+    """Each key and its reply, for the commands that were divided."""
+    _size_bytes: int = 0
+    _paused_bytes: int = 0
+
+    def all_of(self, rounds: Iterable[list[Step]]) -> Script[list[bytes]]:
+        for steps in rounds:
+            yield from self._round(steps)
+        for at, by_key in self._divided.items():
+            self._replies[at] = _joined(*self.commands[at], by_key)
+        return inside_exec(self.client, [self._replies[at] for at in range(len(self.commands))])
+
+    def _round(self, steps: list[Step]) -> Script[None]:
+        for planned in self._batches(steps):
+            plans = [plan for _, plan in planned]
+            outcomes = plans
+            if type(plans[0]) is Ask:
+                together = each(plans)
+                together.is_read = all(part.is_read for step, _ in planned for part in step.parts)
+                outcomes = yield together
+            for (step, plan), outcome in zip(planned, outcomes, strict=True):
+                if len(step.parts) == 1:
+                    self._keep(step.parts[0], (yield from _encoded_reply(self.client, plan, outcome)))
+                else:
+                    yield from self._finish_transaction(step, outcome)
+            if self._size_bytes > self._paused_bytes + _PAUSE_BYTES:
+                self._paused_bytes = self._size_bytes
+                yield Sleep(0)
+
+    def _batches(self, steps: list[Step]) -> Iterator[list[tuple[Step, Plan]]]:
+        """Yield several steps whose plans are Asks, or one other at a time."""
+        has_reads = any(part.is_read for step in steps if len(step.parts) > 1 for part in step.parts)
+        most_count = _READING_ROUND_COUNT if has_reads else _ROUND_COUNT
+        planned = ((step, self._plan(step)) for step in steps)
+        for is_ask, group in groupby(planned, key=lambda pair: type(pair[1]) is Ask):
+            while batch := list(islice(group, most_count if is_ask else 1)):
+                yield batch
+
+    def _plan(self, step: Step) -> Plan:
+        """Return a command's plan, the Ask of a transaction, or `_SLICED`."""
+        if len(step.parts) == 1:
+            return plan_of(self.client, step.parts[0].command, step.parts[0].words)
+        keys, commands, is_read = self._program(step)
+        if not may_fit_one_turn(keys, commands):
+            return _SLICED
+        return transact(self.client, keys, commands, {}, lambda outcome: outcome, is_read)
+
+    def _program(self, step: Step) -> tuple[list[bytes], list[Sequence[bytes]], bool]:
+        assert step.key is not None
+        is_read = all(part.is_read for part in step.parts)
+        return [self.client.key(step.key)], [part.words for part in step.parts], is_read
+
+    def _finish_transaction(self, step: Step, outcome: Any) -> Script[None]:
+        """Keep the replies of a step. One that is too large even in slices is a bulk load, and runs in order."""
+        if outcome is _SLICED or _is_too_large(outcome):
+            keys, commands, is_read = self._program(step)
+            try:
+                outcome = yield from in_slices(self.client, keys, commands, {}, is_read)
+            except CommandError as error:
+                outcome = error.with_traceback(None)
+        if _is_too_large(outcome):
+            for _, same in groupby(step.parts, key=lambda part: part.command):
+                yield from self._round([Step(None, [part], None) for part in same])
+            return
+        if type(outcome) is str:  # a command has failed partway, so none has changed anything
+            outcome = CommandError(outcome)
+        if type(outcome) is CommandError:
+            outcome = [encode(outcome, self.client.protocol)] * len(step.parts)
+        for part, data in zip(step.parts, outcome, strict=True):
+            self._keep(part, data)
+
+    def _keep(self, part: Part, data: bytes) -> None:
+        limit_bytes = self.client.reply_limit_bytes
+        self._size_bytes += len(data)
+        may_refuse = len(data) > SHORT_BYTES and "POP" not in part.command.name  # popped members would be lost
+        if self._size_bytes > limit_bytes and may_refuse:
+            refusal = reply_too_large(limit_bytes)
+            data = encode(refusal if _only_reads(part.command) else uncertain(refusal), 2)
+        _, words = self.commands[part.at]
+        if len(part.words) == len(words):
+            self._replies[part.at] = data
+        else:
+            self._divided.setdefault(part.at, []).append((part.words[1], data))
+
+
+def _joined(command: Command, words: Sequence[bytes], by_key: list[tuple[bytes, bytes]]) -> bytes:
+    """Return the reply of an ``MGET`` or a delete, given those for its keys."""
+    replies = [data for _, data in by_key]
+    if command.name != "MGET":
+        return sum_of_replies(replies)
+    if errors := [data for data in replies if data.startswith(b"-")]:
+        return errors[0]
+    values = {key: data.removeprefix(b"*1\r\n") for key, data in by_key}
+    return b"*%d\r\n%b" % (len(replies), b"".join(map(values.__getitem__, words[1:])))
+
+
+def _is_too_large(outcome: Any) -> bool:
+    return type(outcome) is CommandError and isinstance(outcome.cause, TransactionTooLarge)
+
+
+def _encoded_reply(client: Client, plan: Plan, outcome: Any) -> Script[bytes]:
+    """Finish a command, given the outcome of its `Ask` or the plan itself."""
+    reply = outcome
+    try:
+        if type(plan) is Ask and plan.fallback and plan.needs_fallback(outcome):
+            reply = plan.fallback()
+        if is_script(reply):
+            reply = yield from reply
+    except CommandError as error:
+        reply = error.with_traceback(None)
+    except DynacacheError as error:
+        reply = translated(error.with_traceback(None))
+    rows = rows_of(reply)
+    if rows is not None:
+        reply = yield from encoded(rows, client.protocol)
+    return encode(reply, client.protocol)
+
+
+def _only_reads(command: Command) -> bool:
+    return WRITE not in command.flags and "program" not in command.flags

@@ -1,1 +1,0 @@
-"""The Redis listener: sockets and subscriptions around `dynacache.redis`."""

@@ -1,0 +1,62 @@
+"""The route that shows what each node stores for a key, as `dynacache explain` does."""
+
+from typing import Final
+
+from dynacache.common.namespaces.names import qualify
+from dynacache.common.security.rules import NO_KEYS, READ, Rule
+from dynacache.core.observability.explanation import COLUMNS, explain_key
+from dynacache.server.gateway.http.api.arguments import COMMON, KEY, read_arguments
+from dynacache.server.gateway.http.api.operations import json_content, object_schema
+from dynacache.server.gateway.http.api.values import key_to_json
+from dynacache.server.gateway.http.endpoints import Endpoint, Gateway
+from dynacache.server.gateway.http.members import ask_members, present_members
+from dynacache.server.gateway.http.messages import Request, Response, json_response
+from dynacache.server.gateway.http.steps import Steps
+
+_FIELDS: Final = {"key": KEY, "namespace": COMMON["namespace"]}
+
+
+def _explain(gateway: Gateway, request: Request) -> Steps[Response]:
+    arguments = yield from read_arguments(request, _FIELDS, ["key"])
+    response: Response = yield _explained(gateway, arguments["key"], arguments.get("namespace", ""))
+    return response
+
+
+async def _explained(gateway: Gateway, key: bytes, namespace: str) -> Response:
+    members = present_members(gateway.node.reports.status())
+    placement = await gateway.client.namespace(namespace).owners(key)
+    reports, errors = await ask_members(gateway, members, "explain", qualify(namespace, key))
+    found = explain_key(placement, gateway.node.members.table, dict(sorted(reports.items())), errors)
+    return json_response(
+        {
+            "key": key_to_json(key),
+            "partition": found.partition,
+            "owners": found.owners,
+            "verdict": found.verdict,
+            "replicas": [dict(zip(COLUMNS, row, strict=True)) for row in found.rows],
+            "notes": [*found.notes, found.miss_note],
+        }
+    )
+
+
+_TEXT: Final = {"type": "string"}
+_SCHEMA: Final = object_schema(
+    {
+        "key": KEY.schema,
+        "partition": {"type": "integer"},
+        "owners": {"type": "array", "items": _TEXT},
+        "verdict": _TEXT,
+        "replicas": {"type": "array", "items": object_schema(dict.fromkeys(COLUMNS, _TEXT))},
+        "notes": {"type": "array", "items": _TEXT},
+    }
+)
+_OPERATION: Final = {
+    "summary": "Describe what each node stores for a key",
+    "parameters": [
+        {"name": "key", "in": "query", "required": True, "schema": {"type": "string", "minLength": 1}},
+        {"name": "namespace", "in": "query", "schema": COMMON["namespace"].schema},
+    ],
+    "responses": {"200": {"description": "Text for people.", "content": json_content(_SCHEMA)}},
+}
+
+ENDPOINTS: Final = (Endpoint("GET", "/api/v1/explain", _explain, _OPERATION, rule=Rule(READ, NO_KEYS)),)

@@ -1,0 +1,1 @@
+"""The Redis listener: sockets and subscriptions around `dynacache.core.redis`."""

@@ -1,5 +1,0 @@
-"""Removal by time: the expiry wheel, the expirer, and the reaping of tombstones."""
-
-from dynacache.extensions.loading import binary_folders
-
-__path__[:0] = binary_folders(__name__)

@@ -1,5 +1,0 @@
-"""The members, pages and deltas of collections."""
-
-from dynacache.extensions.loading import binary_folders
-
-__path__[:0] = binary_folders(__name__)

@@ -1,5 +1,0 @@
-"""Operations on packed records."""
-
-from dynacache.extensions.loading import binary_folders
-
-__path__[:0] = binary_folders(__name__)
