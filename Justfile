@@ -46,8 +46,8 @@ smoke: (each "fmt-check lint")
     @echo "  Three real nodes served every request through a crash, and kept every acknowledged write."
     @echo "  Four simulated clusters kept their guarantees under random faults."
 
-# Tests that open sockets or start processes. The gateway's come last, because their shared nodes run until the end.
-outside := "tests/bench tests/cli tests/harness tests/processes tests/server tests/soak tests/client/io tests/gateway"
+# Tests that open sockets or start processes.
+outside := "tests/cli tests/processes tests/soak tests/client/io tests/server"
 
 # Run the quick tests, or pass the arguments to pytest.
 test *arguments:
@@ -82,7 +82,7 @@ acceptance:
 
 # Run the tests of the clients, the caching patterns and `contrib`. CI repeats them on the newest Python.
 test-client:
-    {{pytest}} -m 'not slow or every_python' --numprocesses 3 --dist loadgroup tests/client \
+    {{pytest}} -m 'not slow or every_python' --numprocesses 3 --dist loadgroup tests/client tests/caching \
         tests/processes/test_cached_functions.py tests/processes/test_cancellation.py tests/processes/test_django.py \
         tests/processes/test_loading.py tests/processes/test_stores.py
 

@@ -43,9 +43,10 @@ _WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 processes.PORTS = processes.PORTS[_WORKER :: int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))]
 """Workers choose from different ports: one whose node was just killed, or is yet to start, looks free to others."""
 
-_CORE_FOLDERS = tuple(
-    f"tests/{name}/"
-    for name in ("cluster", "coordinator", "datatypes", "node", "redis", "repair", "sim", "storage", "versioning")
+_CORE_FOLDERS = (
+    *(f"tests/common/{name}/" for name in ("datatypes", "metadata", "placement", "versioning")),
+    *(f"tests/core/{name}/" for name in ("cluster", "coordinator", "node", "redis", "repair", "storage")),
+    "tests/sim/",
 )
 _REAL_TIME_MODULES = {"socket", "subprocess", "threading", "time"}
 

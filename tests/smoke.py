@@ -27,15 +27,15 @@ LEFT_OUT = (
     "tests/acceptance/",
     "tests/processes/",
     # They need an optional package through the code under test.
-    "tests/backup/test_buckets.py",
-    "tests/backup/test_targets.py",
-    "tests/bench/test_aged.py",
-    "tests/client/patterns/results/test_annotation_outlines.py",
+    "tests/cli/backup/test_buckets.py",
+    "tests/cli/backup/test_targets.py",
+    "tests/cli/bench/test_aged.py",
+    "tests/caching/results/test_annotation_outlines.py",
     "tests/sim/play/test_command.py",
     # They try random inputs through a helper.
-    "tests/datatypes/test_collections.py",
-    "tests/versioning/collections/test_packed_pages.py",
-    "tests/versioning/test_replicas.py",
+    "tests/common/datatypes/test_collections.py",
+    "tests/common/versioning/collections/test_packed_pages.py",
+    "tests/common/versioning/test_replicas.py",
     # They are about Linux, or count its bytecodes.
     "tests/server/test_bytecodes.py",
     "tests/server/test_systemd.py",
@@ -58,13 +58,13 @@ WHOLE_CLUSTERS = ("sim.cluster", "sim.runner.run", "sim.world.world", "tests.fak
 """A test that uses one of these modules takes ten times as long as most."""
 
 WITH_WHOLE_CLUSTERS = (
-    "tests/backup/test_archive.py",
-    "tests/compiled/test_read.py",
-    "tests/coordinator/read/test_operation.py",
-    "tests/coordinator/write/test_group.py",
-    "tests/node/test_core.py",
-    "tests/redis/test_session.py",
-    "tests/strong/test_operations.py",
+    "tests/cli/backup/test_archive.py",
+    "tests/server/compiled/test_read.py",
+    "tests/core/coordinator/read/test_operation.py",
+    "tests/core/coordinator/write/test_group.py",
+    "tests/core/node/test_core.py",
+    "tests/core/redis/test_session.py",
+    "tests/core/strong/test_operations.py",
 )
 """These files stay, because their packages have few other tests."""
 

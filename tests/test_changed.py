@@ -12,13 +12,13 @@ from tests.changed import ROOT, changed_files, covering
 @pytest.mark.parametrize(
     ("path", "expected"),
     [
-        ("dynacache/core/repair/hints/offer.py", ["tests/repair"]),
-        ("dynacache/server/compiled/read.pxd", ["tests/compiled"]),
+        ("dynacache/core/repair/hints/offer.py", ["tests/core/repair"]),
+        ("dynacache/server/compiled/read.pxd", ["tests/server/compiled"]),
         ("dynacache/errors.py", ["tests/test_errors.py"]),
         ("sim/world/world.py", ["tests/sim"]),
-        ("tests/wire/test_rows.py", ["tests/wire/test_rows.py"]),
-        ("tests/wire/test_deleted.py", []),
-        ("tests/repair/transfer/world.py", ["tests/repair"]),
+        ("tests/common/wire/test_rows.py", ["tests/common/wire/test_rows.py"]),
+        ("tests/common/wire/test_deleted.py", []),
+        ("tests/core/repair/transfer/world.py", ["tests/core/repair"]),
         ("tests/acceptance/releases.py", []),
     ],
 )

@@ -24,7 +24,7 @@ def test_the_listed_paths_exist():
         ("import django.conf as conf\n", "django"),
         ("def test():\n    from redis import Redis\n", "redis"),
         ("pytest.importor" + 'skip("matplotlib")\n', "matplotlib"),
-        ("from tests.gateway import (\n    exchanges,\n)\n", "h11"),
+        ("from tests.server.gateway import (\n    exchanges,\n)\n", "h11"),
         ("from dynacache.contrib.postgres import PostgresStore\n", "psycopg"),
     ],
 )

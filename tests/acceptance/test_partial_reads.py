@@ -7,9 +7,9 @@ import pytest
 
 import dynacache
 from tests.acceptance.cluster import Cluster
-from tests.gateway.resp.link import Link
+from tests.core.redis.members import members
 from tests.processes.nodes import PATIENT_NODE, free_ports, nodes_in, until
-from tests.redis.members import members
+from tests.server.gateway.resp.link import Link
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes, pytest.mark.timeout(600)]
 

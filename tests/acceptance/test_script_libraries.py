@@ -15,8 +15,8 @@ from django_redis.cache import RedisCache
 from dynacache.cli.bench.redis_servers import start_server
 from dynacache.cli.harness.processes import ProcessGroup, free_ports
 from tests.acceptance.contention import CALLS, WORKERS, Room, take_turns, together
-from tests.gateway.resp.link import port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, nodes_in, until
+from tests.server.gateway.resp.link import port_of
 
 pytestmark = [
     pytest.mark.slow,

@@ -14,8 +14,8 @@ import dynacache
 from dynacache.cli.bench.redis_servers import start_server
 from dynacache.cli.harness.processes import ProcessGroup, free_ports
 from tests.acceptance.lua_scripts import FIXED, PATTERNS, random_script, random_text_and_pattern
-from tests.gateway.resp.link import Link, error_of, port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, nodes_in, until
+from tests.server.gateway.resp.link import Link, error_of, port_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 

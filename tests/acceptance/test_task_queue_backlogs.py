@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 import dynacache
-from tests.gateway.resp.link import Link, port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, ROOT, free_ports, nodes_in, until
+from tests.server.gateway.resp.link import Link, port_of
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 import dynacache
-from tests.gateway.resp.link import port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, free_ports, nodes_in, until
+from tests.server.gateway.resp.link import port_of
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow, pytest.mark.timeout(300)]
 

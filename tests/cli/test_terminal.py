@@ -5,7 +5,7 @@ import io
 import pytest
 
 from dynacache.cli.output import Result, Table, show
-from tests.cli.terminal import in_terminal
+from tests.cli.pseudo_terminal import in_terminal
 
 
 @pytest.mark.parametrize(("width", "has_zone"), [(30, False), (80, True)])

@@ -14,7 +14,7 @@ from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.records import packed
 from dynacache.errors import InvalidRequest
 
-SAMPLES = Path(__file__).resolve().parent.parent / "backup" / "samples"
+SAMPLES = Path(__file__).resolve().parent.parent / "cli/backup/samples"
 NOW = 1_700_000_000_000 << 16
 
 

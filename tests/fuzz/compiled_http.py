@@ -11,9 +11,9 @@ from random import Random
 from dynacache.client.encoding.values import encode_value
 from dynacache.common.wire.messages import SET
 from dynacache.core.node.services.direct_reads import MANY_ROOM_BYTES
-from tests.compiled.gateways import Caller, gateways
-from tests.compiled.http_cases import KEYS, draw_get, draw_value, write_all
-from tests.compiled.rig import Read
+from tests.server.compiled.gateways import Caller, gateways
+from tests.server.compiled.http_cases import KEYS, draw_get, draw_value, write_all
+from tests.server.compiled.rig import Read
 
 _NOTABLE = [
     *(bytes([byte]) for byte in b"\0\t\n\r :%?#/,0\x7f\x80\xff"),

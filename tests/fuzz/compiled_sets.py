@@ -14,9 +14,9 @@ from dynacache.common.wire.codec import frame_of_messages
 from dynacache.common.wire.messages import DELETE, SET, STAMP, WRITE_MANY
 from dynacache.common.wire.requests import position
 from tests.builds import compiled
-from tests.compiled.rig import NAMES, SPACES, Rig
 from tests.fake_cluster import CLIENT
 from tests.fuzz.compiled_reads import mutated
+from tests.server.compiled.rig import NAMES, SPACES, Rig
 
 SetReader = compiled("dynacache.server.compiled.sets").SetReader
 _ID_AT = position(SET, "operation_id")

@@ -4,7 +4,7 @@ from functools import cache
 
 from dynacache.core.persistence.layout import MANIFEST, Frame, Kind, segment_number
 from dynacache.core.persistence.reader import scan
-from tests.persistence.lone import Lone, disk_of, files_of
+from tests.core.persistence.lone import Lone, disk_of, files_of
 
 
 @cache

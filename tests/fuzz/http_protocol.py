@@ -4,8 +4,8 @@ import json
 
 from dynacache.server.gateway.http.api.values import Stored
 from dynacache.server.gateway.http.parser import Parser
-from tests.gateway.exchanges import BARE_LF, CLOSING, KEEPING
-from tests.gateway.rendering import rendered
+from tests.server.gateway.exchanges import BARE_LF, CLOSING, KEEPING
+from tests.server.gateway.rendering import rendered
 
 
 def _parsed(data: bytes, step: int) -> tuple[list[object], int]:

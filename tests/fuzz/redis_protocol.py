@@ -6,9 +6,9 @@ from dynacache.cli.bench.load.resp import encode_command
 from dynacache.core.redis.dumps import seal, unseal
 from dynacache.core.redis.parser import ARGUMENT_BYTES, LINE_LIMIT_BYTES, Parser
 from dynacache.core.redis.table import COMMANDS
-from tests.redis.dumped import KINDS, dump_of
-from tests.redis.local import Local
-from tests.redis.random_commands import Commands
+from tests.core.redis.dumped import KINDS, dump_of
+from tests.core.redis.local import Local
+from tests.core.redis.random_commands import Commands
 
 _LIMIT_BYTES = 100 * ARGUMENT_BYTES
 _ODD_WORDS = (b"", b"0", b"-1", b"1", b"2", b"9223372036854775807", b"-9223372036854775808", b"1e308", b"-inf", b"(")

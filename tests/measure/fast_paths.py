@@ -30,10 +30,10 @@ from dynacache.core.redis.inline import InlineCommands
 from dynacache.core.storage import markers, overwrites
 from dynacache.server.gateway.http.shortcuts import Shortcuts
 from sim.world.loop_call import NoDirectWrites
-from tests.gateway.exchanges import request
-from tests.gateway.services import serve_all_protocols
+from tests.core.storage.builders import NoOverwrites
 from tests.server import lockstep
-from tests.storage.builders import NoOverwrites
+from tests.server.gateway.exchanges import request
+from tests.server.gateway.services import serve_all_protocols
 
 ROUNDS = 41
 CALLS = 20

@@ -19,9 +19,9 @@ from dynacache.common.versioning.records import packed
 from dynacache.config import Config
 from dynacache.core.repair.transfer.messages import Outcome, Part
 from dynacache.core.repair.transfer.source import PartialTransfer
+from tests.core.storage.builders import value
 from tests.fake_cluster import FakeCluster
 from tests.measure.fast_paths import ROUNDS, VALUE
-from tests.storage.builders import value
 
 PAGE_KEYS = 200
 """About as many of these values as a page of the default size holds."""

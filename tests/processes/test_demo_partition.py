@@ -15,7 +15,7 @@ from dynacache.cli.demo.cluster import DemoCluster, free_first_port
 from dynacache.cli.demo.state import state_folder
 from dynacache.cli.harness.processes import wait_until
 from dynacache.errors import UnavailableError
-from tests.cli.terminal import in_terminal
+from tests.cli.pseudo_terminal import in_terminal
 from tests.pages import ROOT, read
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow, pytest.mark.timeout(300)]

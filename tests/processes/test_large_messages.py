@@ -9,8 +9,8 @@ import pytest
 
 from dynacache import Client
 from dynacache.common.wire.messages import EVENTS, LISTEN, SUBSCRIBED
-from tests.gateway.resp.link import Link, error_of, port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, free_ports, peak_bytes, until
+from tests.server.gateway.resp.link import Link, error_of, port_of
 
 pytestmark = [
     pytest.mark.processes,

@@ -7,8 +7,8 @@ import trio
 
 from dynacache import Client, InvalidRequest, connect
 from dynacache.contrib.django import DynacacheCache
-from tests.gateway.limits import SMALL_VALUES
 from tests.processes.nodes import HOST, free_ports, nodes_in, until
+from tests.server.gateway.limits import SMALL_VALUES
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes, pytest.mark.xdist_group("oversized values")]
 

@@ -66,7 +66,7 @@ def test_a_cluster_restarts_without_seeds_and_keeps_everything(nodes):
 @pytest.mark.parametrize("version", range(1, FORMAT + 1))
 def test_the_stored_directory_of_each_format_is_read(nodes, version):
     (port,) = free_ports(1)
-    shutil.copytree(ROOT / "tests" / "persistence" / "samples" / f"format-{version}", nodes.folder / str(port))
+    shutil.copytree(ROOT / "tests/core/persistence/samples" / f"format-{version}", nodes.folder / str(port))
     process = start(nodes, port, "--name", "sample")
     filled(process)
     assert not process.log("disk.damaged")
@@ -175,7 +175,7 @@ def test_a_stop_after_a_disk_failure_stores_everything_or_fails(nodes, is_freed)
 def test_a_node_that_cannot_start_because_its_log_is_missing_says_so(nodes):
     (port,) = free_ports(1)
     (nodes.folder / str(port)).mkdir()
-    shutil.copy(ROOT / "tests" / "persistence" / "samples" / "format-1" / "manifest.json", nodes.folder / str(port))
+    shutil.copy(ROOT / "tests/core/persistence/samples/format-1/manifest.json", nodes.folder / str(port))
     process = start(nodes, port, "--name", "sample")
     assert process.exit_code() == 16
     assert "is damaged (dynacache-0000000002.log: missing)" in process.said()

@@ -6,8 +6,8 @@ import pytest
 
 from dynacache import Client, EventsLost
 from dynacache.common.wire.credentials import format_token, verifier_of
-from tests.gateway.resp.link import OK, Link, error_of, port_of
 from tests.processes.nodes import HOST, PATIENT_NODE, founding, free_ports, nodes_in, until
+from tests.server.gateway.resp.link import OK, Link, error_of, port_of
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 

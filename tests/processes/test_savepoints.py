@@ -20,7 +20,7 @@ import dynacache
 from dynacache import testing
 from dynacache.caching.transactions.savepoints import protection
 from dynacache.contrib.savepoints import savepoint_hook
-from tests.client.patterns.transactions.application import elsewhere, tracked
+from tests.caching.transactions.application import elsewhere, tracked
 from tests.processes.postgres import running_postgres
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow, pytest.mark.xdist_group("patterns")]

@@ -5,10 +5,10 @@ import os
 import pytest
 
 from dynacache import Client
-from tests.gateway.resp.link import Link, port_of
-from tests.gateway.web import Web
 from tests.processes.nodes import HOST, free_ports, nodes_in, until
 from tests.processes.slow_reads import SLOW_READS
+from tests.server.gateway.resp.link import Link, port_of
+from tests.server.gateway.web import Web
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 

@@ -6,9 +6,9 @@ import pytest
 
 from dynacache import Client
 from dynacache.cli import main
-from tests.gateway.resp.link import Link, port_of
-from tests.gateway.web import Web
 from tests.processes.nodes import HOST, founding, free_ports, until
+from tests.server.gateway.resp.link import Link, port_of
+from tests.server.gateway.web import Web
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 

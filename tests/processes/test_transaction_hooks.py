@@ -14,7 +14,7 @@ from sqlalchemy.orm import Session
 
 import dynacache
 from dynacache import testing
-from tests.client.patterns.transactions.application import OPTIONS, elsewhere, tracked
+from tests.caching.transactions.application import OPTIONS, elsewhere, tracked
 from tests.processes.nodes import ROOT, until
 from tests.processes.postgres import running_postgres
 

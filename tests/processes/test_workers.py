@@ -9,9 +9,9 @@ import pytest
 
 from dynacache import Client
 from dynacache.errors import AddressInUse, DataDirectoryRefused
-from tests.gateway.web import Web
 from tests.processes.nodes import HOST, free_ports, until
 from tests.processes.workers import workers_of
+from tests.server.gateway.web import Web
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 

@@ -40,7 +40,7 @@ def count_bytecodes(cluster, operation):
 
     def enter(frame, *_):
         # The harness polls a varying number of times.
-        if frame.f_globals.get("__name__", "").startswith("tests.server.") or frame.f_code.co_name == "poll":
+        if frame.f_globals.get("__name__", "").rpartition(".")[0] == "tests.server" or frame.f_code.co_name == "poll":
             return None
         frame.f_trace, frame.f_trace_opcodes = count, True
         return count

@@ -30,9 +30,9 @@ from dynacache.core.node.health.orphans import Orphans
 from dynacache.core.redis.session import Session
 from dynacache.core.strong.operations import KeyOperation
 from sim.world.loop_call import NoDirectWrites
-from tests.gateway.exchanges import exchange, request
-from tests.gateway.resp.link import OK, Link, error_of
 from tests.processes.nodes import HOST, until
+from tests.server.gateway.exchanges import exchange, request
+from tests.server.gateway.resp.link import OK, Link, error_of
 from tests.server.threaded import threaded
 from tests.server.workload import CASES, CLOSED, DONE, REFUSED, STRONG, UNCERTAIN, connect, fresh_keys
 

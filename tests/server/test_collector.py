@@ -15,7 +15,7 @@ from dynacache.common.events import Note
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.server import collector
 from dynacache.server.collector import FULL_INTERVAL_S, YOUNG_THRESHOLD, FullCollections, calm
-from tests.storage.builders import START_MS, table_of
+from tests.core.storage.builders import START_MS, table_of
 
 
 @pytest.fixture(autouse=True)

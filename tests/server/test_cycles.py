@@ -22,10 +22,10 @@ from dynacache.common.wire.requests import build
 from dynacache.config.security import TlsConfig
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
-from tests.gateway.exchanges import CLOSING, KEEPING, converse, request
-from tests.gateway.resp.link import Link
+from tests.core.redis.random_commands import SETUP, Commands
 from tests.processes.nodes import HOST, until
-from tests.redis.random_commands import SETUP, Commands
+from tests.server.gateway.exchanges import CLOSING, KEEPING, converse, request
+from tests.server.gateway.resp.link import Link
 from tests.server.threaded import threaded
 from tests.server.workload import CASES, DONE, LARGE, STRONG, UNCERTAIN, WIRES, Native, connect, fresh_keys
 

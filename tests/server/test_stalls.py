@@ -8,8 +8,8 @@ import pytest
 from dynacache.cli.bench.load.resp import encode_command
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.server.poller import READABLE
-from tests.gateway.services import serve_all_protocols
 from tests.server import lockstep
+from tests.server.gateway.services import serve_all_protocols
 
 pytestmark = pytest.mark.slow
 

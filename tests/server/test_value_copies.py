@@ -12,9 +12,9 @@ from dynacache.core.persistence.snapshot import snapshot_slices
 from dynacache.core.storage.memory.workspace import Use, Workspace
 from dynacache.errors import WrongType
 from dynacache.server.transport import Transport
-from tests.persistence.lone import Lone, disk_of, files_of
+from tests.core.persistence.lone import Lone, disk_of, files_of
+from tests.core.storage.builders import START_MS, engine_of, value
 from tests.server.lockstep import lockstep
-from tests.storage.builders import START_MS, engine_of, value
 
 SIZE = 4_000_000
 LARGE = Random(1).randbytes(SIZE)

@@ -17,9 +17,9 @@ from dynacache.common.wire.requests import build
 from dynacache.core.redis.native import call_of
 from dynacache.errors import error_from_code
 from dynacache.types import Level
-from tests.gateway.exchanges import request, responses_in
-from tests.gateway.resp.link import Link, words_of
 from tests.processes.nodes import HOST, Caller
+from tests.server.gateway.exchanges import request, responses_in
+from tests.server.gateway.resp.link import Link, words_of
 
 DONE, REFUSED, UNCERTAIN, CLOSED = "done", "refused", "uncertain", "closed"
 STRONG = "strong"

@@ -15,7 +15,7 @@ import redis
 import dynacache
 from dynacache.cli.app import run
 from dynacache.cli.backup.targets import open_target
-from tests.backup.fakes import CONTENTS, KEY_COUNT, contents, fill
+from tests.cli.backup.fakes import CONTENTS, KEY_COUNT, contents, fill
 from tests.fuzz.backups import SAMPLES
 from tests.processes.nodes import HOST, free_ports, nodes_in, until
 

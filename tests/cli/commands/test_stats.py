@@ -13,7 +13,7 @@ from dynacache.config import Config
 from dynacache.core.node.admin.reports import Reports
 from dynacache.errors import NotReady, PermissionDenied
 from tests.cli.core_client import CoreClient
-from tests.coordinator.direct.rig import plain
+from tests.core.coordinator.direct.rig import plain
 from tests.fake_cluster import FakeCluster
 
 WEB = b"\0\x03web"

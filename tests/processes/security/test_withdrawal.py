@@ -17,10 +17,10 @@ from dynacache.common.security.tls.contexts import client_context
 from dynacache.common.wire import messages as m
 from dynacache.common.wire.credentials import format_token, verifier_of
 from dynacache.errors import AuthenticationFailed
-from tests.gateway.resp.link import OK, Link, error_of
+from tests.common.security.certificates import authority, pem
 from tests.processes.nodes import HOST, Caller, free_ports, nodes_in, until
 from tests.processes.security.secured import id_of
-from tests.security.certificates import authority, pem
+from tests.server.gateway.resp.link import OK, Link, error_of
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("withdrawal")]
 

@@ -18,7 +18,7 @@ from sim.checkers.i11_repair_bytes import (
 from sim.options import Options
 from sim.recording.evidence import Evidence, NodeSnapshot, Traffic
 from sim.recording.history import StoreCause, StoreEvent
-from tests.versioning.builders import collect, put
+from tests.common.versioning.builders import collect, put
 
 OPTIONS = Options(value_bytes_maximum=10)
 ALLOWED = FIXED_BYTES + 3 * (BYTES_A_DIFFERENCE + SIBLING_LIMIT * 10) + 2 * BYTES_A_ROUND

@@ -11,7 +11,7 @@ import pytest
 from sim.cli import main
 from sim.play import command
 from tests import installed_wheel
-from tests.cli.terminal import in_terminal
+from tests.cli.pseudo_terminal import in_terminal
 from tests.sim.play.scenarios import CALM, MIXED, PATTERNS, SPLIT
 
 wheel = installed_wheel.wheel

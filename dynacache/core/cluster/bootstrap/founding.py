@@ -15,7 +15,7 @@ process joins as a restarted founder. No process promises before all its known c
 by any of them is reported.
 
 One phase is not enough: the first to see N signatures could serve clients and crash before the others saw them, and
-they would found a second cluster with its next process. ``tests/cluster/bootstrap/test_core.py`` plants this bug.
+they would found a second cluster with its next process. ``tests/core/cluster/bootstrap/test_core.py`` plants this bug.
 """
 
 from collections.abc import Iterable

@@ -1,0 +1,28 @@
+"""The commands that a session translates inline get the same replies as through the command table."""
+
+from random import Random
+from unittest.mock import patch
+
+from dynacache.core.redis.inline import InlineCommands
+from tests.core.redis.local import Local
+
+COMMANDS = (
+    *("GET {}", "SET {} 5", "set {} text", "DEL {}", "DEL {}", "INCR {}", "DECRBY {} 2", "INCRBY {} x"),
+    *("LPUSH {} a", "RPUSH {} a b", "SADD {} a", "HSET {} f 1", "HINCRBY {} f 2", "ZADD {} 1 a", "ZINCRBY {} 0.5 a"),
+    *("SET {} 1 EX 600", "set {} 2 px 70000", "SETEX {} 80 3", "psetex {} 90000 4", "TTL {}", "TTL {}", "TTL {}"),
+    *("SET {} 1 EX 0", "SET {} 1 EX 01", "SETEX {} -1 v", "SETEX {} 1 EX 1", "SET {} 7 NX", "SET {} 1 EX 9999999999"),
+)
+
+
+def replies():
+    local, random = Local(), Random(1)
+    session = local.open()
+    pipelines = [[each.format(random.choice("abc")) for each in random.choices(COMMANDS, k=5)] for _ in range(100)]
+    return [local.ask(session, *pipeline) for pipeline in pipelines]
+
+
+def test_inline_translation_changes_no_reply():
+    inline = replies()
+    assert all(inline)
+    with patch.object(InlineCommands, "start", return_value=0):
+        assert replies() == inline

@@ -1,0 +1,106 @@
+"""A ``MULTI`` over several partitions is isolated key by key."""
+
+from random import Random
+
+import pytest
+
+from dynacache.common.wire.messages import DELETE, ERROR
+from dynacache.core.redis.key_steps import by_key
+from dynacache.core.redis.table import lookup
+from dynacache.core.runtime.jobs import run_at_once
+from dynacache.errors import NotEnoughReplicas
+from tests.core.redis.local import Local
+from tests.server.gateway.resp.link import words_of
+
+
+def shown(step):
+    return ", ".join(b" ".join(part.words).decode() for part in step.parts)
+
+
+def executed(local, session, commands):
+    local.send(session, "MULTI", *commands, "EXEC")
+    return local.settle(session, 20_000).rpartition(b"QUEUED\r\n")[2]
+
+
+@pytest.mark.parametrize(
+    ("commands", "rounds"),
+    [
+        ("HGETALL a; ZREM b a; DEL a", "ZREM b a; HGETALL a, DEL a"),
+        ("DEL a; INCR b; RPUSH a 1", "INCR b; DEL a, RPUSH a 1"),
+        ("INCR a; GET b; EXPIRE a 9; SET c 1; TTL a", "INCR a, EXPIRE a 9, TTL a; GET b; SET c 1"),
+        ("HSET a f 1; LPUSH b a; HSET a f 2", "HSET a f 1; LPUSH b a; HSET a f 2"),
+        ("INCR a; INCR b; INCR a", "INCR a, INCR a | INCR b"),
+        ("MGET a b; DEL a b", "MGET a, DEL a | MGET b, DEL b"),
+        ("MGET a b; DEL c d", "MGET a b; DEL c d"),
+        ("GET a; PUBLISH c 1; RENAME b c; DEL a", "PUBLISH c 1; RENAME b c; GET a, DEL a"),
+        ("GET a; RENAME b a; DEL a", "GET a; RENAME b a; DEL a"),
+        ("SADD a 1; SUNION a b; SADD a 2", "SADD a 1; SUNION a b; SADD a 2"),
+        ("GET a; SELECT 1; DEL a", "GET a; SELECT 1; DEL a"),
+        ("SET a 1; KEYS *; GET a; DEL a", "SET a 1; KEYS *; GET a, DEL a"),
+    ],
+)
+def test_steps_and_rounds(commands, rounds):
+    queued = [(lookup(words), words) for words in map(words_of, commands.split(";"))]
+    assert "; ".join(" | ".join(map(shown, steps)) for steps in run_at_once(by_key(queued))) == rounds
+
+
+@pytest.mark.parametrize("padding", [0, 1_100])
+def test_draining_a_counter_loses_no_increment(padding):
+    local = Local(value_limit_bytes=2**20)
+    counting, draining = local.open(), local.open()
+    local.ask(counting, "INCR views")
+    others = [f"SET other{at} 1" for at in range(padding)]
+    local.send(draining, "MULTI", "GET views", *others, "ZREM due views", "DEL views due", "EXEC")
+    count = 1
+    while not draining.is_idle:
+        local.ask(counting, "INCR views")
+        local.turn()
+        count += 1
+    drained = draining.take_output().rpartition(b"QUEUED\r\n")[2].split()[2]
+    assert int(drained) + int(local.ask(counting, "INCRBY views 0")[1:]) == count
+
+
+def test_two_replacements_of_a_list_do_not_mix():
+    local = Local()
+    sessions = [local.open(), local.open()]
+    for session in sessions:
+        local.send(session, "MULTI", "DEL roles", "INCR edits", "RPUSH roles a", "EXEC")
+    for session in sessions:
+        local.settle(session)
+    assert local.ask(sessions[0], "LLEN roles") == b":1\r\n"
+
+
+_COMMANDS = """GET K; SET K 5; INCR K; DEL K; DEL K K; UNLINK K K K; MGET K K; MSET K 1 K 2; EXISTS K K; RPUSH K x
+LRANGE K 0 -1; LPOP K; BLPOP K 0; RENAME K K; EXPIRE K 900; PERSIST K; APPEND K 1; SELECT 1; SELECT 0; PING; DBSIZE
+MOVE K 1; COPY K K; SORT K ALPHA; DEL K LONG; GET LONG; INCRBY K x""".replace("\n", ";").split(";")
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_the_replies_and_the_data_are_those_of_single_commands(seed):
+    random = Random(seed)
+    together, alone = Local(), Local()
+    session, other = together.open(), alone.open()
+    words = {"K": lambda: random.choice("abc"), "LONG": lambda: "k" * 1025}
+    for _ in range(15):
+        chosen = [each.split() for each in random.choices(_COMMANDS, k=10)]
+        commands = [[words[word]() if word in words else word for word in each] for each in chosen]
+        expected = [executed(alone, other, [command]).removeprefix(b"*1\r\n") for command in commands]
+        assert executed(together, session, commands) == b"*10\r\n" + b"".join(expected), commands
+
+
+def test_a_step_that_is_too_long_for_a_turn_is_sliced():
+    local = Local(value_limit_bytes=2**20)
+    output = executed(local, local.open(), ["SET b 1", *["INCR a"] * 1_100, "GETDEL a"])
+    assert output.endswith(b":1100\r\n$4\r\n1100\r\n")
+
+
+def test_a_divided_delete_that_fails_for_one_key_is_uncertain():
+    local = Local()
+    session = local.open()
+    local.send(session, "MULTI", "SET a 1", "DEL a c", "INCR a", "EXEC")
+    while not session.is_idle:
+        for request in [each for each in session.requests if each[0] == DELETE]:
+            session.requests.remove(request)
+            session.answer([(ERROR, request[1], NotEnoughReplicas.code, "down")])
+        local.turn()
+    assert b"*3\r\n+OK\r\n-UNCERTAIN the command was applied in part: CLUSTERDOWN" in session.take_output()

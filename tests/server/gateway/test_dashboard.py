@@ -1,0 +1,383 @@
+"""The dashboard in headless Chromium, against real nodes."""
+
+import signal
+import socket
+import time
+from collections.abc import Iterator
+
+import pytest
+from selenium.webdriver import Keys
+
+from dynacache import Client
+from dynacache.cli import main
+from dynacache.cli.bench.load.resp import encode_command
+from tests.acceptance.traffic import traffic
+from tests.processes.nodes import HOST, founding, free_ports, until
+from tests.server.gateway.browser import Browser, chromium
+from tests.server.gateway.limits import SMALL_VALUES, meet_limits
+from tests.server.gateway.resp.link import Link, port_of
+from tests.server.gateway.web import Web
+
+pytestmark = [pytest.mark.slow, pytest.mark.processes, pytest.mark.xdist_group("dashboard")]
+
+MARKUP = '<img src=x onerror="document.title=1"><b>&amp;</b>'
+
+
+@pytest.fixture(scope="module")
+def browser(chromium_paths) -> Iterator[Browser]:
+    with chromium(*chromium_paths) as started:
+        yield started
+
+
+@pytest.fixture
+def page(browser: Browser) -> Iterator[Browser]:
+    """A blank tab. No test may cause a script error or a breach of the content security policy."""
+    browser.driver.get("about:blank")
+    browser.resize(1400, 1100)
+    browser.console()
+    browser.requests()
+    yield browser
+    browser.driver.get("about:blank")
+    assert [line for line in browser.console() if line["source"] != "network"] == []
+
+
+def test_a_killed_node_is_shown_down_with_its_alert_until_it_restarts(page, nodes):
+    ports = free_ports(3)
+    first, second, third = nodes.found(ports, "--http-port", "0")
+    web, name = Web.of(first), third.report()["node"]
+    page.driver.get(web.url)
+    page.wait_for("#ring", "3/3")
+    page.wait_for("#health", "Healthy")
+    page.wait_for("#traffic", "Last backup", "never")
+
+    third.kill()
+    page.wait_for("#members tr", name, "Down")
+    page.wait_for("#alerts .critical", "NodeDown", name)
+    page.wait_for("#ring", "2/3")
+    page["#key"].send_keys("user:7", Keys.ENTER)
+    page.wait_for("#lookup-result tr", name, "dead, not contacted")
+
+    nodes.agree([first, second, nodes.start(third.port, *founding(ports, third.port))])
+    page.wait_for("#members tr", name, "Up")
+    page.wait_for("#alerts", "No active alerts")
+    page.wait_for("#health", "Healthy")
+    assert page.console() == []
+    requests = page.requests()
+    assert f"{web.url}/api/v1/cluster" in requests
+    assert [url for url in requests if not url.startswith(f"{web.url}/")] == []
+
+
+def test_a_member_that_answers_is_not_shown_down_while_gossip_lags(page, nodes):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0")
+    web = Web.of(node)
+    page.driver.get(web.url)
+    (answering,) = web("GET", "/api/v1/cluster").json["members"]
+    members = [
+        answering | {"state": state} | change
+        for change in ({"ready": True}, {"ready": False}, {"ready": False, "metrics": None})
+        for state in ("dead", "left")
+    ]
+    script = """
+        const [members, done] = arguments;
+        const main = document.querySelector("script[type=module]").src;
+        import(new URL("nodes.js", main)).then(({ stateOf }) => done(members.map((each) => stateOf(each).label)));
+    """
+    labels = page.driver.execute_async_script(script, members)
+    assert labels == ["Returning", "Returning", "Not ready", "Not ready", "Down", "Stopped"]
+
+
+def test_a_node_that_redis_clients_saturate_is_shown_everywhere_until_they_stop(page, nodes, capsys):
+    port, redis_port = free_ports(2)
+    quick_alerts = ("--set", "alerts.window_s=2", "--set", "alerts.for_s=0")
+    [node] = nodes.found([port], "--http-port", "0", "--resp-port", str(redis_port), *quick_alerts)
+    web, name = Web.of(node), node.report()["node"]
+    commands = [encode_command(b"SET", b"%d" % number, b"v") for number in range(5000)]
+    expected = b"+OK\r\n" * len(commands)
+
+    def write():
+        with socket.create_connection((HOST, redis_port), 60) as connection, connection.makefile("rb") as replies:
+            connection.sendall(b"".join(commands))
+            assert replies.read(len(expected)) == expected
+
+    def status():
+        main(["cluster", "status", "--server", f"{HOST}:{port}"])
+        return capsys.readouterr().out
+
+    page.driver.get(web.url)
+    with traffic([write] * 4, rounds=0, pause_s=0):
+        page.wait_for("#alerts .warning", "NodeSaturated", name)
+        page.wait_for("#members tr", name, "Saturated")
+        until(lambda: "saturated" in status(), 60, "the status agrees")
+        series = b'dynacache_node_condition{condition="saturated"} 1'
+        until(lambda: series in web("GET", "/metrics").body, 60, "the metrics agree")
+    page.wait_for("#health", "Healthy")
+    assert "saturated" not in status()
+    samples = dict(line.rsplit(" ", 1) for line in web("GET", "/metrics").body.decode().splitlines())
+    assert float(samples["dynacache_requests_queued_total"]) > 0
+    assert float(samples["dynacache_request_wait_seconds_total"]) > 0
+    assert float(samples["dynacache_requests_refused_busy_total"]) == 0
+
+
+def test_a_paused_node_is_shown_silent_until_it_resumes(page, nodes):
+    first, _, third = nodes.found(free_ports(3), "--http-port", "0", "--set", "membership.suspicion_minimum_factor=100")
+    web, name = Web.of(first), third.report()["node"]
+    page.driver.get(web.url)
+    page.wait_for("#ring", "3/3")
+    third.popen.send_signal(signal.SIGSTOP)
+    try:
+        web("POST", "/api/v1/cache", {"key": "k", "value": 1})
+        page.wait_for("#members tr", name, "Silent", "reported by")
+        series = f'dynacache_member_condition{{condition="silent",member="{name}"}} 1'
+        until(lambda: series in web("GET", "/metrics").body.decode(), 60, "the metrics agree", 0.2)
+    finally:
+        third.popen.send_signal(signal.SIGCONT)
+    page.wait_for("#members tr", name, "Up")
+
+
+@pytest.mark.parametrize(
+    ("key", "shown"), [(MARKUP, MARKUP), (b"a/\xff\n \\x41&+%", r"a/\xff\x0a \x5cx41&+%")], ids=["markup", "binary"]
+)
+def test_a_hot_key_and_its_value_are_shown_as_text(page, nodes, key, shown):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0", "--name", "<u>n1", "--zone", "<u>a")
+    with Client(f"{HOST}:{node.port}") as client:
+        cache = client.namespace("shop")
+        cache.set(key, [MARKUP, 2**63 - 1])
+        page.driver.get(Web.of(node).url)
+        until(lambda: [cache.get(key) for _ in range(100)] and page.texts("#hot-keys code"), 60, "the key is hot")
+    assert page.texts("#hot-keys code") == [f"shop{shown}"]
+    page["#hot-keys button"].send_keys(Keys.ENTER)
+    page.wait_for("#lookup-result .verdict", "stored, and identical")
+    assert page.texts("#lookup-result h3 code") == [shown]
+    page["#read"].click()
+    page.wait_for("#lookup-result pre", MARKUP.replace('"', '\\"'), str(2**63 - 1))
+    page.wait_for("#members th", "<u>n1", "<u>a")
+    assert page.driver.execute_script("return document.querySelector('main img, u')") is None
+    assert page.console() == []
+
+    page.resize(360, 800)
+    overflow = "const root = document.documentElement; return root.scrollWidth - root.clientWidth"
+    assert page.driver.execute_script(overflow) == 0
+
+
+def test_limits_are_shown_with_their_keys_as_text(page, nodes):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0", "--resp-port", "0", *SMALL_VALUES)
+    page.driver.get(Web.of(node).url)
+    with Link(port_of(node)) as link:
+        meet_limits(link, MARKUP)
+        assert "CROSSSLOT" in str(link("EVAL", "return 1", 2, "a", "b"))
+    page.wait_for("#alerts .warning", "Collection nearly full", MARKUP, "namespace 7", "split it")
+    page.wait_for("#alerts .warning", "Collection full", MARKUP, "1 so far")
+    page.wait_for("#alerts .warning", "Script refused", "jobs", "prefetch")
+    page.wait_for("#alerts .warning", "Colocation needed", "dynacache namespaces set 7 --colocated")
+    page.wait_for("#health", "1 alert")
+    assert len(page.texts("#alerts .notice")) == 4
+    assert page.driver.execute_script("return document.querySelector('main img')") is None
+
+
+def test_absent_nodes_share_one_sentence(page, nodes):
+    first, *lost = nodes.found(free_ports(3), "--http-port", "0")
+    one, other = sorted(each.report()["node"] for each in lost)
+    page.driver.get(Web.of(first).url)
+    for each in lost:
+        each.kill()
+    page.wait_for("#alerts .critical", f"{one} and {other} do not answer")
+
+
+def test_a_node_in_trouble_is_named_before_its_alert_and_above_notices_about_size(page, nodes):
+    options = ("--http-port", "0", "--resp-port", "0", "--set", "alerts.for_s=3600", *SMALL_VALUES)
+    first, second = nodes.found(free_ports(2), *options)
+    page.driver.get(Web.of(first).url)
+    page.wait_for("#alerts .good", "No active alerts")
+    with Link(port_of(first)) as link:
+        meet_limits(link)
+    page.wait_for("#alerts .warning", "Collection full")
+    second.terminate()
+    page.wait_for("#alerts :first-child", "Trouble on 1 node", f"{second.port} (stopped)")
+    page.wait_for("#health", "Degraded")
+    assert page.texts("#alerts .good") == []
+
+
+def test_charts_follow_the_load_and_keep_earlier_values(page, nodes):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0")
+    web = Web.of(node)
+    page.driver.get(web.url)
+    page.wait_for("#hit-ratio .idle", "No reads")
+    web("POST", "/api/v1/cache", {"key": "k", "value": 1})
+
+    def hits_are_shown() -> bool:
+        web("GET", "/api/v1/cache/k")
+        return page.texts("#hit-ratio .legend b") == ["100%"]
+
+    until(hits_are_shown, 60, "the chart shows the hits")
+    assert all(page.texts(f"#{card} .line") for card in ("throughput", "latency", "hit-ratio", "memory", "repair"))
+    page["#hit-ratio .plot"].send_keys(Keys.HOME)
+    assert page.texts("#hit-ratio .legend b") == ["–"]
+
+
+def test_charts_open_with_what_happened_before(page, nodes):
+    first, second = nodes.found(free_ports(2), "--http-port", "0")
+    web = Web.of(first)
+
+    def ratios() -> list[float | None]:
+        return [each["totals"]["hit_ratio"] for each in web("GET", "/api/v1/cluster/history").json["samples"]]
+
+    until(lambda: Web.of(second)("GET", "/cache/absent") and 0 in ratios(), 60, "the other node's misses are recorded")
+    until(lambda: ratios()[-1] is None, 60, "they are over")
+    page.driver.get(web.url)
+    page.wait_for("#hit-ratio text", "ago")
+    assert "15 min ago" not in page.texts("#hit-ratio text"), "the axis fits the short history"
+    assert page.texts("#hit-ratio .line")
+    assert page.texts("#hit-ratio .legend b") == ["–"]
+
+
+def test_a_node_without_metrics_is_up_and_has_no_figures(page, nodes):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0", "--set", "observability.metrics=false")
+    page.driver.get(Web.of(node).url)
+    page.wait_for("#alerts", "Metrics are off on 1 node")
+    assert page.texts("#members .badge") == ["Up"]
+    assert set(page.texts(".headline b")) == {"–"}
+
+
+def test_the_lookup_reports_misses_and_bad_input(page, web):
+    page.driver.get(web.url)
+    page.wait_for("#ring", "3/3")
+    page["body"].send_keys("/")
+    page.driver.switch_to.active_element.send_keys("dashboard:absent")
+    page["#read"].click()
+    page.wait_for("#lookup-result .verdict", "No value: never")
+    page["#namespace"].send_keys("<i>", Keys.ENTER)
+    page.wait_for("#lookup-result .critical", "<i>")
+
+
+def test_it_asks_for_the_secret_and_outlasts_a_restart_of_its_node(page, nodes, tmp_path):
+    secret = "a long sécret with ✓ in it"
+    (tmp_path / "secret").write_text(secret, encoding="utf-8")
+    port, http_port = free_ports(2)
+    options = ("--founders", "1", "--http-port", str(http_port), "--secret-file", str(tmp_path / "secret"))
+    node = nodes.start(port, *options)
+    page.driver.get(Web.of(node).url)
+    page.wait_for("#sign-in", "needs a secret")
+    assert page.texts("#board, #sign-in-error") == []
+    page["#secret"].send_keys("wrong", Keys.ENTER)
+    page.wait_for("#sign-in-error", "did not accept")
+    for unsendable in ("x" * 70_000, "x" * 2_000_000, "a\0b", "a\1b"):
+        page.driver.execute_script("secret.value = arguments[0]; document.forms[0].requestSubmit()", unsendable)
+        page.wait_for("#sign-in-error", "did not accept")
+    page["#secret"].send_keys(secret, Keys.ENTER)
+    page.wait_for("#ring", "1/1")
+    page.driver.refresh()
+    page.wait_for("#ring", "1/1")
+
+    node.kill()
+    page.wait_for("#outage", f"Cannot reach {HOST}:{http_port}")
+    page.wait_for("#health", "Disconnected")
+    page.resize(1400, 500)
+    top = "scrollTo(0, document.body.scrollHeight); return [scrollY > 200, outage.getBoundingClientRect().top]"
+    assert page.driver.execute_script(top) == [True, 8]
+    nodes.start(port, *options)
+    page.wait_for("#health", "Healthy")
+    assert page.texts("#outage") == []
+    assert [url for url in page.requests() if "cret" in url] == []
+
+
+def test_a_hidden_tab_does_not_poll(page, web):
+    page.driver.get(web.url)
+    page.wait_for("#ring", "3/3")
+    page.driver.minimize_window()
+    until(lambda: page.driver.execute_script("return document.hidden"), 60, "the tab is hidden")
+    page.driver.execute_script(
+        "const send = fetch; window.sent = 0; window.fetch = (...all) => (window.sent++, send(...all))"
+    )
+    time.sleep(3)  # three polling intervals
+    assert page.driver.execute_script("return sent") == 0
+    page.driver.maximize_window()
+    until(lambda: page.driver.execute_script("return sent") >= 2, 60, "polling resumes")
+
+
+def test_a_machine_has_one_row_and_one_alert(page, nodes):
+    ports = free_ports(4)
+    common = ("--http-port", "0", "--set", "alerts.for_s=0")
+    first, *workers, _ = [
+        nodes.start(port, *founding(ports, port), *common, "--name", name, "--machine", f"<u>{name[0]}")
+        for port, name in zip(ports, ("a0", "b0", "b1", "c0"), strict=True)
+    ]
+    page.driver.get(Web.of(first).url)
+    page.wait_for("#ring", "3/3", "machines up")
+    page.press("#members button", Keys.ENTER)
+    page.wait_for("#members .worker", "b1")
+    for worker in workers:
+        worker.terminate()
+    page.wait_for("#alerts .critical", "<u>b ", "2 of 2 workers")
+    assert len(page.texts("#alerts .critical")) == 1
+    assert page.texts("#members th bdi") == ["<u>b", "b0", "b1", "a0", "c0"]
+
+
+def test_zones_local_reads_and_the_history_of_a_restarted_node(page, nodes):
+    ports = free_ports(2)
+
+    def start(index, *options):
+        own = ("--http-port", "0", "--name", f"<u>{index}", "--zone", "ab"[index])
+        return nodes.start(ports[index], *founding(ports, ports[index]), *own, *options)
+
+    first, second = start(0, "--local-reads"), start(1)
+    nodes.agree([first, second])
+    web = Web.of(first)
+    page.driver.get(web.url)
+    page.wait_for("#local-reads", "off, because these members lack --local-reads: <u>1")
+    page.wait_for("#members th", "zone b")
+    assert page.texts("#zones li") == ["Zone a", "Zone b"]
+
+    def missing():
+        return [each["missing_nodes"] for each in web("GET", "/api/v1/cluster/history").json["samples"]]
+
+    until(lambda: missing()[-2:] == [0, 0], 60, "both nodes have a history", 0.5)
+    second.kill()
+    nodes.agree([first, start(1, "--local-reads")])
+    page.wait_for("#local-reads", "Local reads are on.")
+    until(lambda: missing()[-1] == 0 and 1 in missing(), 60, "only the earlier history lacks a node", 0.5)
+    page.driver.refresh()
+    page.wait_for("#memory .legend", "Lacks a restarted")
+    assert all(page.texts(f"#memory .plot {part}") for part in (".lacking", ".partial", ".area"))
+
+
+def test_the_lookup_shows_bytes_as_text_and_the_first_members(page, nodes):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0", "--resp-port", "0")
+    with Link(port_of(node)) as link:
+        link("SET", "text", "héllo <b>")
+        link("SET", "binary", b"\xff")
+        link("HSET", "hash", "$bytes", "aGk=", b"\xff", "__proto__")
+        link("RPUSH", "list", *(f"job{number}" for number in range(500)))
+        link("ZADD", "scores", 3, "ada")
+        link("SADD", "set", MARKUP)
+        link("PFADD", "visitors", "a", "b")
+    page.driver.get(Web.of(node).url)
+    page.wait_for("#ring", "1/1")
+    for key, *expected in (
+        ("text", '"héllo <b>"', "Bytes, shown as UTF-8"),
+        ("binary", '"$bytes": "/w=="'),
+        ("hash", "A hash of 2 fields", '"$bytes": "aGk="', '{"$bytes":"/w=="}: "__proto__"'),
+        ("list", 'A list of 500 values. The first 20:"job0"\n"job1"'),
+        ("scores", '"ada": 3'),
+        ("set", "A set of 1 member", "<img src=x"),
+        ("visitors", "A HyperLogLog of about 2 items"),
+    ):
+        page["#key"].clear()
+        page["#key"].send_keys(key)
+        page["#read"].click()
+        page.wait_for("#lookup-result", *expected)
+    assert page.driver.execute_script("return document.querySelector('main img')") is None
+
+
+def test_a_miss_says_that_the_owners_are_unreachable(page, nodes):
+    first, second = nodes.found(free_ports(2), "--http-port", "0", "--set", "cluster.replication_factor=1")
+    with Client(f"{HOST}:{first.port}") as cache:
+        key = next(key for key in map(str, range(99)) if cache.owners(key)["owners"] == [second.report()["node"]])
+        cache.set(key, "stored")
+    page.driver.get(Web.of(first).url)
+    second.kill()
+    page.wait_for("#members tr", "Down")
+    page["#key"].send_keys(key)
+    page["#read"].click()
+    page.wait_for("#lookup-result .warning", "owners are unreachable")
+    page["#explain"].click()
+    page.wait_for("#lookup-result .verdict", "unknown, because the owners are unreachable")
