@@ -16,6 +16,7 @@ import msgpack
 
 from dynacache.client import results
 from dynacache.client.encoding.extensions import CUSTOM, JSON, PICKLE
+from dynacache.client.encoding.stored_names import unpickle
 from dynacache.client.encoding.values import (
     INTEGER_MAX,
     INTEGER_MIN,
@@ -84,7 +85,7 @@ def codec_of(serializer: Any) -> Codec:
     if serializer in ("json", json):
         own = _Serializing(JSON, functools.partial(json.dumps, separators=(",", ":")), json.loads)
     elif serializer in ("pickle", pickle):
-        own = _Serializing(PICKLE, functools.partial(pickle.dumps, protocol=5), pickle.loads)
+        own = _Serializing(PICKLE, functools.partial(pickle.dumps, protocol=5), unpickle)
     elif all(callable(getattr(serializer, name, None)) for name in ("dumps", "loads")):
         own = _Serializing(CUSTOM, serializer.dumps, serializer.loads)
     else:

@@ -23,6 +23,7 @@ import attrs
 
 from dynacache.caching.bytecode import assigned_attributes
 from dynacache.client.encoding.extensions import unfrozen
+from dynacache.client.encoding.stored_names import FORMER_MODULES
 from dynacache.client.encoding.values import DEPTH_LIMIT
 from dynacache.errors import InvalidRequest
 
@@ -155,7 +156,7 @@ def _is_cached_property(kind: type) -> bool:
 
 def name_of(named: Any) -> str:
     """Return the full name of a function or class. A script goes by its file name, as when it is imported."""
-    module = named.__module__
+    module = FORMER_MODULES.get(named.__module__, named.__module__)
     if module in SCRIPT_MODULES:
         main = sys.modules.get(module)
         script = re.sub(r".*[/\\]|\.py$", "", getattr(main, "__file__", None) or "__main__")
