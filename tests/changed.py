@@ -12,15 +12,29 @@ ROOT = Path(__file__).resolve().parent.parent
 BASE_VARIABLE = "DYNACACHE_TEST_CHANGED_SINCE"
 """With a branch in this variable, `test_architecture.py` checks only the modules that differ from it."""
 
+_PACKAGES = (
+    "cli/backup",
+    "cli/bench",
+    "cli/harness",
+    "cli/terminal",
+    "server/compiled",
+    "server/gateway",
+    "server/in_process",
+)
+"""A change in one of these, or in a package of ``common`` or ``core``, does not select the tests of the whole layer."""
+_OF_INTEGRATIONS = ["processes/test_django*.py", "processes/test_savepoints.py", "processes/test_stores.py"]
 _ELSEWHERE = {
     "__init__": ["test_init.py"],
-    "contrib": ["client", "processes/test_django*.py", "processes/test_savepoints.py", "processes/test_stores.py"],
-    "formatting": ["cli/test_output.py"],
-    "patterns": ["client/patterns"],
+    "caching": ["caching", "client", *_OF_INTEGRATIONS],
+    "client": ["caching", "client"],
+    "common/backup": ["cli/backup"],
+    "common/formatting": ["cli/test_output.py"],
+    "contrib": ["caching", "client", *_OF_INTEGRATIONS],
+    "server/in_process": ["client/io/test_memory.py"],
     "simulator": ["sim"],
     "testing": ["client/io/test_memory.py"],
 }
-"""The tests of the packages that have none under their own name."""
+"""The tests of the packages that have none, or not all, under their own name."""
 _OF_THE_MANUAL = ["test_docs.py", "test_manual_shape.py", "test_*_page*.py"]
 
 
@@ -39,19 +53,27 @@ def changed_files(base, root=ROOT):
     return sorted(paths)
 
 
+def _package_of(path):
+    """Return the layer or the package of a file in the product or the tests, as a path."""
+    parts = path.with_suffix("").parts[1:]
+    is_narrower = parts[0] in ("common", "core") or "/".join(parts[:2]) in _PACKAGES
+    return "/".join(parts[:2]).removesuffix("/__init__") if is_narrower else parts[0]
+
+
 def _patterns(path):
     match path.parts:
-        case ("dynacache", name, *_):
-            package = name.removesuffix(".py")
-            return _ELSEWHERE.get(package, [package, f"test_{package}.py"])
+        case ("dynacache", _, *_):
+            package = _package_of(path)
+            layer, slash, name = package.rpartition("/")
+            return _ELSEWHERE.get(package, [package, f"{layer}{slash}test_{name}.py"])
         case ("sim", *_):
             return ["sim"]
         case ("tests", "acceptance", *_):
             return []
         case ("tests", *inside) if path.match("test_*.py"):
             return ["/".join(inside)]
-        case ("tests", folder, _, *_):
-            return [folder]
+        case ("tests", _, _, *_):
+            return [_package_of(path)]
         case (top, *_) if top == "docs" or path.suffix == ".md":
             return _OF_THE_MANUAL
     return []

@@ -40,7 +40,7 @@ def pytest_terminal_summary(terminalreporter, config):
         for report in reports:
             if hasattr(report, "cpu_s"):
                 path = PurePosixPath(report.nodeid.partition("::")[0])
-                by_folder["/".join(path.parent.parts[:2])] += report.cpu_s
+                by_folder["/".join(path.parent.parts[:3])] += report.cpu_s
                 by_file[str(path)] += report.cpu_s
     for title, rows in (("by folder", by_folder.most_common()), ("by file", by_file.most_common(_FILES_SHOWN))):
         terminalreporter.write_sep("=", f"CPU time {title}")

@@ -1,4 +1,4 @@
-"""The structure of the project, enforced: ranks, who may touch the world, sizes, docs, layout, no machine's details.
+"""The structure of the project, enforced: layers, who may touch the world, sizes, docs, layout, no machine's details.
 
 The rules stand in `architecture_rules.py`. Here they run over the project, and each is shown to find a made-up breach.
 """
@@ -13,6 +13,7 @@ import pytest
 
 from tests.architecture_rules import (
     FUNCTION_LINES_LIMIT,
+    LAYERS,
     PRODUCT_RULES,
     ROOT,
     SIMULATOR_RULES,
@@ -23,7 +24,7 @@ from tests.architecture_rules import (
     export_order,
     folder_order,
     import_cycle,
-    import_ranks,
+    layer_order,
     locked_lazy_imports,
     message_literals,
     module_docstring,
@@ -34,6 +35,7 @@ from tests.architecture_rules import (
     named_record_fields,
     named_timestamps,
     no_ambient_world,
+    no_io_imports,
     no_test_imports,
     project_modules,
     schedulers_only_in_shells,
@@ -96,7 +98,7 @@ def test_import_cycles_are_found(back: str) -> None:
 
 def test_there_is_something_to_check(product: list[Module], simulator: list[Module]) -> None:
     assert len(product) >= 20
-    assert {module.package for module in product} >= {"storage", "node", "server", "cli"}
+    assert {module.package for module in product} >= set(LAYERS)
     assert {module.package for module in simulator} >= {"checkers", "world", "runner"}
 
 
@@ -219,18 +221,25 @@ BREACHES: list[tuple[Rule, str, str]] = [
     (no_test_imports, "tests/core/node/test_x.py", "from tests.core.node.test_core import start"),
     (no_test_imports, "tests/core/node/test_x.py", "from tests.measure import calls"),
     (named_features, STORAGE, "is_new = self.cluster.version >= 3"),
-    (import_ranks, STORAGE, "from dynacache.core.node import Node"),
-    (import_ranks, STORAGE, "import dynacache.server.server"),
-    (import_ranks, STORAGE, "from dynacache.core.cluster.swim.core import Swim"),
-    (import_ranks, STORAGE, "from dynacache.core import repair"),
-    (import_ranks, STORAGE, "from . import engine"),
-    (import_ranks, STORAGE, "from dynacache.unheard_of import x"),
-    (import_ranks, STORAGE, "from tests.strategies import keys"),
-    (import_ranks, STORAGE, "def late():\n    from dynacache.cli import main"),
-    (import_ranks, "dynacache/types.py", "from dynacache.common.wire import codec"),
-    (import_ranks, "dynacache/types.py", "from dynacache.errors import Refused"),
-    (import_ranks, SERVER, "from dynacache.cli import main"),
-    (import_ranks, "dynacache/stray.py", "x = 1"),
+    (folder_order, STORAGE, "from dynacache.core.node import Node"),
+    (layer_order, STORAGE, "import dynacache.server.server"),
+    (folder_order, STORAGE, "from dynacache.core.cluster.swim.core import Swim"),
+    (folder_order, STORAGE, "from dynacache.core import repair"),
+    (layer_order, STORAGE, "from . import engine"),
+    (layer_order, STORAGE, "from dynacache.unheard_of import x"),
+    (layer_order, STORAGE, "from tests.strategies import keys"),
+    (layer_order, STORAGE, "def late():\n    from dynacache.cli import main"),
+    (folder_order, "dynacache/common/parsing.py", "from dynacache.common.wire import codec"),
+    (folder_order, SERVER, "from dynacache.server.gateway.http import service"),
+    (layer_order, "dynacache/errors.py", "from dynacache.client import calls"),
+    (layer_order, "dynacache/client/x.py", "def late():\n    from dynacache.caching import decorator"),
+    (layer_order, "dynacache/client/models.py", "from dynacache.caching import decorator"),
+    (layer_order, "dynacache/client/models.py", "def late():\n    from dynacache.core.node import Node"),
+    (no_io_imports, STORAGE, "from dynacache.common.entropy import wall_ms_now"),
+    (no_io_imports, "dynacache/caching/x.py", "from dynacache.client.io.pool import Pool"),
+    (locked_lazy_imports, "dynacache/server/in_process/x.py", "def late():\n    import trio"),
+    (layer_order, SERVER, "from dynacache.cli import main"),
+    (layer_order, "dynacache/stray.py", "x = 1"),
     (simulator_imports, SIMULATED, "from sim.scenario.draws import Draws"),
     (simulator_imports, SIMULATED, "import tests.fake_cluster"),
     (simulator_imports, SIMULATED, "from dynacache.server.server import Server"),

@@ -27,7 +27,8 @@ def test_a_path_selects_its_tests(path, expected):
 
 
 def test_every_package_and_the_manual_have_tests():
-    assert [path for path in ROOT.glob("dynacache/*/__init__.py") if not covering(path.relative_to(ROOT))] == []
+    packages = [*ROOT.glob("dynacache/*/__init__.py"), *ROOT.glob("dynacache/*/*/__init__.py")]
+    assert [path for path in packages if not covering(path.relative_to(ROOT))] == []
     assert Path("tests/test_docs.py") in covering(Path("README.md"))
 
 

@@ -5,10 +5,16 @@ import pytest
 from tests.changed import covering
 from tests.smoke import LEFT_OUT, ROOT, WITH_WHOLE_CLUSTERS, imports_of, may_have_smoke_tests
 
-PACKAGES = sorted(path.parent.name for path in ROOT.glob("dynacache/*/__init__.py"))
+PACKAGES = {
+    str(path.parent.relative_to(ROOT / "dynacache"))
+    for depth in ("*", "*/*")
+    for path in ROOT.glob(f"dynacache/{depth}/__init__.py")
+}
+WITHOUT_SMOKE_TESTS = {"common/extensions", "server/in_process"}
+"""Installing runs the first. The tests of the clients run the second."""
 
 
-@pytest.mark.parametrize("package", sorted({*PACKAGES} - {"extensions"}))  # Installing runs that one.
+@pytest.mark.parametrize("package", sorted(PACKAGES - WITHOUT_SMOKE_TESTS))
 def test_every_package_has_a_file_of_smoke_tests(package):
     folders = [ROOT / path for path in covering((ROOT / "dynacache" / package).relative_to(ROOT))]
     assert any(may_have_smoke_tests(file) for folder in folders for file in folder.rglob("test_*.py"))
