@@ -1,6 +1,6 @@
-"""Caching patterns without I/O: cache-aside, read-through, write-through and write-behind.
+"""The caching patterns: cache-aside, read-through, write-through and write-behind.
 
-This package decides what a pattern does. Each is a generator of *steps* (`dynacache.client.steps`): send these calls,
+A pattern does no I/O of its own. Each is a generator of *steps* (`dynacache.client.steps`): send these calls,
 call this function, or sleep. ``io/`` performs the steps, in a thread (``blocking.py``) or in a task
 (``asynchronous.py``), and supplies a `Runtime` with clocks and background work. So both clients and the simulator run
 the same rules.

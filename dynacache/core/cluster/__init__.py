@@ -1,4 +1,4 @@
-"""The cluster's shared state: gossip membership (SWIM), bootstrap, placement, rebalancing and metadata.
+"""How nodes form a cluster: gossip membership (SWIM), bootstrap and rebalancing.
 
-Start at ``swim/core.py`` for which nodes are alive, and at ``placement/`` for which nodes own a key.
+Start at ``swim/core.py`` for which nodes are alive. `dynacache.common.placement` says which nodes own a key.
 """

@@ -1,1 +1,1 @@
-"""The ``memory://`` transport: a real node inside the client's process, for tests."""
+"""The ``memory://`` transport: the registry and the clock of the nodes in `dynacache.server.in_process`."""
