@@ -414,6 +414,8 @@ class Sliced(ProgramTransaction):
         """Propose the records, and store them if they win. Return False if the program must run again."""
         content = yield from self._content()
         self.require_voters()
+        if len(self.route.owners) == 1:  # the others have left since it began, and the next attempt needs no votes
+            return False
         proposal = SlicedProposal(self, content)
         with proposal.until_stored():
             has_won = yield from proposal.wait(Pause(memory_bytes=self._memory_bytes(), is_urgent=True))

@@ -3,6 +3,7 @@
 import pytest
 
 from dynacache.common import features
+from dynacache.common.placement.table import MemberState
 from dynacache.common.wire import peers
 from dynacache.common.wire.messages import (
     BATCH,
@@ -272,3 +273,15 @@ def test_a_set_that_a_winning_proposal_has_not_seen_is_not_lost():
     assert answer(cluster, setting)[0] == DONE
     cluster.heal()
     assert value(cluster, A) == b"token"
+
+
+@pytest.mark.parametrize("steps", range(12))
+def test_a_sliced_transaction_ends_if_the_other_owners_leave_meanwhile(steps):
+    cluster = teach(FakeCluster(), take_lock)
+    first, *others = cluster.owners(A)
+    rid = send(cluster, first, CLAIMS["sliced"](b"mine"))
+    cluster.run(0.0005 * steps)
+    for name in others:
+        cluster.set_state(name, MemberState.LEFT)
+    answer(cluster, rid)
+    assert holds_nothing(cluster)
