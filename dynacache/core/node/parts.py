@@ -402,6 +402,7 @@ class NodeParts:
             departing=lambda: anti_entropy.departing,
             left=self.shutdown.leave,
             why_needed=self.strong.why_needed,
+            is_lagging=lambda: cluster.is_lagging,
         )
         touches = TouchDigests(turn, cluster, engine)
         cores: dict[str, Core] = {

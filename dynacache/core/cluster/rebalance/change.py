@@ -72,6 +72,7 @@ class RingChange:
     left: Callable[[], None] = lambda: None
     why_needed: Callable[[], str | None] = lambda: None
     """What else must happen before this node has left."""
+    is_lagging: Callable[[], bool] = lambda: False
     removals: Removals = attrs.field(init=False)
     confirmations: Confirmations = attrs.field(init=False)
     changes: int = 0
@@ -313,7 +314,9 @@ class RingChange:
         return self._reason_to_wait(own) or ""
 
     def _serve_fence(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
-        self.confirmations.serve(connection, message, self.copies)
+        """A lagging node reports no replica as complete, so that the owners that have its missed writes stay."""
+        stale = self.port.placement.owned_by(self.port.node_id) if self.is_lagging() else self.copies.stale
+        self.confirmations.serve(connection, message, self.copies.warming, stale)
 
 
 _FOLLOWING = {

@@ -140,9 +140,9 @@ class Confirmations:
         if question.stalemate == self.stalemate:
             self.stalled.add(name)
 
-    def serve(self, connection: ConnectionId, message: Message, copies: Copies) -> None:
+    def serve(self, connection: ConnectionId, message: Message, warming: BitMap, stale: BitMap) -> None:
         """Answer a FENCE whose digest matches ours."""
-        state = pack_state(copies.warming, copies.stale)
+        state = pack_state(warming, stale)
         self.port.reply(
             connection, build(Fenced, request_id=message[REQUEST_ID_AT], clock=self.port.hybrid, state=state)
         )

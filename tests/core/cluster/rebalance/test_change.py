@@ -8,6 +8,7 @@ from dynacache.common.placement.table import MemberState
 from dynacache.common.wire.messages import FENCE
 from dynacache.config.cluster import ClusterConfig
 from dynacache.core.cluster.rebalance.change import HANDOVER_LIMIT_S
+from dynacache.core.repair.replica_state import unpack_state
 from dynacache.errors import InvalidRequest
 from tests.common.placement.strategies import entry
 from tests.core.cluster.rebalance.world import RingWorld, world
@@ -268,3 +269,12 @@ def test_a_new_table_triggers_fences_at_once() -> None:
     under_test.core.table_changed(placement, placement)
     under_test.tick()
     assert len(under_test.fake.asked) == 3
+
+
+def test_a_lagging_node_reports_every_replica_as_incomplete() -> None:
+    under_test = world(3, S.NORMAL)
+    fake = under_test.fake
+    under_test.core.is_lagging = lambda: True
+    under_test.core.handlers[FENCE](3, "node-1", [FENCE, 4, 0, fake.digest])
+    _, stale = unpack_state(fake.replies[0].state, fake.placement.numbers_end)
+    assert stale == fake.placement.owned_by(fake.node_id) != BitMap()

@@ -8,7 +8,7 @@ from dynacache.common.wire.messages import FENCE, FENCED
 from dynacache.core.cluster.rebalance.confirmations import ASK_INTERVAL_S, Confirmations
 from dynacache.core.repair.replica_state import unpack_state
 from tests.common.placement.strategies import entry
-from tests.core.cluster.rebalance.world import FakeRing, RingWorld, world
+from tests.core.cluster.rebalance.world import FakeRing, world
 
 S = MemberState
 
@@ -111,7 +111,7 @@ def test_malformed_answers_are_ignored() -> None:
 
 def test_a_fence_is_answered_with_the_incomplete_partitions() -> None:
     confirmations, fake = begun()
-    confirmations.serve(5, [FENCE, 9, 0, fake.digest], RingWorld(fake, warming=BitMap([1, 2]), stale=BitMap([7])))
+    confirmations.serve(5, [FENCE, 9, 0, fake.digest], BitMap([1, 2]), BitMap([7]))
     kind, request_id, clock, state = fake.replies[0]
     assert (kind, request_id, clock) == (FENCED, 9, 7)
     assert unpack_state(state, 1024) == (BitMap([1, 2]), BitMap([7]))
