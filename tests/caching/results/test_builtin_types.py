@@ -39,5 +39,5 @@ def test_round_trip(value):
 )
 def test_a_class_that_would_lose_its_attributes_is_refused(value):
     for holder in (value, {"rows": [value]}):
-        with pytest.raises(InvalidRequest, match="serializer"):
+        with pytest.raises(InvalidRequest, match="would lose its type"):
             encode_exact(holder)
