@@ -21,7 +21,7 @@ from dynacache.common.versioning.records import packed
 from dynacache.common.versioning.records.page_diff import is_large
 from dynacache.common.wire.messages import ANSWERS_LIMIT_BYTES, KEY_LIMIT_BYTES
 from dynacache.core.coordinator.local.store import LocalStore
-from dynacache.core.coordinator.write.replica_batches import Exceptions, is_entry
+from dynacache.core.coordinator.write.replica_batches import Exceptions
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.jobs import Job, Pause
 from dynacache.core.runtime.routes import Route
@@ -106,7 +106,7 @@ class Voter:
     local: LocalStore
     partition_of: Callable[[bytes], int]
     store: Callable[[list[bytes]], Exceptions]
-    """Merges independent records."""
+    """Checks and merges independent records."""
     store_batch: Callable[[list[bytes]], Job[Exceptions]]
     """Merges all of some records or none."""
     _started_at: int = attrs.field(init=False)
@@ -131,11 +131,11 @@ class Voter:
                     votes.objections.append((position, objections))
                 elif proposal.promise_at:
                     self._promise(coordinator, partition, proposal.promise_at)
-                elif len(entry) == 2 and is_entry(*entry):
+                elif len(entry) == 2:
                     accepted.append(position)
                     records += entry
                 else:
-                    raise InvalidRequest("malformed record of a proposal")
+                    raise InvalidRequest("a proposal without its record")
             except DynacacheError as error:
                 votes.refusals.append([position, error.code])
         self.turn.counters.replica_writes += len(accepted)
