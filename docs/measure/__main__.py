@@ -255,9 +255,9 @@ def features(run: Run) -> _Tables:
 def resp(run: Run) -> _Tables:
     """The Redis protocol.
 
-    ``SET EX`` and ``GET`` use 1,000 keys with 512 bytes each. Each round of ``INCR`` and ``HSET`` starts on new keys,
-    and lasts for at least 10,000 requests. ``LPUSH`` and ``ZADD`` write short values to one key. The commands run in
-    the order of the table, at the default levels.
+    ``SET EX`` and ``GET`` use 1,000 keys with 512 bytes each. Each round of ``INCR``, ``LPUSH`` and ``HSET`` starts on
+    new keys, and lasts for at least 10,000 requests. ``LPUSH`` and ``ZADD`` write short values to one key. The commands
+    run in the order of the table, at the default levels.
     """
     options = run.options(rounds=5, seconds=1)
     yield "resp", _with_release(_with_rounds(compared("Requests per second", measure_commands(options)), options))

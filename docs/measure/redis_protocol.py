@@ -17,11 +17,14 @@ COMMANDS = (
     SET,
     GET,
     "INCR n{run}:__rand_int__",
-    "LPUSH l abc",
+    "LPUSH l{run} abc",
     "HSET h{run}:__rand_int__ f abc",
     "ZADD z __rand_int__ m:__rand_int__",
 )
-"""A command with ``{run}`` starts each run on new keys, so that a fixed share of its requests create one."""
+"""A command with ``{run}`` starts each run on new keys.
+
+So a fixed share of its requests create a key, and the list stays below the size limit on a fast machine.
+"""
 _RUN_NUMBERS = itertools.count()
 _WARMUPS = 3
 """The first is so short that it mostly measures connecting."""
