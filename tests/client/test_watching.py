@@ -182,6 +182,16 @@ def test_the_place_is_given_back_unless_the_node_is_silent() -> None:
     assert one.farewell() is None
 
 
+def test_the_poll_after_a_failure_does_not_wait_so_a_quiet_subscription_can_unsubscribe() -> None:
+    one = conversation()
+    answer(one, SUBSCRIBED, 77)
+    fail(one, ConnectionLost("down"))
+    assert one.next_call().message == [EVENTS, 0, 77, 0, 0]
+    assert answer(one, HAPPENED, 0, 0, []) == []
+    assert one.farewell().message == [UNSUBSCRIBE, 0, 77]
+    assert one.next_call().message == [EVENTS, 0, 77, 0, 5_000]
+
+
 def test_what_a_caller_may_want() -> None:
     assert watch(b"", "user:", ["set", KeyChange.EVICT]).changes == KeyChange.SET | KeyChange.EVICT
     assert watch(b"", "user:", "set").changes == KeyChange.SET
