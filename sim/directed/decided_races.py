@@ -14,7 +14,7 @@ _RACES: Final = 12
 
 def races_of_two_coordinators(seed: int = 1) -> Scenario:
     """The first two owners lose their link. Until the third relays for them, each coordinates."""
-    script = Script.of(seed=seed)
+    script = Script.of(seed=seed, decided_races=True)
     script.between(1.0, 6.0, ["n1"], ["n2"])
     script.fault(1.01, "reset", first="n1", second="n2")
     queue, *locks = script.keys_of(_OWNERS, _RACES + 1, RACED)
