@@ -11,7 +11,6 @@ from datetime import UTC, datetime
 from typing import Annotated, Any, Generic, TypeVar
 
 import attrs
-import numpy
 import pydantic
 import pytest
 
@@ -191,18 +190,27 @@ def test_collections_and_messages_refuse_models_because_they_have_no_type(plain)
         plain.publish("news", ADA)
 
 
-def annotated_array() -> numpy.ndarray:
-    return numpy.zeros(3)
-
-
-@pytest.mark.parametrize(
-    ("function", "may_annotate"),
-    [(annotated_array, False), (lambda: {"a": numpy.zeros(3)}, False), (lambda: [ADA], True), (pathlib.Path.cwd, True)],
-)
-def test_a_cached_function_gets_only_advice_that_works(plain, caplog, function, may_annotate):
+def check_advice(plain, caplog, function, may_annotate):
     caplog.set_level(logging.WARNING)
     plain.cached(key="k", ttl=60)(function)()
     assert ["annotate the" in caplog.text, 'serializer="pickle"' in caplog.text] == [may_annotate, True]
     pickled = plain.cached(key="k", ttl=60, serializer="pickle", strict=True)(function)
     assert repr(pickled()) == repr(pickled())
     assert pickled.statistics().hits == 1
+
+
+@pytest.mark.parametrize("function", [lambda: [ADA], pathlib.Path.cwd])
+def test_a_cached_function_gets_only_advice_that_works(plain, caplog, function):
+    check_advice(plain, caplog, function, may_annotate=True)
+
+
+@pytest.mark.slow  # the test extra has no NumPy
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_function_that_returns_an_array_is_not_told_to_annotate(plain, caplog, is_nested):
+    import numpy
+
+    def annotated_array() -> numpy.ndarray:
+        return numpy.zeros(3)
+
+    function = (lambda: {"a": numpy.zeros(3)}) if is_nested else annotated_array
+    check_advice(plain, caplog, function, may_annotate=False)
