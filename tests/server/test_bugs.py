@@ -23,6 +23,7 @@ from dynacache.common.wire.messages import PING
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.core.admission.core import Admission
 from dynacache.core.coordinator.read.operation import ReadOperation
+from dynacache.core.coordinator.transaction.ballots import Ballot, Outcome
 from dynacache.core.coordinator.transaction.operations import Operations
 from dynacache.core.coordinator.write.group import WriteGroup
 from dynacache.core.coordinator.write.replica import Replica
@@ -340,6 +341,29 @@ def test_a_write_whose_message_to_the_replicas_raises_is_uncertain(rig, monkeypa
         rig.calm()
         assert wire.ask(case.request(next(rig.keys[0]))) == DONE
     rig.assert_nothing_is_held()
+
+
+@pytest.mark.parametrize("method", ["prepare", "accepted", "_end", "close"])
+@pytest.mark.parametrize("name", ["conditional set", "LMOVE", "sliced EXEC that reads"])
+def test_a_ballot_that_a_bug_has_hit_releases_its_keys(rig, monkeypatch, name, method):
+    case, key = CASES[name], next(rig.keys[0])
+    rig.calm()
+    case.prepare(rig.links[0], key)
+    bugs = rig.cluster.bugs()
+    original, hit = getattr(Ballot, method), []
+
+    def raise_until_given_up(ballot, *arguments, **options):
+        if ballot.outcome is Outcome.UNKNOWN:
+            return original(ballot, *arguments, **options)
+        hit.append(ballot)
+        raise Injected
+
+    with monkeypatch.context() as patch, connect(rig.cluster, case.protocol) as wire:
+        patch.setattr(Ballot, method, raise_until_given_up)
+        wire.send(case.request(key))
+        until(lambda: hit and rig.cluster.bugs() > bugs, 30, "the bug is counted")
+        rig.assert_nothing_is_held()
+    rig.assert_is_served(case, key)
 
 
 def test_every_bug_is_counted_and_a_repeated_one_is_logged_once(monkeypatch):

@@ -72,6 +72,8 @@ def _held(server):
         "lanes": [key for lanes in node.key_order.lanes.values() for key in lanes],
         "queued bytes": node.key_order.queued_bytes,
         "held keys": node.local.key_locks.is_active,
+        "proposed keys": list(node.local.proposed),
+        "ballots": len(node.updater.context.ballots.unclosed),
         "unsent writes": len(node.writer.groups),
         "memory tickets": sum(map(len, node.workspace.queue.values())),
         "proposals": len(node.strong.service.proposer._lanes),

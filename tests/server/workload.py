@@ -234,6 +234,7 @@ CASES = {
     "BLPOP": _redis("BLPOP K 0.005"),
     "EXEC": _redis("WATCH K;MULTI;INCR K;RPUSH K2 a;EXEC"),
     "sliced EXEC": _redis(f"MULTI;{'INCR K;' * 1_025}EXEC"),
+    "sliced EXEC that reads": _redis(f"MULTI;GET K;{'SET K 1;' * 1_025}EXEC"),
     "EVAL": _redis("EVAL return(redis.call('INCR',KEYS[1])) 1 K"),
     "strong EVAL": _redis("EVAL return(redis.call('INCR',KEYS[1])) 1 K", namespace=STRONG),
     "SUBSCRIBE": _redis("SUBSCRIBE K;UNSUBSCRIBE"),

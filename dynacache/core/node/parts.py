@@ -306,6 +306,7 @@ class NodeParts:
             key_order=self.key_order,
             in_flight=in_flight,
             acknowledgements=context.acknowledgements,
+            ballots=context.ballots,
             patience_s=patience_ms / 1000,
             awaited=self.environment.awaited_requests,
         )

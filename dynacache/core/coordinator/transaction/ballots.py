@@ -93,6 +93,8 @@ class Ballots:
     on_closed: Callable[["Ballot"], None] = lambda ballot: None
     """These three are for the simulator. The last follows what the candidate has stored."""
     unsent: Final[list["Ballot"]] = attrs.field(factory=list)
+    unclosed: Final[dict["Ballot", None]] = attrs.field(factory=dict)
+    """Those whose candidates have yet to act on an outcome, oldest first."""
 
     def flush(self) -> None:
         """Send the ballots of this turn."""
@@ -172,6 +174,7 @@ class Ballot:
         self._answers: list[Answer] | None = None
         """The replies that are yet to be sent. None until the coordinator has stored the changes."""
         ballots.unsent.append(self)
+        ballots.unclosed[self] = None
 
     def prepare(self) -> _PollOptions:
         """Seal the candidate unless that was done for an earlier round, and return how to send the ballot."""
@@ -296,9 +299,16 @@ class Ballot:
         local.votes_since = max(local.votes_since, self.sealed_at)
         local.store.dirty.add(self.partition)
 
+    def give_up(self) -> None:
+        """End with an unknown outcome, because a bug may have left nothing else that would end it."""
+        del self.ballots.unclosed[self]
+        self.abandon()
+        self._end(Outcome.UNKNOWN)
+
     def close(self) -> None:
         """Let go of the candidate, once it has acted on the outcome."""
         self.ballots.on_closed(self)
+        self.ballots.unclosed.pop(self, None)
         self.candidate = None
 
     def check_loss(self) -> None:

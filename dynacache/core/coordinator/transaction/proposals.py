@@ -191,7 +191,8 @@ class Proposal:
         ballot = self.ballot
         turn = ballot.ballots.turn
         for key in self._keys:
-            del self._local.proposed[key]
+            if self._local.proposed.get(key) is self:  # after a bug, this is called again
+                del self._local.proposed[key]
         work = self.waiters
         if ballot.outcome is Outcome.WON:
             self._commit()

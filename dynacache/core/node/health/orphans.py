@@ -2,7 +2,8 @@
 
 A bug in the work for one request fails that request at once. In work that several share, such as a message to a
 replica, nothing says which of them it has hit, and the hot path keeps no list. So after any bug the node notes which
-requests are waiting, and fails those that still are when all ordinary timeouts have passed.
+requests are waiting, and fails those that still are when all ordinary timeouts have passed. The same goes for
+ballots, whose keys would stay held.
 """
 
 from collections.abc import Callable, Iterable
@@ -14,6 +15,7 @@ from dynacache.common.events import ConnectionId
 from dynacache.core.coordinator.request.forward import Forwarded
 from dynacache.core.coordinator.request.key_order import KeyOrder
 from dynacache.core.coordinator.transaction.acknowledgements import ITSELF, Acknowledgements
+from dynacache.core.coordinator.transaction.ballots import Ballot, Ballots
 from dynacache.core.runtime.in_flight import InFlight
 from dynacache.core.runtime.turn import Turn
 
@@ -31,10 +33,11 @@ class Orphans:
     key_order: KeyOrder
     in_flight: InFlight
     acknowledgements: Acknowledgements
+    ballots: Ballots
     patience_s: float
     awaited: Callable[[], Iterable[RequestId]]
     """The requests for which a connection waits or holds buffer memory."""
-    _suspects: set[RequestId] = attrs.field(factory=set, init=False)
+    _suspects: set[RequestId | Ballot] = attrs.field(factory=set, init=False)
     _has_new_bug: bool = attrs.field(default=False, init=False)
 
     def watch(self) -> None:
@@ -47,7 +50,10 @@ class Orphans:
         own = [(ITSELF, number) for number in self.acknowledgements.awaited]
         waiting = dict.fromkeys([*own, *self.key_order.waiting(), *self.awaited()])
         overdue = [request for request in waiting if request in self._suspects]
-        self._suspects = set(waiting) if self._has_new_bug else set(overdue)
+        stuck = [ballot for ballot in self.ballots.unclosed if ballot in self._suspects]
+        self._suspects = {*waiting, *self.ballots.unclosed} if self._has_new_bug else set(overdue)
+        for ballot in stuck:  # also that of a large transaction, which waits for it
+            self.turn.attempt(ballot.give_up)
         if not self._has_large_transaction():  # requests may wait for one without a timeout
             self._suspects.difference_update(overdue)
             self._fail(overdue)
