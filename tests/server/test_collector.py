@@ -1,6 +1,7 @@
 """The tuned garbage collector still finds cycles, and takes a bounded share of the time."""
 
 import gc
+import subprocess
 import sys
 from collections.abc import Iterator
 from random import Random
@@ -16,6 +17,7 @@ from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.server import collector
 from dynacache.server.collector import FULL_INTERVAL_S, YOUNG_THRESHOLD, FullCollections, calm
 from tests.core.storage.builders import START_MS, table_of
+from tests.processes.nodes import ROOT
 
 
 @pytest.fixture(autouse=True)
@@ -84,14 +86,20 @@ def test_a_full_collection_comes_when_due(monkeypatch: pytest.MonkeyPatch) -> No
     assert len(notes) == 1
 
 
-@pytest.mark.parametrize(
-    ("write", "items", "read"),
-    [
-        ("list.push_right", [b"%d" % n for n in range(170)], "list.range"),
-        ("sorted_set.add", [part for n in range(70) for part in (n, b"%d" % n)], "sorted_set.range"),
-    ],
-)
-def test_a_full_collection_does_not_visit_large_tagged_collections_or_their_views(write, items, read) -> None:
+COLLECTIONS = {
+    "list": ("list.push_right", [b"%d" % n for n in range(170)], "list.range"),
+    "sorted set": ("sorted_set.add", [part for n in range(70) for part in (n, b"%d" % n)], "sorted_set.range"),
+}
+
+
+@pytest.mark.parametrize("kind", COLLECTIONS)
+def test_a_full_collection_does_not_visit_large_tagged_collections_or_their_views(kind) -> None:
+    """It counts the objects of a whole process, so it needs one without other threads."""
+    code = f"from {__name__} import COLLECTIONS, count_visits; count_visits(*COLLECTIONS[{kind!r}])"
+    subprocess.run([sys.executable, "-c", code], check=True, cwd=ROOT)
+
+
+def count_visits(write, items, read):
     by_name = {each.name: each for each in OPERATIONS.values()}
     write, read = by_name[write], by_name[read]
     (table, queue), views = table_of(1), SortedViews.standalone()
