@@ -98,6 +98,8 @@ class Call(Generic[ResultT]):
     """How often a node has refused it as busy. That does not count as an attempt."""
     outwaits_busy: bool = False
     """It is part of a bulk load, so a busy refusal restarts its timeout."""
+    passed_over: Endpoint | None = None
+    """The key's first owner, if the first attempt of this read at ``one`` has avoided it."""
 
     @property
     def failed(self) -> bool:

@@ -19,27 +19,14 @@ from typing import Any, Final, Self
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.options import LEVEL_DEFAULT
 from dynacache.client.routing.health.endpoints import Endpoint
+from dynacache.client.routing.health.steering import is_read_at_one
 from dynacache.client.routing.router import Router
 from dynacache.common.namespaces.names import namespace_of
 from dynacache.common.placement.identity import split_location
 from dynacache.common.placement.table import MemberTable
-from dynacache.common.wire.messages import GET, GET_HITS
-from dynacache.common.wire.requests import LEVEL_AT, only_reads
-from dynacache.types import Level
 
-_LOCAL_LEVELS: Final = (LEVEL_DEFAULT, int(Level.ONE))
-"""If a namespace's default level is higher, the owner in the zone coordinates the read at that level."""
 _ZONES_SHOWN: Final = 10
-
-
-def _is_read_at_one(message: list[Any]) -> bool:
-    """Return whether a request is a read that one owner may answer alone."""
-    kind = message[0]
-    if kind != GET and kind != GET_HITS and not only_reads(message):
-        return False
-    return message[LEVEL_AT[kind]] in _LOCAL_LEVELS
 
 
 @attrs.define(eq=False)
@@ -118,7 +105,7 @@ class ZoneRouter(Router):
         return [*groups.values(), *self.group(elsewhere, hot)]
 
     def _is_local(self, message: list[Any]) -> bool:
-        return self.reads_locally and _is_read_at_one(message) and not self.needs_first_owner()
+        return self.reads_locally and is_read_at_one(message) and not self.needs_first_owner()
 
     def _local_owner(self, key: bytes) -> Endpoint | None:
         """Return a key's first owner in the zone, leaving out those for which writes do not wait."""

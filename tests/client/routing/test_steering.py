@@ -56,6 +56,36 @@ def test_an_isolated_node_serves_a_client_that_reaches_no_other():
     assert not router.reads_elsewhere(call(GET), 0.1)
 
 
+def diverted(router, level=0, now_s=0.0):
+    read = call(GET, level)
+    assert router.choose_for(read, now_s).node_id == SECOND
+    return read
+
+
+def test_a_read_is_repeated_at_quorum_if_its_answer_comes_with_the_return_of_the_first_owner():
+    router = router_of(THREE, {FIRST: DEAD})
+    assert not router.reads_again(diverted(router), 0.0)
+    read, strict = diverted(router), diverted(router, Level.STRICT_QUORUM.value)
+    router.steering.learn(())
+    push(router, SECOND, {})
+    assert router.reads_again(read, 0.0)
+    assert field_of(read.message, "level") == Level.QUORUM
+    assert not router.reads_again(read, 0.0), "only once"
+    assert not router.reads_again(strict, 0.0)
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_read_is_repeated_while_another_call_tests_a_first_owner_that_had_refused(is_silent):
+    router = router_of(THREE)
+    first = node(router, FIRST)
+    first.failed(0.0, FAILURES_BEFORE_AVOIDING)
+    if is_silent:
+        first.unanswered(0.0)
+    assert not router.reads_again(diverted(router), 0.0)
+    assert router.choose_for(call(GET), 30.0) is first
+    assert router.reads_again(diverted(router, now_s=30.0), 30.0) is not is_silent
+
+
 @pytest.mark.parametrize(
     ("kind", "level", "expected"),
     [

@@ -40,6 +40,17 @@ class BlockingLink(Link):
             poller.register(self.sock, select.POLLIN)
             self.wait = poller.poll
 
+    def catch_up(self) -> None:
+        """Take what has arrived on an idle link, unless the node has closed it since.
+
+        The last topology on a closed connection can have any age. A node that was stopping then may be serving now.
+        """
+        arrived = []
+        while self.failure is None and self.wait(0):
+            arrived.append(self.read())
+        if self.failure is None:
+            self.take(b"".join(arrived))
+
 
 def attempt(leased: Mapping[BlockingLink, Sequence[Call[object]]], now_s: float) -> None:
     """Make one attempt of the calls of some idle links. Each node works while the next one's calls are encoded."""

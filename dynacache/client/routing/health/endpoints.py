@@ -65,6 +65,11 @@ class Endpoint:
             return self.avoided_until_s <= now_s and self.alive
         return self.alive or (self.connections > 0 and not self.must_answer)
 
+    def may_be_back(self, now_s: float) -> bool:
+        """Return whether all that is known against it is out of date."""
+        is_in_trouble = self.silent or self.quiet_s or self.is_slow or self.is_isolated
+        return self.usable(now_s) and not is_in_trouble
+
     @property
     def is_untested(self) -> bool:
         """Whether it is reported dead, and nothing has shown since whether its open connections still work."""

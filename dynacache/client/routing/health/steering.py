@@ -7,18 +7,30 @@ A write at level ``one`` may be on the first owner alone, so the client's later 
 all calls in a namespace with its own default levels.
 """
 
-from typing import Final
+from typing import Any, Final
 
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.options import LEVEL_DEFAULT
 from dynacache.common.namespaces.names import is_in_named_namespace, prefix_of
-from dynacache.common.wire.messages import DELETE, SET
+from dynacache.common.wire.messages import DELETE, GET, GET_HITS, SET
 from dynacache.common.wire.requests import LEVEL_AT, field_of, only_reads
 from dynacache.types import Level
 
 PINS_LIMIT: Final = 4_096
 """The most keys that stay at a slow owner. The oldest, whose write has had the most time to replicate, is dropped."""
+_LEVELS_OF_ONE: Final = (LEVEL_DEFAULT, int(Level.ONE))
+"""If a namespace's default level is higher, any owner coordinates the read at that level."""
+
+
+def is_read_at_one(message: list[Any]) -> bool:
+    """Return whether a request is a read that one owner may answer alone."""
+    kind = message[0]
+    if kind != GET and kind != GET_HITS and not only_reads(message):
+        return False
+    at = LEVEL_AT[kind]
+    return len(message) <= at or message[at] in _LEVELS_OF_ONE
 
 
 @attrs.define(eq=False)

@@ -40,7 +40,10 @@ PAUSE_LIMIT_S: Final = 0.8
 _REDIAL_LIMIT_S: Final = 3.0
 """How long a node that has started waits on standby for its peers to connect. It exceeds their longest backoff."""
 CLIENTS_RETURN_S: Final = 10.0
-"""By then clients read at a node that has taken its keys back. It is the longest time for which they avoid a node."""
+"""By then clients read at a node that has taken its keys back. It is the longest time for which they avoid a node.
+
+A client that was idle meanwhile finds out with its next answer, and reads again (``client.routing.router``).
+"""
 _SUBSCRIBE: Final = 0
 """The number in a STANDBY_ACK that asks for a node's state, now and at each change."""
 

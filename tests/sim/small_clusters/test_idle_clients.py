@@ -1,0 +1,46 @@
+"""A client that was idle when a node returned reads no old value, although the next owner gets its writes late."""
+
+from contextlib import closing
+from itertools import count, islice
+
+import pytest
+
+from dynacache.common.placement.partitions import partition_of_key
+from dynacache.core.node.health.handover import CLIENTS_RETURN_S
+from sim.cluster import SimulatedCluster
+from tests.sim.small_clusters.operating import node_of, stop
+
+pytestmark = pytest.mark.slow
+READS = {
+    "get": lambda client, keys: [client.get(key) for key in keys],
+    "get_many": lambda client, keys: list(client.get_many(keys).values()),
+}
+
+
+def _keys_of(cluster, owners):
+    view = node_of(cluster, "n1").cluster
+    keys = (b"key%d" % number for number in count())
+    owned = (key for key in keys if view.routes.placement.owners(partition_of_key(key, view.partition_shift)) == owners)
+    return list(islice(owned, 3))
+
+
+@pytest.mark.parametrize("read", READS)
+@pytest.mark.parametrize("idle_s", [2 * CLIENTS_RETURN_S, 100.0])
+@pytest.mark.parametrize("busy_s", [0, 1, 15], ids=["idle at the stop", "saw the stop", "saw the death"])
+def test_the_first_reads_after_a_restart_see_the_write_before_them(busy_s, idle_s, read):
+    with closing(SimulatedCluster.start(nodes=3, zones=3, zone_latency="50ms")) as cluster:
+        distances = cluster.world.network.zones
+        distances.update({host: "z1" for host, zone in distances.items() if zone == "z3"})  # only n2 is far away
+        keys = _keys_of(cluster, ("n1", "n2", "n3"))
+        writer, reader = cluster.client(), cluster.client()
+        writer.set_many(dict.fromkeys(keys, "old"))
+        READS[read](reader, keys)
+        stop(cluster, "n1")
+        for _ in range(busy_s):
+            READS[read](reader, keys)
+            cluster.advance(1.0)
+        cluster.world.machines["n1"].start()
+        cluster.advance(idle_s)
+        writer.set_many(dict.fromkeys(keys, "old"))
+        writer.set_many(dict.fromkeys(keys, "new"))
+        assert READS[read](reader, keys) == ["new"] * len(keys)
