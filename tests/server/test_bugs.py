@@ -51,7 +51,8 @@ FOR_CLIENTS = {
 NOT_FOR_ONE = {
     "DataLoop._send_own", "DataLoop._send_shared", "Turn.run_endings", "Timeline.due", "Admission._has_turn",
     "prepare_stream", "Turn.attempt", "Transport.attempt", "Transport.welcome", "Interpreter._call_host",
-    "Interpreter._tick", "Task.resume", "Node._wrap_forward_replies", "DataLoop._send_frame",
+    "Interpreter._tick", "Interpreter._record_failure", "Task.resume", "Node._wrap_forward_replies",
+    "DataLoop._send_frame",
 }  # fmt: skip
 """The loops over all connections, and the guards themselves. What they call is included."""
 BACKGROUND = {
