@@ -243,9 +243,10 @@ class Conversation(Generic[ItemT]):
             return self._opening_call()
         if self._registered is not self.wanted:
             return self.change_call()
+        wait_s = self.wanted.pace(self.node_count).wait_s
         # Only an answer shows that a node is back, so the poll after a failure does not wait for events.
-        wait_s = 0.0 if self.failure else self.wanted.pace(self.node_count).wait_s
-        message = build(EVENTS, subscription=self.number, taken=self._taken, wait_ms=int(wait_s * 1000))
+        wait_ms = 0 if self.failure else int(wait_s * 1000)
+        message = build(EVENTS, subscription=self.number, taken=self._taken, wait_ms=wait_ms)
         return self._call(message, wait_s + _ANSWER_S)
 
     def _opening_call(self) -> Call[Any]:

@@ -192,6 +192,14 @@ def test_the_poll_after_a_failure_does_not_wait_so_a_quiet_subscription_can_unsu
     assert one.next_call().message == [EVENTS, 0, 77, 0, 5_000]
 
 
+def test_the_poll_after_a_failure_has_the_usual_time_for_a_large_answer() -> None:
+    one = conversation()
+    answer(one, SUBSCRIBED, 77)
+    usual_s = one.next_call().timeout_s
+    fail(one, ConnectionLost("down"))
+    assert one.next_call().timeout_s == usual_s
+
+
 def test_what_a_caller_may_want() -> None:
     assert watch(b"", "user:", ["set", KeyChange.EVICT]).changes == KeyChange.SET | KeyChange.EVICT
     assert watch(b"", "user:", "set").changes == KeyChange.SET
