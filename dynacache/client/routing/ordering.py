@@ -40,6 +40,7 @@ def route(calls: Sequence[Call[object]], router: Router, now_s: float) -> dict[E
             endpoint = router.choose_after_refusal(key, sequence, now_s)
         else:
             endpoint = router.choose(key, False, now_s, first.tried, all(call.repeatable for call in sequence))
+        has_write = any(call.changes for call in sequence)
         last_write = max((index for index, call in enumerate(sequence) if call.changes), default=0)
         retryable = sequence[last_write].repeatable and all(map(_overwrites, sequence[:last_write]))
         for call in sequence:
@@ -47,6 +48,8 @@ def route(calls: Sequence[Call[object]], router: Router, now_s: float) -> dict[E
             call.patient = not retryable
             if endpoint.is_slow:
                 router.steering.note(key, call)
+            if not has_write:  # a read cannot be repeated after a later write
+                router.note_choice(call, endpoint)
     groups: dict[Endpoint, list[Call[object]]] = {}
     for call in calls:
         if call.endpoint is None or call.key not in sequences:

@@ -4,7 +4,7 @@ import pytest
 
 from dynacache.client.calls import call_of
 from dynacache.client.routing.health.endpoints import FAILURES_BEFORE_AVOIDING
-from dynacache.common.wire.messages import GET, INCREMENT, SET
+from dynacache.common.wire.messages import GET, INCREMENT, MISS, SET
 from dynacache.common.wire.requests import build, field_of
 from dynacache.types import MEMBER_ISOLATED, MEMBER_SLOW, Level
 from tests.client.routers import entry, owners_of, router_of, table
@@ -58,7 +58,9 @@ def test_an_isolated_node_serves_a_client_that_reaches_no_other():
 
 def diverted(router, level=0, now_s=0.0):
     read = call(GET, level)
-    assert router.choose_for(read, now_s).node_id == SECOND
+    read.endpoint = router.choose_for(read, now_s)
+    assert read.endpoint.node_id == SECOND
+    read.reply = [MISS, 0]
     return read
 
 

@@ -11,9 +11,19 @@ from sim.cluster import SimulatedCluster
 from tests.sim.small_clusters.operating import node_of, stop
 
 pytestmark = pytest.mark.slow
+
+
+def _read_twice_in_a_pipeline(client, keys):
+    with client.pipeline() as pipeline:
+        for key in keys * 2:
+            pipeline.get(key)
+    return pipeline.results[: len(keys)]
+
+
 READS = {
     "get": lambda client, keys: [client.get(key) for key in keys],
     "get_many": lambda client, keys: list(client.get_many(keys).values()),
+    "pipeline": _read_twice_in_a_pipeline,
 }
 
 
@@ -44,3 +54,16 @@ def test_the_first_reads_after_a_restart_see_the_write_before_them(busy_s, idle_
         writer.set_many(dict.fromkeys(keys, "old"))
         writer.set_many(dict.fromkeys(keys, "new"))
         assert READS[read](reader, keys) == ["new"] * len(keys)
+
+
+def test_an_idle_client_does_not_wait_for_a_stopped_node_whose_host_is_gone():
+    with closing(SimulatedCluster.start(nodes=3)) as cluster:
+        key, counter, _ = _keys_of(cluster, ("n1", "n2", "n3"))
+        client = cluster.client(timeout=0.25)
+        client.set(key, "value")
+        client.get(key)  # from n1, now that the client knows the owners
+        stop(cluster, "n1")
+        cluster.fault("isolate", node="n1")
+        cluster.advance(2.0)
+        assert client.increment(counter) == 1
+        assert client.get(key) == "value"

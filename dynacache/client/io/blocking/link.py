@@ -41,15 +41,12 @@ class BlockingLink(Link):
             self.wait = poller.poll
 
     def catch_up(self) -> None:
-        """Take what has arrived on an idle link, unless the node has closed it since.
-
-        The last topology on a closed connection can have any age. A node that was stopping then may be serving now.
-        """
-        arrived = []
+        """Take what has arrived on an idle link. If it has ended too, a node that was stopping may be serving now."""
         while self.failure is None and self.wait(0):
-            arrived.append(self.read())
-        if self.failure is None:
-            self.take(b"".join(arrived))
+            self.receive()
+        if self.failure is not None:
+            with self.lock:
+                self.endpoint.doubt_failures(self.host.monotonic())
 
 
 def attempt(leased: Mapping[BlockingLink, Sequence[Call[object]]], now_s: float) -> None:

@@ -147,6 +147,12 @@ class Endpoint:
         """Keep other calls away while one request tests the node."""
         self.probed_until_s = now_s + PROBE_S
 
+    def doubt_failures(self, now_s: float) -> None:
+        """Avoid a failed node only as one that is being tested, because the last news of it is of unknown age."""
+        if self.avoided_until_s > now_s:
+            self.end_backoff()
+            self.begin_probe(now_s)
+
     def end_backoff(self) -> None:
         """Let the next call test the node."""
         self.avoided_until_s = self.probed_until_s = 0.0
