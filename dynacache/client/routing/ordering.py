@@ -48,7 +48,9 @@ def route(calls: Sequence[Call[object]], router: Router, now_s: float) -> dict[E
             call.patient = not retryable
             if endpoint.is_slow:
                 router.steering.note(key, call)
-            if not has_write:  # a read cannot be repeated after a later write
+            if has_write:  # a read cannot be repeated after a later write
+                router.raise_level(key, call, endpoint)
+            else:
                 router.note_choice(call, endpoint)
     groups: dict[Endpoint, list[Call[object]]] = {}
     for call in calls:

@@ -20,10 +20,19 @@ def _read_twice_in_a_pipeline(client, keys):
     return pipeline.results[: len(keys)]
 
 
+def _read_and_delete_in_a_pipeline(client, keys):
+    with client.pipeline() as pipeline:
+        for key in keys:
+            pipeline.get(key)
+            pipeline.delete(key)
+    return pipeline.results[::2]
+
+
 READS = {
     "get": lambda client, keys: [client.get(key) for key in keys],
     "get_many": lambda client, keys: list(client.get_many(keys).values()),
     "pipeline": _read_twice_in_a_pipeline,
+    "pipeline with writes": _read_and_delete_in_a_pipeline,
 }
 
 
@@ -67,3 +76,20 @@ def test_an_idle_client_does_not_wait_for_a_stopped_node_whose_host_is_gone():
         cluster.advance(2.0)
         assert client.increment(counter) == 1
         assert client.get(key) == "value"
+
+
+@pytest.mark.parametrize("crashed", [("n1",), ("n1", "n2")])
+def test_a_pipeline_that_reads_and_writes_a_key_works_while_owners_are_down(crashed):
+    with closing(SimulatedCluster.start(nodes=3)) as cluster:
+        key, *_ = _keys_of(cluster, ("n1", "n2", "n3"))
+        client = cluster.client(write_level="one")
+        client.set(key, 0, level="all")
+        for name in crashed:
+            cluster.fault("crash", node=name)
+        cluster.advance(1.0 if len(crashed) == 1 else 6.0)  # the last node must first notice that it is alone
+        for number in range(40):
+            with client.pipeline() as pipeline:
+                pipeline.get(key)
+                pipeline.set(key, number + 1)
+            assert pipeline.results[0] == number
+            cluster.advance(0.5)
