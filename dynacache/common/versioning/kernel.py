@@ -40,6 +40,7 @@ from dynacache.common.versioning.version import (
     TAGGED,
     TOMBSTONE,
     UNEVEN,
+    UNEVICTABLE,
     State,
     Version,
 )
@@ -64,6 +65,7 @@ __all__ = [
     "TAGGED",
     "TOMBSTONE",
     "UNEVEN",
+    "UNEVICTABLE",
     "Resolution",
     "State",
     "Version",

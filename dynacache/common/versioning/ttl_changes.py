@@ -21,7 +21,7 @@ are the sides of a network partition, and the numbers are seconds.
 6. The later change also wins against an expiry. A moves the expiry from 30 to 90, and B adds a member and lets the key
    expire: A's members live until 90. A tombstone keeps its TTL's date, so rule 1 decides under one dot.
    ``collections.merge`` asks ``undoes_expiry`` for the tombstone of another write, unless that may have removed a
-   member of a sliding collection.
+   member (HAD_REMOVALS).
 7. A confirmed expiry is final (``is_confirmed``). A strict read on B misses that key at 40: it stays expired.
    ``records.ttl_extension`` confirms, and ``coordinator.read.final_expiry`` says which reads may.
 """

@@ -80,7 +80,7 @@ def fault_of(history, tokens, end_s, *, has_fallback_nodes=True, evicts=False):
     may_follow_either_side = _may_follow_either_side(history, (whole, *sides))
     may_outlive = may_follow_either_side or _may_undo_expiry(whole, sides)
     for token in tokens - whole.tokens:
-        if any(token in side.removed and not _may_forget_removal(history, side) for side in sides):
+        if any(token in side.removed for side in sides):
             return f"removed token {token} is back"
         if not (token in whole.removed or evicts or may_outlive or _may_miss_shorter_ttl(history, token, sides)):
             return f"expired token {token} is back"
@@ -113,16 +113,10 @@ def _may_miss_shorter_ttl(history, token, sides):
     return is_later and any(token in side.tokens for side in sides)
 
 
-def _may_forget_removal(history, side):
-    """A member's removal expires with the collection on its side, unless that is sliding."""
-    is_forgotten = side.has_expired and history.start != "sliding"
-    return is_forgotten and "remove" in _verbs(history) and "delete" not in _verbs(history)
-
-
 def _has_expired_after_removal(history, sides):
-    """A sliding collection stays expired, so that a removed member cannot return. A new bit replaces its chunk."""
+    """A collection stays expired, so that a removed member cannot return. A new bit replaces its chunk."""
     replacing = {step.side for step in history.steps if step.verb == "add" and history.kind == "bitmap"}
-    return history.start == "sliding" and any(
+    return any(
         cache.has_expired and (cache.removed or side in replacing)
         for side, cache in zip((MAJORITY, MINORITY), sides, strict=True)
     )

@@ -10,9 +10,10 @@ return, because the tombstone of the last write hides them by timestamp (``expir
 
 A later change of the TTL wins against that tombstone, until a quorum has confirmed it (``ttl_changes``).
 
-Forgetting those dots also forgets which members were removed. A mere read renews a sliding collection, so a replica
-that has missed a removal would bring the member back. The tombstone of a sliding collection that has ever lost a cell
-is therefore marked HAD_REMOVALS, and wins against every replica that has not seen its write.
+Forgetting those dots also forgets which members were removed. A replica that has missed a removal and renewed the
+collection would bring the member back. The tombstone of a collection that has ever lost a cell is therefore marked
+HAD_REMOVALS, and wins against every replica that has not seen its write. An UNEVICTABLE collection with a fixed TTL is
+the exception, because it may be a queue, and a lost job is worse than a repeated one.
 """
 
 from typing import Final
@@ -46,6 +47,7 @@ from dynacache.common.versioning.kernel import (
     LEGACY,
     SLIDING,
     TOMBSTONE,
+    UNEVICTABLE,
     State,
     Version,
 )
@@ -88,10 +90,14 @@ def expire(collection: Collection, now_ms: int) -> Collection:
         return attrs.evolve(collection, state=state)
     dots = dict(state.dots)
     for dot, version in collection.state.dots.items():
-        if version.kind == COLLECTION and version.flags & SLIDING and _has_lost_cells(collection):
+        if version.kind == COLLECTION and _keeps_removals(version) and _has_lost_cells(collection):
             dots[dot] = attrs.evolve(dots[dot], flags=dots[dot].flags | HAD_REMOVALS)
     state = State(state.context, frozenset(dot for dot in state.cloud if dot in dots), dots)
     return Collection(_without_members(state), is_partial=collection.is_partial)
+
+
+def _keeps_removals(version: Version) -> bool:
+    return bool(version.flags & SLIDING or not version.flags & UNEVICTABLE)
 
 
 def _has_lost_cells(collection: Collection) -> bool:
