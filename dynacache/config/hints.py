@@ -19,7 +19,7 @@ class HintConfig:
     """Maximum size of all hints."""
 
     lifetime_ms: int = 30 * 60 * 1000
-    """Maximum age of a hint. In the last quarter of this time, the write is offered to all reachable replicas."""
+    """Age at which a hint is dropped, if an owner has the write. In the last quarter, it is offered to all owners."""
 
     settle_s: float = 5.0
     """How long a node must be reachable before its hints are replayed, so that a flapping node is left alone."""

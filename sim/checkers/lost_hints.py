@@ -2,17 +2,23 @@
 
 A node logs ``hint.lost`` shortly after it removes a hint to offer it to the owners, and ``hints.left`` when it exits
 with hints. Neither names a key, so the keys come from the changes of that node's hints at that time.
+
+A hint's lifetime alone excuses nothing. A hint that ends with it has reached an owner, so a store must have lost the
+key too. A hint that ends for its age must be as old as a stale replica.
 """
 
 from collections.abc import Mapping
 
 from dynacache.common.versioning.actors import Dot
+from dynacache.core.repair.anti_entropy.sync_times import STALE_SHARE
 
 from ..recording.evidence import Evidence
 from ..recording.history import HINT, StoreCause, StoreEvent
 from ..recording.ledger import dots_of
+from ..scenario.node_config import config
 
 _LATENESS_S = 1.0
+_GAINS = frozenset({StoreCause.PUT, StoreCause.MERGE})
 _STANDSTILLS = frozenset({"pause", "slow"})
 
 
@@ -32,11 +38,27 @@ def lost_hints(evidence: Evidence) -> Mapping[bytes, frozenset[Dot]]:
         events = ended.get(node_id, [])
         if name == "hint.lost":
             lost = _offered(events, at_s, HINT + fields["target"], _offer_s(evidence, node_id))
+            lost = [event for event in lost if _is_excused(evidence, event, fields["reason"])]
         else:
             lost = _left(events, at_s)
         for event in lost:
             found.setdefault(event.key, set()).update(dots_of(event.before))
     return {key: frozenset(dots) for key, dots in found.items()}
+
+
+def _is_excused(evidence: Evidence, removal: StoreEvent, reason: str) -> bool:
+    """Return whether the reason that a node gave for removing a hint allows the loss of its write."""
+    events = (event for event in evidence.store_events if event.key == removal.key)
+    if reason == "minority":
+        return any(not event.place and event.cause not in _GAINS for event in events)
+    if reason == "age":
+        stale_s = STALE_SHARE * config(evidence.options).storage.gc_grace_max_ms / 1000
+        return removal.at_s - next(events).at_s >= stale_s - _LATENESS_S or _has_clock_fault(evidence)
+    return True
+
+
+def _has_clock_fault(evidence: Evidence) -> bool:
+    return any(fault.kind.startswith("clock") for fault in evidence.faults)
 
 
 def _offered(events: list[StoreEvent], at_s: float, place: str, offer_s: float) -> list[StoreEvent]:

@@ -21,7 +21,7 @@ from dynacache.core.node import Node
 from dynacache.core.persistence.reader import Stored, check_owner
 from dynacache.core.persistence.records import RecordChanges
 from dynacache.core.persistence.rows import NODE_TABLE, SNAPSHOT_ROW, Rows
-from dynacache.core.repair.hints.store import Hint
+from dynacache.core.repair.hints.store import Hint, LostWrite
 from dynacache.core.repair.replica_state import pack_partitions, pack_times, unpack_partitions, unpack_times
 from dynacache.core.runtime.durable_tables import DurableTables
 from dynacache.core.storage.uses import SavedUses, pack_uses
@@ -284,6 +284,7 @@ class StateLoader:
         hints = self.node.hints
         now_ms = self.node.turn.now_ms
         unsaved = self.unsaved
+        left_out: list[LostWrite] = []
         rows = sorted(self.stored.tables.get(_HINTS, {}).items(), key=lambda row: row[1][2])
         for name, (partition, record, stored_ms, counted) in rows:
             target, _, key = name.partition(b"\0")
@@ -294,7 +295,7 @@ class StateLoader:
                 record = b""
             else:  # the log has a small collection unpacked, and the hints may have had room only for its packed form
                 record = min(record, packed.held(record), key=len)
-            self.left_out += namespace_of(key) in unsaved or not hints.add(
+            is_loaded = namespace_of(key) not in unsaved and hints.add(
                 target.decode(),
                 partition,
                 key,
@@ -304,6 +305,11 @@ class StateLoader:
                 age_ms=now_ms - stored_ms,
                 by_key=by_key,
             )
+            self.left_out += not is_loaded
+            if counted and not is_loaded:
+                left_out.append(LostWrite(key, partition, packed.time_of(record)))
+        for write in left_out:  # only now, or they would take the room of later hints
+            hints.lost_writes.add(write)
 
     def _load_partitions(self) -> None:
         """A replica is stale if it was out of contact for too long, and warming if it may lack acknowledged writes."""

@@ -76,7 +76,7 @@ def with_lost_hints() -> Story:
     story.end_hint("b", "c", key=b"k9")
     story.now_s += 60
     story.end_hint("b", "c")
-    story.note("b", "hint.lost", target="c")
+    story.note("b", "hint.lost", target="c", reason="minority")
     story.restart("a")
     return story
 

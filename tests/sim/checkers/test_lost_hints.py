@@ -1,3 +1,5 @@
+import pytest
+
 from sim.checkers.case import Case
 from sim.checkers.lost_hints import lost_hints
 from sim.faults.schedule import Fault
@@ -34,7 +36,7 @@ def test_an_offer_that_failed_is_of_hints_for_that_target_that_ended_shortly_bef
     story.end_hint("b", "a", key=b"k2")
     story.end_hint("b", "c")
     story.now_s += 1
-    story.note("b", "hint.lost", target="c")
+    story.note("b", "hint.lost", target="c", reason="stop")
     assert lost_hints(story.evidence()) == {KEY: frozenset(dots)}
     paused = Fault(0.0, "pause", {"node": "b", "duration_s": 9.0})
     assert sorted(lost_hints(story.evidence(faults=(paused,)))) == [KEY, b"k1"]
@@ -43,7 +45,7 @@ def test_an_offer_that_failed_is_of_hints_for_that_target_that_ended_shortly_bef
 def test_another_nodes_loss_is_not_this_ones() -> None:
     story = kept()
     story.end_hint("b", "c")
-    story.note("a", "hint.lost", target="c")
+    story.note("a", "hint.lost", target="c", reason="stop")
     assert lost_hints(story.evidence()) == {}
 
 
@@ -72,8 +74,26 @@ def test_a_version_is_excused_with_its_successor() -> None:
     story.mint("a", b"3:", key=b"k1")
     story.keep_hint("a", "b", "c")
     story.end_hint("b", "c")
-    story.note("b", "hint.lost", target="c")
+    story.note("b", "hint.lost", target="c", reason="stop")
     case = Case.of(story.evidence())
     assert [case.unprotected(KEY, dot) for dot in case.ledger.dots(KEY)] == ["hint lost"] * 2
     assert not case.unprotected(b"k1", case.ledger.dots(b"k1")[0])
     assert StoreCause.LOST not in {event.cause for event in story.events}
+
+
+def test_a_hint_that_reached_an_owner_excuses_nothing_until_a_store_loses_the_key() -> None:
+    story = kept()
+    story.end_hint("b", "c")
+    story.note("b", "hint.lost", target="c", reason="minority")
+    assert lost_hints(story.evidence()) == {}
+    story.restart("a")
+    assert list(lost_hints(story.evidence())) == [KEY]
+
+
+@pytest.mark.parametrize(("hours", "excused"), [(1, []), (20, [KEY])])
+def test_age_excuses_only_a_hint_as_old_as_a_stale_replica(hours, excused) -> None:
+    story = kept()
+    story.now_s += hours * 3600
+    story.end_hint("b", "c")
+    story.note("b", "hint.lost", target="c", reason="age")
+    assert list(lost_hints(story.evidence())) == excused

@@ -75,6 +75,16 @@ def _late_hint() -> Scenario:
     return script.scenario(30.0)
 
 
+def _only_hints() -> Scenario:
+    """A client reaches only the fallback nodes, which are cut off from the owners for longer than hints last."""
+    script = Script.of(nodes=5, hint_lifetime_ms=3_000, hint_settle_s=1.0)
+    owners = script.owners()
+    script.part(1.0, 22.0, owners)
+    script.hide(1.0, 22.0, 0, owners)
+    script.set(12.0)
+    return script.scenario(26.0)
+
+
 def _reads_while_filled() -> Scenario:
     """One owner missed writes for longer than hints last, and another lost its memory. Strict reads ask these two."""
     script = Script.of(hint_settle_s=40.0, exchange_interval_s=60.0)
@@ -175,7 +185,12 @@ BUGS = (
     Bug(
         "hints outlive their time", "I3",
         "a hint is kept and delivered however old it is",
-        (Patch(HintReplay, "_screen_for_delivery", _true), Patch(HintReplay, "_end_unheld", _nothing)), _late_hint,
+        (Patch(HintReplay, "_screen_for_delivery", _true), Patch(HintReplay, "_end_too_old", _nothing)), _late_hint,
+    ),
+    Bug(
+        "the only copy of a write expires", "I1",
+        "a hint ends with its lifetime although no owner has its write",
+        (Patch(HintReplay, "_is_too_old", lambda _: HintReplay._is_past_lifetime),), _only_hints,
     ),
     Bug(
         "a copy that is filled answers absent", "I21",

@@ -176,7 +176,7 @@ class MarkerRetirement:
         is_suspect = self.engine.invalidation.is_suspect(key, hint.record)
         if is_suspect and hint.counted:
             self.turn.counters.hints_lost += 1
-            self.turn.note("hint.lost", "warning", target=target, partition=hint.partition)
+            self.turn.note("hint.lost", "warning", target=target, partition=hint.partition, reason="invalidations")
         return is_suspect
 
     def expire(self, retention_ms: int) -> None:

@@ -238,7 +238,7 @@ class Quarantine:
             self.hints.remove(target, key)
             if hint.counted:
                 self.turn.counters.hints_lost += 1
-                self.turn.note("hint.lost", "warning", target=target, partition=hint.partition)
+                self.turn.note("hint.lost", "warning", target=target, partition=hint.partition, reason="clock")
 
     @property
     def _limit_ms(self) -> int:

@@ -4,6 +4,7 @@
 quorum of every owner set holds it. Only owners whose replicas are not stale count.
 """
 
+import enum
 from typing import Protocol
 
 import attrs
@@ -35,11 +36,21 @@ class OfferedHint:
     record: bytes
 
 
+class Result(enum.Enum):
+    """Which owners hold an offered record."""
+
+    QUORUM = enum.auto()
+    MINORITY = enum.auto()
+    NONE = enum.auto()
+    INAPPLICABLE = enum.auto()
+    """It is a delta that too few owners can apply."""
+
+
 class Offered(Protocol):
     """Receives the result of an offer."""
 
-    def offered(self, hint: OfferedHint, reached: bool, inapplicable: bool) -> None:
-        """Report whether a quorum holds the record, and whether it is a delta that no owner can apply."""
+    def offered(self, hint: OfferedHint, result: Result) -> None:
+        """Report what has become of the record."""
         ...
 
 
@@ -119,7 +130,12 @@ class Offer(Pending):
                 if position not in left_out and WHOLE_GROUP not in left_out:
                     tally.add(target.node_id, target.stands_for)
                     settled.add(target.node_id)
-            self.asker.offered(each, tally.won(), position in self._lacking and settled >= owners)
+            if tally.won():
+                self.asker.offered(each, Result.QUORUM)
+            elif position in self._lacking and settled >= owners:
+                self.asker.offered(each, Result.INAPPLICABLE)
+            else:
+                self.asker.offered(each, Result.MINORITY if tally.covered else Result.NONE)
 
     def _merge_locally(self) -> None:
         """Merge the records into the local replica. Those without room are left to anti-entropy."""

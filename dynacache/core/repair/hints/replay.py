@@ -2,9 +2,13 @@
 
 Each target gets one batch at a time, after a settling pause and at a limited rate, so that replay does not overload
 a recovering node. A hint is offered to all owners instead (``offer``) if its target no longer owns the key, if it is
-a delta that the target cannot apply, or in the last quarter of its lifetime. It is never sent after its lifetime,
-because a tombstone that supersedes it may have been reaped. Before it is sent, ``check`` asks the owners whether they
-may have evicted a newer version.
+a delta that the target cannot apply, or in the last quarter of its lifetime. Before it is sent, ``check`` asks the
+owners whether they may have evicted a newer version.
+
+A hint that counted toward a quorum may be the only copy of an acknowledged write, so it outlives its lifetime until an
+owner holds it. It is *too old* at the age at which a replica is stale, because the owners may then have forgotten a
+delete that supersedes it. They evict the older value instead (``evictions``). Other hints are too old after their
+lifetime.
 
 A hint is *stored* until it is in a `_Delivery` to its target (*sent*), in the `OfferQueue` (*queued*), or in an `Offer`
 (*offered*). It stays in the `HintStore` in all these states, so a queued hint can also be sent if its target returns.
@@ -21,11 +25,12 @@ sent       Another refusal, no answer, or the check must wait.    stored
 queued     It is due.                                             offered
 offered    A write quorum holds it.                               ``offered``
 offered    No owner can apply it.                                 ``lost``
+offered    An owner holds it, and its lifetime is over.           ``lost``
 offered    It fails, or the check must wait.                      queued
 offered    The same while the node stops.                         ``lost``, unless the disk keeps it
 any        Its value has expired or is invalidated.               ``expired``
 any        This node or the check knows of a newer version.       ``superseded``
-any        Its lifetime is over.                                  ``lost``
+any        It is too old.                                         ``lost``
 =========  =====================================================  ==================================================
 
 The last three are noticed when a hint is about to be sent or offered. If a write has changed a hint in flight, the
@@ -49,7 +54,8 @@ from dynacache.common.wire.rows import build, with_field
 from dynacache.config.hints import HintConfig
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.repair.hints.check import HintCheck, Verdict
-from dynacache.core.repair.hints.offer import Offer, OfferedHint
+from dynacache.core.repair.hints.evictions import Evictions
+from dynacache.core.repair.hints.offer import Offer, OfferedHint, Result
 from dynacache.core.repair.hints.offer_queue import OfferQueue
 from dynacache.core.repair.hints.store import Hint, HintStore
 from dynacache.core.runtime.cluster_view import ClusterView
@@ -73,7 +79,7 @@ _OFFERED_SHARE: Final = 0.25
 _SETTLINGS_BEFORE_OFFER: Final = 2
 """Multiples of ``settle_s`` before a refused delta is offered. By then a hint with the whole collection has arrived."""
 _OFFER_ATTEMPTS: Final = 10
-"""How often a failed offer is repeated in that share."""
+"""How often a failed offer is repeated in that share, and how often the hints are searched for old ones."""
 
 
 @attrs.define(eq=False)
@@ -125,6 +131,10 @@ class HintReplay:
     _not_before_s: dict[NodeId, float] = attrs.field(factory=dict)
     _to_check: Iterator[tuple[NodeId, bytes]] = attrs.field(factory=lambda: iter(()))
     """Hints to check after a change of owners."""
+    _to_age: Iterator[tuple[NodeId, bytes]] | None = None
+    """The rest of a search for hints in the last quarter of their lifetime."""
+    _next_search_s: float = 0.0
+    _evictions: Evictions = attrs.field(init=False)
     _queue: OfferQueue = attrs.field(factory=OfferQueue)
     _offers: int = 0
     _has_worked: bool = False
@@ -132,11 +142,14 @@ class HintReplay:
     _is_stopping: bool = False
     _check_again_s: float = float("inf")
 
+    def __attrs_post_init__(self) -> None:
+        self._evictions = Evictions(self.turn, self.cluster, self.local, self.in_flight, self.hints)
+
     @property
     def is_busy(self) -> bool:
         """Whether there is work for the next tick. Hints that only wait for a dead node are none."""
         can_deliver = any(map(self.cluster.links.usable, self.hints.targets()))
-        return can_deliver or self._has_worked or self._queue.count > 0
+        return can_deliver or self._has_worked or self._queue.count > 0 or self._evictions.is_busy
 
     def tick(self) -> None:
         """Send what may be sent now."""
@@ -153,10 +166,35 @@ class HintReplay:
             is_due = self.cluster.links.usable(target) and self._due_s(target) <= turn.now_s
             if is_due and target not in self._busy and self._has_room():
                 self._deliver(target)
-        before_end_ms = int(self.settings.lifetime_ms * _OFFERED_SHARE)
-        for target, key, hint in self.hints.expiring(turn.now_ms, before_end_ms, _OFFERS_PER_TICK):
-            self._enqueue(target, key, hint)
+        self._enqueue_old()
         self._offer_due()
+        self._evictions.tick()
+
+    @property
+    def _offer_pause_s(self) -> float:
+        return self.settings.lifetime_ms * _OFFERED_SHARE / 1000 / _OFFER_ATTEMPTS
+
+    def _enqueue_old(self) -> None:
+        """Continue the search for hints to offer because of their age. They wait while no owner can be reached."""
+        newest_ms = self.turn.now_ms - int(self.settings.lifetime_ms * (1 - _OFFERED_SHARE))
+        if self._to_age is None:
+            if self.turn.now_s < self._next_search_s or not self.hints.has_older(newest_ms):
+                return
+            self._to_age = self.hints.walk()
+            self._next_search_s = self.turn.now_s + self._offer_pause_s
+        self._has_worked = True
+        found = list(islice(self._to_age, _CHECKS_PER_TICK))
+        if len(found) < _CHECKS_PER_TICK:
+            self._to_age = None
+        for target, key in found:
+            hint = self.hints.mark(target, key)
+            if hint is not None and hint.stored_ms <= newest_ms and not self._must_wait(hint):
+                self._enqueue(target, key, hint)
+
+    def _must_wait(self, hint: Hint) -> bool:
+        """Return whether an offer could neither reach an owner nor end the hint."""
+        route = self.cluster.routes.route(hint.partition)
+        return hint.counted and not (route.is_owner or route.others or self._is_too_old(hint))
 
     def table_changed(self) -> None:
         """Check every hint against the new owners, now and again once all earlier writes have finished."""
@@ -233,13 +271,21 @@ class HintReplay:
         if self.hints.delivered(target, key, record):
             self.turn.counters.hints_superseded += 1
 
+    def _drop_unsent(self, each: OfferedHint) -> None:
+        """As ``_drop``, when the target is not told. It may hold an older value, and so may other absent owners."""
+        hint = self.hints.get(each.target, each.key)
+        if hint is not None and hint.record in (each.record, b""):
+            self.hints.abandon(each.target, each.key, hint)
+            self.turn.counters.hints_superseded += 1
+
     def ended(self, delivery: _Delivery) -> None:
         """Allow the target's next batch."""
         self._busy.pop(delivery.target, None)
 
-    def offered(self, hint: OfferedHint, reached: bool, inapplicable: bool) -> None:
+    def offered(self, hint: OfferedHint, result: Result) -> None:
         """Remove a hint that a quorum holds or that no owner can apply. Otherwise offer it again later."""
         self._offers -= 1
+        reached = result is Result.QUORUM
         current = self.hints.get(hint.target, hint.key)
         if current is None or current.serial != hint.hint.serial:
             return
@@ -248,11 +294,14 @@ class HintReplay:
             self.turn.counters.hints_offered += 1
         elif self._is_stopping and not reached and self._keeps_hints:
             self.hints.set_queued(hint.target, hint.key, current, True)  # not offered again by this process
-        elif (self._is_stopping and not reached) or (inapplicable and current.record == hint.record):
-            self._end_unheld(hint.target, hint.key, current)
-        else:
-            pause_s = self.settings.lifetime_ms * _OFFERED_SHARE / 1000 / _OFFER_ATTEMPTS
-            self._enqueue(hint.target, hint.key, current, 0.0 if reached else pause_s)
+        elif self._is_stopping and not reached:
+            self._end_unheld(hint.target, hint.key, current, "stop")
+        elif result is Result.INAPPLICABLE and current.record == hint.record:
+            self._end_unheld(hint.target, hint.key, current, "collection")
+        elif result is Result.MINORITY and current.record == hint.record and self._is_past_lifetime(current):
+            self._end_unheld(hint.target, hint.key, current, "minority")
+        elif not self._must_wait(current):
+            self._enqueue(hint.target, hint.key, current, 0.0 if reached else self._offer_pause_s)
 
     def _due_s(self, target: NodeId) -> float:
         settled_s = self.cluster.links.link(target).connected_at_s + self.settings.settle_s
@@ -325,15 +374,19 @@ class HintReplay:
     def _screen_for_delivery(self, target: NodeId, key: bytes, hint: Hint) -> bool:
         """Remove or queue a hint that must not go to its target. Return True if it may be sent."""
         if self._is_too_old(hint):
-            self._end_unheld(target, key, hint)
+            self._end_too_old(target, key, hint)
         elif target not in self.cluster.routes.placement.write_owners(hint.partition):
             self._enqueue(target, key, hint)
         else:
             return not self._remove_if_obsolete(target, key, hint, self.cluster.routes.route(hint.partition))
         return False
 
-    def _is_too_old(self, hint: Hint) -> bool:
+    def _is_past_lifetime(self, hint: Hint) -> bool:
         return self.turn.now_ms >= hint.stored_ms + self.settings.lifetime_ms
+
+    def _is_too_old(self, hint: Hint) -> bool:
+        is_kept = hint.counted and self.turn.now_ms < hint.stored_ms + self.local.stale_after_ms
+        return self._is_past_lifetime(hint) and not is_kept
 
     def _remove_if_obsolete(self, target: NodeId, key: bytes, hint: Hint, route: Route) -> bool:
         """Remove a hint whose value is expired, invalidated or superseded, and return whether it was."""
@@ -349,14 +402,18 @@ class HintReplay:
         self.hints.remove(target, key)
         return True
 
-    def _end_unheld(self, target: NodeId, key: bytes, hint: Hint) -> None:
+    def _end_too_old(self, target: NodeId, key: bytes, hint: Hint) -> None:
+        self.hints.abandon(target, key, hint)
+        self._end_unheld(target, key, hint, "age")
+
+    def _end_unheld(self, target: NodeId, key: bytes, hint: Hint, reason: str) -> None:
         """Remove a hint that too few owners are known to hold."""
         self.hints.remove(target, key)
         if self.cluster.routes.route(hint.partition).is_owner:
             self.local.store.dirty.add(hint.partition)
         if hint.counted:
             self.turn.counters.hints_lost += 1
-            self.turn.note("hint.lost", "warning", target=target, partition=hint.partition)
+            self.turn.note("hint.lost", "warning", target=target, partition=hint.partition, reason=reason)
         else:
             self.turn.counters.hints_expired += 1
 
@@ -399,7 +456,7 @@ class HintReplay:
                 self._queue.append(due_s, target, key)
                 continue
             if self._is_too_old(hint):
-                self._end_unheld(target, key, hint)
+                self._end_too_old(target, key, hint)
             elif not self._remove_if_obsolete(target, key, hint, self.cluster.routes.route(hint.partition)):
                 due.append(OfferedHint(target, key, hint, hint.record))
         if due:
@@ -412,11 +469,11 @@ class HintReplay:
         for each in hints:
             verdict = verdicts.get(each, Verdict.SEND)
             if verdict is Verdict.DROP:
-                self._drop(each.target, each.key, each.record)
+                self._drop_unsent(each)
             has_ended = bool(verdicts) and (self._is_too_old(each.hint) or not self.hints.get(each.target, each.key))
             if verdict is Verdict.SEND and not has_ended:
                 by_route.setdefault(self.cluster.routes.route(each.hint.partition), []).append(each)
             else:
-                self.offered(each, reached=False, inapplicable=False)
+                self.offered(each, Result.NONE)
         for route, offered in by_route.items():
             Offer(self.turn, self.cluster, self.local, self.in_flight, route, offered, self).start()

@@ -20,7 +20,7 @@ import struct
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import attrs
 
@@ -36,11 +36,11 @@ from dynacache.types import NodeId
 HINT_OVERHEAD_BYTES: Final = 96
 """The memory of a hint without its key and its copy of a record."""
 
-SCAN_LIMIT: Final = 2_000
-"""Hints per target that one call of ``expiring`` examines."""
-
 _MARK: Final = struct.Struct("<8sIq???I")
 """The fields of a ``Hint`` before its record."""
+
+_LOST_WRITE: Final = struct.Struct("<IQ16x")
+"""The fields of a ``LostWrite`` after its key. A table reads an expiry from the padding."""
 
 _SEGMENT_BYTES: Final = 1 << 17
 _CLEAN_COUNT: Final = 64
@@ -75,6 +75,46 @@ def _new_queue(log: Log | None = None) -> Queue:
     return Queue(table)
 
 
+class LostWrite(NamedTuple):
+    """An acknowledged write whose hint could not be kept."""
+
+    key: bytes
+    partition: int
+    time: int
+
+
+@attrs.define(eq=False)
+class LostWrites:
+    """The newest lost write of each key, until the owners have evicted what is older (``evictions``)."""
+
+    _queue: Queue = attrs.field(factory=_new_queue)
+    size_bytes: int = 0
+
+    def add(self, write: LostWrite) -> None:
+        """Remember a write. That takes less memory than its hint did."""
+        known = self._get(write.key)
+        fields = _LOST_WRITE.pack(write.partition, write.time)
+        if known is None:
+            self._queue.table.insert(0, write.key, fields, self._queue)
+            self.size_bytes += len(write.key) + HINT_OVERHEAD_BYTES
+        elif known.time < write.time:
+            self._queue.table.replace(0, write.key, fields)
+
+    def remove(self, write: LostWrite) -> None:
+        """Forget a write, unless a newer one has replaced it."""
+        if self._get(write.key) == write:
+            self._queue.table.remove(0, write.key)
+            self.size_bytes -= len(write.key) + HINT_OVERHEAD_BYTES
+
+    def walk(self) -> Iterator[LostWrite]:
+        """Yield the writes, which may change meanwhile."""
+        return filter(None, map(self._get, self._queue.table.walk(0)))
+
+    def _get(self, key: bytes) -> LostWrite | None:
+        fields = self._queue.table.get(0, key)
+        return None if fields is None else LostWrite(key, *_LOST_WRITE.unpack(fields))
+
+
 @attrs.define(eq=False)
 class HintStore:
     """Hints by target."""
@@ -94,6 +134,8 @@ class HintStore:
     _to_revalidate: Iterator[tuple[NodeId, bytes]] | None = None
     """The targets and keys that the current revalidation round has yet to visit."""
     total_bytes: int = 0
+    lost_writes: LostWrites = attrs.field(factory=LostWrites)
+    """They share ``limit_bytes`` with the hints."""
     on_change: Callable[[NodeId, bytes, Hint | None], None] | None = None
     """Called with the target, the key and the hint, or None, after each change."""
     on_merge: Callable[[NodeId, bytes, bytes | None, bool, int], None] | None = None
@@ -249,36 +291,37 @@ class HintStore:
         if self.on_drop is not None:
             self.on_drop(target, key, None, False)
 
-    def expiring(self, now_ms: int, within_ms: int, count: int) -> list[tuple[NodeId, bytes, Hint]]:
-        """Return up to ``count`` unqueued hints that expire within ``within_ms``, oldest first."""
-        found: list[tuple[NodeId, bytes, Hint]] = []
-        newest_ms = now_ms + within_ms - self.settings.lifetime_ms
-        for target in self._by_target:
-            for key, hint in islice(self.marks(target), SCAN_LIMIT):
-                if len(found) >= count:
-                    return found
-                if hint.stored_ms > newest_ms:
-                    break
-                if not hint.queued:
-                    found.append((target, key, self._with_record(key, hint)))
-        return found
+    def abandon(self, target: NodeId, key: bytes, hint: Hint) -> None:
+        """Remove a hint that must not be delivered. If it counted toward a quorum, its write is remembered as lost."""
+        if hint.counted and hint.record:
+            self.lost_writes.add(LostWrite(key, hint.partition, packed.time_of(hint.record)))
+        self.remove(target, key)
+
+    def has_older(self, time_ms: int) -> bool:
+        """Return whether a hint was stored at or before a time."""
+        return any(next(self.marks(target))[1].stored_ms <= time_ms for target in self._by_target)
+
+    def mark(self, target: NodeId, key: bytes) -> Hint | None:
+        """Return one hint without its record, None if there is none."""
+        marks = self._by_target.get(target)
+        mark = None if marks is None else marks.table.get(0, key)
+        return None if mark is None else Hint(*_MARK.unpack(mark))
 
     def get(self, target: NodeId, key: bytes) -> Hint | None:
         """Return one hint, None if there is none."""
-        marks = self._by_target.get(target)
-        if marks is None or (mark := marks.table.get(0, key)) is None:
+        if (hint := self.mark(target, key)) is None:
             return None
-        hint = self._with_record(key, Hint(*_MARK.unpack(mark)))
+        self._with_record(key, hint)
         if hint.revalidated_round != self._revalidation_round:
             if hint.record and self._is_outdated(target, key, hint):
-                self.remove(target, key)
+                self.abandon(target, key, hint)
                 return None
             hint.revalidated_round = self._revalidation_round
-            marks.table.replace(0, key, _mark(hint))
+            self._by_target[target].table.replace(0, key, _mark(hint))
         return hint
 
     def start_revalidation(self, is_outdated: Callable[[NodeId, bytes, Hint], bool]) -> None:
-        """Start a round that removes the existing hints for which ``is_outdated`` returns True."""
+        """Start a round that abandons the existing hints for which ``is_outdated`` returns True."""
         self._revalidation_round += 1
         self._is_outdated = is_outdated
         self._to_revalidate = self.walk()
@@ -417,7 +460,7 @@ class HintStore:
         if is_new and self.counts().get(target, 0) >= settings.target_limit_count:
             return False
         within_target = self._bytes_by_target.get(target, 0) + grown <= settings.target_limit_bytes
-        return within_target and self.total_bytes + grown <= settings.limit_bytes
+        return within_target and self.total_bytes + self.lost_writes.size_bytes + grown <= settings.limit_bytes
 
     def _account(self, target: NodeId, key: bytes, grown: int, hint: Hint | None = None) -> None:
         """Count a change and report it. Passing the ``hint`` saves a copy of its record."""

@@ -3,7 +3,7 @@
 from dynacache.common.datatypes.operations import OPERATIONS
 from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import CALL, DONE, WRITE
-from dynacache.core.repair.hints.offer import Offer, OfferedHint
+from dynacache.core.repair.hints.offer import Offer, OfferedHint, Result
 from dynacache.core.repair.hints.store import Hint
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
@@ -16,9 +16,9 @@ class _Told:
     def __init__(self) -> None:
         self.reached: dict[bytes, bool] = {}
 
-    def offered(self, hint: OfferedHint, reached: bool, inapplicable: bool) -> None:
+    def offered(self, hint: OfferedHint, result: Result) -> None:
         assert hint.key not in self.reached, "told once"
-        self.reached[hint.key] = reached
+        self.reached[hint.key] = result is Result.QUORUM
 
 
 def _offer(cluster: FakeCluster, name: str, count: int = 3, level: int = Level.ALL) -> _Told:

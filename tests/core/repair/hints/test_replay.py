@@ -237,19 +237,27 @@ def test_a_delta_of_a_collection_that_no_owner_has_is_reported_as_lost() -> None
     assert _ends(cluster, keeper) == {"lost": 1}
 
 
-def test_nothing_is_sent_after_the_lifetime() -> None:
+def test_no_record_is_sent_after_the_grace_period() -> None:
     """A holder that was suspended wakes with hints whose tombstones may have been reaped meanwhile."""
     hints = HintConfig(lifetime_ms=4_000)
     cluster, count = _with_hints(attrs.evolve(Config(), hints=hints))
     store = cluster.nodes["n1"].hints
     for target, key, hint in list(store.items()):
         store.remove(target, key)
-        store.add(target, hint.partition, key, hint.record, hint.stored_ms, counted=True, age_ms=10_000)
+        store.add(
+            target,
+            hint.partition,
+            key,
+            hint.record,
+            hint.stored_ms,
+            counted=True,
+            age_ms=Config().storage.gc_grace_max_ms,
+        )
     cluster.heal()
     cluster.seen.clear()
     cluster.run(8.0)
     assert _ends(cluster, "n1") == {"lost": count}
-    assert not any(content[0] == WRITE for source, _, _, content in cluster.seen if source == "n1")
+    assert not any(content[0] == WRITE and content.payload for source, _, _, content in cluster.seen if source == "n1")
     assert len(cluster.nodes["n1"].engine.dirty) == count, "repair visits these partitions first"
 
 
@@ -265,7 +273,7 @@ def test_the_hint_listing() -> None:
     assert 3.0 < row["next_replay_s"] < 4.1
 
 
-def test_a_counted_hint_that_reaches_too_few_owners_is_counted_as_lost() -> None:
+def test_a_counted_hint_that_reaches_one_owner_ends_with_its_lifetime() -> None:
     config = attrs.evolve(Config(), hints=HintConfig(lifetime_ms=3_000))
     cluster = FakeCluster(5, config)
     owners = cluster.owners(b"key")
@@ -276,8 +284,17 @@ def test_a_counted_hint_that_reaches_too_few_owners_is_counted_as_lost() -> None
                 cluster.cut_link(owner, name)
     assert cluster.ask(fallback, set_message(b"key", b"value", level=Level.ONE, timeout_ms=100), 0.3)[0] == DONE
     cluster.run(8.0)
-    assert sum(node.counters.hints_lost for node in cluster.nodes.values()) > 0
-    assert any(note.event == "hint.lost" for _, note in cluster.notes)
+    assert cluster.nodes[fallback].hints.targets(), "no owner has the write"
+    (target,) = cluster.nodes[fallback].hints.targets()
+    cluster.heal()
+    reachable = next(owner for owner in owners if owner != target)
+    for owner in set(owners) - {reachable}:
+        for name in set(cluster.nodes) - {owner}:
+            cluster.cut_link(owner, name)
+    cluster.run(2.0)
+    assert cluster.holders(b"key") == [reachable]
+    assert not cluster.nodes[fallback].hints.targets()
+    assert {note.fields["reason"] for _, note in cluster.notes if note.event == "hint.lost"} == {"minority"}
 
 
 def test_a_stopping_node_hands_its_hints_over_without_waiting() -> None:

@@ -21,7 +21,7 @@ from dynacache.common.versioning.records import packed
 from dynacache.common.versioning.records.invalidate import invalidate
 from dynacache.common.versioning.records.page_diff import gain
 from dynacache.config import HintConfig
-from dynacache.core.repair.hints.store import HINT_OVERHEAD_BYTES, SCAN_LIMIT, HintStore
+from dynacache.core.repair.hints.store import HINT_OVERHEAD_BYTES, HintStore, LostWrite
 
 
 def _record(value: bytes, time: int = 1, issuer: ActorIssuer | None = None) -> bytes:
@@ -80,24 +80,28 @@ def test_a_batch_holds_at_least_one_and_the_oldest_first() -> None:
     assert [key for key, _ in store.batch("a", 3, 1)] == [b"0"]
 
 
-def test_hints_near_expiry_are_listed_and_kept_until_removed() -> None:
-    store = HintStore(HintConfig(lifetime_ms=100))
-    store.add("a", 1, b"old", _record(b"v"), 0, counted=False)
+def test_the_oldest_hint_of_any_target_counts() -> None:
+    store = HintStore(HintConfig())
     store.add("a", 1, b"new", _record(b"v"), 50, counted=False)
-    assert store.expiring(74, 25, 10) == []
-    ((target, key, hint),) = store.expiring(75, 25, 10)
-    assert (target, key) == ("a", b"old")
-    store.set_queued(target, key, hint, True)
-    assert [key for _, key, _ in store.expiring(125, 25, 10)] == [b"new"], "what is queued is not named again"
-    assert store.counts() == {"a": 2}
+    store.add("b", 1, b"old", _record(b"v"), 10, counted=False)
+    assert not store.has_older(9)
+    assert store.has_older(10)
 
 
-def test_a_scan_for_expiring_hints_is_bounded() -> None:
-    store = HintStore(HintConfig(lifetime_ms=100))
-    for number in range(SCAN_LIMIT + 10):
-        store.add("a", 1, b"%d" % number, _record(b"v"), 0, counted=False)
-    assert len(store.expiring(100, 25, 50)) == 50
-    assert len(store.expiring(100, 25, 10**6)) == SCAN_LIMIT
+def test_an_abandoned_write_is_remembered_within_the_limit_if_it_was_counted() -> None:
+    record = _record(b"v")
+    store = HintStore(HintConfig(limit_bytes=2 * (1 + len(record) + HINT_OVERHEAD_BYTES)))
+    for key, counted in (b"1", True), (b"2", False):
+        store.add("a", 1, key, record, 0, counted=counted)
+        store.abandon("a", key, store.get("a", key))
+    lost = LostWrite(b"1", 1, packed.time_of(record))
+    assert list(store.lost_writes.walk()) == [lost]
+    assert store.add("a", 1, b"3", record, 0, counted=True)
+    assert not store.add("a", 1, b"4", record, 0, counted=True)
+    store.lost_writes.remove(lost._replace(time=lost.time - 1))
+    assert store.lost_writes.size_bytes, "an answer about an older write does not count"
+    store.lost_writes.remove(lost)
+    assert store.add("a", 1, b"4", record, 0, counted=True)
 
 
 def test_hints_are_found_by_key_and_summed_up_by_target() -> None:
