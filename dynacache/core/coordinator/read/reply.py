@@ -11,6 +11,7 @@ from dynacache.common.datatypes.reading import View, read
 from dynacache.common.datatypes.sorted_views import SortedViews
 from dynacache.common.events import Message
 from dynacache.common.placement.partitions import fingerprint
+from dynacache.common.versioning.attachments import sliding_ms_of
 from dynacache.common.versioning.collections.record import is_partial, member_count
 from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.versioning.kernel import EXPIRED, SLIDING
@@ -43,6 +44,7 @@ from dynacache.common.wire.metadata import (
     META_SESSION_MARK,
     META_SIBLINGS,
     META_SIZE_BYTES,
+    META_SLIDING_MS,
     META_TAGS,
     META_UPDATED_MS,
     META_VIEW_BYTES,
@@ -189,6 +191,8 @@ def metadata_of(
         metadata[META_COLLECTION] = [view.collection, member_count(record)]
         if sorted_views is not None and key in sorted_views.by_key:
             metadata[META_VIEW_BYTES] = sorted_views.bytes_of(key)
+    if view.flags & SLIDING:
+        metadata[META_SLIDING_MS] = sliding_ms_of(view.flags, view.attached)
     tags = view.tags
     if tags:
         metadata[META_TAGS] = list(tags)
