@@ -46,6 +46,13 @@ def pop_right(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
     return Outcome(elements.values(taken)[::-1], removed(members, elements[taken]))
 
 
+def take(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
+    """Remove the first occurrence of a value, or with `reverse` the last. Return how many (version 14)."""
+    value, reverse = arguments
+    names = list(islice(members.elements().with_value(value, reverse=reverse), 1))
+    return Outcome(len(names), removed(members, names))
+
+
 def get_range(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return the values of a slice."""
     elements = members.elements()

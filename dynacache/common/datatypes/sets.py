@@ -24,6 +24,22 @@ def remove(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     return Outcome(len(changes), changes)
 
 
+def take(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
+    """Remove a member, unless it has another `version` than a given one. Return how many were removed (version 14)."""
+    member, expected = arguments
+    changes = removed(members, [member]) if expected in (None, _version(members, member)) else []
+    return Outcome(len(changes), changes)
+
+
+def version(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
+    """Return bytes that change whenever a member is added (version 14)."""
+    return Outcome(_version(members, arguments[0]))
+
+
+def _version(members: Members, member: bytes) -> bytes:
+    return repr(sorted(members.dots_of(member))).encode()
+
+
 def contains(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return whether each member exists."""
     return Outcome([bool(members.cells(member)) for member in arguments[0]])

@@ -22,8 +22,8 @@ PART_BYTES: Final = 64 * 1024
 """The pages that one part of a long result is made from."""
 SCAN_BYTES: Final = TURN_PARTS * PART_BYTES
 """One call of a scan ends with the page that reaches this size."""
-_SCANNED_WHOLE_COUNT: Final = 128
-"""As in Redis, a collection of up to this many members is scanned in one call, whatever its count."""
+_SCANNED_WHOLE_COUNT: Final = 512
+"""Up to this many members are scanned in one call, whatever its count. Redis does that for its compact encodings."""
 _UNPACKED_LIMIT: Final = 256
 
 

@@ -55,11 +55,20 @@ def pop_after_blocked(caller: Caller, key: bytes, operation: str, count: int, re
 
 
 def take_first(
-    caller: Caller, keys: Sequence[bytes], *, timeout_ms: float, read_size: ReadSize, take: Take[T]
+    caller: Caller,
+    keys: Sequence[bytes],
+    *,
+    timeout_ms: float,
+    read_size: ReadSize,
+    take: Take[T],
+    is_move: bool = False,
 ) -> Script[T | None]:
-    """Take from the first key that is not empty. Return None after the timeout, or at once in a transaction."""
+    """Take from the first key that is not empty. Return None after the timeout, or at once in a transaction.
+
+    ``is_move``: ``take`` moves an element to another partition. It pops last, so only other such moves may pass it.
+    """
     if isinstance(caller, Client) and may_block(caller):
-        waiter = _Waiter(caller, keys, timeout_ms=timeout_ms, read_size=read_size, take=take)
+        waiter = _Waiter(caller, keys, timeout_ms=timeout_ms, read_size=read_size, take=take, is_move=is_move)
         return (yield from waiter.wait())
     for index, key in enumerate(keys):
         size = yield _uncounted(caller, read_size(key))
@@ -102,6 +111,7 @@ class _Waiter(Generic[T]):
     """How long it waits for an element. With 0, it waits only for the clients ahead."""
     read_size: ReadSize
     take: Take[T]
+    is_move: bool = False
     _ahead: Client | None = attrs.field(default=None, init=False)
     """The client that must pop before this one, according to the last poll."""
     _mistyped: list[bytes] = attrs.field(factory=list, init=False)
@@ -151,7 +161,8 @@ class _Waiter(Generic[T]):
                 self._ahead = self._wake_queue(key, size)
                 if self._ahead is not None:
                     return None
-                self._mark_popping()
+                if not self.is_move:
+                    self._mark_popping()
                 taken = yield from self.take(index)
                 if taken is not None:
                     return taken
@@ -160,15 +171,18 @@ class _Waiter(Generic[T]):
     def _wake_queue(self, key: bytes, size: int) -> Client | None:
         """Wake the clients that ``size`` elements can serve. Return the one that must pop before this one, if any."""
         queue = self.client.shared.blocked.get(key, {})
+        if self.is_move and (moving := self.client.shared.claims.get(key)):
+            queue = {client: is_waiting for client, is_waiting in queue.items() if client not in moving}
         waiting = (client for client, is_waiting in queue.items() if is_waiting)
         served = list(islice(waiting, min(size, _WAKE_LIMIT_COUNT)))
-        for client in served:
-            if client is not self.client:
-                client.wake()
         # A command that does not block also waits for the clients that have begun to pop.
         candidates = served if self.timeout_ms else queue
         first = next(iter(candidates), None)
-        return None if first is self.client else first
+        ahead = None if first is self.client else first
+        for client in served if ahead is None else served[:1]:
+            if client is not self.client:
+                client.wake()
+        return ahead
 
     def _mark_popping(self) -> None:
         """Let the blocked clients behind this one proceed. It keeps its position in case the pop finds nothing."""

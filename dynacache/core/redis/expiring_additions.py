@@ -1,16 +1,17 @@
 """Joins an addition and the ``EXPIRE`` behind it into one request, as rate limiters and session stores send them.
 
-The two are bare, or the whole of a ``MULTI``. The addition must leave its key in place whenever it succeeds, so that
-the ``EXPIRE`` then answers 1. If it fails on what the key holds, the coordinator still sets the TTL (``then_touch``).
+The two are bare, the whole of a ``MULTI``, or one of its steps. The addition must leave its key in place whenever it
+succeeds, so that the ``EXPIRE`` then answers 1. If it fails on what the key holds, the coordinator still sets the TTL
+(``then_touch``).
 """
 
 from collections.abc import Callable, Sequence
 from typing import Final
 
 from dynacache.common.events import Message
-from dynacache.common.wire.messages import BATCHED, ERROR
+from dynacache.common.wire.messages import BATCHED, ERROR, INCREMENT
 from dynacache.common.wire.replies import Batched
-from dynacache.common.wire.requests import ACCUMULATING, REQUESTS, positions
+from dynacache.common.wire.requests import ACCUMULATING, REQUESTS, position, positions
 from dynacache.common.wire.rows import unpack
 from dynacache.core.coordinator.request.parse import TTL_LIMIT_MS
 from dynacache.core.redis.client import Caller
@@ -30,6 +31,7 @@ _BEFORE_EXEC: Final = b"+OK\r\n+QUEUED\r\n+QUEUED\r\n"
 _DEFAULTS: Final = {kind: [kind, 0, *REQUESTS[kind].fields.values()] for kind in ACCUMULATING}
 _TTL_AT: Final = positions("ttl_ms")
 _THEN_TOUCH_AT: Final = positions("then_touch")
+_TTL_ON_CREATE_AT: Final = position(INCREMENT, "ttl_on_create")
 
 
 def is_whole_transaction(commands: Sequence[Sequence[bytes]]) -> bool:
@@ -58,17 +60,24 @@ def with_touch(addition: Request, ttl_ms: int) -> Request:
     request = addition + _DEFAULTS[kind][len(addition) :]
     request[_TTL_AT[kind]] = ttl_ms
     request[_THEN_TOUCH_AT[kind]] = True
+    if kind == INCREMENT:
+        request[_TTL_ON_CREATE_AT] = False
     return request
 
 
-def joined_replies(reply: Message, encode: Callable[[Message], bytes], *, is_transaction: bool) -> bytes:
-    """Return the replies to all the joined commands. ``encode`` makes that of the addition from its native reply."""
+def both_replies(reply: Message, encode: Callable[[Message], bytes]) -> list[bytes]:
+    """Return the replies to the addition and the ``EXPIRE``. ``encode`` makes the first from its native reply."""
     is_touched = True
     if reply[0] == BATCHED:
         batched = unpack(Batched, reply)
         (_, *failure), (_, is_touched) = batched.answers
         reply = (ERROR, batched.rid, *failure)
-    both = b"%b:%d\r\n" % (encode(reply), is_touched)
+    return [encode(reply), b":%d\r\n" % is_touched]
+
+
+def joined_replies(reply: Message, encode: Callable[[Message], bytes], *, is_transaction: bool) -> bytes:
+    """Return the replies to all the joined commands."""
+    both = b"".join(both_replies(reply, encode))
     return b"%b*2\r\n%b" % (_BEFORE_EXEC, both) if is_transaction else both
 
 

@@ -20,13 +20,14 @@ from dynacache.common.wire.messages import (
     SET,
     USER_KEY_LIMIT_BYTES,
 )
-from dynacache.common.wire.requests import RESULT_AT
+from dynacache.common.wire.requests import RESULT_AT, RID_AT
 from dynacache.core.redis import outdated
 from dynacache.core.redis.client import Client
 from dynacache.core.redis.expiring_additions import (
     EXPIRE_UNITS_MS,
     MULTI_NAMES,
     TRANSACTION_COUNT,
+    both_replies,
     is_whole_transaction,
     joined_errors,
     joined_replies,
@@ -35,7 +36,7 @@ from dynacache.core.redis.expiring_additions import (
 )
 from dynacache.core.redis.expiring_sets import EXPIRING_SETS, value_and_ttl_ms
 from dynacache.core.redis.pins import LARGE_BYTES, Pins
-from dynacache.core.redis.plans import Ask, Plan, Request, Script
+from dynacache.core.redis.plans import Ask, Plan, Script
 from dynacache.core.redis.read_keys import ESCAPED, GET_NAMES
 from dynacache.core.redis.replies import CommandError, Encoded, encode
 from dynacache.core.redis.slots import Slots
@@ -59,6 +60,35 @@ _ADDITIONS: Final = frozenset(
 def plan_of(client: Client, words: Sequence[bytes]) -> Plan:
     """Return the command table's plan for a command that needs no further checks."""
     return lookup(words).handler(client, *words[1:])
+
+
+def expiring_addition(client: Client, addition: Sequence[bytes], following: Sequence[bytes]) -> Ask | None:
+    """Return one request for the encoded replies to two commands, if they are an addition and its ``EXPIRE``."""
+    ttl_ms = _ttl_ms_to_carry(client, addition, following) if addition[0] in _ADDITIONS else 0
+    ask = _plain_addition(client, addition) if ttl_ms else None
+    if ask is None:
+        return None
+
+    def encode_addition(reply: Message) -> bytes:
+        return encode(ask.outcome((reply,)), client.protocol)
+
+    return Ask([with_touch(ask.requests[0], ttl_ms)], partial(both_replies, encode=encode_addition))
+
+
+def _ttl_ms_to_carry(client: Client, addition: Sequence[bytes], following: Sequence[bytes]) -> int:
+    may_join = client.shared.host.joins_touches(client.namespace)
+    return ttl_ms_behind(addition, following, client) if may_join else 0
+
+
+def _plain_addition(client: Client, words: Sequence[bytes]) -> Ask | None:
+    """Return the plan of a write that is one request and has a short reply, or None for any other."""
+    if words[0] in _HSET and outdated.is_large(client, words):
+        return None
+    try:
+        ask = plan_of(client, words)
+    except (CommandError, DynacacheError):
+        return None
+    return ask if type(ask) is Ask and len(ask.requests) == 1 and ask.fallback is None else None
 
 
 @attrs.define(eq=False)
@@ -140,13 +170,15 @@ class InlineCommands:
         is_transaction = commands[at][0] in MULTI_NAMES
         addition_at = at + 1 if is_transaction else at
         words = commands[addition_at]
-        request = self._addition(slot, words)
-        if request is None:
+        ask = None if self.client.shared.blocked else _plain_addition(self.client, words)
+        if ask is None:
             return 0
+        request = ask.requests[0]
+        request[RID_AT] = slot
         expire_at = addition_at + 1
         has_expire = expire_at < len(commands) and commands[expire_at][0] in EXPIRE_UNITS_MS
         taken = 1
-        if has_expire and (ttl_ms := self._ttl_ms_to_carry(words, commands[expire_at])):
+        if has_expire and (ttl_ms := _ttl_ms_to_carry(self.client, words, commands[expire_at])):
             request = with_touch(request, ttl_ms)
             self._joined[slot] = is_transaction
             taken = TRANSACTION_COUNT if is_transaction else 2
@@ -195,21 +227,3 @@ class InlineCommands:
             return False
         _, addition, _, _ = commands
         return len(addition) > 1 and addition[0] in _ADDITIONS
-
-    def _ttl_ms_to_carry(self, addition: Sequence[bytes], following: Sequence[bytes]) -> int:
-        client = self.client
-        may_join = client.shared.host.joins_touches(client.namespace)
-        return ttl_ms_behind(addition, following, client) if may_join else 0
-
-    def _addition(self, slot: int, words: Sequence[bytes]) -> Request | None:
-        """Return the request of a write that is one request and has a short reply, or None for any other."""
-        if self.client.shared.blocked or (words[0] in _HSET and outdated.is_large(self.client, words)):
-            return None
-        try:
-            ask = plan_of(self.client, words)
-        except (CommandError, DynacacheError):
-            return None
-        if type(ask) is not Ask or len(ask.requests) != 1 or ask.fallback is not None:
-            return None
-        ask.requests[0][1] = slot
-        return ask.requests[0]

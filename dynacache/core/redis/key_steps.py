@@ -1,13 +1,13 @@
 """Divides a ``MULTI`` whose keys are in several partitions into *steps*, each of which is isolated on one key.
 
-Writes keep their order, because another client may follow one key to the next: it pops an id, and reads the job. So a
-write to another key ends a step. Reads and deletes instead wait for the next write of their key, and join its step.
-That keeps ``HGETALL`` with the ``DEL`` that drains a hash, and ``DEL`` with the ``RPUSH`` that replaces a list. A read
-with no later write joins the step before it.
+All commands on a key are one step, unless a command on several keys uses the key between them. Steps on different keys
+run together, in a *round*. So the number of rounds does not grow with the number of keys.
 
-As in a pipeline, consecutive commands of one name have no order between their keys. Their steps form one *round*.
+Another client may follow one key to the next: it pops an id, and reads the job. A crash may also end the transaction
+between two rounds. So a step waits for the earlier steps of every lower `Stage`.
 """
 
+import enum
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby, islice
@@ -21,12 +21,32 @@ from dynacache.core.redis.execution import PAUSE_COUNT
 from dynacache.core.redis.plans import Script, Sleep
 from dynacache.core.redis.table import READ, WRITE, Command
 
-_DELETES: Final = frozenset({"DEL", "UNLINK"})
-_DIVISIBLE: Final = _DELETES | {"MGET"}
+
+class Stage(enum.IntEnum):
+    """What a write does, in the order in which others may see it."""
+
+    STORES = 0
+    ENQUEUES = 1
+    """It adds to a list, set or sorted set, where another client may find the name of a stored key."""
+    REMOVES = 2
+    """What it removes may have been put elsewhere, and must not be lost."""
+    PUBLISHES = 3
+    """It has no key, like ``PUBLISH`` and ``WAIT``."""
+
+
+_ENQUEUING: Final = "LPUSH RPUSH LPUSHX RPUSHX LINSERT LMOVE BLMOVE RPOPLPUSH BRPOPLPUSH SADD SMOVE ZADD"
+_REMOVING: Final = (
+    "DEL UNLINK GETDEL HDEL SREM SPOP LREM LTRIM LPOP RPOP BLPOP BRPOP LMPOP BLMPOP ZREM ZREMRANGEBYRANK"
+    " ZREMRANGEBYSCORE ZREMRANGEBYLEX ZPOPMIN ZPOPMAX BZPOPMIN BZPOPMAX ZMPOP BZMPOP"
+)
+_STAGES: Final = {
+    **dict.fromkeys(_ENQUEUING.split(), Stage.ENQUEUES),
+    **dict.fromkeys(_REMOVING.split(), Stage.REMOVES),
+    "SPUBLISH": Stage.PUBLISHES,
+}
+_DIVISIBLE: Final = frozenset({"DEL", "UNLINK", "EXISTS", "TOUCH", "MGET"})
 """The commands that are divided by key, if other commands use those keys too."""
 _USE_OTHER_KEYS: Final = frozenset({"SELECT", "MOVE", "SORT", "SORT_RO"})
-_READS: Final = "reads"
-"""The name of the rounds that only read."""
 
 
 class Part(NamedTuple):
@@ -58,37 +78,76 @@ class Step:
 
     key: bytes | None
     parts: list[Part]
-    name: str | None
-    """The name of the rounds that it may share with other steps, or None if it runs alone."""
+    stage: Stage | None = None
+    """None if it only reads."""
+
+    def add(self, part: Part) -> None:
+        """Append a command. For the stage, enqueuing counts most and removing least."""
+        self.parts.append(part)
+        if not part.is_read:
+            stage = _stage_of(part)
+            if self.stage in (None, Stage.REMOVES) or stage is Stage.ENQUEUES:
+                self.stage = stage
+
+
+def _stage_of(write: Part) -> Stage:
+    return _STAGES.get(write.command.name, Stage.STORES) if write.keys else Stage.PUBLISHES
 
 
 def in_order(commands: Iterable[Queued]) -> Iterator[list[Step]]:
-    """Yield the rounds in which each command is a step of its own."""
+    """Yield the rounds in which each command is a step of its own. Only commands of one name share a round."""
     parts = (Part(at, command, words) for at, (command, words) in enumerate(commands))
-    for name, same in groupby(parts, key=lambda part: part.command.name):
-        while steps := [Step(None, [part], name) for part in islice(same, PAUSE_COUNT)]:
+    for _, same in groupby(parts, key=lambda part: part.command.name):
+        while steps := [Step(None, [part]) for part in islice(same, PAUSE_COUNT)]:
             yield steps
 
 
 def by_key(commands: Sequence[Queued]) -> Script[list[list[Step]]]:
-    """Return the rounds of a transaction. No key has two steps in one round."""
+    """Return the rounds of a transaction."""
     parts = yield from _parts(commands)
     steps = yield from _steps(parts)
-    rounds: list[list[Step]] = []
-    in_round: dict[bytes, Step] = {}
-    previous = None
+    schedule = _Schedule()
     for count, step in enumerate(steps, 1):
         yield from _pause(count)
-        kind = step.name, step.key is None
-        if kind != previous or step.name is None:
-            rounds.append([])
-            in_round = {}
-        previous = kind
-        if step.key is not None and in_round.setdefault(step.key, step) is not step:
-            in_round[step.key].parts += step.parts
-        else:
-            rounds[-1].append(step)
-    return rounds
+        schedule.add(step)
+    return schedule.rounds
+
+
+@attrs.define(eq=False)
+class _Schedule:
+    """Puts each step into the first round that it may run in."""
+
+    rounds: list[list[Step]] = attrs.field(factory=list)
+    _first: int = 0
+    """The round after the latest command that may use any key."""
+    _first_of_stage: list[int] = attrs.field(factory=lambda: [0] * len(Stage))
+    _latest: dict[bytes, tuple[int, Step]] = attrs.field(factory=dict)
+    """The latest step on each key, behind its round."""
+
+    def add(self, step: Step) -> None:
+        keys = step.parts[0].keys
+        if keys is None:
+            self.rounds.append([step])
+            self._first = len(self.rounds)
+            return
+        index = self._first if step.stage is None else max(self._first, self._first_of_stage[step.stage])
+        for key in keys:
+            if key in self._latest:
+                earlier_index, earlier = self._latest[key]
+                index = max(index, earlier_index if _are_alike(earlier, step) else earlier_index + 1)
+        for key in keys:
+            self._latest[key] = index, step
+        if step.stage is not None:
+            for later in range(step.stage + 1, len(Stage)):
+                self._first_of_stage[later] = max(self._first_of_stage[later], index + 1)
+        if index == len(self.rounds):
+            self.rounds.append([])
+        self.rounds[index].append(step)
+
+
+def _are_alike(one: Step, other: Step) -> bool:
+    """Return whether both are the same command on several keys. The node keeps their order, as in a pipeline."""
+    return one.key is None and other.key is None and one.parts[0].command is other.parts[0].command
 
 
 def _parts(commands: Sequence[Queued]) -> Script[list[Part]]:
@@ -97,7 +156,8 @@ def _parts(commands: Sequence[Queued]) -> Script[list[Part]]:
     for at, (command, words) in enumerate(commands):
         yield from _pause(at + 1)
         keys = _keys(command, words)
-        uses.update(keys or ())
+        for key in keys or ():
+            uses[key] += 1
         whole.append(Part(at, command, words, keys))
     parts = []
     for part in whole:
@@ -114,49 +174,28 @@ def _parts(commands: Sequence[Queued]) -> Script[list[Part]]:
 
 
 def _steps(parts: list[Part]) -> Script[list[Step]]:
-    have_later_write = yield from _have_later_write(parts)
-    steps: list[Step] = []
-    waiting: dict[bytes, list[Part]] = {}
-    latest: dict[bytes, Step] = {}  # each key's step, unless another command has used the key since
-    last_write = None
-    for count, (part, has_later_write) in enumerate(zip(parts, have_later_write, strict=True), 1):
+    """Return the steps in order. One that stores stands at its first write, and any other at its last."""
+    steps: dict[Step, None] = {}
+    open_steps: dict[bytes, Step] = {}
+    for count, part in enumerate(parts, 1):
         yield from _pause(count)
         key = part.key
-        name = part.command.name
-        if key is None:
-            steps.append(Step(None, [part], name))
-            for used in list(latest) if part.keys is None else part.keys:
-                latest.pop(used, None)
-            last_write = last_write if part.is_read else None
-        elif has_later_write and (part.is_read or name in _DELETES):
-            waiting.setdefault(key, []).append(part)
-        elif part.is_read and key in latest:
-            latest[key].parts.append(part)
-        elif last_write is not None and latest.get(key) is last_write:
-            last_write.parts += [*waiting.pop(key, ()), part]
-            last_write.name = name if name == last_write.name else None
+        if key is not None and key in open_steps:
+            step = open_steps[key]
+            if not part.is_read and (step.stage is not Stage.STORES or _stage_of(part) is Stage.ENQUEUES):
+                del steps[step]
         else:
-            latest[key] = Step(key, [*waiting.pop(key, ()), part], _READS if part.is_read else name)
-            steps.append(latest[key])
-            last_write = last_write if part.is_read else latest[key]
-    return steps
-
-
-def _have_later_write(parts: list[Part]) -> Script[list[bool]]:
-    """Return for each part whether its key is written later, before a command on several keys uses it."""
-    found = []
-    written: set[bytes] = set()
-    for count, part in enumerate(reversed(parts), 1):
-        yield from _pause(count)
-        key = part.key
-        found.append(key in written)
-        if part.keys is None:
-            written.clear()
-        elif key is None:
-            written.difference_update(part.keys)
-        elif not part.is_read:
-            written.add(key)
-    return found[::-1]
+            step = Step(key, [])
+            if key is not None:
+                open_steps[key] = step
+            elif part.keys is None:
+                open_steps.clear()
+            else:
+                for used in part.keys:
+                    open_steps.pop(used, None)
+        step.add(part)
+        steps[step] = None
+    return list(steps)
 
 
 def _keys(command: Command, words: Sequence[bytes]) -> Sequence[bytes] | None:

@@ -4,7 +4,7 @@ Keys here are qualified with their namespace. `dynacache.common.wire.requests` d
 `dynacache.common.wire.replies` those of each reply.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from itertools import chain
 from typing import Any, Final, TypeVar
 
@@ -16,6 +16,7 @@ from dynacache.common.datatypes.operations import OPERATIONS
 from dynacache.common.events import Message
 from dynacache.common.namespaces.settings import NEVER_MS
 from dynacache.common.wire.messages import (
+    BATCH,
     CALL,
     DELETE,
     FLAG_METADATA,
@@ -34,11 +35,15 @@ from dynacache.common.wire.metadata import (
     META_EXPIRE_MS,
     META_PREVIOUS,
     META_SIZE_BYTES,
+    META_SLIDING_MS,
     META_TAGS,
     META_VIEW_BYTES,
 )
+from dynacache.common.wire.replies import Batched
+from dynacache.common.wire.rows import unpack
+from dynacache.core.redis.hit_counts import count_once
 from dynacache.core.redis.mapping import value_bytes
-from dynacache.core.redis.plans import Ask, Cost, Request, Script
+from dynacache.core.redis.plans import Ask, Cost, Request, Script, gather
 from dynacache.core.redis.replies import SLICE_COUNT, WRONG_TYPE, CommandError
 from dynacache.types import WriteCondition
 
@@ -79,6 +84,8 @@ class Entry:
     """The number of members of a collection."""
     view_bytes: int = 0
     """The memory of a collection's sorted views on the node that answered."""
+    sliding_ms: int = 0
+    """The TTL that each read renews, or 0 if the TTL is fixed."""
 
     def string(self) -> bytes | None:
         """Return the value, or None for a missing key. Raises CommandError for a collection."""
@@ -98,9 +105,11 @@ class Entry:
         return attrs.evolve(self, members=members, size_bytes=self.size_bytes * members // self.members)
 
     def ttl_ms(self, ttl_until: Callable[[int], int]) -> int:
-        """Return the ``ttl_ms`` with which a write keeps this entry's expiry."""
+        """Return the ``ttl_ms`` with which a write keeps this entry's expiry, or renews it if it slides."""
         if not self.found:
             return 0
+        if self.sliding_ms:
+            return self.sliding_ms
         if not self.expire_ms:
             return NEVER_MS
         return ttl_until(self.expire_ms)
@@ -176,6 +185,7 @@ def _entry(reply: Message) -> Entry:
         size_bytes=metadata[META_SIZE_BYTES],
         members=members,
         view_bytes=metadata.get(META_VIEW_BYTES, 0),
+        sliding_ms=metadata.get(META_SLIDING_MS, 0),
     )
 
 
@@ -234,8 +244,12 @@ def touch(key: bytes, ttl_ms: int) -> Request:
 
 
 def increment(key: bytes, delta: float) -> Request:
-    """Return an INCREMENT request."""
-    return [INCREMENT, _NO_RID, key, delta, _DEFAULT_LEVEL, _DEFAULT_TIMEOUT]
+    """Return an INCREMENT request. Only a new key gets the namespace's default TTL."""
+    default_ttl_ms = 0
+    no_session_mark = None
+    ttl_on_create = True
+    options = [_DEFAULT_LEVEL, _DEFAULT_TIMEOUT, default_ttl_ms, _NO_OPERATION_ID, no_session_mark, ttl_on_create]
+    return [INCREMENT, _NO_RID, key, delta, *options]
 
 
 def publish(channel: bytes, message: bytes) -> Request:
@@ -259,6 +273,20 @@ def check(name: str, arguments: list[Any]) -> None:
 def send(request: Request) -> Ask:
     """Send one request and return its `result`."""
     return Ask([request], result)
+
+
+def atomic(asks: Sequence[Ask]) -> Ask:
+    """Combine Asks on one partition into a batch. Return their results, or None if a condition does not hold."""
+    together = gather(asks)
+    count_once(together, counted=None)
+
+    def finish(reply: Message) -> Any:
+        batched = unpack(Batched, reply)
+        if batched.refused is not None:
+            return None
+        return together.finish(*[(kind, _NO_RID, *fields) for kind, *fields in batched.answers])
+
+    return Ask([[BATCH, _NO_RID, [[kind, *fields] for kind, _rid, *fields in together.requests]]], finish)
 
 
 def barrier() -> Ask:

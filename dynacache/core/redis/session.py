@@ -21,6 +21,7 @@ from dynacache.common.datatypes.listings import Listing
 from dynacache.common.events import Message
 from dynacache.common.wire import lost_owners
 from dynacache.common.wire.messages import (
+    BATCH,
     CALL,
     DONE,
     ERROR,
@@ -35,7 +36,6 @@ from dynacache.common.wire.messages import (
 from dynacache.common.wire.positions import VALUE_FLAGS_AT, VALUE_PAYLOAD_AT
 from dynacache.common.wire.requests import (
     CHANGING_ONLY_TTL,
-    KEY_AT,
     OPERATION_ID_AT,
     RESULT_AT,
     RID_AT,
@@ -581,8 +581,9 @@ class Session:
                     reply = (ERROR, 0, InvalidRequest.code, text)
         elif lost_owners.lacks_replicas(reply):
             self._refused_keys.update(keys_of(request))
-        elif shared.blocked and request[0] == CALL:
-            shared.wake(request[KEY_AT])
+        elif shared.blocked and request[0] in (CALL, BATCH):
+            for key in keys_of(request):
+                shared.wake(key)
         round_.replies[position] = reply
         round_.missing -= 1
         if not round_.missing:

@@ -9,6 +9,7 @@ import attrs
 from dynacache.core.redis import key_steps
 from dynacache.core.redis.client import Client, Queued
 from dynacache.core.redis.execution import in_slices, may_fit_one_turn, plan_of, transact
+from dynacache.core.redis.inline import expiring_addition
 from dynacache.core.redis.key_steps import Part, Step
 from dynacache.core.redis.plans import Ask, Plan, Script, Sleep, each, encoded, is_script
 from dynacache.core.redis.programs import SHORT_BYTES
@@ -29,6 +30,11 @@ _ROUND_COUNT: Final = 1_024
 """The steps that run at once."""
 _READING_ROUND_COUNT: Final = 16
 """The same if transactions read. Their replies cannot be refused until all have arrived."""
+_ALWAYS_FINISHED_COUNT: Final = 1_024
+"""A longer transaction starts no further step once its client has hung up, because that may be sending it again.
+
+A shorter one is finished, as on Redis: its client may never have meant to read the reply.
+"""
 _PAUSE_BYTES: Final = 256 * 1024
 _SLICED: Final = object()
 """The plan of a transaction that is too long for one turn."""
@@ -66,6 +72,8 @@ class _Run:
 
     def _round(self, steps: list[Step]) -> Script[None]:
         for planned in self._batches(steps):
+            if self.client.has_hung_up and len(self.commands) > _ALWAYS_FINISHED_COUNT:
+                raise CommandError("UNCERTAIN the client has closed its connection, so the transaction was stopped")
             plans = [plan for _, plan in planned]
             outcomes = plans
             if type(plans[0]) is Ask:
@@ -91,9 +99,11 @@ class _Run:
                 yield batch
 
     def _plan(self, step: Step) -> Plan:
-        """Return a command's plan, the Ask of a transaction, or `_SLICED`."""
+        """Return a command's plan, an Ask for the replies of several, or `_SLICED`."""
         if len(step.parts) == 1:
             return plan_of(self.client, step.parts[0].command, step.parts[0].words)
+        if len(step.parts) == 2 and (joined := expiring_addition(self.client, *(part.words for part in step.parts))):
+            return joined
         keys, commands, is_read = self._program(step)
         if not may_fit_one_turn(keys, commands):
             return _SLICED
@@ -114,7 +124,7 @@ class _Run:
                 outcome = error.with_traceback(None)
         if _is_too_large(outcome):
             for _, same in groupby(step.parts, key=lambda part: part.command):
-                yield from self._round([Step(None, [part], None) for part in same])
+                yield from self._round([Step(None, [part]) for part in same])
             return
         if type(outcome) is str:  # a command has failed partway, so none has changed anything
             outcome = CommandError(outcome)
@@ -138,7 +148,7 @@ class _Run:
 
 
 def _joined(command: Command, words: Sequence[bytes], by_key: list[tuple[bytes, bytes]]) -> bytes:
-    """Return the reply of an ``MGET`` or a delete, given those for its keys."""
+    """Return the reply of an ``MGET``, or of a command that counts keys, given those for its keys."""
     replies = [data for _, data in by_key]
     if command.name != "MGET":
         return sum_of_replies(replies)

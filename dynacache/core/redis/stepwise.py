@@ -44,6 +44,10 @@ _AGAIN: Final = object()
 """The outcome of an attempt that must be repeated."""
 
 
+class Conflict(Exception):
+    """Ends an attempt that has changed nothing, because a key is not as it was read. The script starts again."""
+
+
 class _MustWait(Exception):
     """Ends an attempt that needs much memory while another large command runs."""
 
@@ -171,6 +175,8 @@ class _Attempt:
                     outcome = error
         except StopIteration as stop:
             return stop.value
+        except Conflict:
+            pass
         except _MustWait:
             self.must_wait = True
         except CommandError as error:
@@ -200,7 +206,7 @@ class _Attempt:
         """Make a write conditional on the version that was read, if it is an unconditional one of such a key."""
         request = list(ask.requests[0])
         kind, _, key, *_ = request
-        entry = self._seen.get(key)
+        entry = self._seen.get(key) if kind in (SET, DELETE) else None
         if entry is None or len(ask.requests) > 1:
             return ask
         replaces_value = kind == SET or (kind == DELETE and entry.found)

@@ -17,6 +17,7 @@ from tests.common.datatypes.replicas import Replica
 NUMBERS = """
 16 set.add(members) 17 set.remove(members) 18 set.contains(members) 19 set.members() 20 set.size() 21 set.random(count)
 22 set.pop(count) 23 set.scan(count, cursor) 24 set.members_or_size(count)
+25 set.version(member) 26 set.take(member, version) 77 list.take(value, reverse)
 32 hash.set(entries) 33 hash.set_if_absent(field, flags, value) 34 hash.get(fields) 35 hash.get_all() 36 hash.fields()
 37 hash.values() 38 hash.size() 39 hash.contains(fields) 40 hash.remove(fields) 41 hash.increment(field, by)
 42 hash.scan(count, cursor) 43 hash.random(count) 44 hash.random_fields(count) 45 hash.value_length(field)

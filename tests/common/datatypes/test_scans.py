@@ -53,7 +53,7 @@ def test_a_page_decodes_only_its_members(monkeypatch: pytest.MonkeyPatch) -> Non
 
 def test_a_small_collection_is_one_page_unless_its_members_are_long() -> None:
     small = Large()
-    small.call("set.add", members(128))
+    small.call("set.add", members(512))
     assert len(scanned(small, 1)) == 1
     long = Large()
     long.call("set.add", members(128, size=10_000))

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from dynacache.common.wire.messages import DELETE, ERROR
+from dynacache.common.wire.messages import DELETE, ERROR, INCREMENT
 from dynacache.core.redis.key_steps import by_key
 from dynacache.core.redis.table import lookup
 from dynacache.core.runtime.jobs import run_at_once
@@ -25,14 +25,18 @@ def executed(local, session, commands):
 @pytest.mark.parametrize(
     ("commands", "rounds"),
     [
-        ("HGETALL a; ZREM b a; DEL a", "ZREM b a; HGETALL a, DEL a"),
+        ("HGETALL a; ZREM b a; DEL a", "ZREM b a | HGETALL a, DEL a"),
         ("DEL a; INCR b; RPUSH a 1", "INCR b; DEL a, RPUSH a 1"),
-        ("INCR a; GET b; EXPIRE a 9; SET c 1; TTL a", "INCR a, EXPIRE a 9, TTL a; GET b; SET c 1"),
-        ("HSET a f 1; LPUSH b a; HSET a f 2", "HSET a f 1; LPUSH b a; HSET a f 2"),
+        ("INCR a; GET b; EXPIRE a 9; SET c 1; TTL a", "INCR a, EXPIRE a 9, TTL a | GET b | SET c 1"),
+        ("HSET a f 1; LPUSH b a; EXPIRE a 9", "HSET a f 1, EXPIRE a 9; LPUSH b a"),
+        ("SET a 1; LPUSH q a; SET b 1; LPUSH q b", "SET a 1 | SET b 1; LPUSH q a, LPUSH q b"),
+        ("LPUSH q a; LREM p 1 a; PUBLISH c a", "LPUSH q a; LREM p 1 a; PUBLISH c a"),
+        ("SET a 1; RENAME a b; LPUSH q b", "SET a 1; RENAME a b; LPUSH q b"),
+        ("MSET a 1 b 1; MSET a 2 c 2; EXPIRE b 9", "MSET a 1 b 1 | MSET a 2 c 2; EXPIRE b 9"),
         ("INCR a; INCR b; INCR a", "INCR a, INCR a | INCR b"),
         ("MGET a b; DEL a b", "MGET a, DEL a | MGET b, DEL b"),
-        ("MGET a b; DEL c d", "MGET a b; DEL c d"),
-        ("GET a; PUBLISH c 1; RENAME b c; DEL a", "PUBLISH c 1; RENAME b c; GET a, DEL a"),
+        ("MGET a b; DEL c d", "MGET a b | DEL c d"),
+        ("GET a; PUBLISH c 1; RENAME b c; DEL a", "PUBLISH c 1 | RENAME b c; GET a, DEL a"),
         ("GET a; RENAME b a; DEL a", "GET a; RENAME b a; DEL a"),
         ("SADD a 1; SUNION a b; SADD a 2", "SADD a 1; SUNION a b; SADD a 2"),
         ("GET a; SELECT 1; DEL a", "GET a; SELECT 1; DEL a"),
@@ -86,6 +90,26 @@ def test_the_replies_and_the_data_are_those_of_single_commands(seed):
         commands = [[words[word]() if word in words else word for word in each] for each in chosen]
         expected = [executed(alone, other, [command]).removeprefix(b"*1\r\n") for command in commands]
         assert executed(together, session, commands) == b"*10\r\n" + b"".join(expected), commands
+
+
+def test_a_step_of_an_addition_and_its_expire_is_one_request_beside_those_of_other_keys():
+    local = Local(value_limit_bytes=2**20)
+    session = local.open()
+    local.ask(session, "SET k0 text")
+    local.send(session, "MULTI", *[each for at in range(100) for each in (f"INCR k{at}", f"EXPIRE k{at} 9")], "EXEC")
+    assert [request[0] for request in session.requests] == [INCREMENT] * 100
+    assert local.settle(session).endswith(b"out of range\r\n" + b":1\r\n" * 199)
+    assert local.ask(session, "TTL k0", "TTL k99") == b":9\r\n:9\r\n"
+
+
+@pytest.mark.parametrize(("count", "length"), [(1_000, 1), (2_000, 0)])
+def test_a_long_transaction_starts_no_further_step_after_its_client_has_hung_up(count, length):
+    local = Local(value_limit_bytes=2**20)
+    session = local.open()
+    local.send(session, "MULTI", *[f"SET k{at} 1" for at in range(count)], "LPUSH queue k0", "EXEC")
+    session.client.has_hung_up = True
+    assert (b"-UNCERTAIN" in local.settle(session)) == (not length)
+    assert local.ask(local.open(), "LLEN queue", "EXISTS k1999") == b":%d\r\n:0\r\n" % length
 
 
 def test_a_step_that_is_too_long_for_a_turn_is_sliced():

@@ -89,12 +89,6 @@ def test_a_command_that_fails_after_a_write_is_uncertain(local, session):
     (first, second), session.requests = session.requests, []
     session.answer([(DONE, first[1], True), (ERROR, second[1], OutOfMemory.code, "full")])
     assert local.settle(session) == b"-UNCERTAIN the command was applied in part: OOM full\r\n"
-    local.ask(session, "SET a 1")
-    local.send(session, "RENAME a b")
-    local.turn()
-    local.turn()
-    session.answer([(ERROR, session.requests.pop()[1], OutOfMemory.code, "full")])
-    assert local.settle(session).startswith(b"-UNCERTAIN")
 
 
 @pytest.mark.slow

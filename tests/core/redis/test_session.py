@@ -193,7 +193,7 @@ def test_rename_moves_a_write_that_arrives_while_it_copies(local, session, write
     assert local.ask(session, "LRANGE b 0 -1", "EXISTS a", "TTL b") == expected + b":0\r\n:100\r\n"
 
 
-def test_a_move_whose_push_fails_puts_the_element_back(local, session):
+def test_a_move_whose_push_fails_leaves_the_element(local, session):
     local.ask(session, "RPUSH a 1 2")
     local.send(session, "LMOVE a b LEFT RIGHT")
     for _ in range(2):

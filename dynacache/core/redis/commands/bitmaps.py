@@ -187,6 +187,8 @@ def _bitop(client: Caller, name: bytes, target: bytes, *keys: bytes) -> Script[i
     target = client.key(target)
     if name == b"NOT" and len(keys) > 1:
         raise CommandError("ERR BITOP NOT must be called with a single source key.")
+    if target in map(client.key, keys):
+        yield native.fetch(target)  # from a connection, this makes the write conditional
     length = 0
     bits = 0
     for index, key in enumerate(keys):

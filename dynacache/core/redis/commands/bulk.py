@@ -1,6 +1,6 @@
 """Building blocks of commands on many members. They check sizes first, and work in slices."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from operator import length_hint
 from typing import Any, Final, TypeVar
 
@@ -11,10 +11,11 @@ from dynacache.common.datatypes.listings import Listing
 from dynacache.common.wire.limits import collection_full, too_large
 from dynacache.common.wire.requests import RESULT_AT
 from dynacache.core.redis import native
-from dynacache.core.redis.client import Caller
+from dynacache.core.redis.client import Caller, Client
 from dynacache.core.redis.native import Entry
 from dynacache.core.redis.plans import Ask, Cost, Plan, Script, gather
 from dynacache.core.redis.replies import slices_of
+from dynacache.core.redis.stepwise import Conflict
 from dynacache.core.runtime.costs import FETCHED_COLLECTION_BYTES
 from dynacache.core.runtime.sorting import sorted_in_slices
 
@@ -156,8 +157,13 @@ def replace(
     width: int = 1,
     ttl_ms: int = 0,
     tags: list[bytes] | None = None,
-) -> Script[None]:
-    """Replace whatever a key holds with a collection, unless that would be refused. Without items, delete the key."""
+    expected: Entry | None = None,
+) -> Script[Entry | None]:
+    """Replace whatever a key holds with a collection, unless that would be refused. Without items, delete the key.
+
+    From a connection, raise `Conflict` unless the key is still as ``expected``. With that argument, return the key as
+    it was written, or None if another client wrote to it between two parts of a large collection.
+    """
     count = len(items) // width
     yield Cost(writes=count)
     size_bytes = 256 + len(key) + (count + 1) * (len(msgpack.packb(tags)) if tags else 0)
@@ -166,12 +172,34 @@ def replace(
         native.check(operation, [part])
         size_bytes += stored_bytes(operation, part, width)
     _check_size(client, key, size_bytes)
+    is_isolated = not isinstance(client, Client)
+    condition, version = (0, None) if expected is None or is_isolated else expected.condition()
     if not items:
-        yield native.send(native.delete(key))
-        return
-    deletion = native.send(native.delete(key, flags=client.incidental_flags()))
+        is_deleted = yield native.send(native.delete(key, condition=condition, version=version))
+        if version is not None and not is_deleted:
+            raise Conflict
+        return None
+    deletion = native.send(native.delete(key, condition=condition, version=version, flags=client.incidental_flags()))
     fits_one_call = count <= ITEMS_LIMIT and size_bytes <= _ONE_CALL_BYTES
     parts = [list(items)] if fits_one_call else slices_of(items, width)
-    for index, part in enumerate(parts):
-        addition = Ask([native.call_of(key, operation, [part], ttl_ms, tags)], native.result)
-        yield gather([deletion, addition] if index == 0 else [addition])
+    additions = (Ask([native.call_of(key, operation, [part], ttl_ms, tags)], native.result) for part in parts)
+    if condition:
+        return (yield from _replace_unchanged(key, deletion, additions))
+    first = [deletion, next(additions)]
+    yield gather(first) if is_isolated else native.atomic(first)
+    for addition in additions:  # noqa: UP028 - the results are sent to this generator
+        yield addition
+    return None
+
+
+def _replace_unchanged(key: bytes, deletion: Ask, additions: Iterator[Ask]) -> Script[Entry | None]:
+    results = yield native.atomic([deletion, next(additions), native.fetch(key)])
+    if results is None:
+        raise Conflict
+    written: Entry = results[-1]
+    is_only_writer = True
+    for addition in additions:
+        before, _, after = yield native.atomic([native.fetch(key), addition, native.fetch(key)])
+        is_only_writer = is_only_writer and before.version == written.version
+        written = after
+    return written if is_only_writer else None

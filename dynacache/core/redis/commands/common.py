@@ -4,18 +4,19 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from dynacache.common.wire.limits import Limit, TooLarge, value_remedy
-from dynacache.common.wire.messages import FLAG_NO_PAYLOAD, GET, PAYLOAD_RAW, VALUE
+from dynacache.common.wire.messages import FLAG_KEEP_TTL, FLAG_NO_PAYLOAD, GET, PAYLOAD_RAW, PAYLOAD_SLIDING, VALUE
 from dynacache.common.wire.requests import build
 from dynacache.core.redis import native
 from dynacache.core.redis.arguments import at_least, counted_keys, one_of, syntax_error, timeout_ms_of
 from dynacache.core.redis.client import Caller
 from dynacache.core.redis.native import Entry
-from dynacache.core.redis.plans import Ask, Cost, Script
-from dynacache.core.redis.replies import CommandError, reply_too_large
+from dynacache.core.redis.plans import Ask, Cost
+from dynacache.core.redis.replies import reply_too_large
 from dynacache.core.runtime.costs import REWRITTEN_VALUE_COPIES
 
 # Notes for the manual's table of commands.
 SEVERAL_KEYS: Final = "Atomic if its keys [share a partition](../guides/redis.md#transactions)."
+MOVES: Final = "See [Moves](../guides/redis.md#moves)."
 POLLED: Final = "Sees a push through another node within 50 ms."
 
 
@@ -25,9 +26,14 @@ def exists(key: bytes) -> Ask:
 
 
 def overwrite(client: Caller, key: bytes, entry: Entry, payload: bytes, *, payload_flags: int = PAYLOAD_RAW) -> Ask:
-    """Replace the value that a read has found, keeping its TTL and tags."""
-    ttl_ms = entry.ttl_ms(client.ttl_until)
-    return native.send(native.put(key, payload, ttl_ms=ttl_ms, payload_flags=payload_flags, tags=entry.tags))
+    """Replace the value that a read has found, keeping its tags and its TTL, sliding or not."""
+    if entry.found and not entry.type_code:
+        request = native.put(key, payload, flags=FLAG_KEEP_TTL, payload_flags=payload_flags, tags=entry.tags)
+    else:  # only a value can pass on its TTL by itself
+        ttl_ms = entry.ttl_ms(client.ttl_until)
+        payload_flags |= PAYLOAD_SLIDING if entry.sliding_ms else 0
+        request = native.put(key, payload, ttl_ms=ttl_ms, payload_flags=payload_flags, tags=entry.tags)
+    return native.send(request)
 
 
 def string_cost(client: Caller, key: bytes, length: int, *, copies: int = REWRITTEN_VALUE_COPIES) -> Cost:
@@ -37,19 +43,6 @@ def string_cost(client: Caller, key: bytes, length: int, *, copies: int = REWRIT
         text = f"string exceeds maximum allowed size ({limit_bytes} bytes); {value_remedy(limit_bytes)}"
         raise client.refuse(TooLarge(text, Limit.VALUE_TOO_LARGE, key))
     return Cost(size_bytes=length, built_bytes=copies * length)
-
-
-def hand_over(add: Ask, put_back: Ask) -> Script[None]:
-    """Add an element that was removed from another key. On failure, put it back: a duplicate is better than a loss."""
-    try:
-        yield add
-    except CommandError as error:
-        try:
-            yield put_back
-        except CommandError:
-            raise CommandError(f"UNCERTAIN the element was removed, but may not have been added: {error}") from None
-        error.is_undone = True
-        raise
 
 
 def check_reply_size(client: Caller, size_bytes: int) -> None:

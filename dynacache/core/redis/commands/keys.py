@@ -1,29 +1,20 @@
 """Commands on keys of any type."""
 
-import enum
 from typing import Final
 
 from dynacache.common.datatypes.operations import HASH, LIST, SET, SORTED_SET
 from dynacache.core.redis import native
 from dynacache.core.redis.arguments import integer, named_values, options
 from dynacache.core.redis.client import Caller
-from dynacache.core.redis.commands.common import SEVERAL_KEYS, exists
+from dynacache.core.redis.commands.common import MOVES, SEVERAL_KEYS, exists
 from dynacache.core.redis.commands.connection import parse_database
-from dynacache.core.redis.commands.whole_collections import read_items, write_items
+from dynacache.core.redis.commands.key_copies import MoveResult, copy_key, move_key
 from dynacache.core.redis.native import Entry
-from dynacache.core.redis.plans import Ask, Cost, Script, gather
+from dynacache.core.redis.plans import Ask, Script, gather
 from dynacache.core.redis.replies import OK, CommandError
-from dynacache.core.redis.stepwise import retries
 from dynacache.core.redis.table import ALL_KEYS, READ, TWO_KEYS, WRITE, Group, KeyRange
-from dynacache.types import WriteCondition
 
 command = Group("Keys")
-
-
-class _MoveResult(enum.Enum):
-    MOVED = enum.auto()
-    NO_SOURCE = enum.auto()
-    TARGET_EXISTS = enum.auto()
 
 
 _TYPE_NAMES: Final = {SET: "set", HASH: "hash", SORTED_SET: "zset", LIST: "list"}
@@ -66,83 +57,31 @@ def _memory_usage(client: Caller, key: bytes, *rest: bytes) -> Ask:
     )
 
 
-def _copy(client: Caller, source: bytes, target: bytes, entry: Entry, *, overwrites: bool) -> Script[bool]:
-    """Copy a key that was read as ``entry``, with its TTL and tags. Return False if an existing target prevents it."""
-    if entry.type_code:
-        return _copy_collection(client, source, target, entry, overwrites=overwrites)
-    return _copy_string(client, target, entry, overwrites=overwrites)
-
-
-def _copy_string(client: Caller, target: bytes, entry: Entry, *, overwrites: bool) -> Script[bool]:
-    yield Cost(size_bytes=entry.size_bytes, built_bytes=6 * entry.size_bytes)
-    request = native.put(
-        target,
-        entry.payload,
-        ttl_ms=entry.ttl_ms(client.ttl_until),
-        condition=WriteCondition.NONE if overwrites else WriteCondition.IF_ABSENT,
-        payload_flags=entry.flags,
-        tags=entry.tags,
-    )
-    is_applied = yield native.send(request)
-    return bool(is_applied)
-
-
-def _copy_collection(client: Caller, source: bytes, target: bytes, entry: Entry, *, overwrites: bool) -> Script[bool]:
-    ttl_ms = entry.ttl_ms(client.ttl_until)
-    if not overwrites:
-        existing: Entry = yield native.fetch(target)
-        if existing.found:
-            return False
-    yield Cost(writes=entry.members)  # if that is too much for one turn, it should not be read in one either
-    items = yield from read_items(source, entry)
-    yield from write_items(client, target, entry.type_code, items, ttl_ms=ttl_ms, tags=entry.tags)
-    return True
-
-
-def _move(client: Caller, source: bytes, target: bytes, *, overwrites: bool) -> Script[_MoveResult]:
-    """Copy a key and delete it. If the source is written in between, copy it again."""
-    pauses = retries(client)
-    is_copied = False
-    while True:
-        entry: Entry = yield native.fetch(source, with_value=True)
-        if not entry.found:
-            return _MoveResult.MOVED if is_copied else _MoveResult.NO_SOURCE
-        if source == target:
-            return _MoveResult.MOVED if overwrites else _MoveResult.TARGET_EXISTS
-        is_copied = yield from _copy(client, source, target, entry, overwrites=overwrites or is_copied)
-        if not is_copied:
-            return _MoveResult.TARGET_EXISTS
-        condition, version = entry.condition()
-        deletion = native.delete(source, condition=condition, version=version, flags=client.incidental_flags())
-        is_deleted = yield native.send(deletion)
-        if is_deleted:
-            return _MoveResult.MOVED
-        yield next(pauses)
-
-
-@command("RENAME", 3, WRITE, overwrites=True, keys=TWO_KEYS, note=SEVERAL_KEYS)
-@command("RENAMENX", 3, WRITE, overwrites=False, keys=TWO_KEYS, note=SEVERAL_KEYS)
+@command("RENAME", 3, WRITE, overwrites=True, keys=TWO_KEYS, note=MOVES)
+@command("RENAMENX", 3, WRITE, overwrites=False, keys=TWO_KEYS, note=MOVES)
 def _rename(client: Caller, source: bytes, target: bytes, *, overwrites: bool) -> Script[str | bool]:
-    result = yield from _move(client, client.key(source), client.key(target), overwrites=overwrites)
-    if result is _MoveResult.NO_SOURCE:
-        raise CommandError("ERR no such key")
+    result = yield from move_key(client, client.key(source), client.key(target), overwrites=overwrites)
+    if result is MoveResult.NO_SOURCE:
+        missing = CommandError("ERR no such key")
+        missing.is_undone = True  # any copy has been withdrawn
+        raise missing
     if overwrites:
         return OK
-    return result is _MoveResult.MOVED
+    return result is MoveResult.MOVED
 
 
-@command("MOVE", 3, WRITE, note="Copies the key, then deletes it if it has not changed. Not atomic.")
+@command("MOVE", 3, WRITE, note=MOVES)
 def _move_to_database(client: Caller, key: bytes, database: bytes) -> Script[bool]:
     source = client.key(key)
     target = client.key(key, parse_database(client, database))
     if source == target:
         raise CommandError(_SAME_KEY)
-    result = yield from _move(client, source, target, overwrites=False)
-    return result is _MoveResult.MOVED
+    result = yield from move_key(client, source, target, overwrites=False)
+    return result is MoveResult.MOVED
 
 
 @command("COPY", -3, WRITE, keys=TWO_KEYS, note=SEVERAL_KEYS)
-def _copy_key(client: Caller, source: bytes, target: bytes, *rest: bytes) -> Script[bool]:
+def _copy(client: Caller, source: bytes, target: bytes, *rest: bytes) -> Script[bool]:
     given = options(rest, {b"DB": 1, b"REPLACE": 0})
     source = client.key(source)
     namespace = None
@@ -155,4 +94,4 @@ def _copy_key(client: Caller, source: bytes, target: bytes, *rest: bytes) -> Scr
     entry: Entry = yield native.fetch(source, with_value=True)
     if not entry.found:
         return False
-    return (yield from _copy(client, source, target, entry, overwrites=b"REPLACE" in given))
+    return (yield from copy_key(client, source, target, entry, overwrites=b"REPLACE" in given))

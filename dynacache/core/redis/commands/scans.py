@@ -68,7 +68,7 @@ def parse_options(cursor: bytes, rest: Sequence[bytes], *extra_names: bytes) -> 
     return ScanOptions(
         cursor=int(cursor),
         pattern=given.get(b"MATCH"),
-        count=min(count, PAGE_LIMIT_COUNT),
+        count=count,
         type_name=given.get(b"TYPE"),
     )
 

@@ -43,7 +43,7 @@ def scan(program: Program, cursor: bytes, *rest: bytes) -> Script[Reply]:
     options = parse_options(cursor, rest, b"TYPE")
     pattern = b"*" if options.pattern is None else options.pattern
     after = _cursors(program).get((program.namespace, options.cursor), b"")
-    page = yield from _read_page(program, pattern, after, max(options.count, _LEAST_COUNT))
+    page = yield from _read_page(program, pattern, after, min(max(options.count, _LEAST_COUNT), PAGE_LIMIT_COUNT))
     found = page.keys
     if options.type_name is not None:
         qualified = yield from keys_of_type(list(map(program.key, found)), options.type_name.lower())

@@ -45,12 +45,19 @@ def read_items(key: bytes, entry: Entry, *, copies: int = 3) -> Script[list[Any]
 
 
 def write_items(
-    client: Caller, key: bytes, type_code: int, items: Sequence[Any], *, ttl_ms: int, tags: list[bytes] | None
-) -> Script[None]:
-    """Replace whatever a key holds with a collection."""
+    client: Caller,
+    key: bytes,
+    type_code: int,
+    items: Sequence[Any],
+    *,
+    ttl_ms: int,
+    tags: list[bytes] | None,
+    expected: Entry | None = None,
+) -> Script[Entry | None]:
+    """Replace whatever a key holds with a collection, as `bulk.replace` does."""
     operations = COPY_OPERATIONS[type_code]
     yield from _check_allows_collections(key)
-    yield from replace(client, key, operations.write, items, width=operations.width, ttl_ms=ttl_ms, tags=tags)
+    return (yield from replace(client, key, operations.write, items, operations.width, ttl_ms, tags, expected))
 
 
 def _check_allows_collections(key: bytes) -> Script[None]:

@@ -113,7 +113,6 @@ class RespConnection:
     _is_new: bool = attrs.field(default=True, init=False)
     _is_settled: bool = attrs.field(default=False, init=False)
     """The connection was last brought in line with a plain session."""
-    _has_hung_up: bool = attrs.field(default=False, init=False)
     _discards_input: bool = attrs.field(default=False, init=False)
     _finish_by_s: float = attrs.field(default=math.inf, init=False)
     _timer_s: float = attrs.field(default=math.inf, init=False)
@@ -187,18 +186,18 @@ class RespConnection:
         if connection.closing_s is not None:
             return True
         if connection.output_bytes:
-            return not self._has_hung_up and owner.unread_bytes < owner.loop.buffer_bytes
-        if self.session.is_held or (self._has_hung_up and self.session.is_idle):
+            return not self.session.client.has_hung_up and owner.unread_bytes < owner.loop.buffer_bytes
+        if self.session.is_held or (self.session.client.has_hung_up and self.session.is_idle):
             owner.call_soon(self)
-        return not (self._has_hung_up or connection.paused or self._unread_bytes >= _UNREAD_LIMIT_BYTES)
+        return not (self.session.client.has_hung_up or connection.paused or self._unread_bytes >= _UNREAD_LIMIT_BYTES)
 
     def hang_up(self) -> None:
         """Finish the commands that have arrived, so that none is left half done."""
         connection = self.connection
         transport = self.owner.loop.transport
-        if self._has_hung_up:  # reported again although it is not watched: the socket has failed
+        if self.session.client.has_hung_up:  # reported again although it is not watched: the socket has failed
             self._finish_by_s = min(self._finish_by_s, monotonic_now() + _FINISH_S)
-        self._has_hung_up = True
+        self.session.client.has_hung_up = True
         self._is_settled = False
         connection.plain_session = None
         has_work = self.session.is_running or connection.has_waiting_input()
@@ -281,7 +280,8 @@ class RespConnection:
         session = self.session
         owner = self.owner
         transport = owner.loop.transport
-        self._is_settled = session.is_plain and not (self._is_new or self._has_hung_up or self._discards_input)
+        has_hung_up = session.client.has_hung_up
+        self._is_settled = session.is_plain and not (self._is_new or has_hung_up or self._discards_input)
         connection.plain_session = session if self._is_settled else None
         owner.unread_bytes += session.unread_bytes - self._unread_bytes
         self._unread_bytes = session.unread_bytes
@@ -298,7 +298,7 @@ class RespConnection:
                 owner.call_at(session.due_s, connection.number)
         if session.client.is_closing:
             transport.close(connection)
-        elif self._has_hung_up and self._has_nothing_to_finish():
+        elif has_hung_up and self._has_nothing_to_finish():
             transport.lose(connection)
         if connection.number in transport.by_number:
             transport.watch(connection)

@@ -1,0 +1,153 @@
+"""A move between partitions has one winner, and its data is somewhere after every request."""
+
+from random import Random
+
+import attrs
+import pytest
+
+from dynacache.common.wire.messages import CALL, DELETE, ERROR
+from dynacache.core.redis import native
+from dynacache.errors import OutOfMemory, UncertainError
+from tests.core.redis.local import Local
+
+FILLS = {
+    "string": ("SET {} {}", "GET {}"),
+    "list": ("RPUSH {} {}", "LRANGE {} 0 -1"),
+    "hash": ("HSET {} f {}", "HVALS {}"),
+    "set": ("SADD {} {}", "SMEMBERS {}"),
+}
+
+
+class Race:
+    """Commands at different listeners, whose requests are served in a random order."""
+
+    def __init__(self, *setup):
+        self.local = Local()
+        self.observer = self.local.open()
+        self.ask(*setup)
+
+    def ask(self, *commands):
+        return self.local.ask(self.observer, *commands)
+
+    def run(self, commands, seed, check=lambda: None):
+        local, random, rivals = self.local, Random(seed), []
+        for command in commands:
+            local.shared = attrs.evolve(local.shared)
+            rivals.append(local.sessions.pop(local.open().client.number))
+            local.send(rivals[-1], command)
+        while busy := [each for each in rivals if not each.is_idle]:
+            session = random.choice(busy)
+            local.sessions[session.client.number] = session
+            local.turn()
+            del local.sessions[session.client.number]
+            check()
+        return [each.take_output() for each in rivals]
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("kind", FILLS)
+@pytest.mark.parametrize("targets", ["bc", "bb", "bcd"])
+@pytest.mark.parametrize("command", ["RENAME", "RENAMENX"])
+def test_one_rename_wins_and_the_others_leave_their_targets_as_they_were(command, targets, kind, seed):
+    fill, read = FILLS[kind]
+    race = Race(fill.format("a", "data"), fill.format("d", "old"))
+
+    def holders():
+        return {key for key in "abcd" if b"data" in race.ask(read.format(key))}
+
+    def check():
+        assert holders()
+
+    replies = race.run([f"{command} a {target}" for target in targets], seed, check)
+    (winner,) = [target for target, reply in zip(targets, replies, strict=True) if reply in (b"+OK\r\n", b":1\r\n")]
+    assert holders() == {winner}
+    assert race.ask(read.format(winner)).count(b"data") == 1
+    assert winner == "d" or b"old" in race.ask(read.format("d"))
+    assert set(replies) <= {b"+OK\r\n", b":1\r\n", b":0\r\n", b"-ERR no such key\r\n"}
+
+
+@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("targets", ["bc", "bb"])
+def test_one_smove_wins(targets, seed):
+    race = Race("SADD a data")
+
+    def holders():
+        return {key for key in "abc" if race.ask(f"SISMEMBER {key} data") == b":1\r\n"}
+
+    def check():
+        assert holders()
+
+    replies = race.run([f"SMOVE a {target} data" for target in targets], seed, check)
+    assert sorted(replies) == [b":0\r\n", b":1\r\n"]
+    assert holders() == {targets[replies.index(b":1\r\n")]}
+
+
+@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("jobs", ["x", "xy", "xx", "xyzw"])
+def test_each_element_is_moved_once(jobs, seed):
+    race = Race(["LPUSH", "a", *jobs])
+
+    def held():
+        return sorted(word for key in "abc" for word in race.ask(f"LRANGE {key} 0 -1").decode().split()[2::2])
+
+    def check():
+        assert all(held().count(job) >= jobs.count(job) for job in jobs)
+
+    replies = race.run(["RPOPLPUSH a b", "RPOPLPUSH a b", "LMOVE a c RIGHT RIGHT"], seed, check)
+    moved = [reply.split()[1].decode() for reply in replies if reply != b"$-1\r\n"]
+    assert len(moved) == min(len(jobs), 3)
+    assert held() == sorted(jobs) == sorted(moved + race.ask("LRANGE a 0 -1").decode().split()[2::2])
+
+
+def test_the_moves_at_one_node_take_different_elements_at_once():
+    local = Local()
+    workers = [local.open() for _ in range(8)]
+    local.ask(workers[0], ["LPUSH", "a", *"01234567"])
+    for worker in workers:
+        local.send(worker, "RPOPLPUSH a b")
+    for _ in range(4):
+        local.turn()
+    assert [worker.take_output() for worker in workers] == [b"$1\r\n%d\r\n" % at for at in range(8)]
+    assert not local.shared.claims
+
+
+@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize(
+    ("commands", "read", "expected"),
+    [
+        (["COPY l t", "COPY l t"], "LLEN t", b":1\r\n"),
+        (["MSETNX t 1 u 1", "MSETNX u 1 t 1"], "EXISTS t u", b":2\r\n"),
+    ],
+)
+def test_other_commands_that_need_a_missing_key_have_one_winner(commands, read, expected, seed):
+    race = Race("RPUSH l x")
+    assert sorted(race.run(commands, seed)) == [b":0\r\n", b":1\r\n"]
+    assert race.ask(read) == expected
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_store_into_one_of_its_inputs_loses_nothing(seed):
+    race = Race("SADD a 1", "SADD b 2", "SADD c 3")
+
+    def check():
+        assert race.ask("SISMEMBER a 1") == b":1\r\n"
+
+    race.run(["SUNIONSTORE a a b", "SUNIONSTORE a a c", "SADD a 4"], seed, check)
+    assert race.ask("SCARD a") == b":4\r\n"
+
+
+@pytest.mark.parametrize(
+    ("error", "reply", "copies"), [(OutOfMemory, b"-OOM no\r\n", 0), (UncertainError, b"-UNCERTAIN no\r\n", 1)]
+)
+@pytest.mark.parametrize("command", ["RENAME a b", "RPOPLPUSH a b"])
+def test_the_copy_stays_only_if_the_source_may_have_been_taken(command, error, reply, copies):
+    race = Race("RPUSH a x")
+    local, session = race.local, race.local.open()
+    local.send(session, command)
+    while native.result(local.native(native.call_of(b"b", "list.length", []))) == 0:
+        local.turn()
+    take = session.requests.pop()
+    assert take[0] in (CALL, DELETE)
+    session.answer([(ERROR, take[1], error.code, "no")])
+    assert local.settle(session) == reply
+    assert race.ask("LLEN a", "LLEN b") == b":1\r\n:%d\r\n" % copies
