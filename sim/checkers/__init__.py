@@ -51,6 +51,7 @@ from . import (
     i39_renewals,
     i40_local_reads,
     i41_one_winner,
+    i42_moves,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -99,6 +100,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I39": i39_renewals.check,
     "I40": i40_local_reads.check,
     "I41": i41_one_winner.check,
+    "I42": i42_moves.check,
 }
 """Invariant to its checker."""
 

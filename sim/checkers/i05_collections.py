@@ -11,7 +11,7 @@ The stores are checked for two things: no replica holds a delta alone, and only 
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import combinations, pairwise
+from itertools import pairwise
 from typing import Any
 
 import attrs
@@ -23,7 +23,7 @@ from dynacache.common.versioning.collections.record import decode_collection, is
 from dynacache.common.versioning.kernel import COLLECTION, RAW
 
 from ..recording.evidence import Evidence, Violation
-from ..recording.history import OperationKind, OperationRecord, Outcome
+from ..recording.history import OperationKind, OperationRecord
 from ..recording.ledger import Mint
 from .absences import Absences
 from .case import SETTERS, Case
@@ -38,8 +38,8 @@ def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each item that is lost, came back or was never written."""
     case = Case.of(evidence)
     found = [*_partial_replicas(evidence), *_changed_ttls(case)]
-    for key, operations, _ in _collections(case):
-        found += _invented(operations, _moves_put_back(evidence, key))
+    for _, operations, _ in _collections(case):
+        found += _invented(operations)
     return [*found, *check_reads(case, "I5")]
 
 
@@ -52,24 +52,16 @@ def check_reads(case: Case, invariant: str) -> Iterator[Violation]:
 
 def _collections(case: Case) -> Iterator[tuple[bytes, Sequence[OperationRecord], set[str]]]:
     """Yield each key with its operations and types. Those whose members move from key to key are left to I26."""
+    targets = {each.arguments["moved"] for each in case.evidence.history if "moved" in each.arguments}
     for key, operations in case.operations.items():
-        has_moves = any("moved" in each.arguments or "copied" in each.arguments for each in operations)
+        has_moves = key in targets or any(
+            "moved" in each.arguments or "copied" in each.arguments for each in operations
+        )
         if not has_moves and (types := set(map(type_of, operations)) - {""}):
             yield key, operations, types
 
 
-def _moves_put_back(evidence: Evidence, key: bytes) -> list[OperationRecord]:
-    """Return the refused moves out of a key that ran in steps and overlapped. Each may put its element back first."""
-    refused = [each for each in evidence.history if each.key == key and each.outcome is Outcome.FAILED]
-    moves = [each for each in refused if "moved" in each.arguments and "one_step" not in each.metadata]
-    return [second for first, second in combinations(moves, 2) if _overlap(first, second)]
-
-
-def _overlap(first: OperationRecord, second: OperationRecord) -> bool:
-    return not is_earlier(first, second) and not is_earlier(second, first)
-
-
-def _invented(operations: Sequence[OperationRecord], put_back: Sequence[OperationRecord]) -> Iterator[Violation]:
+def _invented(operations: Sequence[OperationRecord]) -> Iterator[Violation]:
     """Find items that no call wrote, that appear twice, or that changed their order."""
     values: dict[tuple[str, Item], list[tuple[OperationRecord, Any]]] = {}
     numbers = {(type_of(each), amount[0]) for each in operations if (amount := added(each)) is not None}
@@ -90,8 +82,7 @@ def _invented(operations: Sequence[OperationRecord], put_back: Sequence[Operatio
                 yield _violation(read, f"shows {item!r} with {value!r}, which nobody wrote")
         if type_name == "list":
             for first, second in _swapped(names, operations, before):
-                if not exempt("I5", Exemption.PARTIAL_MOVE, any(not is_earlier(read, each) for each in put_back)):
-                    yield _violation(read, f"shows {second!r} before {first!r}")
+                yield _violation(read, f"shows {second!r} before {first!r}")
             before = names
 
 

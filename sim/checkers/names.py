@@ -44,6 +44,7 @@ NAMES: Final = {
     "I39": "the later TTL survives healing",
     "I40": "every zone sees each write",
     "I41": "a race has one winner",
+    "I42": "a move wins once and loses nothing",
     "P10": "no node raises an exception",
 }
 

@@ -19,7 +19,7 @@ from .loads import LoadCall, LoaderRun
 from .memory import Declined, DroppedGhost, Forgetting
 from .pushed import Delivery, Shortcut
 from .races import Race
-from .transactions import ScriptCall, Step
+from .transactions import MoveCall, ScriptCall, Step
 
 
 @attrs.frozen
@@ -314,6 +314,7 @@ class Evidence:
     consensus: ConsensusHistory = attrs.field(factory=ConsensusHistory, kw_only=True)
     transactions: tuple[Step, ...] = attrs.field(default=(), kw_only=True)
     scripts: tuple[ScriptCall, ...] = attrs.field(default=(), kw_only=True)
+    moves: tuple[MoveCall, ...] = attrs.field(default=(), kw_only=True)
     slot_pipelines: tuple[tuple[bytes, ...], ...] = attrs.field(default=(), kw_only=True)
     """The keys of each pipeline of ``workload.slot_pipelines``, in order."""
     crowd_writes: tuple[CrowdWrite, ...] = attrs.field(default=(), kw_only=True)

@@ -1,4 +1,4 @@
-"""What clients saw of ``workload.transactions`` and ``workload.scripts``. Times are seconds on one clock."""
+"""What clients saw of the workloads of transactions, scripts and moves. Times are seconds on one clock."""
 
 from typing import Any
 
@@ -34,3 +34,17 @@ class ScriptCall:
     error: str = ""
     is_refused: bool = False
     """The error says that nothing has changed."""
+
+
+@attrs.frozen
+class MoveCall:
+    """One command of ``workload.move_races``."""
+
+    race: int
+    action: str
+    """fill, move or audit."""
+    name: str
+    """The key that it writes to, or that an audit reads."""
+    count: int = 0
+    """1 if a move has won, or how often an audit has found the data."""
+    error: str = ""

@@ -121,7 +121,7 @@ def _pop(command: _Command) -> list[Effect]:
 
 def _move_element(command: _Command) -> list[Effect]:
     if command.reply is None:
-        return _pop(command)
+        return [command.call(0, "list.range", [], [], moved=command.key(1))]
     moved = command.result(lambda element: [stored_element(element)])
     return [
         command.call(0, "list.pop_left", [1], moved, moved=command.key(1)),

@@ -16,7 +16,8 @@ from dynacache.types import Level
 
 from ..options import Options
 from ..recording.history import OperationKind, OperationRecord, Outcome
-from ..recording.transactions import Step
+from ..recording.transactions import MoveCall, Step
+from ..workload.move_races import DATA
 from ..workload.operations import Operation
 from ..workload.redis_commands import NO_REPLY, NO_SUCH_KEY, Effect, effects_of, key_in
 from ..workload.transactions import NAMES, VOLLEY, name_of
@@ -54,6 +55,7 @@ class RedisWorkload:
     finished: Callable[[OperationRecord], None]
     stepped: Callable[[Step], None]
     clients: list[RedisClient] = attrs.field(factory=list)
+    moves: list[MoveCall] = attrs.field(factory=list)
     default_level: int = Level.QUORUM.value
     """The lowest level of a write to database 0."""
 
@@ -72,6 +74,8 @@ class RedisWorkload:
         """Begin an operation."""
         client = self.clients[operation.client]
         run = self._transaction if operation.kind is OperationKind.TRANSACTION else self._rounds
+        if "race" in operation.arguments:
+            run = self._race_command
         client.start(lambda link: run(operation, link), operation.arguments.get("node", ""))
 
     # Rounds
@@ -121,6 +125,20 @@ class RedisWorkload:
             outcome = answer.reply.outcome if record.writes else Outcome.FAILED
             record = attrs.evolve(record, outcome=outcome, metadata=metadata | {"error": answer.reply.described})
         self.finished(record)
+
+    # The races of I42
+
+    def _race_command(self, operation: Operation, link: RedisLink) -> Dialogue:
+        given = operation.arguments
+        (answer,) = yield from _exchange(link, 1, "", [given["words"]])
+        reply = None if answer.reply == Error(NO_SUCH_KEY) else answer.reply
+        call = MoveCall(given["race"], given["action"], given["name"])
+        if isinstance(reply, Error):
+            self.moves.append(attrs.evolve(call, error=reply.text))
+        else:
+            self._count(operation, f"{call.action} in a race")
+            found = reply.count(DATA.encode()) if isinstance(reply, list) else int(bool(reply))
+            self.moves.append(attrs.evolve(call, count=found))
 
     # The transactions of I25
 

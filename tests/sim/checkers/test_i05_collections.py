@@ -134,17 +134,13 @@ def test_a_bit_outlives_a_missed_delete_once_the_window_of_a_broken_link_has_pas
     assert ("misses 2" in told(story.evidence(final_reads=(final,), faults=(link,)))) == is_found
 
 
-@pytest.mark.parametrize(
-    ("overlap", "metadata", "is_found"), [(True, {}, False), (False, {}, True), (True, {"one_step": True}, True)]
-)
-def test_only_overlapping_moves_in_steps_may_put_elements_back_in_another_order(overlap, metadata, is_found) -> None:
+def test_refused_moves_excuse_no_changed_order() -> None:
     story = Story()
     story.perform("a", "list.push_right", [b"x", b"y"], others=("b", "c"))
-    begun = story.step() if overlap else None
+    begun = story.step()
     for _ in range(2):
-        move = story.call(
+        story.call(
             OperationKind.CALL, outcome=Outcome.FAILED, begun=begun, call="list.pop_left", given=[1], moved=b"other"
         )
-        move.metadata.update(metadata)
     story.call(OperationKind.CALL, result=[b"y", b"x"], call="list.range", given=[])
-    assert [" before " in each.text for each in check(story.evidence())] == [True] * is_found
+    assert [" before " in each.text for each in check(story.evidence())] == [True]

@@ -8,12 +8,13 @@ import attrs
 from dynacache.common.events import HTTP_ROUTING, RoutingPolicy
 from dynacache.core.coordinator.request.routing import Router
 from dynacache.core.coordinator.transaction.transaction import Transaction
-from dynacache.core.redis import spread
+from dynacache.core.redis import native, spread
 from dynacache.core.redis.client import Client
-from dynacache.core.redis.commands import lists, transactions
+from dynacache.core.redis.commands import key_copies, lists, member_moves, transactions
 from dynacache.core.redis.pins import Pins
 from dynacache.core.redis.session import Session
 from dynacache.types import Level
+from sim.directed.move_races import races_of_moves
 from sim.directed.script import Script
 from sim.faults.draw import node_names
 from sim.runner.run import Scenario
@@ -80,19 +81,39 @@ def _at_rest() -> Scenario:
     return Script.of(redis_per_s=1.0).scenario()
 
 
-def _drops_the_element(original: Callable[..., Any]) -> Callable[..., Any]:
-    def hand_over(add: Any, put_back: Any) -> Generator[Any, Any, None]:
+def _writes_no_copy(original: Callable[..., Any]) -> Callable[..., Any]:
+    def copy(self: Any) -> Generator[Any, Any, bool]:
+        has_copied = yield from original(self)
+        yield from self.withdraw()
+        return has_copied
+
+    return copy
+
+
+def _always_wins(original: Callable[..., Any]) -> Callable[..., Any]:
+    def take(self: Any) -> Generator[Any, Any, bool]:
+        yield from original(self)
+        return True
+
+    return take
+
+
+def _does_nothing(original: Callable[..., Any]) -> Callable[..., Any]:
+    def step(self: Any) -> Generator[Any, Any, bool]:
         yield from ()
+        return True
 
-    return hand_over
+    return step
 
 
-def _keeps_the_element(original: Callable[..., Any]) -> Callable[..., Any]:
-    def hand_over(add: Any, put_back: Any) -> Generator[Any, Any, None]:
-        yield add
-        yield put_back
+def _pops_first(original: Callable[..., Any]) -> Callable[..., Any]:
+    def move_element(client: Client, source: bytes, target: bytes, **sides: str) -> Generator[Any, Any, bytes | None]:
+        elements = yield native.call(source, f"list.pop_{sides['source_side']}", 1)
+        if elements:
+            yield native.call(target, f"list.push_{sides['target_side']}", elements)
+        return next(iter(elements), None)
 
-    return hand_over
+    return move_element
 
 
 def _one_move() -> Scenario:
@@ -115,6 +136,10 @@ def _blocked_in_vain() -> Scenario:
     script = Script.of(redis_per_s=1.0)
     script.operations.append(redis.operation(100, 0.5, 0, 1, [["", [["BLPOP", "q:new", "0.2"]]]]))
     return script.scenario(5.0)
+
+
+def _never_drawn(scenario: Scenario) -> bool:
+    return False
 
 
 def _has_redis(scenario: Scenario) -> bool:
@@ -146,12 +171,27 @@ BUGS = (
     Bug(
         "a move loses its element", "I26",
         "an LMOVE pops and does not push",
-        (Patch(lists, "hand_over", _drops_the_element),), _one_move, _has_redis,
+        (Patch(member_moves._ElementMove, "copy", _writes_no_copy),), _one_move, _has_redis,
     ),
     Bug(
         "a move keeps its element", "I26",
-        "an LMOVE puts the element back although its push has succeeded",
-        (Patch(lists, "hand_over", _keeps_the_element),), _one_move, _has_redis,
+        "an LMOVE pushes and does not pop",
+        (Patch(member_moves._ElementMove, "take", _does_nothing),), _one_move, _has_redis,
+    ),
+    Bug(
+        "every rename wins", "I42",
+        "a RENAME answers OK although a rival has taken its source",
+        (Patch(key_copies._KeyMove, "take", _always_wins),), races_of_moves, _never_drawn,
+    ),
+    Bug(
+        "a loser keeps its copy", "I42",
+        "an SMOVE that has lost its source leaves the member in its target",
+        (Patch(member_moves._MemberMove, "withdraw", _does_nothing),), races_of_moves, _never_drawn,
+    ),
+    Bug(
+        "a move pops first", "I42",
+        "an RPOPLPUSH pops before it pushes, so a crash loses the element",
+        (Patch(lists, "move_element", _pops_first),), races_of_moves, _never_drawn,
     ),
     Bug(
         "a blocked client is never woken", "I26",

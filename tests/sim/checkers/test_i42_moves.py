@@ -1,0 +1,32 @@
+"""Races of moves between partitions."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from sim.checkers.i42_moves import check
+from sim.recording.transactions import MoveCall
+
+LOST = None
+
+
+@pytest.mark.parametrize(
+    ("won", "held", "finding"),
+    [
+        ({"b": 1, "c": 0}, "b", None),
+        ({"b": LOST, "c": 0}, "ab", None),
+        ({"b": LOST, "c": 1}, "bc", None),
+        ({"b": 1, "c": 1}, "bc", "2 moves have won"),
+        ({"b": LOST, "c": 0}, "", "in no key"),
+        ({"b": 1, "c": LOST}, "ab", "has won, but"),
+        ({"b": 1, "c": LOST}, "c", "has won, but"),
+        ({"b": 0, "c": 0}, "a", "no move has won"),
+        ({"b": 1, "c": 0}, "bb", "twice"),
+        ({"b": 1, "c": 0}, "bc", "left its copy in c"),
+    ],
+)
+def test_outcomes(won, held, finding):
+    calls = [MoveCall(0, "fill", "a", 1)]
+    calls += [MoveCall(0, "move", name, count or 0, "LOST" if count is LOST else "") for name, count in won.items()]
+    calls += [MoveCall(0, "audit", name, held.count(name)) for name in "abc"]
+    assert [finding in each.text for each in check(SimpleNamespace(moves=calls))] == ([True] if finding else [])
