@@ -464,7 +464,6 @@ class World:
         recorder = self.recorder
         history = self._closed_history()
         nodes = {name: machine for name, machine in self.machines.items() if machine.node is not None}
-        snapshots = more.pop("snapshots", None) or self.snapshots()
         keys = sorted({record.key for record in history if record.key} | self.transactions.keys)
         one = next((m.node for m in nodes.values() if m.node is not None), None)
         partitions = _partitions(one, keys)
@@ -485,7 +484,7 @@ class World:
             races=tuple(self.races),
             store_events=tuple(recorder.store_events),
             replaced_events=tuple(recorder.replaced_events),
-            snapshots=snapshots,
+            snapshots=more.pop("snapshots", None) or self.snapshots(),
             witnessed=self.witnessed(),
             without_context=dict(recorder.without_context),
             gauges=tuple(self.gauges),
