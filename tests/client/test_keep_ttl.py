@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from dynacache import InvalidRequest, LevelNotAvailable, WrongType
+from dynacache import InvalidRequest, LevelNotAvailable
 from sim.cluster import SimulatedCluster
 
 
@@ -108,11 +108,24 @@ def test_an_owner_that_has_missed_the_key_learns_its_ttl(cluster):
     assert all(800 < cache.ttl(key, level="all") < 1000 for key in keys)
 
 
+@pytest.mark.parametrize("write", WRITES)
+@pytest.mark.parametrize("settings", [{}, {"default_ttl_ms": 100_000, "sliding": True}], ids=str)
+def test_a_value_replaces_a_collection_and_keeps_its_ttl(cluster, write, settings):
+    cache = cluster.client(namespace="shop")
+    if settings:
+        cache.configure(settings, level="all")
+    cache.hash("k").set("field", 1, ttl=None if settings else 100)
+    cluster.advance(5)
+    assert WRITES[write](cache, "new")
+    assert cache.ttl("k") == pytest.approx(95, abs=1)
+    cluster.advance(60)
+    assert cache.get("k", level="all") == "new"
+    cluster.advance(60)
+    assert cache.exists("k") == bool(settings)
+
+
 def test_what_cannot_keep_a_ttl_is_refused(cluster):
     cache = cluster.client()
-    cache.hash("h").set("field", 1)
-    with pytest.raises(WrongType):
-        cache.set("h", 1, keep_ttl=True)
     with pytest.raises(LevelNotAvailable):
         cache.set("k", 1, keep_ttl=True, level="strong")
     for options in ({"keep_ttl": "no"}, {"keep_ttl": True, "fill": cache.fetch("k").fill}):

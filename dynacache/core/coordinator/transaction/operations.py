@@ -21,6 +21,7 @@ from dynacache.common.wire.messages import (
     DELETE,
     DONE,
     ERROR,
+    FLAG_APPEND,
     FLAG_METADATA,
     FLAG_PREVIOUS,
     FLAG_RECEIPT,
@@ -31,7 +32,7 @@ from dynacache.common.wire.messages import (
 from dynacache.common.wire.metadata import META_KEY_STATES, META_PREVIOUS, META_RECEIPT, META_SESSION_MARK
 from dynacache.common.wire.named_changes import key_states
 from dynacache.common.wire.replies import Batched
-from dynacache.common.wire.requests import CHANGING_ONLY_TTL, DEPENDENT_FLAGS
+from dynacache.common.wire.requests import CHANGING_ONLY_TTL
 from dynacache.common.wire.rows import build
 from dynacache.core.coordinator.local.fills import FillLimits, is_dated_ahead, last_change, may_fill, parse_fill
 from dynacache.core.coordinator.local.store import LocalStore
@@ -106,7 +107,7 @@ class Operations:
                 return True
         view = self.decode_current(update)
         record = update.record
-        uses_previous = request.flags & DEPENDENT_FLAGS  # a condition can also apply to a collection
+        uses_previous = request.flags & (FLAG_PREVIOUS | FLAG_APPEND)  # a condition or a kept TTL suits any type
         if uses_previous and view is not None and view.collection:
             raise WrongType("the previous value is a collection; use that type's operations")
         if update.fill is not None:
