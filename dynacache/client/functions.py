@@ -1,6 +1,5 @@
 """What a client remembers of its cached functions. See `dynacache.caching.keys.name_collisions`."""
 
-import weakref
 from typing import Any
 
 import attrs
@@ -16,8 +15,6 @@ class Functions:
     addresses: frozenset[object] = frozenset()
     known: dict[Any, tuple[Any, object, Any]] = attrs.field(factory=dict)
     """By name: the first function's traits, its module, and the `Namesakes`."""
-    layouts: "weakref.WeakValueDictionary[Any, Any]" = attrs.field(factory=weakref.WeakValueDictionary)
-    """Those of the key templates, by namespace and literal text."""
 
     def close(self) -> None:
         """Stop comparing with other clients."""

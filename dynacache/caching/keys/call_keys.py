@@ -23,7 +23,6 @@ from dynacache.caching.keys.descriptions import (
 )
 from dynacache.caching.keys.equivalents import enums_in, enums_with, forms_of, package_of
 from dynacache.caching.keys.name_collisions import Namesakes, claim, script_digest
-from dynacache.caching.keys.template_collisions import KeyLayout, claim_layout
 from dynacache.caching.keys.templates import Template
 from dynacache.caching.keys.wrappers import ShiftCheck, may_shift_arguments
 from dynacache.caching.loading.lifecycle import is_cancellation
@@ -121,7 +120,6 @@ class KeyMaker:
         """The tag of all its results in a scope, which may hash its keys so that no pattern finds them."""
         self._is_simple = key is None and not self.ignored and not self.is_method
         self._namesakes = Namesakes()
-        self._layout: KeyLayout | None = None
         self._shift = ShiftCheck(function, self.keyed) if may_shift_arguments(function) and not callable(key) else None
         self._ignores_self = key is None and bool(self.owner and names) and names[0] in self.ignored
         """If so, a key still names the object's class if that is a subclass, which may return other results."""
@@ -133,14 +131,19 @@ class KeyMaker:
         """Make the function known among those of a client. Raises InvalidRequest if another has its default keys."""
         if self._key is None:
             self._namesakes = claim(functions, namespace, self._function, self.ignored)
-        elif isinstance(self._key, Template):
-            self._layout = claim_layout(functions, namespace, self._key.literals)
 
     @functools.cached_property
     def source_digest(self) -> bytes:
         """Tells the function from others of its name: a script's code, and the data captured at the first call."""
         captured = self._namesakes.captures.digest(self._function) if self._key is None else b""
         return script_digest(self._function, self.ignored) + captured
+
+    @property
+    def template_digest(self) -> bytes:
+        """Identifies the literal text of the key template. It is empty if there is no template."""
+        if not isinstance(self._key, Template):
+            return b""
+        return hashlib.sha256(ascii(self._key.literals).encode()).hexdigest()[:8].encode()
 
     @property
     def needs_object(self) -> bool:
@@ -189,7 +192,7 @@ class KeyMaker:
         if self._shift is not None:
             self._shift.check(args, kwargs)
         if self._key is not None:
-            return self._chosen_key(self._key, args, kwargs, scoped, self._layout)
+            return self._chosen_key(self._key, args, kwargs, scoped)
         arguments = self._bind(args, kwargs)
         subclass = self._subclass(arguments)
         values = list(map(arguments.__getitem__, self.keyed))
@@ -347,16 +350,8 @@ class KeyMaker:
         args: tuple[Any, ...],
         kwargs: Mapping[str, Any],
         scoped: Naming | None,
-        layout: KeyLayout | None = None,
     ) -> Key:
-        """An invalidation passes no ``layout``, since a process without the other template may have used the key."""
-        key: Key
-        if isinstance(rule, Template):
-            key = rule.render(self._bind(args, kwargs))
-            if layout is not None and layout.rivals:
-                layout.check(key)
-        else:
-            key = rule(*args, **kwargs)
+        key = rule.render(self._bind(args, kwargs)) if isinstance(rule, Template) else rule(*args, **kwargs)
         key = shortened(key, USER_KEY_LIMIT_BYTES) if scoped is None else scoped(key)
         encode_key(key)  # refuses an empty key, for example
         return key

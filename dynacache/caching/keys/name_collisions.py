@@ -61,7 +61,7 @@ def claim(functions: Functions, namespace: str, function: Any, ignored: Iterable
     module = getattr(inner, "__globals__", {}).get("__spec__")
     traits = [("ignore=", sorted(ignored), None), *_traits(function, "", inner, 0)]
     name = namespace, name_of(function), file, script_digest(function, ignored)
-    earlier = [each.known[name] for each in sharing_keys(functions) if name in each.known and file != "<stdin>"]
+    earlier = [each.known[name] for each in _sharing_keys(functions) if name in each.known and file != "<stdin>"]
     earlier = [each for each in earlier if each[1] is module]
     for snapshot, _, _ in earlier:
         if path := snapshot.difference(traits):
@@ -75,7 +75,7 @@ def claim(functions: Functions, namespace: str, function: Any, ignored: Iterable
     return namesakes
 
 
-def sharing_keys(functions: Functions) -> list[Functions]:
+def _sharing_keys(functions: Functions) -> list[Functions]:
     """Return a client's functions, and those of the open clients that have an address in common with it."""
     _in_use[functions] = None
     others = [each for alive in _in_use.keyrefs() if (each := alive()) and each is not functions]

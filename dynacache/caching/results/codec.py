@@ -16,7 +16,7 @@ from dynacache.caching.annotations import evaluated, signature_of
 from dynacache.caching.loading.invocations import Invocation
 from dynacache.caching.results.annotation_outlines import result_digest
 from dynacache.caching.results.builtin_types import encode_checked
-from dynacache.caching.results.entries import SHAPE
+from dynacache.caching.results.entries import SHAPE, TEMPLATE
 from dynacache.caching.results.object_encoding import Shape, UnnamedClass, shape_of
 from dynacache.caching.results.typed_values import NO_ANNOTATION, TYPED_HEADER, decompressed, pack_typed
 from dynacache.client.calls import Call
@@ -73,6 +73,8 @@ def shape_tag(loader: object) -> bytes:
         tag = _annotation_tag(function_of(loader))
         if loader.keys.source_digest:
             tag = (tag or SHAPE) + b"@" + loader.keys.source_digest
+        if template_digest := loader.keys.template_digest:
+            tag = (tag or SHAPE) + TEMPLATE + template_digest
         loader.expectation.shape_tag = tag
     return tag
 
@@ -96,10 +98,15 @@ def has_other_shape(loader: object, tags: Sequence[bytes]) -> bool:
         if tag.startswith(SHAPE):
             own = shape_tag(loader)
             if isinstance(loader, Invocation):
-                return tag != own
+                return tag != own and not _differ_by_a_missing_template(tag, own or SHAPE)
             return bool(own) and tag.partition(b"@")[0] not in (own, SHAPE)
     # Under the default key of a script or a closure, an entry without a shape may be that of any program or tenant.
     return isinstance(loader, Invocation) and bool(loader.keys.source_digest and loader.keys.prefix)
+
+
+def _differ_by_a_missing_template(tag: bytes, own: bytes) -> bool:
+    """Key functions and release 0.14.0 record no template, so their results go with any."""
+    return tag == own.partition(TEMPLATE)[0] or own == tag.partition(TEMPLATE)[0]
 
 
 def encode_result(codec: Codec, loader: object, value: Any) -> Encoded:

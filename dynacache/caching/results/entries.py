@@ -4,6 +4,8 @@ The records are tags, so the value itself stays readable by a plain ``get`` and 
 
 - ``dynacache:shape:<digest>`` identifies the classes and fields of the loader's return annotation. A cached
   function in ``__main__`` adds ``@`` and the digest of its code, and a closure that of the data it has captured.
+  A key template adds ``@#`` and the digest of its literal text, because two templates can give one key:
+  ``"user:{name}"`` for the name ``7:posts``, and ``"user:{name}:posts"`` for ``7``.
 - ``dynacache:fresh:<ms>+<ms>`` says how long after its timestamp the result is fresh, and how much longer it is kept.
 
 During a deploy, two releases of an application may want different shapes under one key. The one that comes second uses
@@ -25,6 +27,7 @@ from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES
 PENDING: Final = b"write-behind:"
 """How the tag of a value from a write-behind queue begins. It is newer than the database's, so it is not refreshed."""
 SHAPE: Final = b"dynacache:shape:"
+TEMPLATE: Final = b"@#"
 VARIANT_LIFETIME_S: Final = 600.0
 """An entry of another shape is replaced once it is this old, so variant keys disappear after a deploy."""
 

@@ -1,11 +1,11 @@
-"""A template's arguments cannot reach the results of a function with a longer template."""
+"""A template's arguments cannot reach the results of a function with another template."""
 
-import gc
+import dataclasses
 import uuid
 
 import pytest
 
-from dynacache import Client, InvalidRequest
+from dynacache import Client
 
 
 @pytest.fixture
@@ -35,24 +35,42 @@ def cached_as(cache, template, **options):
         ("{{user}}:{a}", ["7]\n^"], "{{user}}:{a}]{b}^", [7, "\n"]),
     ],
 )
-def test_a_key_belongs_to_the_longer_template(cache, caplog, short, intruding, long, own, order):
-    functions = {template: cached_as(cache, template) for template in order([short, long])}
-    assert functions[short].key(*intruding) == functions[long].key(*own)
+def test_each_template_gets_its_own_result(cache, short, intruding, long, own, order):
+    calls = [
+        (cached_as(cache, each, strict=True), each, args) for each, args in order([(short, intruding), (long, own)])
+    ]
+    assert len({function.key(*args) for function, _, args in calls}) == 1
     for _ in range(2):
-        assert [functions[short](*intruding), functions[long](*own), functions[short]("x")] == [short, long, short]
-    assert [functions[short].statistics().uncacheable, functions[short].statistics().hits] == [2, 1]
-    assert functions[long].statistics().hits == 1
-    [warning] = caplog.messages
-    assert "its own prefix" in warning
-    with pytest.raises(InvalidRequest, match="its own prefix"):
-        functions[short].refresh(*intruding)
+        assert all(function(*args) == template for function, template, args in calls)
+    assert [function.statistics().hits for function, _, _ in calls] == [1, 1]
 
 
-def test_the_templates_of_other_clients_count_in_the_same_namespace(cache, url):
+def test_a_process_need_not_know_the_other_template(cache, url):
     with Client(url) as other:
-        posts = cached_as(other, "user:{a}:posts")
-        assert [posts(7), cached_as(cache, "user:{a}")("7:posts")] == ["user:{a}:posts", "user:{a}"]
-        cached_as(cache.namespace(uuid.uuid4().hex), "user:{a}", strict=True)("7:posts")
+        cached_as(other, "user:{a}:posts")(7)
+    user = cached_as(cache, "user:{a}")
+    assert user.many(["7:posts"], lambda names: dict.fromkeys(names, "own")) == {"7:posts": "own"}
+    assert user("7:posts") == "own"
+
+
+@dataclasses.dataclass
+class User:
+    name: str
+
+
+def test_results_without_a_template_still_hit(cache):
+    """A key function stores the same tags as a template did in release 0.14.0."""
+    names = iter(["first", "second"])
+
+    def load(a) -> User:
+        return User(next(names))
+
+    by_function = cache.cached(key=lambda a: f"user:{a}", ttl="1h")(load)
+    by_template = cache.cached(key="user:{a}", ttl="1h")(load)
+    assert by_function(1) == by_template(1) == User("first")
+    assert by_template(2) == by_function(2) == User("second")
+    cache.set("user:3", "plain")
+    assert cached_as(cache, "user:{a}")(3) == "plain"
 
 
 def test_other_keys_are_cached_as_they_are(cache):
@@ -66,10 +84,3 @@ def test_an_invalidation_removes_the_key_anyway(cache):
     posts(7)
     user.invalidate("7:posts")
     assert not cache.exists("user:7:posts")
-
-
-def test_a_template_is_forgotten_with_its_function(cache):
-    user = cached_as(cache, "user:{a}", strict=True)
-    cached_as(cache, "user:7")
-    gc.collect()
-    assert user(7) == "user:{a}"
