@@ -3,9 +3,11 @@
 import asyncio
 import dataclasses
 import enum
+import http
 import logging
 import pathlib
 import threading
+import types
 import uuid
 from datetime import UTC, datetime
 from typing import Annotated, Any, Generic, TypeVar
@@ -214,3 +216,101 @@ def test_a_function_that_returns_an_array_is_not_told_to_annotate(plain, caplog,
 
     function = (lambda: {"a": numpy.zeros(3)}) if is_nested else annotated_array
     check_advice(plain, caplog, function, may_annotate=False)
+
+
+class Status(enum.StrEnum):
+    PAID = "paid"
+
+
+@dataclasses.dataclass
+class Invoice:
+    status: str
+
+
+def test_an_enum_that_the_reader_does_not_name_is_its_value(plain):
+    plain.set("k", [Invoice(Status.PAID), Status.PAID, {Status.PAID: http.HTTPStatus.OK}])
+    invoice, status, codes = plain.get("k", type=list[Invoice | str | dict])
+    assert repr([invoice.status, status, codes]) == "['paid', 'paid', {'paid': 200}]"
+    assert plain.get("k", type=list[Invoice | Status | dict])[1] is Status.PAID
+    changed = enum.StrEnum("Status", ["PAID", "OPEN"])
+    assert plain.get("k", type=list[Invoice | changed | dict]) is None
+
+
+def test_a_cached_function_does_not_turn_an_enum_into_text(plain):
+    @plain.cached(ttl=60)
+    def invoice() -> Invoice:
+        return Invoice(Status.PAID)
+
+    assert invoice().status is invoice().status is Status.PAID
+
+
+@pytest.mark.parametrize("declared", [list[Invoice], "list[Invoice]"])
+def test_attrs_can_name_a_class_without_an_annotation(plain, declared):
+    order = attrs.make_class("Order", {"invoices": attrs.field(type=declared)})
+    plain.set("k", order([Invoice("paid")]))
+    assert plain.get("k", type=order) == order([Invoice("paid")])
+
+
+@pytest.mark.parametrize("depth", [300, 2000])
+def test_a_type_that_is_nested_too_deeply_is_refused(plain, depth):
+    annotation = User
+    for _ in range(depth):
+        annotation = list[annotation]
+    with pytest.raises(InvalidRequest, match="nested too deeply"):
+        plain.get("k", type=annotation)
+
+
+@dataclasses.dataclass
+class Pair:
+    left: Any
+    right: Any
+
+
+@pytest.mark.parametrize("pair", [Pair, lambda *both: list(both)])
+def test_shared_references_are_not_followed_beyond_the_size_limit(plain, pair):
+    values = [Pair(1, 2)]
+    for _ in range(60):
+        values.append(pair(values[-1], values[-1]))
+    with pytest.raises(InvalidRequest, match="can be at most"):
+        plain.set("k", values[-1])
+    plain.set("k", Pair(values[8], None))
+    assert plain.get("k", type=Pair).left == values[8]
+
+
+def test_a_read_without_a_type_is_the_callers_mistake(plain):
+    plain.set("k", User("Ada"))
+    for read in (plain.get, plain.fetch, lambda key: plain.get_many([key])):
+        with pytest.raises(dynacache.RequestError, match="type=User"):
+            read("k")
+
+
+class Row(pydantic.BaseModel):
+    """It keeps SQLAlchemy's state beside its fields, as a table of SQLModel does."""
+
+    id: int
+
+
+def row_with(*, relationships, has_identity, **attributes):
+    mapper = types.SimpleNamespace(relationships=dict.fromkeys(relationships))
+    row = Row(id=1)
+    vars(row).update(attributes, _sa_instance_state=types.SimpleNamespace(mapper=mapper, has_identity=has_identity))
+    return row
+
+
+@pytest.mark.parametrize(
+    ("row", "cause"),
+    [
+        (row_with(relationships=["lines"], has_identity=True), "relationship 'lines'"),
+        (row_with(relationships=["lines"], has_identity=False, lines=[Row(id=2)]), "relationship 'lines'"),
+        (row_with(relationships=[], has_identity=True, total=42), "cannot store"),
+    ],
+)
+def test_a_model_that_holds_more_than_its_dump_is_refused(plain, row, cause):
+    with pytest.raises(InvalidRequest, match=cause):
+        plain.set("k", [row])
+
+
+@pytest.mark.parametrize(("relationships", "has_identity"), [([], True), (["lines"], False)])
+def test_a_row_without_related_rows_is_stored(plain, relationships, has_identity):
+    plain.set("k", row_with(relationships=relationships, has_identity=has_identity))
+    assert plain.get("k", type=Row) == Row(id=1)

@@ -120,6 +120,16 @@ def fields_of(kind: Any) -> dict[str, Any]:
     return {name: field_annotation(kind, name) for name in names}
 
 
+def declared_classes(kind: type) -> list[type]:
+    """Return the classes that an attrs class names with ``attrs.field(type=...)``. They are not part of its digest."""
+    classes: list[type] = []
+    for field in attrs.fields(kind) if attrs.has(kind) else ():
+        if field.type is not None and field_annotation(kind, field.name) is Any:
+            with contextlib.suppress(Exception):  # it can be any expression
+                classes += Outline(evaluated(field.type, kind)).classes
+    return classes
+
+
 def _parts(kind: Any) -> dict[str, Any]:
     """Return the names and annotations of whatever a class declares about its instances."""
     if issubclass(kind, enum.Enum):

@@ -5,8 +5,9 @@ marker is an extension value with the digest of the class's name and fields. A r
 of its own annotation, so stored data cannot make it import a module or build anything else.
 """
 
-import contextlib
+import enum
 import functools
+import operator
 from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -18,22 +19,33 @@ from dynacache.caching.annotations import with_subclasses
 from dynacache.caching.keys.descriptions import PLAIN, is_model
 from dynacache.caching.results import legacy_results
 from dynacache.caching.results.annotation_checks import check_for
-from dynacache.caching.results.annotation_outlines import Outline, is_standard
+from dynacache.caching.results.annotation_outlines import Outline, declared_classes, is_standard
 from dynacache.caching.results.object_state import CONTAINERS, Form, form_of
-from dynacache.caching.results.pydantic_models import Adapter
+from dynacache.caching.results.pydantic_models import Adapter, LosesRelationships
 from dynacache.client.encoding.extensions import EXTENDED_TYPES, decode_extension, unfrozen
-from dynacache.client.encoding.values import pack_checked
+from dynacache.client.encoding.subclasses import as_base
+from dynacache.client.encoding.values import check_least_size, pack_checked
 
 _STATE: Final = 20
 """The extension type of the marker before an object's state."""
 _DUMP: Final = 21
 """The extension type of the marker before Pydantic's dump of a model (``results.pydantic_models``)."""
+_MEMBER: Final = 22
+"""The extension type of the marker before an enum member's state and its plain value. It adds the class's name."""
+_DIGEST_BYTES: Final = 8
+_REMEMBERED_BYTES: Final = 256
+"""A part of at least this size is flattened only once, however often a value refers to it."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _NESTING_LIMIT: Final = 250
 
 
 class UnnamedClass(ValueError):
     """A value holds a class that the annotation does not name."""
+
+
+def is_scalar_enum(kind: type) -> bool:
+    """Return whether the members of a class are also strings or numbers, as those of a ``StrEnum`` are."""
+    return issubclass(kind, enum.Enum) and issubclass(kind, str | int | float | bytes)
 
 
 def shape_of(annotation: Any) -> tuple[bytes, "Shape"]:
@@ -73,9 +85,12 @@ class Shape:
         self._seen: dict[type, None] = {}
         self._allow([*CONTAINERS, *outline.classes])
 
-    def encode(self, value: Any) -> bytes:
-        """Return the data of a result. Raises ValueError if it would not come back the same."""
-        return pack_checked(self._flatten(value, 0))
+    def encode(self, value: Any, *, allows_any_enum: bool = False) -> bytes:
+        """Return the data of a result. Raises ValueError if it would not come back the same.
+
+        With ``allows_any_enum``, a member that `is_scalar_enum` need not be named, and may come back as its base type.
+        """
+        return pack_checked(_Flattener(self, allows_any_enum).flatten(value, 0))
 
     def decode(self, data: bytes) -> Any:
         """Return a result."""
@@ -97,31 +112,10 @@ class Shape:
     def _legacy(self) -> tuple[bytes, Callable[[Any], Any]]:
         return legacy_results.reader_of(self._annotation)
 
-    def _flatten(self, value: Any, depth: int) -> Any:
-        """Return a value with each object replaced by its marker and state."""
-        kind = type(value)
-        depth += 1
-        if depth > _NESTING_LIMIT:
-            raise RecursionError("it refers to itself, or is nested too deeply")
-        if kind is list:
-            return [each if type(each) in PLAIN else self._flatten(each, depth) for each in value]
-        if kind is dict and PLAIN.issuperset(map(type, value)):
-            return {name: each if type(each) in PLAIN else self._flatten(each, depth) for name, each in value.items()}
-        if kind in PLAIN:
-            return value
-        if unfrozen(kind) in EXTENDED_TYPES:
-            return _scalar(value)
-        known = self._by_kind.get(kind) or self._find(kind)
-        try:
-            return [known.marker, self._flatten(known.form.state_of(value), depth)]
-        except ValueError:
-            if is_model(kind):  # it may know how to convert a field of a custom type
-                with contextlib.suppress(ValueError):
-                    dump = known.dump_form.state_of(value)
-                    return [msgpack.ExtType(_DUMP, known.marker.data), self._flatten(dump, depth)]
-            raise
-
-    def _find(self, kind: type) -> _Class:
+    def find(self, kind: type) -> _Class:
+        """Return how to store a class. Raises ValueError, which may be `UnnamedClass`."""
+        if known := self._by_kind.get(kind):
+            return known
         if form_of(kind) is None:
             raise ValueError(f"the type {kind.__name__} needs a serializer")
         self._allow_subclasses()
@@ -130,6 +124,8 @@ class Shape:
         return self._by_kind[kind]
 
     def _extension(self, code: int, data: bytes) -> Any:
+        if code == _MEMBER:
+            return self._enum_form(data)
         if code not in (_STATE, _DUMP):
             return decode_extension(code, data)
         if data not in self._by_digest:
@@ -138,6 +134,15 @@ class Shape:
                 raise UnnamedClass("it holds a subclass that is not defined here, or has other fields")
         known = self._by_digest[data]
         return known.form if code == _STATE else known.dump_form
+
+    def _enum_form(self, data: bytes) -> Form:
+        """Return the form of an enum that the writer did not have to name. If this reader does, it must be the same."""
+        digest, name = data[:_DIGEST_BYTES], data[_DIGEST_BYTES:].decode()
+        if known := self._by_digest.get(digest):
+            return Form(known.form.state_of, lambda state: known.form.restore(state[0]))
+        if any(kind.__name__ == name for kind in list(self._by_kind)):
+            raise UnnamedClass(f"it holds a {name} with other members")
+        return Form(as_base, operator.itemgetter(1))
 
     def _allow_subclasses(self) -> None:
         """Allow the subclasses that exist by now, and the classes of their fields."""
@@ -156,11 +161,84 @@ class Shape:
             kind = pending.pop()
             if kind not in self._seen and (form := form_of(kind)):
                 outline = Outline(kind, self._outline)
-                pending[:0] = outline.classes
+                pending[:0] = [*outline.classes, *declared_classes(kind)]
                 known = _Class(kind, form, msgpack.ExtType(_STATE, outline.digest))
                 if self._by_digest.setdefault(outline.digest, known).kind is kind:  # a factory can make two alike
                     self._by_kind[kind] = known
             self._seen[kind] = None
+
+
+@attrs.define(eq=False)
+class _Flattener:
+    """Replaces each object of one value by its marker and state."""
+
+    _shape: Shape
+    _allows_any_enum: bool
+    _least_bytes: int = 0
+    """A lower bound of the size so far. Shared references can make it grow exponentially."""
+    _remembered: dict[int, tuple[Any, Any, int]] = attrs.field(factory=dict)
+    """By id: a part, which keeps its id in use, its flat form and its least size."""
+    _classes: dict[type, _Class] = attrs.field(factory=dict)
+
+    def flatten(self, value: Any, depth: int) -> Any:
+        """Return the flat form of a part. Raises InvalidRequest as soon as the value is known to be too large."""
+        if id(value) in self._remembered:
+            _, flat, least_bytes = self._remembered[id(value)]
+            self._least_bytes += least_bytes
+            check_least_size(self._least_bytes)
+            return flat
+        if depth >= _NESTING_LIMIT:
+            raise RecursionError("it refers to itself, or is nested too deeply")
+        kind = type(value)
+        before = self._least_bytes
+        depth += 1
+        if kind is list:
+            self._least_bytes += len(value)
+            flat = [each if type(each) in PLAIN else self.flatten(each, depth) for each in value]
+        elif kind is dict and PLAIN.issuperset(map(type, value)):
+            self._least_bytes += 2 * len(value)
+            flat = {name: each if type(each) in PLAIN else self.flatten(each, depth) for name, each in value.items()}
+        elif kind in PLAIN:
+            return value
+        elif unfrozen(kind) in EXTENDED_TYPES:
+            return _scalar(value)
+        else:
+            self._least_bytes += _DIGEST_BYTES
+            flat = self._object(value, depth)
+        if self._least_bytes - before >= _REMEMBERED_BYTES:
+            self._remembered[id(value)] = value, flat, self._least_bytes - before
+        return flat
+
+    def _class_of(self, kind: type) -> _Class:
+        try:
+            return self._shape.find(kind)
+        except UnnamedClass:
+            if not (self._allows_any_enum and is_scalar_enum(kind)):
+                raise
+        _, own_shape = shape_of(kind)
+        own = own_shape.find(kind)
+        form = Form(lambda member: [own.form.state_of(member), as_base(member)], operator.itemgetter(1))
+        return _Class(kind, form, msgpack.ExtType(_MEMBER, own.marker.data + kind.__name__.encode()))
+
+    def _object(self, value: Any, depth: int) -> list[Any]:
+        kind = type(value)
+        if kind not in self._classes:
+            self._classes[kind] = self._class_of(kind)
+        known = self._classes[kind]
+        before = self._least_bytes
+        try:
+            return [known.marker, self.flatten(known.form.state_of(value), depth)]
+        except ValueError as error:
+            if not is_model(kind):
+                raise
+            refusal = error
+        self._least_bytes = before
+        try:  # the model may know how to convert a field of a custom type
+            return [msgpack.ExtType(_DUMP, known.marker.data), self.flatten(known.dump_form.state_of(value), depth)]
+        except LosesRelationships:
+            raise
+        except ValueError:
+            raise refusal from None
 
 
 def _scalar(value: Any) -> Any:

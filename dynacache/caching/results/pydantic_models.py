@@ -21,6 +21,12 @@ from dynacache.client.encoding.values import decode_value
 from dynacache.common.imports import IMPORTING
 
 _SCALARS: Final = PLAIN | set(EXTENDED_TYPES)
+_ORM_STATE: Final = "_sa_instance_state"
+"""Where SQLAlchemy tracks a row, as that of an SQLModel table."""
+
+
+class LosesRelationships(ValueError):
+    """A row has related rows, which a dump leaves out. Its copy would report that there are none."""
 
 
 class Adapter:
@@ -41,7 +47,8 @@ class Adapter:
         Validation would change a default of another type than its field, unless the dump leaves it out.
         """
         parts = list(self._parts(value))
-        unset = [list(vars(part).keys() - part.model_fields_set) for part in parts if isinstance(part, self._base)]
+        models = [part for part in parts if isinstance(part, self._base)]
+        unset = [list(vars(model).keys() - model.model_fields_set) for model in models]
         for is_json, omits_defaults in itertools.product((False, True), repeat=2):
             options = {"round_trip": True, "warnings": False, "exclude_unset": omits_defaults}
             with contextlib.suppress(Exception):  # the model's own code runs here
@@ -82,7 +89,10 @@ class Adapter:
         """Return what a container holds, or None for a single value."""
         if isinstance(value, self._base):
             fields = {name: getattr(value, name) for name in type(value).model_fields}
-            return [*fields.values(), value.__pydantic_extra__, value.__pydantic_private__]
+            _refuse_relationships(value)  # before following them, because they usually lead back
+            names = (vars(value).keys() - fields.keys() - {_ORM_STATE}) & attributes_of(value).keys()
+            undeclared = {name: vars(value)[name] for name in sorted(names)}
+            return [*fields.values(), undeclared, value.__pydantic_extra__, value.__pydantic_private__]
         if dataclasses.is_dataclass(value):
             return [each for _, each in sorted(attributes_of(value).items())]
         if isinstance(value, dict):
@@ -105,3 +115,15 @@ class Adapter:
         if isinstance(old, set | frozenset):
             return {(type(each), each) for each in old} == {(type(each), each) for each in new}
         return bool(old == new or (old != old and new != new)) and zone_of(old) == zone_of(new)
+
+
+def _refuse_relationships(model: Any) -> None:
+    """A row from the database loads its relationships on demand, so those that it has not loaded yet count too."""
+    state = vars(model).get(_ORM_STATE)
+    if state is None:
+        return
+    for name in state.mapper.relationships.keys():  # noqa: SIM118
+        if state.has_identity or vars(model).get(name):
+            raise LosesRelationships(
+                f"a {type(model).__name__} would lose its relationship {name!r}, so copy it to a plain model"
+            )

@@ -18,7 +18,7 @@ from dynacache.caching.annotations import evaluated
 from dynacache.caching.keys.descriptions import PLAIN, is_record, stored_attributes
 from dynacache.caching.results.annotation_outlines import Outline
 from dynacache.caching.results.builtin_types import encode_exact
-from dynacache.caching.results.object_encoding import Shape, shape_of
+from dynacache.caching.results.object_encoding import Shape, is_scalar_enum, shape_of
 from dynacache.client.encoding.extensions import TYPED
 from dynacache.client.encoding.values import DEPTH_LIMIT, decode_value, is_too_large, pack_checked
 from dynacache.client.serializers import Codec
@@ -35,7 +35,8 @@ _OTHER: Final = object()
 
 def pack_typed(digest: bytes, shape: Shape, value: Any) -> tuple[int, bytes]:
     """Return (payload flags, payload). Raises what `Shape.encode` raises."""
-    return PAYLOAD_MSGPACK, pack_checked(msgpack.ExtType(TYPED, encode_exact([digest, shape.encode(value)])[1]))
+    data = shape.encode(value, allows_any_enum=digest == NO_ANNOTATION)
+    return PAYLOAD_MSGPACK, pack_checked(msgpack.ExtType(TYPED, encode_exact([digest, data])[1]))
 
 
 def decompressed(flags: int, payload: bytes) -> tuple[int, bytes]:
@@ -48,7 +49,7 @@ def decompressed(flags: int, payload: bytes) -> tuple[int, bytes]:
 def encode_models(value: Any) -> tuple[int, bytes] | None:
     """Encode a value by its own classes, or return None if none of them is a model. Raises InvalidRequest."""
     try:
-        classes = list(dict.fromkeys(_classes_in(value, 0)))
+        classes = list(dict.fromkeys(_classes_in(value, 0, set())))
     except RecursionError:
         return None
     if not any(map(is_record, classes)):
@@ -62,10 +63,10 @@ def encode_models(value: Any) -> tuple[int, bytes] | None:
         raise InvalidRequest(f"cannot store this {type(value).__name__}: {error!s:.300}") from error
 
 
-def _classes_in(value: Any, depth: int) -> Iterator[type]:
+def _classes_in(value: Any, depth: int, visited: set[int]) -> Iterator[type]:
     """Yield the classes that a reader's annotation has to name. A model names those of its fields, unless generic."""
     kind = type(value)
-    if kind in PLAIN:
+    if kind in PLAIN or id(value) in visited or is_scalar_enum(kind):
         return
     if depth > DEPTH_LIMIT:
         raise RecursionError
@@ -78,7 +79,8 @@ def _classes_in(value: Any, depth: int) -> Iterator[type]:
     elif is_record(kind) and getattr(kind, "__parameters__", None):
         inside = [each for name, each in stored_attributes(value).items() if not name.startswith("__")]
     for each in inside:
-        yield from _classes_in(each, depth + 1)
+        yield from _classes_in(each, depth + 1, visited)
+    visited.add(id(value))
 
 
 @attrs.define(eq=False)
@@ -123,6 +125,8 @@ def reader_of(annotation: Any, codec: Codec) -> ModelReader:
     """Return the reader for the ``type=`` of a client with this codec. Raises InvalidRequest."""
     try:
         return _remembered_reader(annotation, codec)
+    except RecursionError:
+        raise InvalidRequest("type: it is nested too deeply") from None
     except (TypeError, NameError, SyntaxError) as error:
         raise InvalidRequest(
             f"type: got {annotation!r:.80}, expected a dataclass, an attrs class or a Pydantic model, or a type such as"
@@ -136,4 +140,5 @@ def _remembered_reader(annotation: Any, codec: Codec) -> ModelReader:
     if not any(map(is_record, Outline(annotation).classes)):
         raise TypeError("it names no model")
     _, shape = shape_of(annotation)
+    shape.fits(None)  # builds the test, which can fail too
     return ModelReader(shape, codec)

@@ -1,7 +1,7 @@
 """MessagePack extension types for standard-library values and for the output of serializers.
 
 The codes and formats are stored data, so they never change. Codes 7 to 9 are in `dynacache.client.encoding.values`.
-Codes 20 and 21 occur only within `TYPED` (`dynacache.caching.results.object_encoding`).
+Codes 20 to 22 occur only within `TYPED` (`dynacache.caching.results.object_encoding`).
 """
 
 import json
@@ -13,13 +13,17 @@ from typing import Any, Final
 from uuid import UUID
 
 from dynacache.client.encoding.time_zones import Clock, name_of_zone, with_zone
-from dynacache.errors import ProtocolError
+from dynacache.errors import InvalidRequest, ProtocolError
 
 JSON, PICKLE, CUSTOM = 16, 17, 18
 TYPED: Final = 19
 """Objects that only an annotation can decode (`dynacache.caching.results.typed_values`)."""
 
 _TIMEDELTA: Final = struct.Struct(">iii")
+
+
+class TypeNeeded(InvalidRequest, ProtocolError):
+    """A read of a model lacks ``type=``. That is the caller's mistake, and also a value that cannot be decoded."""
 
 
 def unfrozen(kind: Any) -> Any:
@@ -73,7 +77,7 @@ def decode_extension(code: int, data: bytes) -> Any:
         needed = 'serializer="pickle"' if code == PICKLE else "a custom serializer"
         raise ProtocolError(f"the value was written with {needed}, which this client does not use")
     if code == TYPED:
-        raise ProtocolError("the value holds objects; name their class, as in get(key, type=User)")
+        raise TypeNeeded("the value holds objects; name their class, as in get(key, type=User)")
     if code not in _TYPES:
         raise ValueError(f"unknown extension type {code}")
     try:

@@ -1,6 +1,7 @@
 """Refuses an instance of a subclass that holds more than the built-in type as which it would be stored."""
 
 import enum
+import pickle
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -29,6 +30,8 @@ _COPIES: Final[dict[type, Callable[[Any], Any]]] = {
     UUID: lambda value: UUID(bytes=value.bytes),
 }
 """What is stored of a subclass of each type. A datetime is also a date, so it comes first."""
+_PICKLED_ITEMS: Final[dict[type, type]] = {dict: dict, list: list, set: list}
+"""What a pickle holds the items of each container in."""
 
 
 def check_subclass(value: Any) -> None:
@@ -37,17 +40,26 @@ def check_subclass(value: Any) -> None:
     pandas' NaT differs, and so do a timestamp with nanoseconds and a multidict. An enum member is stored as its value.
     """
     kind = type(value)
-    base = next((each for each in _COPIES if issubclass(kind, each)), kind)
+    base = _base_of(kind)
     if base is kind or isinstance(value, enum.Enum):
         return
     copy = _COPIES[base](value)
     is_nan = copy != copy
-    loses_attributes = _has_attributes(value, base) and not _is_pickled_as(value, base)
+    loses_attributes = _has_attributes(value, base) and not _pickles_only(value, copy)
     if loses_attributes or not (is_nan or value == copy):
         raise InvalidRequest(
             f"this {kind.__name__} holds more than a {base.__name__}, and would come back as another value; "
             "convert it first, or use a serializer"
         )
+
+
+def as_base(value: Any) -> Any:
+    """Return what is stored of an instance of a subclass of a built-in type."""
+    return _COPIES[_base_of(type(value))](value)
+
+
+def _base_of(kind: type) -> type:
+    return next((each for each in _COPIES if issubclass(kind, each)), kind)
 
 
 def _has_attributes(value: Any, base: type) -> bool:
@@ -62,11 +74,21 @@ def _has_attributes(value: Any, base: type) -> bool:
     return any(hasattr(value, name) for name in slots)
 
 
-def _is_pickled_as(value: Any, base: type) -> bool:
-    """Return whether its class says that only the base is data, as that of Django REST framework's results does."""
+def _pickles_only(value: Any, copy: Any) -> bool:
+    """Return whether its class says that the copy has all the data, by leaving everything else out of a pickle.
+
+    Django REST framework's results are pickled as their base type. SQLAlchemy's mutable containers pickle only items.
+    """
+    base = type(copy)
     try:
-        return value.__reduce__()[0] is base
-    except Exception:
+        build, arguments, *rest = value.__reduce_ex__(pickle.HIGHEST_PROTOCOL)
+        if build is base:
+            return True
+        state = [each for each in (*arguments, *rest[:1]) if each is not None and each is not type(value)]
+        return base in _PICKLED_ITEMS and all(
+            type(each) is _PICKLED_ITEMS[base] and base(each) == copy for each in state
+        )
+    except Exception:  # the class's own code runs here
         return False
 
 

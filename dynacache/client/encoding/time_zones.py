@@ -9,7 +9,7 @@ import contextlib
 import functools
 import importlib
 import re
-from datetime import UTC, datetime, time, timezone, tzinfo
+from datetime import UTC, datetime, time, timedelta, timezone, tzinfo
 from typing import Any, Final, TypeVar
 from zoneinfo import ZoneInfo
 
@@ -20,6 +20,7 @@ Clock = TypeVar("Clock", datetime, time)
 _IANA_NAME: Final = re.compile(r"[\w+-]+(/[\w+-]+)*")
 """dateutil would also take the path of any file."""
 _LOCAL: Final = "localtime"
+_UNKNOWN_ZONE: Final = (KeyError, ValueError, OSError, OverflowError, ImportError)
 
 
 def name_of_zone(value: datetime | time) -> str:
@@ -27,21 +28,46 @@ def name_of_zone(value: datetime | time) -> str:
     zone: Any = value.tzinfo
     if zone is None or zone is UTC:
         return ""
-    if isinstance(zone, ZoneInfo) and zone.key:
-        return zone.key
     if isinstance(zone, timezone):
         name = zone.tzname(None)
         return "" if name == timezone(zone.utcoffset(None)).tzname(None) else f"{name} offset"
+    name = _claimed_name(zone)
+    named = _zone_named(name) if name else None
+    if named is zone or (name.endswith(" pytz") and type(named) is type(zone)):  # pytz has a class for each zone
+        return name
+    year = value.year if isinstance(value, datetime) else 2000
+    winter, summer = _offsets_in(year, zone, converts=bool(name))
+    if named is not None and _offsets_in(year, named) == [winter, summer]:
+        return name
+    if winter != summer:
+        raise ValueError(f"its time zone, a {type(zone).__name__}, has no IANA name and would be lost; use a ZoneInfo")
+    return ""
+
+
+def _claimed_name(zone: Any) -> str:
+    """A zone that was read from a file can have any name, such as tzlocal's ``local``."""
+    if isinstance(zone, ZoneInfo):
+        return str(zone.key or "")
     library = type(zone).__module__.partition(".")[0]
     if library == "pytz" and zone.zone:
         return f"{zone.zone} pytz"
     if library == "dateutil" and (name := _name_in_dateutil(zone)):
         return f"{name} dateutil"
-    year = value.year if isinstance(value, datetime) else 2000
-    winter, summer = (datetime(year, month, 1, tzinfo=zone).utcoffset() for month in (1, 7))
-    if winter != summer:
-        raise ValueError(f"its time zone, a {type(zone).__name__}, has no name and would be lost; use a ZoneInfo")
     return ""
+
+
+@functools.lru_cache(maxsize=1024)
+def _zone_named(name: str) -> tzinfo | None:
+    """Return the zone that a reader would restore, if any."""
+    with contextlib.suppress(*_UNKNOWN_ZONE):
+        return _in_zone(time(), name).tzinfo
+    return None
+
+
+def _offsets_in(year: int, zone: tzinfo, *, converts: bool = True) -> list[timedelta | None]:
+    """Return the offsets in January and July. Only a conversion changes pytz's, but an unknown zone may allow none."""
+    days = [datetime(year, month, 15, tzinfo=UTC) for month in (1, 7)]
+    return [(day.astimezone(zone) if converts else day.replace(tzinfo=zone)).utcoffset() for day in days]
 
 
 def _name_in_dateutil(zone: tzinfo) -> str:
@@ -53,7 +79,7 @@ def _name_in_dateutil(zone: tzinfo) -> str:
 
 def with_zone(value: Clock, name: str) -> Clock:
     """Return a value in its zone, unless this machine lacks that, or its rules would give another instant."""
-    with contextlib.suppress(KeyError, OSError, OverflowError, ImportError):
+    with contextlib.suppress(*_UNKNOWN_ZONE):
         zoned = _in_zone(value, name)
         if zoned.utcoffset() == value.utcoffset():
             return zoned

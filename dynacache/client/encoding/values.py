@@ -127,6 +127,12 @@ def checked_size(payload: bytes) -> bytes:
     return payload
 
 
+def check_least_size(size_bytes: int) -> None:
+    """Raise as `checked_size` does, for a payload that would have at least this size."""
+    if size_bytes > VALUE_LIMIT_BYTES:
+        raise InvalidRequest(f"{_TOO_LARGE}, got at least {size_bytes}")
+
+
 def is_too_large(error: InvalidRequest) -> bool:
     """Return whether `checked_size` raised this error."""
     return str(error).startswith(_TOO_LARGE)

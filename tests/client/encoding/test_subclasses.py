@@ -10,6 +10,7 @@ from decimal import Decimal
 
 import pytest
 from django.utils.safestring import SafeString
+from sqlalchemy.ext.mutable import MutableDict, MutableList, MutableSet
 from werkzeug.datastructures import MultiDict
 
 from dynacache import InvalidRequest
@@ -98,3 +99,17 @@ def test_a_copy_of_a_field_of_the_base_is_no_attribute():
 
 def test_a_subclass_of_float_can_be_nan():
     assert math.isnan(decode_value(*encode_value(as_subclass(math.nan))))
+
+
+@pytest.mark.parametrize("value", [MutableDict(a=1), MutableDict(), MutableList([1]), MutableSet({1})], ids=repr)
+def test_the_tracked_containers_of_sqlalchemy_are_stored(value):
+    value._parents[Money] = "column"
+    assert decode_value(*encode_value(value)) == value
+
+
+@pytest.mark.parametrize("plain", PLAIN, ids=repr)
+def test_a_private_attribute_can_be_data(plain):
+    value = as_subclass(plain)
+    value._currency = "EUR"
+    with pytest.raises(InvalidRequest, match="holds more"):
+        encode_value(value)

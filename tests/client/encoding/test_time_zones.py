@@ -3,7 +3,9 @@
 import dataclasses
 import sys
 import types
+import zoneinfo
 from datetime import UTC, datetime, time, timedelta, timezone, tzinfo
+from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import msgpack
@@ -83,7 +85,7 @@ def test_a_zone_of_pytz_is_restored_by_pytz_with_the_same_offset(monkeypatch, mo
 def test_a_zone_without_a_name_must_have_a_fixed_offset():
     value = datetime(2026, 3, 24, 9, tzinfo=tz.tzoffset(None, 3600))
     assert decode_value(*encode_value(value)).tzinfo == timezone(timedelta(hours=1))
-    with pytest.raises(InvalidRequest, match=r"a tzstr, has no name.*use a ZoneInfo"):
+    with pytest.raises(InvalidRequest, match=r"a tzstr, has no IANA name.*use a ZoneInfo"):
         encode_value([value.replace(tzinfo=tz.tzstr("CET-1CEST"))])
 
 
@@ -93,3 +95,21 @@ def test_a_zone_without_a_name_must_have_a_fixed_offset():
 def test_a_zone_that_cannot_be_restored_leaves_the_offset(name):
     value = stored_as(f"2025-01-01T12:00:00+00:00 0 {name}")
     assert repr(value) == repr(datetime(2025, 1, 1, 12, tzinfo=UTC))
+
+
+def from_file(name, key):
+    path = next(path for folder in zoneinfo.TZPATH if (path := Path(folder, name)).exists())
+    with path.open("rb") as file:
+        return ZoneInfo.from_file(file, key=key)
+
+
+@pytest.mark.parametrize("key", ["local", "/etc/localtime", "my zone", "Africa/Lagos"])
+def test_a_zone_is_refused_if_its_key_names_no_zone_or_another(key):
+    with pytest.raises(InvalidRequest, match="would be lost"):
+        encode_value(datetime(2027, 3, 22, 9, tzinfo=from_file("Europe/Vienna", key)))
+
+
+@pytest.mark.parametrize(("name", "key"), [("Europe/Vienna", "Europe/Vienna"), ("UTC", "local"), ("UTC", "/etc/zone")])
+def test_a_zone_from_a_file_is_stored_if_nothing_is_lost(name, key):
+    value = datetime(2027, 3, 22, 9, tzinfo=from_file(name, key))
+    assert decode_value(*encode_value(value)) + timedelta(weeks=1) == value + timedelta(weeks=1)
