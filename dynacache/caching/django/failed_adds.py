@@ -20,25 +20,11 @@ _REFUSALS_LIMIT: Final = 20
 _PAUSE_S: Final = 0.25
 
 
-@attrs.frozen
-class RefusedCounter:
-    """An integer that could not be added, because most owners of its key are lost."""
-
-    key: bytes
-    value: int
-    ttl: float
-
-    def after(self, delta: int) -> int:
-        """Return its value after a first ``incr``. A limiter that adds its first count increments instead."""
-        return delta if self.value == delta else self.value + delta
-
-
 @attrs.define(eq=False)
 class FailedAdds:
     """The failures of one thread or task since its last successful ``add``. Times are monotonic."""
 
     last_key: bytes = b""
-    counter: RefusedCounter | None = None
     _looked_up: bytes = b""
     _refusals: int = 0
     _paused_until_s: float = -math.inf
@@ -59,14 +45,6 @@ class FailedAdds:
         """Note an ``add`` that the cluster has decided."""
         self.last_key = b""
         self._refusals = 0
-
-    def take_counter(self, key: bytes) -> RefusedCounter | None:
-        """Return and forget the counter of the latest ``add``, if that was refused and had this key."""
-        counter = self.counter
-        if counter is None or counter.key != key:
-            return None
-        self.counter = None
-        return counter
 
     def is_paused(self, now_s: float) -> bool:
         """Return whether ``has_key`` and ``add`` are to fail without a request."""

@@ -21,15 +21,16 @@ from django.core.cache.backends.dummy import DummyCache
 
 from dynacache.caching.annotations import is_async
 from dynacache.caching.decorator import Caching, Driver
+from dynacache.caching.django.imported import marking_imports
 from dynacache.caching.django.keys import scoped
-from dynacache.caching.django.tenancy import InEventLoop, refuse_in_event_loop
+from dynacache.caching.django.tenancy import InEventLoop, lacks_tenant, refuse_in_event_loop
 from dynacache.caching.io import blocking
-from dynacache.caching.io.callers import in_event_loop
 from dynacache.caching.keys.call_keys import Naming
 from dynacache.caching.loading.lookups import MISSING
 from dynacache.client.calls import Call
 from dynacache.client.encoding.values import Key
 from dynacache.client.io.blocking.client import Client
+from dynacache.client.settings import Settings
 from dynacache.common.imports import IMPORTING
 from dynacache.errors import InvalidRequest
 
@@ -54,6 +55,9 @@ class BackendClient(Client):
 
     has_tenants = False
     """One of the aliases has."""
+
+    def _start(self, settings: Settings) -> None:
+        super()._start(attrs.evolve(settings, codec=marking_imports(settings.codec)))
 
     def at_first_owner(self) -> AbstractContextManager[None]:
         """Return a context whose reads go to the first owner, because the backend acts on their results."""
@@ -150,7 +154,7 @@ class _OfAlias(Caching):
     def _variant_for(self, backend: BaseCache) -> Caching:
         if not isinstance(backend, Backend):
             return self._variant(_Uncached, None, False)
-        is_untrusted = backend._has_tenants and (self.is_async or in_event_loop())  # its loop may not have begun yet
+        is_untrusted = backend._has_tenants and (self.is_async or lacks_tenant())  # its loop may not have begun yet
         return self._variant(InEventLoop if is_untrusted else Caching, backend.client, backend._has_tenants)
 
     def _new_variant(self, kind: type[Caching], client: Client | None, has_tenants: bool) -> Caching:

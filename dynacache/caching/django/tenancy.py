@@ -1,5 +1,6 @@
 """A key function may look for the tenant in its thread. An event loop has none, so keys made there are not trusted."""
 
+import os
 from typing import Any, Final
 
 from django.core.exceptions import SynchronousOnlyOperation
@@ -14,9 +15,14 @@ _ADVICE: Final = (
 )
 
 
+def lacks_tenant() -> bool:
+    """Return whether the caller is in an event loop. With Django's switch, the ORM and its tenant are there too."""
+    return in_event_loop() and not os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE")
+
+
 def refuse_in_event_loop() -> None:
     """Call this before a site's key function names what to invalidate, which could be another tenant's results."""
-    if in_event_loop():
+    if lacks_tenant():
         raise SynchronousOnlyOperation(_ADVICE)
 
 

@@ -295,3 +295,14 @@ def test_a_pattern_reaches_only_its_own_tenant(backend, name, layout):
     assert [ours.delete_pattern(each) for each in ("job:1", "job:\\*", "job:[0-9]", "J?B:*")] == [1, 1, 1, 1]
     assert ours.get_many(values) == {"user:1": 5}
     assert theirs.get_many(values) == values
+
+
+def test_djangos_switch_for_notebooks_lets_an_event_loop_cache_and_invalidate(backend, monkeypatch):
+    monkeypatch.setenv("DJANGO_ALLOW_ASYNC_UNSAFE", "true")
+    cache = backend(KEY_FUNCTION=hashed)
+    cached = cache.cached(tags=["{text}"], **OPTIONS)(double)
+    for remove in (cached.invalidate, cache.invalidate_tag):
+        assert in_loop(cached, "a") == "aa"
+        assert cache.client.exists(cached.key("a"))
+        in_loop(remove, "a")
+        assert not cache.client.exists(cached.key("a"))

@@ -141,9 +141,9 @@ def one_owner(start):
 
 def test_django_takes_no_lock_with_one_owner(one_owner):
     backend, key = one_owner
-    with pytest.raises(dynacache.NotEnoughReplicas):
-        backend.add(key("lock"), "mine")
-    assert backend.add(key("lock"), 1) is False
+    for value in ("mine", 1):
+        with pytest.raises(dynacache.NotEnoughReplicas):
+            backend.add(key("lock"), value)
     assert backend.get(key("lock")) is None
     backend.set(key("page"), "old")
     with pytest.raises(dynacache.NotEnoughReplicas):
@@ -163,11 +163,12 @@ def test_django_gets_or_sets_a_plain_value_with_one_owner(one_owner):
     assert 50 < backend.ttl(name) <= 60
 
 
-@pytest.mark.parametrize(("added", "delta", "counts"), [(1, 1, [1, 2]), (0, 1, [1, 2]), (10, -1, [9, 8])])
-def test_a_django_rate_limiter_counts_with_one_owner(one_owner, added, delta, counts):
+def test_a_refused_add_of_django_leaves_no_counter(one_owner):
     backend, key = one_owner
-    name = key("attempts")
-    for count in counts:
-        assert backend.add(name, added, 60) is False
-        assert backend.incr(name, delta) == count
-    assert 50 < backend.ttl(name) <= 60
+    name = key("credits")
+    with pytest.raises(dynacache.NotEnoughReplicas):
+        backend.add(name, 100, 60)
+    with pytest.raises(ValueError, match="not found"):
+        backend.decr(name)
+    backend.set(name, 100, 60)
+    assert backend.decr(name) == 99

@@ -1,0 +1,67 @@
+"""The Django backend never returns the encoding of a value that was imported from a Redis backend."""
+
+import asyncio
+import gzip
+import lzma
+import pickle
+import uuid
+import zlib
+
+import pytest
+
+from dynacache import Client, NearCache
+from dynacache.contrib.django import DynacacheCache
+
+MENU = pickle.dumps(["tea"])
+FORMS = [MENU, b"5", b"-5", zlib.compress(MENU), gzip.compress(MENU, mtime=0), lzma.compress(MENU)]
+
+
+@pytest.fixture
+def url():
+    return f"memory://django-imports/{uuid.uuid4().hex}?timeout=60s"
+
+
+@pytest.fixture(params=[{}, {"near_cache": NearCache(600)}, {"serializer": "json"}], ids=["plain", "near", "json"])
+def cache(url, request):
+    backend = DynacacheCache(url, {"OPTIONS": request.param})
+    yield backend
+    backend.client.close()
+
+
+@pytest.fixture
+def importer(url):
+    with Client(url) as client:
+        yield client
+
+
+def test_an_imported_value_is_a_miss(cache, importer):
+    for number, stored in enumerate(FORMS):
+        importer.set(f":1:{number}", stored)
+        assert cache.get(number, "miss") == asyncio.run(cache.aget(number, "miss")) == "miss"
+        assert cache.get_many([number]) == {}
+        assert cache.get_or_set(number, "plain") == "plain"
+        assert cache.get_or_set(number, lambda: "loaded") == cache.get(number) == "loaded"
+
+
+def test_the_applications_own_bytes_are_never_taken_for_one(cache, importer):
+    for value in [*FORMS, b"", b"<html>"]:
+        cache.set("own", value)
+        assert repr(cache.get("own")) == repr(cache.get_or_set("own", lambda: None)) == repr(value)
+        assert importer.get(":1:own") == value
+    importer.set(":1:page", b"<html>")  # as release 0.14.0 stored it
+    assert cache.get("page") == b"<html>"
+
+
+def test_an_imported_counter_goes_on(cache, importer):
+    importer.set(":1:attempts", b"5", ttl=60)
+    assert cache.incr("attempts") == cache.get("attempts") == 6
+    assert 0 < cache.ttl("attempts") <= 60
+    importer.set(":1:menu", MENU)
+    with pytest.raises(ValueError, match="not found"):
+        cache.incr("menu")
+
+
+def test_an_imported_session_is_read_only_by_a_site_that_uses_pickle(cache, importer):
+    key = "django.contrib.sessions.cacheabc"
+    importer.set(f":1:{key}", pickle.dumps({"user": 7}))
+    assert cache.get(key) == ({"user": 7} if cache.client.requests.codec.is_pickle else None)
