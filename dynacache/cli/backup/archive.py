@@ -70,6 +70,11 @@ class Listed:
         """The number of keys; 0 without a manifest."""
         return self.manifest.keys if self.manifest else 0
 
+    @property
+    def cluster(self) -> str | None:
+        """The id of the cluster; None without a manifest."""
+        return self.manifest.cluster if self.manifest else None
+
 
 @attrs.frozen
 class Archive:
@@ -97,6 +102,10 @@ class Archive:
     def latest(self) -> Listed | None:
         """Return the newest backup that has a manifest, even an unreadable one."""
         return next((each for each in map(self.look, reversed(self.ids())) if each.state != "incomplete"), None)
+
+    def latest_of_each_cluster(self) -> list[Listed]:
+        """Return the newest complete backup of each cluster."""
+        return list({each.cluster: each for each in map(self.look, self.ids()) if each.manifest}.values())
 
     def newest_above(self, keys: int, before_id: str) -> Listed | None:
         """Return the newest backup before another that has more than this many keys."""
@@ -150,14 +159,18 @@ class Archive:
     ) -> list[str]:
         """Keep a new backup and the ``keep - 1`` newest others that have keys; return the ids that were deleted.
 
+        Those of other clusters stay, and do not count. A cluster that has lost all its data is another one.
+
         Empty backups go once they are older than those, and so do abandoned incomplete ones. Unreadable ones stay: a
         later release may have written them. The fullest backup stays too if it is much fuller than all that are kept,
         and is passed to ``spare``. That ends once a previous backup is ``FULLER_KEPT_MS`` newer, so the first backup
         after a loss never deletes it, however rare backups are.
         """
-        others = [self.look(each) for each in reversed(self.ids()) if each != newest_id]
+        newest = self.look(newest_id)
+        found = [self.look(each) for each in reversed(self.ids()) if each != newest_id]
+        others = [each for each in found if each.cluster in (newest.cluster, None)]
         old = []
-        kept = [self.look(newest_id)]
+        kept = [newest]
         for each in others:
             if each.manifest and len(kept) >= keep:
                 old.append(each)

@@ -64,8 +64,8 @@ def create(
     Parameters
     ----------
     keep
-        Afterwards, delete all but this many of the newest backups that have keys. One with more than twice as many
-        keys as those stays for 30 days.
+        Afterwards, delete all but this many of this cluster's newest backups that have keys. One with more than twice
+        as many keys as those stays for 30 days.
     level
         How many replicas of each key must answer. Use one to save what is left of a damaged cluster.
     exclude
@@ -93,6 +93,11 @@ def create(
     elif keep is not None:
         try:
             deleted = archive.prune(keep, backup_id, manifest.finished_ms, spared.append)
+            notes += [
+                f"--keep leaves the backups of cluster {each.cluster:.8}, such as {each.id}; delete them when you like"
+                for each in archive.latest_of_each_cluster()
+                if each.cluster != manifest.cluster
+            ]
         except OSError as error:
             raise OSError(f"created backup {backup_id}, but --keep could not delete older ones: {error}") from error
     warnings += [
@@ -180,6 +185,7 @@ def restore(
         raise _damaged(chosen, _problems(archive, chosen))
     warnings = []
     if not _is_named(chosen, target, backup_id):
+        _check_one_cluster(archive)
         warnings = _passed_over(archive, chosen) + _check_latest(archive, chosen.id, chosen.keys)
     job = Restore(Cluster(context.client), archive, chosen.id, chosen.manifest, overwrite, undelete, only)
     job.check()
@@ -298,6 +304,19 @@ def _is_named(chosen: Listed, target: str, backup_id: str | None) -> bool:
 def _passed_over(archive: Archive, latest: Listed) -> list[str]:
     newer = [each for each in archive.listing(latest.id) if each.state == "incomplete"]
     return [f"skipped the newer backup {each.id}: {_NO_MANIFEST}" for each in newer]
+
+
+def _check_one_cluster(archive: Archive) -> None:
+    """Refuse to guess whose backup is meant. The running cluster's id is no hint, because it changes with a loss."""
+    candidates = archive.latest_of_each_cluster()
+    if len(candidates) > 1:
+        choices = "".join(
+            f"\n  --id {each.id}  cluster {each.cluster:.8}, {plural(each.keys, 'key')}" for each in candidates
+        )
+        raise InvalidOption(
+            f"nothing was restored, because the target has backups of {len(candidates)} clusters; name one, such as the"
+            f" latest of its cluster:{choices}"
+        )
 
 
 def _check_latest(archive: Archive, backup_id: str, keys: int) -> list[str]:

@@ -166,6 +166,15 @@ def test_retention_deletes_only_old_and_abandoned_backups(tmp_path):
     assert {stat.S_IMODE(each.stat().st_mode) & 0o077 for each in tmp_path.rglob("*")} == {0}
 
 
+def test_retention_neither_deletes_nor_counts_the_backups_of_another_cluster():
+    archive = Archive(Memory())
+    ids = [new_id(number) for number in range(5)]
+    for backup_id, cluster in zip(ids, ("c2", "c1", "c1", "c2", "c1"), strict=True):
+        archive.write(backup_id, [ITEM], lambda chunks, cluster=cluster: Manifest(cluster, 0, 0, 0, {}, chunks))
+    assert archive.prune(2, ids[4], 5) == [ids[1]]
+    assert [each.id for each in archive.latest_of_each_cluster()] == ids[3:]
+
+
 def test_empty_backups_do_not_push_out_those_with_keys():
     archive = Archive(Memory())
     ids = [new_id(number) for number in range(5)]
