@@ -8,6 +8,7 @@ Above 0, a read returns what a ``strict_quorum`` read returned at most that long
 import functools
 import math
 from datetime import timedelta
+from types import EllipsisType
 from typing import Any, Final
 
 import attrs
@@ -19,6 +20,8 @@ from dynacache.types import Level, WriteCondition
 
 Duration = float | timedelta | str
 """Seconds, a `datetime.timedelta`, or text such as ``"250ms"``, ``"10m"`` or ``"1h30m"``."""
+Ttl = Duration | EllipsisType | None
+"""The ``ttl`` of a write. ``...`` stands for one that was left out, and means the same as None."""
 
 LEVEL_DEFAULT: Final = 0
 """On the wire: the namespace's own default level."""
@@ -78,7 +81,7 @@ def optional_timeout_s(timeout: object) -> float | None:
 
 def ttl_ms_of(ttl: object) -> int:
     """Return the wire form of a TTL. None is the namespace's default, and infinity is no expiry."""
-    if ttl is None:
+    if ttl is None or ttl is ...:
         return 0
     if (type(ttl) is int or type(ttl) is float) and 0 < ttl <= _TTL_LIMIT_S:
         return math.ceil(ttl * 1000)

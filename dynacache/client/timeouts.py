@@ -1,19 +1,20 @@
-"""Refuses a ``timeout`` that was probably meant as a TTL, which is what Django and Flask-Caching call it."""
+"""Refuses a ``timeout`` that may have been meant as a TTL, which is what Django and Flask-Caching call it.
+
+The rule is the same for every write and load that takes a ``ttl``. It defaults to ``...``, so None counts as given.
+"""
 
 from typing import Final
 
-from dynacache.client.options import seconds_of
+from dynacache.client.options import checked_timeout_s
 from dynacache.errors import InvalidRequest
 
-SET_LIMIT_S: Final = 30
-LOAD_LIMIT_S: Final = 5
-"""A load goes on without the cache, so it has little reason to wait long."""
+_LIMIT_S: Final = 1.0
 
 
-def refuse_if_meant_as_ttl(timeout: object, limit_s: float) -> None:
-    """Raise InvalidRequest if the valid ``timeout`` of a call without a TTL reaches a limit."""
-    if timeout is not None and seconds_of(timeout) >= limit_s:
+def require_ttl(ttl: object, timeout: object) -> None:
+    """Raise InvalidRequest if a call has a ``timeout`` of a second or more, and leaves out ``ttl``."""
+    if ttl is ... and timeout is not None and checked_timeout_s(timeout) >= _LIMIT_S:
         raise InvalidRequest(
             f"timeout={timeout!r} is how long to wait for the cache, and does not expire the value; "
-            f"pass ttl={timeout!r} for that, or add ttl=math.inf to keep the value"
+            f"pass ttl={timeout!r} for that, or add ttl=None to confirm that you mean the wait"
         )

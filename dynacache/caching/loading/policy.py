@@ -15,7 +15,7 @@ from dynacache.client.calls import Call
 from dynacache.client.options import Duration, checked_flag, level_of, optional_timeout_s, seconds_of, ttl_ms_of
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.serializers import Serializer, codec_of
-from dynacache.client.timeouts import LOAD_LIMIT_S, refuse_if_meant_as_ttl
+from dynacache.client.timeouts import require_ttl
 from dynacache.common.wire.messages import LEASE_LIMIT_MS
 from dynacache.common.wire.requests import field_of
 from dynacache.errors import InvalidRequest, LevelNotAvailable
@@ -120,8 +120,8 @@ class Policy:
             known = ", ".join([*LoadOptions.__annotations__, "tags (not for backed_by)"])
             raise InvalidRequest(f"unknown option {next(iter(unknown))!r:.80}; the options of a load are {known}")
         self.timeout_s = optional_timeout_s(timeout)
+        require_ttl(ttl, timeout)
         if ttl is ...:
-            refuse_if_meant_as_ttl(timeout, LOAD_LIMIT_S)
             ttl = None
         self._ttl_function = ttl if callable(ttl) else None
         self._ttl_s = None if ttl is None or callable(ttl) else _checked_ttl_s(ttl)

@@ -11,7 +11,7 @@ from typing import Any, Final
 from dynacache.client.calls import Call
 from dynacache.client.encoding.values import Key, encode_keys, listed
 from dynacache.client.near import NearView
-from dynacache.client.options import Duration, optional_timeout_s
+from dynacache.client.options import Duration, Ttl, optional_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.results import Decode, read_value
 from dynacache.client.routing.backpressure import ended_busy
@@ -161,7 +161,7 @@ def get_calls(
 def set_calls(
     requests: Requests,
     values: Mapping[Any, Any],
-    ttl: Duration | None,
+    ttl: Ttl,
     level: LevelName | None,
     timeout: Duration | None,
     tags: Iterable[Key] = (),

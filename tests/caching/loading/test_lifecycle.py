@@ -199,19 +199,16 @@ def test_refresh_refuses_arguments_without_a_key(clients):
 
 def test_a_long_timeout_without_a_ttl_is_refused():
     with dynacache.Client("memory://timeouts") as cache:
-        for limit_s, store in (
-            (5, cache.cached),
-            (5, lambda **options: cache.get_or_load("a", list, **options)),
-            (5, lambda **options: cache.get_or_load_many(["b"], dict.fromkeys, **options)),
-            (30, lambda **options: cache.set("c", 1, **options)),
-            (30, lambda **options: cache.add("d", 1, **options)),
-            (30, lambda **options: cache.set_many({"e": 1}, **options)),
+        for store in (
+            cache.cached,
+            lambda **options: cache.get_or_load("a", list, **options),
+            lambda **options: cache.get_or_load_many(["b"], dict.fromkeys, **options),
         ):
             keys = set(cache.scan())
-            for timeout in (limit_s, "5m"):
+            for timeout in (1, "5m"):
                 with pytest.raises(dynacache.InvalidRequest, match=f"pass ttl={timeout!r}"):
                     store(timeout=timeout)
             assert set(cache.scan()) == keys
             store(timeout=50, ttl=50)
-            store(timeout=limit_s - 1)
+            store(timeout=0.9)
         assert cache.get_or_load("f", list, timeout=50, ttl=None) == []

@@ -4,6 +4,7 @@ import pytest
 
 import dynacache
 from dynacache import AuthenticationFailed, InvalidRequest, RetryPolicy
+from dynacache.client.io import link
 from tests.client.io.fake_node import FakeCluster
 from tests.client.io.shells import SHELLS, run
 
@@ -22,7 +23,7 @@ def file(tmp_path):
 
 
 @pytest.mark.parametrize("accepted", ["old", "new"])
-def test_the_file_is_read_again_only_when_its_secret_is_refused(shell, file, accepted):
+def test_a_changed_file_works_whether_or_not_the_node_knows_its_secret(shell, file, accepted):
     async def scenario(client):
         file.write_text("new\n")
         assert await client.set("k", 1)
@@ -57,6 +58,33 @@ def test_a_bad_file_is_refused_at_once(create, file):
     ]:
         with pytest.raises(InvalidRequest, match=cause):
             create("127.0.0.1:1", lazy=True, **options)
+
+
+@pytest.mark.parametrize("accepted", ["old", "new"])
+def test_a_connection_is_replaced_when_the_file_has_changed(shell, file, accepted, monkeypatch):
+    monkeypatch.setattr(link, "_SECRET_CHECK_S", 0.0)
+
+    async def scenario(client):
+        assert await client.set("k", 1)
+        before = cluster.nodes[0].accepted
+        cluster.secret = accepted
+        file.write_text("new\n")
+        while cluster.nodes[0].accepted == before:
+            assert await client.set("k", 2)
+        for _ in range(20):
+            assert await client.set("k", 3)
+        assert cluster.nodes[0].accepted - before == (1 if accepted == "new" else 2)
+
+    with FakeCluster(1, "old") as cluster:
+        run(shell, cluster.addresses, scenario, secret_file=file, **PATIENT)
+
+
+def test_a_url_can_name_the_file_and_an_argument_overrides_it(file):
+    with FakeCluster(1, "old") as cluster:
+        url = f"dynacache://{cluster.addresses[0]}?secret_file={file}"
+        with dynacache.Client(url, **PATIENT) as cache, dynacache.Client(url + "x", secret="old", **PATIENT) as other:
+            assert cache.ping()
+            assert other.ping()
 
 
 def test_a_node_in_memory_needs_no_file(file):

@@ -25,7 +25,7 @@ def test_a_silent_node_fails_one_increment(shell):
         first = router_of(client).choose(b"n", 0, 0.0)
         cluster.behaviour = lambda node, _: SILENCE if node.node_id == first.node_id else ANSWER
         with pytest.raises(TimedOut):
-            await client.increment("n", timeout=2)
+            await client.increment("n", ttl=None, timeout=2)
         until(lambda: first.failures >= FAILURES_BEFORE_AVOIDING, 60, "pings find the node silent")
         _, unanswered = (request for request in cluster.requests if request[0] == INCREMENT)
         assert 0 < field_of(unanswered, "timeout_ms") <= 1_500, "it cannot start at the end of the caller's wait"

@@ -219,4 +219,4 @@ def test_a_slow_replica_does_not_count_before_its_sync():
     _, cache = slowed("n1", sync_s=20.0)
     for key in KEYS[:4]:
         with pytest.raises(DynacacheError):
-            cache.set(key, 1, level="all", timeout=1.0)
+            cache.set(key, 1, ttl=None, level="all", timeout=1.0)

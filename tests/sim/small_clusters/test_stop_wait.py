@@ -159,7 +159,7 @@ def test_the_last_holder_waits_until_two_restarted_nodes_are_complete(start):
     stop(cluster, "n3")
     assert not node_of(cluster, "n1").engine.warming
     assert not node_of(cluster, "n2").engine.warming
-    assert cluster.client().add("login", 1, timeout=1)
+    assert cluster.client().add("login", 1, ttl=None, timeout=1)
 
 
 def test_the_workers_of_the_last_machine_do_not_take_each_other_for_the_whole_cluster(start):

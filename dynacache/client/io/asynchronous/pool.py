@@ -53,6 +53,8 @@ class AsyncPool(Pool):
     """None until the background task has started."""
     _early: list[Callable[[], Coroutine[Any, Any, None]]] = attrs.field(factory=list, init=False)
     _links: dict[Endpoint, list[AsyncLink]] = attrs.field(factory=dict, init=False)
+    _retiring: list[AsyncLink] = attrs.field(factory=list, init=False)
+    """Links with an old secret. They get no new calls, and are closed when theirs have ended."""
     _dirty: dict[AsyncLink, None] = attrs.field(factory=dict, init=False)
     callers: int = attrs.field(default=0, init=False)
     """Tasks that have calls in flight."""
@@ -240,7 +242,7 @@ class AsyncPool(Pool):
             link.end(ConnectionLost(f"the connection to {link.endpoint} is being renewed"), blame=False)
 
     def _all_links(self) -> list[AsyncLink]:
-        return [link for links in self._links.values() for link in links]
+        return [link for links in self._links.values() for link in links] + self._retiring
 
     async def _watch(self, tasks: anyio.abc.TaskGroup) -> None:
         self._tasks = tasks
@@ -269,10 +271,28 @@ class AsyncPool(Pool):
         for link in self._all_links():
             link.expire(now_s)
             self._keep_alive(link, now_s)
-            next_s = min(next_s, link.next_deadline())
+            if link.has_old_secret(now_s):
+                self._retire(link)
+            next_s = min(next_s, link.next_deadline(), link.secret_check_s)
         if not self.is_gathering:
             self.flush()
         return next_s
+
+    def _retire(self, link: AsyncLink) -> None:
+        self._forget(link)
+        if link.in_flight:
+            self._retiring.append(link)
+        else:
+            link.end(ConnectionLost(f"the connection to {link.endpoint} is being renewed"), blame=False)
+
+    def _forget(self, link: AsyncLink) -> None:
+        links = self._links.get(link.endpoint, [])
+        if link in self._retiring:
+            self._retiring.remove(link)
+        elif link in links:
+            links.remove(link)
+            if not links:
+                del self._links[link.endpoint]
 
     def _open(self, endpoint: Endpoint) -> AsyncLink:
         link = AsyncLink(endpoint, self.settings, self.router, self.lock, self._on_change)
@@ -282,14 +302,11 @@ class AsyncPool(Pool):
         return link
 
     def _on_change(self, link: AsyncLink) -> None:
-        links = self._links.get(link.endpoint, [])
         if link.failure is None:
             self._wake.set()
             self._drop_unknown()
-        elif link in links:
-            links.remove(link)
-            if not links:
-                del self._links[link.endpoint]
+        else:
+            self._forget(link)
         self._progressed.set()
         self._progressed = anyio.Event()
 

@@ -170,7 +170,8 @@ class Subscription(BaseSubscription[AtOnce, ItemT]):
         line.call = None
         if call.reply is not None:
             call.error = error_of(call.reply)
-        if line.link is not None and (line.link.failure is not None or line.link.timed_out):
+        link = line.link
+        if link and (link.failure is not None or link.timed_out or link.has_old_secret(self._host.monotonic())):
             self._drop(line, discard=True)
         self._ready.extend(line.conversation.answered(call, wall_ms_now()))
         now_s = self._host.monotonic()

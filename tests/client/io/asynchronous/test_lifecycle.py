@@ -133,7 +133,7 @@ def test_a_blocked_event_loop_does_not_time_out_an_answered_call(backend, cluste
     async def scenario(client):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(block)
-            assert await client.increment("n", timeout=1) == 1
+            assert await client.increment("n", ttl=None, timeout=1) == 1
 
     cluster.behaviour = lambda _, __: time.sleep(0.2) or ANSWER
     run(backend, cluster.addresses, scenario)

@@ -63,7 +63,7 @@ def test_a_full_pool_refuses_until_a_connection_is_released_or_dropped(cluster):
         pool.acquire(lease, *pool.nodes(), math.inf)
         with pytest.raises(dynacache.Overloaded, match="all 1 connections"):
             client.increment("n", timeout=0.05)
-        waiting = threads.submit(client.increment, "n", timeout=30)
+        waiting = threads.submit(client.increment, "n", ttl=None, timeout=30)
         pool.release(lease)
         assert waiting.result() == 1
         pool.acquire(Lease(), *pool.nodes(), math.inf)
