@@ -272,9 +272,9 @@ def test_shared_references_are_not_followed_beyond_the_size_limit(plain, pair):
     for _ in range(60):
         values.append(pair(values[-1], values[-1]))
     with pytest.raises(InvalidRequest, match="can be at most"):
-        plain.set("k", values[-1])
-    plain.set("k", Pair(values[8], None))
-    assert plain.get("k", type=Pair).left == values[8]
+        plain.set("k", Pair(values[-1], None))
+    plain.set("k", Pair(values[13], None))
+    assert plain.get("k", type=Pair).left == values[13]
 
 
 def test_a_read_without_a_type_is_the_callers_mistake(plain):

@@ -8,6 +8,7 @@ of its own annotation, so stored data cannot make it import a module or build an
 import enum
 import functools
 import operator
+from collections import deque
 from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -33,8 +34,9 @@ _DUMP: Final = 21
 _MEMBER: Final = 22
 """The extension type of the marker before an enum member's state and its plain value. It adds the class's name."""
 _DIGEST_BYTES: Final = 8
-_REMEMBERED_BYTES: Final = 256
-"""A part of at least this size is flattened only once, however often a value refers to it."""
+_LARGE_BYTES: Final = 64 * 1024
+_RECENT_LIMIT: Final = 8
+"""So many large parts are remembered, and not flattened again if the value refers to them again."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _NESTING_LIMIT: Final = 250
 
@@ -176,17 +178,18 @@ class _Flattener:
     _allows_any_enum: bool
     _least_bytes: int = 0
     """A lower bound of the size so far. Shared references can make it grow exponentially."""
-    _remembered: dict[int, tuple[Any, Any, int]] = attrs.field(factory=dict)
-    """By id: a part, which keeps its id in use, its flat form and its least size."""
+    _recent: deque[tuple[Any, Any, int]] = attrs.field(factory=lambda: deque(maxlen=_RECENT_LIMIT))
+    """The last large parts, each with its flat form and its least size."""
     _classes: dict[type, _Class] = attrs.field(factory=dict)
 
     def flatten(self, value: Any, depth: int) -> Any:
         """Return the flat form of a part. Raises InvalidRequest as soon as the value is known to be too large."""
-        if id(value) in self._remembered:
-            _, flat, least_bytes = self._remembered[id(value)]
-            self._least_bytes += least_bytes
-            check_least_size(self._least_bytes)
-            return flat
+        check_least_size(self._least_bytes)
+        for part, flat, least_bytes in self._recent:
+            if part is value:
+                self._least_bytes += least_bytes
+                check_least_size(self._least_bytes)
+                return flat
         if depth >= _NESTING_LIMIT:
             raise RecursionError("it refers to itself, or is nested too deeply")
         kind = type(value)
@@ -205,8 +208,8 @@ class _Flattener:
         else:
             self._least_bytes += _DIGEST_BYTES
             flat = self._object(value, depth)
-        if self._least_bytes - before >= _REMEMBERED_BYTES:
-            self._remembered[id(value)] = value, flat, self._least_bytes - before
+        if self._least_bytes - before >= _LARGE_BYTES:
+            self._recent.append((value, flat, self._least_bytes - before))
         return flat
 
     def _class_of(self, kind: type) -> _Class:

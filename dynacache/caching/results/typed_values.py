@@ -49,7 +49,7 @@ def decompressed(flags: int, payload: bytes) -> tuple[int, bytes]:
 def encode_models(value: Any) -> tuple[int, bytes] | None:
     """Encode a value by its own classes, or return None if none of them is a model. Raises InvalidRequest."""
     try:
-        classes = list(dict.fromkeys(_classes_in(value, 0, set())))
+        classes = list(dict.fromkeys(_classes_in(value, 0)))
     except RecursionError:
         return None
     if not any(map(is_record, classes)):
@@ -63,10 +63,10 @@ def encode_models(value: Any) -> tuple[int, bytes] | None:
         raise InvalidRequest(f"cannot store this {type(value).__name__}: {error!s:.300}") from error
 
 
-def _classes_in(value: Any, depth: int, visited: set[int]) -> Iterator[type]:
+def _classes_in(value: Any, depth: int) -> Iterator[type]:
     """Yield the classes that a reader's annotation has to name. A model names those of its fields, unless generic."""
     kind = type(value)
-    if kind in PLAIN or id(value) in visited or is_scalar_enum(kind):
+    if kind in PLAIN or is_scalar_enum(kind):
         return
     if depth > DEPTH_LIMIT:
         raise RecursionError
@@ -79,8 +79,7 @@ def _classes_in(value: Any, depth: int, visited: set[int]) -> Iterator[type]:
     elif is_record(kind) and getattr(kind, "__parameters__", None):
         inside = [each for name, each in stored_attributes(value).items() if not name.startswith("__")]
     for each in inside:
-        yield from _classes_in(each, depth + 1, visited)
-    visited.add(id(value))
+        yield from _classes_in(each, depth + 1)
 
 
 @attrs.define(eq=False)

@@ -310,12 +310,10 @@ def _check_one_cluster(archive: Archive) -> None:
     """Refuse to guess whose backup is meant. The running cluster's id is no hint, because it changes with a loss."""
     candidates = archive.latest_of_each_cluster()
     if len(candidates) > 1:
-        choices = "".join(
-            f"\n  --id {each.id}  cluster {each.cluster:.8}, {plural(each.keys, 'key')}" for each in candidates
-        )
-        raise InvalidOption(
-            f"nothing was restored, because the target has backups of {len(candidates)} clusters; name one, such as the"
-            f" latest of its cluster:{choices}"
+        choices = [f"--id {each.id} (cluster {each.cluster:.8}, {plural(each.keys, 'key')})" for each in candidates]
+        raise ValueError(
+            f"nothing was restored, because the target has backups of {len(candidates)} clusters; for the latest of"
+            f" one, pass {' or '.join(choices)}"
         )
 
 

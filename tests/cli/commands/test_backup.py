@@ -166,6 +166,26 @@ def test_a_damaged_backup_restores_nothing_and_an_empty_one_replaces_nothing(com
     assert not clusters[1].cache.namespace("sessions").settings()["is_set"]
 
 
+def test_clusters_that_share_a_target_keep_their_own_backups(command, clusters, tmp_path):
+    clusters[1].cache.set("staging", 1)
+    other = command("backup", "create", tmp_path, *clusters[3].options)["id"]
+    created = [command("backup", "create", tmp_path, "--keep", 1, *clusters[1].options) for _ in range(2)]
+    assert [each["deleted"] for each in created] == [[], [created[0]["id"]]]
+    assert other in created[1]["notes"][0]
+    refusal = command("backup", "restore", tmp_path, *clusters[1].options, code=1)["stderr"]
+    assert f"--id {other}" in refusal
+    assert f"--id {created[1]['id']}" in refusal
+
+
+def test_an_empty_backup_of_the_same_cluster_is_not_restored(command, clusters, tmp_path):
+    clusters[1].cache.set("key", 1)
+    good = command("backup", "create", tmp_path, *clusters[1].options)["id"]
+    empty(clusters[1])
+    command("backup", "create", tmp_path, *clusters[1].options)
+    refusal = command("backup", "restore", tmp_path, *clusters[1].options, code=1)["stderr"]
+    assert f"is empty; backup {good} has" in refusal
+
+
 @pytest.fixture
 def redis_port(redis_server_path, tmp_path):
     (port,) = free_ports(1)
