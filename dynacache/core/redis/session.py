@@ -573,7 +573,7 @@ class Session:
             round_.retries += 1
             self._unsent.append((round_, position))
             return
-        if only_reads(request):
+        if only_reads(request) or ask.is_read:
             if len(ask.requests) > 1:
                 round_.size_bytes += _reply_bytes(reply)
                 if round_.size_bytes > shared.reply_limit_bytes:

@@ -29,7 +29,12 @@ from dynacache.errors import DynacacheError, TransactionTooLarge
 _ROUND_COUNT: Final = 1_024
 """The steps that run at once."""
 _READING_ROUND_COUNT: Final = 16
-"""The same if transactions read. Their replies cannot be refused until all have arrived."""
+"""The same if they write, and transactions have long replies. Those cannot be refused until all have arrived."""
+_WITH_SHORT_REPLIES: Final = (
+    "EXISTS TOUCH TYPE TTL PTTL EXPIRETIME PEXPIRETIME STRLEN GETBIT BITCOUNT HLEN HEXISTS LLEN SCARD SISMEMBER ZCARD"
+    " ZCOUNT ZSCORE ZRANK ZREVRANK PFCOUNT"
+)
+_SHORT_READS: Final = frozenset(_WITH_SHORT_REPLIES.split())
 _ALWAYS_FINISHED_COUNT: Final = 1_024
 """A longer transaction starts no further step once its client has hung up, because that may be sending it again.
 
@@ -91,8 +96,10 @@ class _Run:
 
     def _batches(self, steps: list[Step]) -> Iterator[list[tuple[Step, Plan]]]:
         """Yield several steps whose plans are Asks, or one other at a time."""
-        has_reads = any(part.is_read for step in steps if len(step.parts) > 1 for part in step.parts)
-        most_count = _READING_ROUND_COUNT if has_reads else _ROUND_COUNT
+        together = [part for step in steps if len(step.parts) > 1 for part in step.parts]
+        has_long_replies = any(part.is_read and part.command.name not in _SHORT_READS for part in together)
+        is_limited = has_long_replies and not all(part.is_read for step in steps for part in step.parts)
+        most_count = _READING_ROUND_COUNT if is_limited else _ROUND_COUNT
         planned = ((step, self._plan(step)) for step in steps)
         for is_ask, group in groupby(planned, key=lambda pair: type(pair[1]) is Ask):
             while batch := list(islice(group, most_count if is_ask else 1)):

@@ -112,6 +112,16 @@ def test_a_long_transaction_starts_no_further_step_after_its_client_has_hung_up(
     assert local.ask(local.open(), "LLEN queue", "EXISTS k1999") == b":%d\r\n:0\r\n" % length
 
 
+def test_reading_steps_that_run_together_stay_within_the_limit_of_a_reply():
+    local = Local()
+    session = local.open()
+    for at in range(40):
+        local.ask(session, ["SET", f"k{at}", bytes(20_000)])
+    output = executed(local, session, [each for at in range(40) for each in (f"GET k{at}", f"TTL k{at}")])
+    assert b"-ERR the reply would be larger" in output
+    assert 200_000 < len(output) < local.shared.reply_limit_bytes + 20_000
+
+
 def test_a_step_that_is_too_long_for_a_turn_is_sliced():
     local = Local(value_limit_bytes=2**20)
     output = executed(local, local.open(), ["SET b 1", *["INCR a"] * 1_100, "GETDEL a"])

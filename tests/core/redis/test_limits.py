@@ -7,7 +7,7 @@ import pytest
 from dynacache.cli.bench.running import run_isolated
 from dynacache.common.datatypes import visible_members
 from dynacache.common.datatypes.arguments import ITEMS_LIMIT
-from dynacache.common.wire.messages import CALL, DONE, ERROR, PAYLOAD_RAW
+from dynacache.common.wire.messages import BATCH, CALL, DONE, ERROR, PAYLOAD_RAW
 from dynacache.core.redis import native, replies
 from dynacache.core.redis.commands.bulk import stored_bytes
 from dynacache.core.redis.mapping import stored_element, stored_member
@@ -101,7 +101,8 @@ def test_a_large_collection_is_written_a_part_per_turn(local, session, tag, comm
     local.send(session, command.replace("@", tag))
     written = []
     while not session.is_idle:
-        written.append(sum(len(each[4][0]) for each in session.requests if each[0] == CALL and each[4]))
+        batched = [[kind, 0, *rest] for each in session.requests if each[0] == BATCH for kind, *rest in each[2]]
+        written.append(sum(len(each[4][0]) for each in session.requests + batched if each[0] == CALL and each[4]))
         local.turn()
     assert 0 < max(written) <= 2 * replies.SLICE_COUNT
     assert local.ask(session, f"ZINTERCARD 1 {tag}b").endswith(b":%d\r\n" % count)

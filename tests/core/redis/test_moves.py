@@ -99,6 +99,16 @@ def test_each_element_is_moved_once(jobs, seed):
     assert held() == sorted(jobs) == sorted(moved + race.ask("LRANGE a 0 -1").decode().split()[2::2])
 
 
+@pytest.mark.parametrize("command", ["RPOPLPUSH list b", "SMOVE set b x"])
+def test_a_move_uses_no_new_operation_while_a_member_lacks_it(command, monkeypatch):
+    race = Race("RPUSH list x", "SADD set x")
+    race.local.has_feature = lambda feature: False
+    for name in ("list.take", "set.take", "set.version"):
+        monkeypatch.delitem(native.NUMBERS, name)
+    assert len({*race.run([command] * 2, seed=1)} & {b"$1\r\nx\r\n", b"$-1\r\n", b":1\r\n", b":0\r\n"}) == 2
+    assert race.ask("EXISTS list set", "EXISTS b") == b":1\r\n:1\r\n"
+
+
 def test_the_moves_at_one_node_take_different_elements_at_once():
     local = Local()
     workers = [local.open() for _ in range(8)]
