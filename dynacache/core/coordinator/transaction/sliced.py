@@ -300,15 +300,11 @@ class Sliced(ProgramTransaction):
     def apply(self, update: Update, calls: list[Any] | None = None) -> OperationResult | None:
         while True:
             try:
-                change = super().apply(update, calls)
-                break
+                return super().apply(update, calls)
             except NotYet:
                 if update.rest is None:  # a later part cannot be put off, because the operation would be repeated
                     raise
                 self.context.local.sorted_views.next_turn()
-        if change is not None and update.latest is not None and not self.context.key_events.is_observed:
-            self.note_event(update, change)  # there may be some by the end
-        return change
 
     def _compact(self) -> None:
         """Keep no more of this slice's operations than later ones need. Raises ``TransactionTooLarge``."""
@@ -506,11 +502,9 @@ class Sliced(ProgramTransaction):
     def _store_part(self, part: Records) -> None:
         merged = self._merged(part)
         self.context.local.put_all(self.route, self.partition, merged, is_reserved=True)
-        key_events = self.context.key_events
-        if key_events.is_observed:
-            for key, _ in merged:
-                for change in self._used[key].events:
-                    key_events.emit(change, key)
+        for key, _ in merged:
+            for change in self._used[key].events:
+                self.context.key_events.emit(change, key)
 
     def _merged(self, records: Records) -> Records:
         """Add what other coordinators have written meanwhile."""
