@@ -6,8 +6,10 @@ Redis client. All calls have the default levels, except in the namespace of role
 
 from collections import Counter
 from functools import partial
+from itertools import count
 
 import dynacache
+from dynacache.common.placement.partitions import partition_of_key
 from tests.sim.small_clusters.redis_client import RedisClient
 
 HARMS = {
@@ -19,6 +21,7 @@ HARMS = {
     "winners": "keys that two callers created with `add` or `SET NX`",
     "lost": "acknowledged writes, increments, jobs and renewed sessions that are missing at the end",
     "returned": "deleted keys and removed roles that are back at the end",
+    "wait": "the longest call of `use_busy_keys`, whose keys have a healthy majority, in tenths of a second",
 }
 STEP_S = 0.5
 STEPS_LIMIT = 200
@@ -30,6 +33,8 @@ ROLES = 6
 REVOCATION_STEP = 18
 RECENT = 16
 RUSH_KEYS = 12
+LARGE_JOB = b"." * 270_000
+"""It is replicated on the bulk connection."""
 
 
 class Application:
@@ -90,6 +95,27 @@ class Application:
         self._rushes += 1
         listening = [node for node in nodes if node in self.cluster.running and self._listens_for_redis(node)]
         self._compete(listening, [f"rush:{self._rushes}:{number}" for number in range(RUSH_KEYS)])
+
+    def use_busy_keys(self, first, second, third):
+        """Pop large jobs behind their pushes, and take a value that `second` overwrites. `first` coordinates both."""
+        queue, latest = (self._key_of(prefix, first, second, third) for prefix in ("queue", "latest"))
+        self._start(self.far.list(queue).push_right, LARGE_JOB)
+        self._start(self._time, self.near.list(queue).pop_left)
+        self._send("redis", second, f"SET {latest} new", lambda _: None)
+        self._start(self._time, partial(self.near.get_and_set, latest, "taken"))
+
+    def _key_of(self, prefix, *owners):
+        view = self.cluster.world.machines[owners[0]].node.cluster
+        keys = (f"{prefix}:{number}" for number in count())
+        owners_of = view.routes.placement.owners
+        return next(key for key in keys if owners_of(partition_of_key(key.encode(), view.partition_shift)) == owners)
+
+    def _time(self, call):
+        began_s = self.cluster.now_s
+        try:
+            call()
+        finally:
+            self.harm["wait"] = max(self.harm["wait"], int(10 * (self.cluster.now_s - began_s)))
 
     def _compete(self, nodes, keys):
         for node in nodes:
@@ -203,10 +229,10 @@ class Application:
         found = self.far.get_many([*expected, *self._counts], level="quorum")
         for key, value in expected.items():
             self.harm["lost" if value else "returned"] += _text(found.get(key)) != value
-        self.harm["lost"] += sum(max(0, count - found.get(key, 0)) for key, count in self._counts.items())
+        self.harm["lost"] += sum(max(0, total - found.get(key, 0)) for key, total in self._counts.items())
         jobs = {job for number in range(3) for job in self.far.list(f"jobs:{number}").range(level="quorum")}
         self.harm["lost"] += len(self._jobs - jobs)
-        self.harm["winners"] = sum(count > 1 for count in self._winners.values())
+        self.harm["winners"] = sum(callers > 1 for callers in self._winners.values())
         self._attempt(self._lock, self.far, "last", harm="locks")
 
 

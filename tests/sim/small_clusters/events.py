@@ -199,6 +199,17 @@ def race_after_cut_off(app):
     yield from rush(app, app.cluster.nodes, 3)
 
 
+def busy_keys(event, app):
+    """The last owner of some busy keys has a fault."""
+
+    def use():
+        for _ in sleep(1.5):
+            app.use_busy_keys("n1", "n2", "n3")
+            yield
+
+    return together(use(), later(0.3, event(app, "n3")))
+
+
 BATCHES = {
     "a canary and then the rest": ([["n1"], ["n2", "n3"]], {}),
     "two and then one": ([["n1", "n2"], ["n3"]], {}),
@@ -238,6 +249,8 @@ def cases():
     yield Case(5, "joint returns, with disks", joint_returns, {"fsync": "everysec"})
     yield Case(9, "a zone returns", zone_returns, {"zones": 3})
     yield Case(3, "races after the cut-off of a zone", race_after_cut_off, {"zones": 3})
+    for nodes, name in product((3, 5), SINGLE):
+        yield Case(nodes, f"busy keys during {name}", partial(busy_keys, SINGLE[name]), {})
     yield Case(5, "uneven healing", uneven_healing, {})
     yield Case(
         5, "cut-off for longer than hints last", partial(cut_off, node="n1", seconds=30), {"hint_lifetime_ms": 3000}

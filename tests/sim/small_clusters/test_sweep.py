@@ -14,6 +14,7 @@ USUAL = [
     "3 nodes, all stop a second after one, with disks",
     "3 nodes, restarts as soon as ready",
     "3 nodes, cut-off after restart",
+    "3 nodes, busy keys during pause",
 ]
 NAMES = [str(case) for case in cases()]
 GROUPS = [USUAL] if os.environ.get("DYNACACHE_TEST_SAMPLE") == "1" else [NAMES[first::14] for first in range(14)]

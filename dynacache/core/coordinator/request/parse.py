@@ -23,6 +23,7 @@ from dynacache.common.wire.messages import (
     DELETE,
     FLAG_KEEP_TTL,
     FLAG_LENGTH,
+    FLAG_PRECAUTION,
     FLAG_STATES,
     FLAG_UNCOUNTED,
     FRAME_LIMIT_BYTES,
@@ -52,7 +53,7 @@ OPERATION_ID_LIMIT_BYTES: Final = 32
 TTL_LIMIT_MS: Final = 100 * 365 * 24 * 3600 * 1000
 """One hundred years, so that expiry times fit in 64 bits."""
 
-_KNOWN_FLAGS: Final = 0xFF | FLAG_UNCOUNTED | FLAG_STATES | FLAG_KEEP_TTL
+_KNOWN_FLAGS: Final = 0xFF | FLAG_UNCOUNTED | FLAG_STATES | FLAG_KEEP_TTL | FLAG_PRECAUTION
 """The bits in between are those of a coordinator's own reads."""
 _OPTIONS: Final = {kind: tuple(REQUESTS[kind].fields.items())[1:] for kind in KEYED}
 """The fields after the key, with their defaults."""

@@ -10,6 +10,8 @@ A ballot ends in one of three ways:
 One vote and the coordinator's own are usually a majority. If they are not, a first round collects *promises*, which
 store nothing. An owner that has promised refuses the earlier proposals of other coordinators. So a ballot can still
 lose after a minority has stored it, but only to one with a later timestamp.
+
+A ballot does not wait for a silent owner if those that have objected can settle it (``appeals``).
 """
 
 import enum
@@ -28,7 +30,9 @@ from dynacache.common.wire.positions import ACK_CONFLICTS_AT, ACK_EXCEPTIONS_AT
 from dynacache.common.wire.requests import RID_AT
 from dynacache.common.wire.rows import build, unpack
 from dynacache.core.coordinator.local.store import LocalStore
+from dynacache.core.coordinator.read.reader import Reader
 from dynacache.core.coordinator.transaction.acknowledgements import ITSELF, Acknowledgements
+from dynacache.core.coordinator.transaction.appeals import Appeal
 from dynacache.core.coordinator.write.group import BULK_BYTES, GROUP_LIMIT_BYTES, SMALL_BYTES, WRITE_BYTES
 from dynacache.core.coordinator.write.quorum import Quorum
 from dynacache.core.coordinator.write.votes import ABSENT_RECORD, Basis, Objection, digest_of
@@ -71,8 +75,13 @@ class Content(NamedTuple):
 class Candidate(Protocol):
     """The changes for which a ballot is held."""
 
+    may_appeal: bool
+
     def seal(self) -> Content:
         """Return the changes, which are about to be sent."""
+
+    def revised_bases(self, read_at: dict[bytes, int]) -> list[Basis] | None:
+        """Return the bases after some keys were read, or None unless the changes are right for what they hold now."""
 
     def decided(self) -> None:
         """Act on the ballot's outcome."""
@@ -86,6 +95,7 @@ class Ballots:
     cluster: ClusterView
     local: LocalStore
     in_flight: InFlight
+    reader: Reader
     writer: Writer
     acknowledgements: Acknowledgements
     on_joined: Callable[[object], None] = lambda transaction: None
@@ -118,7 +128,7 @@ class Ballots:
 class _PollOptions(NamedTuple):
     """What the ballots of one message have in common."""
 
-    quorum: Quorum
+    voters: tuple[NodeId, ...]
     digest: int
     timeout_ms: int
     asks_promises: bool
@@ -161,6 +171,12 @@ class Ballot:
         """How many owners may still answer."""
         self.objections: dict[bytes, list[int]] = {}
         """The keys to which owners have objected, with the digests of those of their records that were merged."""
+        self.objectors: list[NodeId] = []
+        """The owners that have objected, and have not been asked again."""
+        self._voters = quorum.others
+        """The owners to which its next round goes."""
+        self._is_appealing = False
+        self._failed_appeals = 0
         self._began_s = ballots.turn.now_s
         self._digest = ballots.cluster.digest
         self._writer = 0
@@ -187,9 +203,9 @@ class Ballot:
             ballots.on_sent(self)
         bases, payload, size_bytes = self.content
         is_batch = len(bases) > 1 or len(payload) > 2
-        timeout_ms = timeout_class_ms(self._remaining_ms())
+        timeout_ms = timeout_class_ms(self.remaining_ms())
         return _PollOptions(
-            self.quorum, self._digest, timeout_ms, self.asks_promises, is_batch, size_bytes > BULK_BYTES
+            self._voters, self._digest, timeout_ms, self.asks_promises, is_batch, size_bytes > BULK_BYTES
         )
 
     @property
@@ -203,7 +219,13 @@ class Ballot:
         """How long ago it began."""
         return self.ballots.turn.now_s - self._began_s
 
-    def _remaining_ms(self) -> int:
+    @property
+    def is_open(self) -> bool:
+        """Whether its outcome is still to come."""
+        return self.outcome is Outcome.OPEN
+
+    def remaining_ms(self) -> int:
+        """Return what is left of its timeout, at least 1."""
         return max(1, self.timeout_ms - int(self.elapsed_s * 1000))
 
     # What the owners say
@@ -220,9 +242,10 @@ class Ballot:
         self._needs_repair = True
         self._count()
 
-    def objected(self, objections: list[Objection]) -> None:
+    def objected(self, peer: NodeId, objections: list[Objection]) -> None:
         """Note that an owner has stored nothing, and merge the records that it holds instead."""
         if self.outcome is Outcome.OPEN:
+            self.objectors.append(peer)
             for key, record in objections:
                 seen = self.objections.setdefault(key, [])
                 if record is not None and self._take_record(key, record):
@@ -269,19 +292,56 @@ class Ballot:
                 self._ask_votes()
             else:
                 self._end(Outcome.WON)
+        elif not (self.outstanding or self._may_be_stored()):
+            self._end(Outcome.LOST)
+        elif self._can_appeal():
+            self._appeal()
         elif not self.outstanding:
-            may_be_stored = self._silent or self._votes != self.quorum.own_bit
-            if may_be_stored and not self.asks_promises:
-                self.abandon()
-                self._end(Outcome.UNKNOWN)
-            else:
-                self._end(Outcome.LOST)
+            self._end_unknown()
+
+    def _may_be_stored(self) -> bool:
+        """Return whether an owner that is no longer outstanding may have stored the changes."""
+        return not self.asks_promises and bool(self._silent or self._votes != self.quorum.own_bit)
+
+    def _end_unknown(self) -> None:
+        self.abandon()
+        self._end(Outcome.UNKNOWN)
+
+    def _can_appeal(self) -> bool:
+        assert self.candidate is not None
+        return bool(self.objectors and self.objections) and self.candidate.may_appeal and self.remaining_ms() > 1
+
+    def _appeal(self) -> None:
+        if not self._is_appealing:
+            self._is_appealing = True
+            Appeal(self.ballots.reader, self, self._ask_objectors).begin(self._failed_appeals)
+
+    def _ask_objectors(self, read_at: dict[bytes, int] | None) -> None:
+        """Go on after the reads of an appeal."""
+        assert self.candidate is not None
+        self._is_appealing = False
+        if self.asks_promises:  # no owner has stored anything
+            self._end(Outcome.LOST)
+            return
+        bases = self.candidate.revised_bases(read_at) if read_at is not None and self._can_appeal() else None
+        if bases is not None:
+            self.content = self.content._replace(bases=bases)
+            self._voters = tuple(self.objectors)
+            self.objectors = []
+            self.outstanding += len(self._voters)
+            self.ballots.unsent.append(self)
+        elif not self.outstanding:
+            self._end_unknown()
+        elif self._can_appeal():  # the read may have overtaken a set
+            self._failed_appeals += 1
+            self._appeal()
 
     def _ask_votes(self) -> None:
         self.asks_promises = False
         self.outstanding = len(self.quorum.others)
         self._votes = self.quorum.own_bit
         self._silent = []
+        self.objectors = []
         self._needs_repair = False
         self.ballots.unsent.append(self)
 
@@ -302,8 +362,7 @@ class Ballot:
     def give_up(self) -> None:
         """End with an unknown outcome, because a bug may have left nothing else that would end it."""
         del self.ballots.unclosed[self]
-        self.abandon()
-        self._end(Outcome.UNKNOWN)
+        self._end_unknown()
 
     def close(self) -> None:
         """Let go of the candidate, once it has acted on the outcome."""
@@ -361,7 +420,7 @@ class Ballot:
         self._needs_repair = False
         route = self.ballots.cluster.routes.route(self.partition)
         payload = self.content.payload
-        self.ballots.writer.replicate_batch(route, self.partition, payload, self.level, self._remaining_ms(), answer)
+        self.ballots.writer.replicate_batch(route, self.partition, payload, self.level, self.remaining_ms(), answer)
 
     def _hint(self, owner: NodeId) -> None:
         self.ballots.writer.outbox.missed.hint(self._as_write(), owner, self._began_s)
@@ -399,7 +458,7 @@ class _Poll(Pending):
         options = self.options
         links = self.ballots.cluster.links
         unreachable_count = 0
-        for peer in options.quorum.others:
+        for peer in options.voters:
             link = links.link(peer)
             connection = (options.is_bulk and link.bulk_connection) or link.connection
             if connection:
@@ -456,7 +515,7 @@ class _Poll(Pending):
             elif code is not None:
                 ballot.refused(code)
             elif position in answers.objections:
-                ballot.objected(answers.objections[position])
+                ballot.objected(peer, answers.objections[position])
             else:
                 ballot.accepted(peer, is_unsynced=answers.is_unsynced)
         return not self.waiting

@@ -85,4 +85,6 @@ class TransactionContext:
 
     def __attrs_post_init__(self) -> None:
         self.lone_owner = LoneOwner(self.turn, self.cluster, self.operations.namespaces, self.local.issuer)
-        self.ballots = Ballots(self.turn, self.cluster, self.local, self.in_flight, self.writer, self.acknowledgements)
+        self.ballots = Ballots(
+            self.turn, self.cluster, self.local, self.in_flight, self.reader, self.writer, self.acknowledgements
+        )

@@ -17,7 +17,8 @@ State      When                                    What happens
 ========== ======================================= ===================================================================
 Gathering  Until the end of the turn               Other writes on its keys join it, and build on its changes. So a
                                                    hot key is not limited to one write for each round trip.
-Sent       Until its outcome is known              Other writes on its keys wait. Reads see the state before it.
+Sent       Until its outcome is known              Other writes on its keys wait. Reads see the state before it. An
+                                                   owner that objects may be asked again (``appeals``).
 Won        A majority has voted for it.            The coordinator stores it and answers.
 Lost       No owner has stored it.                 Its transactions read the keys in dispute, and run again.
 Unknown    Some answers are missing.               Its writes are uncertain. The coordinator then votes only for later
@@ -40,7 +41,8 @@ from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.transaction.ballots import BASIS_BYTES, Ballot, Ballots, Content, Outcome
 from dynacache.core.coordinator.transaction.update import Update, as_one_record
 from dynacache.core.coordinator.write.group import GROUP_LIMIT_BYTES, WRITE_BYTES
-from dynacache.core.coordinator.write.votes import Basis
+from dynacache.core.coordinator.write.threats import follows_directly
+from dynacache.core.coordinator.write.votes import Basis, digest_of
 from dynacache.core.coordinator.write.write import Answer
 from dynacache.core.runtime.routes import Route
 from dynacache.errors import DynacacheError, Unconfirmed
@@ -94,10 +96,14 @@ class _HeldKey:
     stored: bytes | None = None
     """The working copy, if a member has changed it."""
     sent: list[bytes] = attrs.field(factory=list)
+    with_sets: bytes | None = None
+    """``before`` with the plain sets that have followed it since, if any. They count as later than the proposal."""
 
 
 class Proposal:
     """The changes of some transactions of one partition, and the hold on their keys."""
+
+    may_appeal = True
 
     def __init__(self, ballots: Ballots, random: Random, first: Member) -> None:
         self._local = ballots.local
@@ -127,7 +133,7 @@ class Proposal:
     @property
     def is_open(self) -> bool:
         """Whether its outcome is still to come."""
-        return self.ballot.outcome is Outcome.OPEN
+        return self.ballot.is_open
 
     @property
     def has_lost(self) -> bool:
@@ -183,6 +189,35 @@ class Proposal:
                 payload += key, record
                 size_bytes += len(key) + len(record)
         return Content(bases, payload, size_bytes)
+
+    # Appeals
+
+    def note_set(self, key: bytes, record: bytes) -> None:
+        """Note a plain set or delete that another coordinator replicates to a held key (``write.threats``).
+
+        Its caller still waits for the first owner, unless that lags. If it follows a write that this node lacks, that
+        may be a decided one.
+        """
+        cluster = self.ballot.ballots.cluster
+        held = self._keys[key]
+        known = held.with_sets or held.before
+        is_awaited = self.ballot.quorum.route.readers[0] == cluster.node_id
+        if is_awaited and follows_directly(record, known):
+            held.with_sets = record if known is None else packed.merge(record, packed.strip_local(known))
+
+    def revised_bases(self, read_at: dict[bytes, int]) -> list[Basis] | None:
+        """Return the bases after some keys were read, or None if a key has a write that the proposal had to see."""
+        local = self._local
+        is_lagging = self.ballot.ballots.cluster.is_lagging
+        bases = []
+        for key, held in self._keys.items():
+            known = held.before if is_lagging else held.with_sets or held.before
+            digest = digest_of(local.valid(key, local.store.peek(self.partition, key)))
+            if digest != digest_of(local.valid(key, known)):
+                return None
+            before = local.valid(key, held.before)
+            bases.append(Basis.of(key, before, read_at.get(key, held.read_at), [*held.seen, digest]))
+        return bases
 
     # The outcome
 

@@ -11,6 +11,8 @@ from dynacache.core.runtime.jobs import Job, Pause
 class SlicedProposal:
     """Changes that are complete before their ballot begins, and are stored over several turns after it."""
 
+    may_appeal = False
+
     def __init__(self, transaction: Transaction, content: Content) -> None:
         self.members = [transaction]
         self._context = transaction.context
@@ -28,6 +30,9 @@ class SlicedProposal:
     def seal(self) -> Content:
         """Return the changes."""
         return self._content
+
+    def revised_bases(self, read_at: dict[bytes, int]) -> None:
+        """It cannot examine its keys in one turn."""
 
     def decided(self) -> None:
         """`wait` finds the outcome in its next slice."""
