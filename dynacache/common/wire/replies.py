@@ -207,6 +207,8 @@ class Topology(NamedTuple):
     """The namespaces that are partitioned by hash slot."""
     local_reads: Annotated[bool | None, Since(12)] = None
     """Writes wait for every healthy owner, so a client may read from any. Nil if the node does not know yet."""
+    version: Annotated[int | None, Since(14)] = None
+    """The highest protocol version that every member supports."""
 
 
 @REPLIES.row(kinds.TIME)

@@ -86,10 +86,33 @@ def test_a_pipeline_that_reads_and_writes_a_key_works_while_owners_are_down(cras
         client.set(key, 0, level="all")
         for name in crashed:
             cluster.fault("crash", node=name)
-        cluster.advance(1.0 if len(crashed) == 1 else 6.0)  # the last node must first notice that it is alone
+        cluster.advance(1.0)
         for number in range(40):
             with client.pipeline() as pipeline:
                 pipeline.get(key)
                 pipeline.set(key, number + 1)
             assert pipeline.results[0] == number
             cluster.advance(0.5)
+
+
+def _read_and_write(client):
+    with client.pipeline() as pipeline:
+        pipeline.get("key1")
+        pipeline.set("key1", 1)
+    return pipeline.results[0]
+
+
+@pytest.mark.parametrize(("read", "after_s"), [(lambda client: client.get("key1"), 0), (_read_and_write, 1)])
+def test_a_read_at_one_waits_briefly_for_an_owner_that_has_crashed_silently(read, after_s):
+    with closing(SimulatedCluster.start(seed=1, nodes=3)) as cluster:
+        client, other = (cluster.client(write_level="one") for _ in range(2))
+        for each in (client, other):
+            each.set("key1", 0, level="all")
+            each.get("key1")
+        cluster.advance(12)
+        cluster.fault("crash", node="n1")
+        cluster.fault("crash", node="n2")
+        cluster.advance(after_s)
+        began_s = cluster.now_s
+        assert read(client) == 0
+        assert cluster.now_s < began_s + 1

@@ -26,7 +26,7 @@ from dynacache.common.versioning.collections.packed_pages import is_packed, pack
 from dynacache.common.versioning.collections.record import SLIDES, member_count
 from dynacache.common.versioning.layout import RECORD_FLAGS_AT, expiry_of
 from dynacache.common.versioning.records import packed
-from dynacache.common.wire.messages import FLAG_STATES, FLAG_UNCOUNTED, RESULT
+from dynacache.common.wire.messages import FLAG_PRECAUTION, FLAG_STATES, FLAG_UNCOUNTED, RESULT
 from dynacache.common.wire.metadata import META_KEY_STATES, META_SESSION_MARK
 from dynacache.common.wire.named_changes import key_states
 from dynacache.config.coordination import CoordinationConfig
@@ -90,8 +90,9 @@ class CollectionReader:
                 self._reply(connection, request, record)
                 return
         callback = partial(self._read_done, request)
+        flags = request.flags & FLAG_PRECAUTION
         self.reader.start(
-            connection, request.rid, request.key, partition, route, request.level, request.timeout_ms, callback
+            connection, request.rid, request.key, partition, route, request.level, request.timeout_ms, callback, flags
         )
 
     def read_small(

@@ -21,7 +21,15 @@ from dynacache.common.versioning.layout import ENTRY_BYTES, ENTRY_COUNT_AT, KIND
 from dynacache.common.versioning.records.context import Context
 from dynacache.common.versioning.records.packed import HEADER_BYTES, SLIDING, version_prefix
 from dynacache.common.versioning.records.packed import VALUE as KIND_VALUE
-from dynacache.common.wire.messages import FLAG_MAY_MISS, FLAG_NEAR, FLAG_RECORD, MISS, PAYLOAD_FLAGS, VALUE
+from dynacache.common.wire.messages import (
+    FLAG_MAY_MISS,
+    FLAG_NEAR,
+    FLAG_PRECAUTION,
+    FLAG_RECORD,
+    MISS,
+    PAYLOAD_FLAGS,
+    VALUE,
+)
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.local.watermarks import absence
@@ -82,7 +90,7 @@ class Reader:
         if turn.reply_bytes > self.settings.turn_reply_limit_bytes:
             self.refuse()
         if not self.cluster.answers_alone(route):
-            level = self._level_with_peers(route, level)
+            level, timeout_ms = self._with_peers(route, level, timeout_ms)
             if level == _ONE and self._is_warming(route, partition):
                 record = self.local.store.get(partition, key, turn.now_ms)
                 prefix = None if record is None else version_prefix(record)
@@ -150,7 +158,9 @@ class Reader:
         if self.turn.reply_bytes > self.settings.turn_reply_limit_bytes:
             self.refuse()
         if not self.cluster.answers_alone(route):
-            level = self._level_with_peers(route, level)
+            level, timeout_ms = self._with_peers(route, level, timeout_ms)
+        if flags & FLAG_PRECAUTION:
+            timeout_ms = self._timeout_of_precaution_ms(timeout_ms)
         if level != _ONE:
             flags &= ~FLAG_MAY_MISS
         elif flags & FLAG_NEAR:
@@ -198,12 +208,18 @@ class Reader:
             minimum_context,
         ).begin()
 
-    def _level_with_peers(self, route: Route, level: int) -> int:
-        """Return the level of a read that this replica may not answer alone.
+    def _with_peers(self, route: Route, level: int, timeout_ms: int) -> tuple[int, int]:
+        """Return the level and the timeout of a read that this replica may not answer alone.
 
         An incomplete replica counts toward no level. One that is only behind does, so ``one`` would stop there.
         """
-        return _QUORUM if level == _ONE and (route.complete or self.cluster.is_lagging) else level
+        if level == _ONE and (route.complete or self.cluster.is_lagging):
+            return _QUORUM, self._timeout_of_precaution_ms(timeout_ms)
+        return level, timeout_ms
+
+    def _timeout_of_precaution_ms(self, timeout_ms: int) -> int:
+        """Return how long a read at ``one`` waits for a quorum. On a lagging node, that is no precaution."""
+        return timeout_ms if self.cluster.is_lagging else min(timeout_ms, self.settings.replica_timeout_ms)
 
     def _may_share(self, key: bytes, partition: int, route: Route, level: int, flags: int) -> bool:
         """Return whether a read may share its result with the reads that are queued on its key."""

@@ -9,7 +9,16 @@ from typing import Final
 
 from dynacache.common.datatypes.operations import OPERATIONS, Reply
 from dynacache.common.events import ConnectionId, Message
-from dynacache.common.wire.messages import CALL, FLAG_LENGTH, FLAG_METADATA, FLAG_NO_PAYLOAD, FLAG_UNCOUNTED, GET, MISS
+from dynacache.common.wire.messages import (
+    CALL,
+    FLAG_LENGTH,
+    FLAG_METADATA,
+    FLAG_NO_PAYLOAD,
+    FLAG_PRECAUTION,
+    FLAG_UNCOUNTED,
+    GET,
+    MISS,
+)
 from dynacache.common.wire.positions import MISS_REASON_AT
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.batches import Steps
@@ -19,7 +28,7 @@ from dynacache.core.coordinator.transaction.transaction import Interrupted
 from dynacache.core.coordinator.write.group import SMALL_BYTES
 from dynacache.errors import DynacacheError
 
-_USUAL_FLAGS: Final = FLAG_LENGTH | FLAG_METADATA | FLAG_NO_PAYLOAD | FLAG_UNCOUNTED
+_USUAL_FLAGS: Final = FLAG_LENGTH | FLAG_METADATA | FLAG_NO_PAYLOAD | FLAG_PRECAUTION | FLAG_UNCOUNTED
 
 
 class FollowingRead(Steps):
