@@ -85,6 +85,8 @@ def _route(handle: type[Handle[Any]], name: str, is_read: bool) -> Endpoint:
     def perform(call: Invocation) -> Steps[Response]:
         target = handle(cast(Any, call), call.arguments.pop("key"))
         items = call.arguments.pop(variadic, ())
+        if "ttl" in optional:
+            call.arguments.setdefault("ttl", None)  # the client would refuse a long timeout without it
         steps = method(target, *items, **call.arguments, **default, **call.options)
         del items
         call.arguments.clear()  # parsed values take far more memory than the call's

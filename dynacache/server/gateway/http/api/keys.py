@@ -242,6 +242,7 @@ def _invalidate(call: Invocation) -> Steps[Response]:
 
 
 def _increment(call: Invocation) -> Steps[Response]:
+    call.arguments.setdefault("ttl", None)  # the client would refuse a long timeout without it
     total = yield from call.execute(call.requests.increment(**call.arguments, **call.options))
     return success(**to_json("value", total))
 
