@@ -15,6 +15,7 @@ from dynacache.core.redis.plans import Ask, Plan, Script, Sleep, each, encoded, 
 from dynacache.core.redis.programs import SHORT_BYTES
 from dynacache.core.redis.replies import (
     CommandError,
+    Encoded,
     encode,
     reply_too_large,
     rows_of,
@@ -40,6 +41,7 @@ _ALWAYS_FINISHED_COUNT: Final = 1_024
 
 A shorter one is finished, as on Redis: its client may never have meant to read the reply.
 """
+_STOPPED: Final = b"-UNCERTAIN the client has closed its connection, so the transaction was stopped\r\n"
 _PAUSE_BYTES: Final = 256 * 1024
 _SLICED: Final = object()
 """The plan of a transaction that is too long for one turn."""
@@ -48,7 +50,9 @@ _SLICED: Final = object()
 def run_by_key(client: Client, commands: Sequence[Queued]) -> Script[list[bytes]]:
     """Run commands so that the steps on each key are isolated."""
     rounds = yield from key_steps.by_key(commands)
-    return (yield from _Run(client, commands).all_of(rounds))
+    may_be_interrupted = client.tracking or client.channels or client.patterns  # by a push message
+    streams = len(commands) > _ALWAYS_FINISHED_COUNT and not may_be_interrupted
+    return (yield from _Run(client, commands, streams).all_of(rounds))
 
 
 def run_in_order(client: Client, commands: Sequence[Queued]) -> Script[list[bytes]]:
@@ -62,6 +66,9 @@ class _Run:
 
     client: Client
     commands: Sequence[Queued]
+    streams: bool = False
+    """The reply is sent as it grows, so that the client's read timeout does not make it repeat the transaction."""
+    _streamed_count: int = 0
     _replies: dict[int, bytes] = attrs.field(factory=dict)
     _divided: dict[int, list[tuple[bytes, bytes]]] = attrs.field(factory=dict)
     """Each key and its reply, for the commands that were divided."""
@@ -71,14 +78,26 @@ class _Run:
     def all_of(self, rounds: Iterable[list[Step]]) -> Script[list[bytes]]:
         for steps in rounds:
             yield from self._round(steps)
-        for at, by_key in self._divided.items():
-            self._replies[at] = _joined(*self.commands[at], by_key)
-        return inside_exec(self.client, [self._replies[at] for at in range(len(self.commands))])
+        return inside_exec(self.client, [self._replies.get(at, _STOPPED) for at in range(len(self.commands))])
+
+    def _stream(self) -> None:
+        """Send the replies that have none missing before them. The last byte is kept, so the reply stays incomplete."""
+        start = end = self._streamed_count
+        while end in self._replies:
+            end += 1
+        if end > start:
+            head = b"\n" if start else b"*%d\r\n" % len(self.commands)
+            data = b"".join([head, *inside_exec(self.client, [self._replies[at] for at in range(start, end)])])[:-1]
+            self._streamed_count = end
+            self.client.sent_early_bytes += len(data)
+            self.client.push(Encoded(data))
 
     def _round(self, steps: list[Step]) -> Script[None]:
         for planned in self._batches(steps):
             if self.client.has_hung_up and len(self.commands) > _ALWAYS_FINISHED_COUNT:
-                raise CommandError("UNCERTAIN the client has closed its connection, so the transaction was stopped")
+                return
+            if self.streams:
+                self._stream()
             plans = [plan for _, plan in planned]
             outcomes = plans
             if type(plans[0]) is Ask:
@@ -151,7 +170,10 @@ class _Run:
         if len(part.words) == len(words):
             self._replies[part.at] = data
         else:
-            self._divided.setdefault(part.at, []).append((part.words[1], data))
+            by_key = self._divided.setdefault(part.at, [])
+            by_key.append((part.words[1], data))
+            if len(by_key) == len(words) - 1:
+                self._replies[part.at] = _joined(part.command, words, self._divided.pop(part.at))
 
 
 def _joined(command: Command, words: Sequence[bytes], by_key: list[tuple[bytes, bytes]]) -> bytes:

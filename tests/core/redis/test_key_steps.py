@@ -112,6 +112,19 @@ def test_a_long_transaction_starts_no_further_step_after_its_client_has_hung_up(
     assert local.ask(local.open(), "LLEN queue", "EXISTS k1999") == b":%d\r\n:0\r\n" % length
 
 
+def test_a_long_transaction_sends_its_reply_as_it_grows():
+    local = Local(value_limit_bytes=2**20)
+    session = local.open()
+    local.send(session, "MULTI", *[f"INCRBY k{at} {at}" for at in range(3_000)], "EXEC", "PING")
+    outputs = []
+    while not session.is_idle:
+        outputs.append(session.take_output())
+        local.turn()
+    assert 0 < b"".join(outputs).count(b":") < 3_000
+    replies = b"".join(b":%d\r\n" % at for at in range(3_000))
+    assert b"".join([*outputs, session.take_output()]).endswith(b"QUEUED\r\n*3000\r\n%b+PONG\r\n" % replies)
+
+
 def test_reading_steps_that_run_together_stay_within_the_limit_of_a_reply():
     local = Local()
     session = local.open()

@@ -138,6 +138,7 @@ def _exec(client: Client) -> Script[Any]:
     if client.shared.blocked:
         yield from behind_blocked(client, [key for key in keys or () if key in client.shared.blocked])
     client.is_executing = True
+    client.sent_early_bytes = 0
     evicts = not watched and not transaction.has_select
     try:
         replies = yield from _run(client, commands, keys, watched)
@@ -151,7 +152,7 @@ def _exec(client: Client) -> Script[Any]:
         return NULL_ARRAY
     if evicts:
         yield from evict_refused(client, commands, replies)
-    return Encoded(b"".join([b"*%d\r\n" % len(replies), *replies]))
+    return Encoded(b"".join([b"*%d\r\n" % len(replies), *replies])[client.sent_early_bytes :])
 
 
 def _run(
