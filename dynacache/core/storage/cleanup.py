@@ -26,7 +26,7 @@ STEP_COUNT: Final = 256
 SWEEP_COUNT: Final = 500
 """The budget of one call of ``sweep``."""
 
-SETTLE_COUNT: Final = 2_000
+SETTLE_COUNT: Final = 500
 """The budget that all calls of ``settle`` share in one millisecond."""
 
 _AWAITED_COUNT: Final = 1_024
@@ -79,7 +79,7 @@ class Cleanup:
         if store.groups.routed:
             done += self._trim_groups(budget - done)
         done += EVICTION_COST * self._tombstones.trim(budget - done)
-        if done < budget and (store.ghosts.unswept or now_ms >= self._next_ghosts_ms):
+        if done < budget and (store.ghosts.is_sweeping or now_ms >= self._next_ghosts_ms):
             self._next_ghosts_ms = now_ms + _GHOSTS_INTERVAL_MS
             done += store.sweep_ghosts(budget - done)
         return done
@@ -100,7 +100,7 @@ class Cleanup:
     def is_behind(self) -> bool:
         """Whether a long job is under way, so that the next slice should follow soon."""
         store = self._store
-        is_sweeping = store.reaper.is_sweeping or self._invalidation.is_sweeping or store.ghosts.unswept
+        is_sweeping = store.reaper.is_sweeping or self._invalidation.is_sweeping or store.ghosts.is_sweeping
         return bool(is_sweeping or self._purges.running or store.needs_cleaning or store.ceiling.is_sinking)
 
     def next_deadline_ms(self) -> int | None:
@@ -111,7 +111,7 @@ class Cleanup:
             return store.now_ms
         if len(store.index.pending) > SETTLED_PER_SLICE or store.needs_cleaning or self._purges.running:
             return store.now_ms
-        if store.trees.has_work or store.key_orders.dropped or store.ghosts.unswept:
+        if store.trees.has_work or store.key_orders.dropped or store.ghosts.is_sweeping:
             return store.now_ms
         if groups.routed and (groups.is_moving or self._above_share() is not None):
             return store.now_ms
@@ -124,7 +124,7 @@ class Cleanup:
         now_s = now_ms // 1000
         store.now_ms = now_ms
         looked = self._expirer.expire_due(now_ms, SWEEP_COUNT)
-        looked += store.sweep_ghosts(SWEEP_COUNT - looked)  # ``collect`` finishes the pass that this begins.
+        looked += store.sweep_ghosts(SWEEP_COUNT - looked)  # ``collect`` finishes what this begins.
         if looked >= SWEEP_COUNT or store.ghosts.is_due(now_s):
             return False
         for shard in store.reaper.due_shards(now_s):
@@ -143,7 +143,7 @@ class Cleanup:
             self._settled_count = 0
         for step in (self._purges.advance, self._invalidation.sweep_shard, self._tombstones.reap_shard):
             self._settled_count += step(shard, SETTLE_COUNT - self._settled_count)
-        self._settled_count += store.sweep_ghosts(SETTLE_COUNT - self._settled_count, store.ghosts.places(shard))
+        self._settled_count += store.sweep_ghosts(SETTLE_COUNT - self._settled_count)
 
     def settle_range(self, shard: int, first: int, end: int) -> int:
         """Remove all that is purged, invalidated or due in a range of tree positions; return the work done."""

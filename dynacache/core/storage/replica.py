@@ -22,10 +22,14 @@ from dynacache.core.storage.memory.admission import RoomMaker
 from dynacache.core.storage.merkle.contributions import DELETED, PREFIX_BITS, REST_BITS
 from dynacache.core.storage.merkle.index import SETTLED_PER_SLICE
 from dynacache.core.storage.merkle.listing import Listed, ListedGhost, Listing
+from dynacache.core.storage.merkle.trees import wanted_level
 from dynacache.core.storage.purges import Purge, Purges
 from dynacache.core.storage.records import is_tombstone
 from dynacache.core.storage.snapshot import Snapshot
 from dynacache.core.storage.store import Store
+
+_USUAL_ENTRY_BYTES: Final = 512
+"""A full store is expected to have an entry or a ghost for so many bytes. Its trees then take under 0.2 % of it."""
 
 _GHOST_COST: Final = 8
 """Work units for keeping a ghost. Examining a key costs 1."""
@@ -115,7 +119,7 @@ class Replica:
     # Ghosts.
 
     def set_owned(self, owned: BitMap) -> None:
-        """Divide the ghosts' memory among the partitions that this node owns.
+        """Divide the ghosts' memory among the partitions that this node owns, and size their trees for a full store.
 
         Those of other replication factors compete for the same memory, because they may hold next to nothing.
         """
@@ -123,6 +127,7 @@ class Replica:
         before_bytes = store.ghosts.size_bytes
         shares = owned.range_cardinality(0, store.partition_count) or store.partition_count
         store.ghosts.divide(shares, len(owned))
+        store.trees.first_level = wanted_level(store.settings.limit_bytes // _USUAL_ENTRY_BYTES // shares)
         store.budget.used_bytes += store.ghosts.size_bytes - before_bytes
         if store.ghosts.size_bytes > before_bytes:
             self._admission.shrink(None)

@@ -33,6 +33,7 @@ cdef class Budget:
 cdef class Log:
     cdef public int64_t segment_bytes, dead_bytes, large_bytes
     cdef public list segments, dead, _free_numbers, _spare
+    cdef dict _oversized
     cdef public object on_mapped, on_refused
 
     cdef bint resize(self, Segment segment, int64_t offset, int64_t end, int64_t growth) except -1

@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
+from dynacache.common.versioning.untracked import untrack
 from dynacache.core.storage import primitives
 from dynacache.core.storage.formats import HEADER_BYTES
 from dynacache.core.storage.heap_memory import HeapMemory
@@ -237,6 +238,9 @@ class Log:
 
     on_mapped: Callable[[int], None]
     on_refused: Callable[[], None]
+    _oversized: dict[int, int]
+    """By number, the sizes of the segments above ``segment_bytes``."""
+
     _free_numbers: list[int]
     _spare: list[mmap.mmap]
 
@@ -247,6 +251,7 @@ class Log:
         self.dead_bytes = 0
         self.on_mapped = lambda size: None
         self.on_refused = lambda: None
+        self._oversized = {}
         self._free_numbers = []
         self._spare = []
         self.large_bytes = self.segment_bytes >> 1
@@ -280,6 +285,9 @@ class Log:
             self.dead.append(0)
         segment = Segment(self._free_numbers.pop(), data, queue, len(data))
         self.segments[segment.number] = segment
+        untrack((data, segment.timers, segment.offsets))
+        if len(data) > self.segment_bytes:
+            self._oversized[segment.number] = len(data)
         self._append(queue, segment)
         return segment
 
@@ -332,11 +340,13 @@ class Log:
         self.segments[number] = None
         self.dead[number] = 0
         self._free_numbers.append(number)
+        self._oversized.pop(number, None)
         self._release(data)
 
     def largest_bytes(self) -> int:
-        """Return the size of the largest segment, which bounds that of the largest entry."""
-        return max([len(segment.data) for segment in self.segments if segment is not None], default=0)
+        """Return a bound on the size of the largest entry."""
+        is_empty = len(self._free_numbers) == len(self.segments)
+        return 0 if is_empty else max(self._oversized.values(), default=self.segment_bytes)
 
     def emptiest(self) -> Segment:
         """Return the segment with the most dead bytes. There must be some."""

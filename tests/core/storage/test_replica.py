@@ -382,7 +382,7 @@ def test_a_cleared_partition_leaves_no_trace() -> None:
     store.store.budget.used_bytes = store.store.usage().total_bytes
     store.replica.take_changed()
     store.replica.clear(1)
-    store.cleanup.collect(START_MS)
+    store.cleanup.collect(START_MS, 3_000)
     assert store.store.items(1) == []
     assert store.replica.root(1) == 0
     assert store.absence.missing(1, key_of(1)) is None

@@ -31,7 +31,7 @@ from dynacache.core.storage.merkle.listing import RESIDENT, TOMBSTONE, Listed
 LEAVES_LIMIT = 256
 """The maximum number of leaves listed in one message."""
 
-LISTED_LIMIT = 512
+LISTED_LIMIT = 256
 """About how many entries are listed in one message, unless a single tree position has more."""
 
 SHORT_LISTED_COUNT = 96

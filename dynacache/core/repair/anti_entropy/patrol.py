@@ -1,8 +1,9 @@
 """The patrol: a slow comparison of the partitions that rounds leave out, for differences that no node noticed.
 
 It takes a few partitions at a time, those first that have waited longest, and then rests so that it uses about
-``CPU_SHARE`` of a core. Partitions that are *owed* are compared without rest. Each visit is a short session of its own,
-so that a round, which may end a lag, never waits for a pass over the store.
+``CPU_SHARE`` of a core. A store that is too large for a timely pass at that share gets more. Partitions that are *owed*
+are compared without rest. Each visit is a short session of its own, so that a round, which may end a lag, never waits
+for a pass over the store.
 
 A routine visit uses short messages (``session``). Its rest counts from its start, and so covers their round trips.
 
@@ -25,11 +26,19 @@ from dynacache.core.repair.anti_entropy.peer import PeerView
 from dynacache.core.repair.anti_entropy.scheduler import Runner, Steps
 from dynacache.core.repair.anti_entropy.session import Session
 
-CPU_SHARE: Final = 0.03
-"""A third of it pays for the short messages, which would otherwise make a pass half as long again.
+CPU_SHARE: Final = 0.0075
+"""Requests wait for the patrol's steps. At 1 % of the time, those would be the 99th percentile of the latency.
 
 Waiting for a CPU counts too, so nodes that saturate one core divide this among them.
 """
+
+MOST_CPU_SHARE: Final = 0.03
+
+PASS_SHARE: Final = 0.4
+"""A pass should take at most this share of the time in which a replica becomes stale. At half, partitions are owed."""
+
+SEARCH_LEAVES: Final = 256
+"""A visit repairs about so many differing leaves at a time, however large its trees are."""
 
 SLICE_ENTRIES: Final = 1_024
 """A slice ends with the partition that brings it to so many entries."""
@@ -38,7 +47,7 @@ _COST_FACTOR: Final = 2.0
 """Answering the peers' patrols costs a node about as much as its own."""
 
 _LEAST_REST_S: Final = 0.1
-_SHORT_LIMIT_S: Final = 1.0
+_SHORT_LIMIT_S: Final = 3.0
 """A visit uses short messages for as long as the last rest, but no longer than this, because a round waits for it."""
 
 _OWED_VISIT_S: Final = 2.0
@@ -92,8 +101,14 @@ class Patrol:
         self._ended(session, finished)
         meter = self.context.pace.meter
         cost_s = _COST_FACTOR * (meter.spent_s - spent_before_s) * meter.slowdown
-        self._rest_s = max(_LEAST_REST_S, cost_s / CPU_SHARE)
+        self._rest_s = max(_LEAST_REST_S, cost_s / MOST_CPU_SHARE, min(cost_s / CPU_SHARE, self._allotted_s(session)))
         self.due_s = began_s + self._rest_s
+
+    def _allotted_s(self, session: Session) -> float:
+        """Return a visit's part of the longest pass."""
+        pass_s = PASS_SHARE * self.context.sync.limit_ms / 1000
+        visit_count = sum(len(view.left_out) for view in self.context.peers.values())
+        return pass_s * len(session.comparable) / max(1, visit_count)
 
 
 def _visit_owed(session: Session) -> Steps[None]:
@@ -127,25 +142,23 @@ def _compare_slice(session: Session, candidates: BitMap) -> Steps[None]:
     view.backlog -= partitions
     session.comparable = partitions = partitions - context.excluded(view)
     view.settled.forget_all(partitions)
-    differing = yield from session.differing(forest.node(partition, 0, 0) for partition in partitions)
-    context.counters.leaves_differing += len(differing)
-    later = yield from repair_leaves(session, sorted(differing))
-    if session.result.more:
-        return
-    context.absorb()
-    view.clear([leaf for leaf in differing if leaf not in later], partitions, asked=True)
-    unfinished = BitMap(map(forest.partition, later))
-    for partition, difference in _root_differences(session, differing).items():
+    frontier = [forest.node(partition, 0, 0) for partition in partitions]
+    unfinished = BitMap()
+    root_differences: dict[int, int] = {}
+    while frontier:
+        differing, frontier = yield from session.search(frontier, SEARCH_LEAVES)
+        context.counters.leaves_differing += len(differing)
+        later = yield from repair_leaves(session, sorted(differing))
+        if session.result.more:
+            return
+        context.absorb()
+        view.clear([leaf for leaf in differing if leaf not in later], partitions, asked=True)
+        unfinished.update(map(forest.partition, later))
+        for leaf, difference in differing.items():
+            partition = forest.partition(leaf)
+            root_differences[partition] = root_differences.get(partition, 0) ^ difference
+    for partition, difference in root_differences.items():
         if partition not in unfinished:
             view.settle(forest.node(partition, 0, 0), difference)
     session.record_compared(partitions, unfinished)
     context.counters.patrolled_partitions += len(partitions)
-
-
-def _root_differences(session: Session, differing: dict[int, int]) -> dict[int, int]:
-    """Return, by partition, the XOR of its leaves' differences."""
-    differences: dict[int, int] = {}
-    for leaf, difference in differing.items():
-        partition = session.context.forest.partition(leaf)
-        differences[partition] = differences.get(partition, 0) ^ difference
-    return differences

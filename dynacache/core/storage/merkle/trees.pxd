@@ -10,6 +10,7 @@ cdef object _NONE
 cdef class Trees:
     cdef readonly object partition_count, journal, changed, size_bytes, roots, _growth
     cdef readonly list leaves, drops
+    cdef public object first_level
     cdef readonly int64_t prefix_shift
 
     cpdef int64_t prefix(self, int64_t hashed) except -1

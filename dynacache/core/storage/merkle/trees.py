@@ -124,6 +124,9 @@ class Trees:
     roots: "array[int]"
     """The XOR of each shard's leaves."""
 
+    first_level: int
+    """The level at which the trees of the first ``partition_count`` shards begin, and below which none shrinks."""
+
     _growth: _Growth | None
 
     def __init__(self, partition_count: int) -> None:
@@ -134,6 +137,7 @@ class Trees:
         self.changed = BitMap()
         self.size_bytes = 0
         self.roots = array("Q")
+        self.first_level = LEAST_LEVEL
         self._growth = None
         self.prefix_shift = _HASH_BITS - (self.partition_count - 1).bit_length() - PREFIX_BITS
 
@@ -167,13 +171,17 @@ class Trees:
 
     def plant(self, shard: int, prefix: int, difference: int) -> int:
         """Create a shard's leaves with its first entry, and return the bytes allocated."""
-        level = LEAST_LEVEL
+        level = self._least_level(shard)
         self.drops[shard] = PREFIX_BITS - level
         self.leaves[shard] = leaves = _zeros(level)
         leaves[prefix >> self.drops[shard]] = difference
         growth = leaves_bytes(level)
         self.size_bytes += growth
         return growth
+
+    def _least_level(self, shard: int) -> int:
+        """The shards of other replication factors may hold next to nothing."""
+        return self.first_level if shard < self.partition_count else LEAST_LEVEL
 
     # Changes and digests.
 
@@ -236,8 +244,9 @@ class Trees:
         if not self.leaves[shard]:
             return level
         crowded = count > 2 * KEYS_PER_LEAF << level and level < MOST_LEVEL
-        sparse = 4 * count < KEYS_PER_LEAF << level and level > LEAST_LEVEL
-        return wanted_level(count) if crowded or sparse else level
+        least = self._least_level(shard)
+        sparse = 4 * count < KEYS_PER_LEAF << level and level > least
+        return max(least, wanted_level(count)) if crowded or sparse else level
 
     def all_fit(self, count: int) -> bool:
         """Return whether the store, with ``count`` entries in all, is so small that no tree needs resizing."""

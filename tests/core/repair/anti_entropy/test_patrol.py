@@ -88,16 +88,29 @@ def test_an_idle_cache_falls_silent_although_its_trees_differ() -> None:
     assert statistic(world, "oldest_comparison_s") < 25
 
 
-def test_the_patrol_keeps_to_its_share_and_reaches_every_partition(monkeypatch: pytest.MonkeyPatch) -> None:
+def patrol_with_costs(monkeypatch, entry_s, grace_s):
+    """Return a world that has been patrolled for 200 s, and the share of the time that one node's visits took."""
     monkeypatch.setattr(patrol, "SLICE_ENTRIES", 1)
-    world = watermarked()
+    world = watermarked(storage=StorageSettings(gc_grace_min_ms=1000, gc_grace_max_ms=1000 * grace_s))
     forget_on_one_side(world, KEY, 200)
     anti_entropy = world.owners["a"].anti_entropy
-    anti_entropy.context.pace.meter.cpu_s = lambda: world.counters("a").entries_listed * 0.005
+    anti_entropy.context.pace.meter.cpu_s = lambda: world.counters("a").entries_listed * entry_s
     anti_entropy.patrol.due_s = 0.0
     world.run(200)
-    assert 0.3 < statistic(world, "cpu_s") / 200 / patrol.CPU_SHARE < 0.6  # the other half is for answers
+    return world, statistic(world, "cpu_s") / 200
+
+
+def test_the_patrol_keeps_to_its_share_and_reaches_every_partition(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, share = patrol_with_costs(monkeypatch, entry_s=0.00125, grace_s=86_400)
+    assert 0.3 < share / patrol.CPU_SHARE < 0.6  # the other half is for answers
     assert statistic(world, "oldest_comparison_s") < 130
+
+
+def test_a_large_store_gets_the_share_that_a_timely_pass_needs(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, share = patrol_with_costs(monkeypatch, entry_s=0.005, grace_s=550)
+    assert patrol.CPU_SHARE < 2 * share < patrol.MOST_CPU_SHARE
+    assert world.total("patrolled_partitions") >= world.partitions
+    assert not world.owners["a"].anti_entropy.context.peers["b"].owed
 
 
 def test_waiting_for_a_cpu_counts_toward_the_share_of_the_patrol(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -106,7 +119,7 @@ def test_waiting_for_a_cpu_counts_toward_the_share_of_the_patrol(monkeypatch: py
     forget_on_one_side(world, KEY, 200)
     anti_entropy = world.owners["a"].anti_entropy
     pace = anti_entropy.context.pace
-    pace.meter.cpu_s = lambda: world.counters("a").entries_listed * 0.005 + anti_entropy.port.now_s / 10
+    pace.meter.cpu_s = lambda: world.counters("a").entries_listed * 0.00125 + anti_entropy.port.now_s / 10
     pace.meter.cpu_wait_s = lambda: 2 * pace.meter.cpu_s()
     anti_entropy.patrol.due_s = 0.0
     world.run(200)
