@@ -68,7 +68,7 @@ _SECTIONS: dict[str, dict[str, Any]] = {
         "hints": (f"{_COMMANDS}.repair:hints", "Inspect hinted handoff: writes kept for unreachable nodes."),
         "handoff": (f"{_COMMANDS}.repair:handoff", "Inspect or throttle state transfer between nodes."),
         "backup": (f"{_COMMANDS}.backup:app", "Back up the cluster to a folder or S3, and restore it."),
-        "import": (f"{_COMMANDS}.backup:import_redis", "Copy the keys of a Redis server into the cluster."),
+        "import": (f"{_COMMANDS}.importing:import_redis", "Copy the keys of a Redis server into the cluster."),
     },
     "Diagnostics": {
         "ping": diagnostics.ping,

@@ -10,9 +10,9 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.io.blocking.client import Client
 from dynacache.client.results import Reply
-from dynacache.common.wire.messages import FLAG_NO_PAYLOAD, GET, MISS
+from dynacache.common.wire.messages import DELETE, FLAG_NO_PAYLOAD, GET, MISS
 from dynacache.common.wire.positions import MISS_REASON_AT
-from dynacache.common.wire.requests import TIMEOUT_AT
+from dynacache.common.wire.requests import TIMEOUT_AT, build
 from dynacache.errors import DynacacheError, OutOfMemory, ReplicasFull, UnavailableError, UncertainError
 from dynacache.types import Level
 
@@ -57,10 +57,10 @@ class Cluster:
             raise error
         time.sleep(_PAUSE_S)
 
-    def run(self, subjects: Sequence[T], build: Callable[[T], Call[Reply]]) -> list[Reply | DynacacheError]:
+    def run(self, subjects: Sequence[T], make_call: Callable[[T], Call[Reply]]) -> list[Reply | DynacacheError]:
         """Make one request for each subject. Return the replies, and the errors that repeating would not fix."""
         results: dict[int, Reply | DynacacheError] = {}
-        while todo := {index: build(each) for index, each in enumerate(subjects) if index not in results}:
+        while todo := {index: make_call(each) for index, each in enumerate(subjects) if index not in results}:
             self.client.run(list(todo.values()))
             errors = []
             for index, call in todo.items():
@@ -83,6 +83,16 @@ class Cluster:
                 raise reply
             reasons.append(reply[MISS_REASON_AT] if reply[0] == MISS else None)
         return reasons
+
+    def delete(self, keys: Sequence[bytes]) -> None:
+        """Delete qualified keys at strict quorum."""
+
+        def call(key: bytes) -> Call[Reply]:
+            return raw_call(build(DELETE, key=key, level=int(Level.STRICT_QUORUM), timeout_ms=0), key, changes=True)
+
+        for reply in self.run(keys, call):
+            if isinstance(reply, DynacacheError):
+                raise reply
 
     def facts(self) -> dict[str, Any]:
         """Return the report ``backup``: the cluster's identity, partitions and clock."""

@@ -44,6 +44,7 @@ class Loader:
     since: int | None = None
     created: frozenset[str] = frozenset()
     """Namespaces that did not exist before. None of their keys can have been deleted."""
+    on_outcome: Callable[[Item, str], None] = lambda _, __: None
     outcomes: Counter[str] = attrs.field(factory=Counter, init=False)
     refusals: list[tuple[Item, str]] = attrs.field(factory=list, init=False)
     """The first few refused keys, with the reason."""
@@ -78,11 +79,12 @@ class Loader:
 
     def _count(self, item: Item, outcome: str) -> None:
         self.outcomes[outcome] += 1
+        self.on_outcome(item, outcome)
         if outcome in (RESTORED, KEPT):
             self.survival.add(item)
 
     def _refuse(self, item: Item, reason: str) -> None:
-        self.outcomes[REFUSED] += 1
+        self._count(item, REFUSED)
         if len(self.refusals) < _EXAMPLES:
             self.refusals.append((item._replace(entry=b""), reason))
 
@@ -92,7 +94,7 @@ class Loader:
         if entry.members or len(entry.values) > 1 or entry.values[0].tags:
             self._refuse(item, "a strong namespace holds no collections, siblings or tags")
         elif 0 < entry.values[0].expire_ms <= self.now_ms():
-            self.outcomes[EXPIRED] += 1
+            self._count(item, EXPIRED)
         else:
             return True
         return False

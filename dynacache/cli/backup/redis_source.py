@@ -10,7 +10,7 @@ import contextlib
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 import attrs
@@ -25,11 +25,11 @@ from dynacache.core.redis.mapping import stored_element, stored_member
 from dynacache.errors import AuthenticationFailed, InvalidOption, UnavailableError
 
 GONE: Final = "expired or changed during the import"
+PAGE_COUNT: Final = 500
 
 _TOO_LARGE: Final = "too large"
 _IGNORED_OPTIONS: Final = ("decode_responses", "encoding", "encoding_errors", "legacy_responses", "protocol", "timeout")
 """Options in an application's URL that change the form of replies, or belong to its connection pool."""
-_PAGE_COUNT: Final = 500
 _LONGEST_TTL_MS: Final = 2**46
 _MISSING: Final = -2
 """The TTL that Redis reports for a key or field that does not exist."""
@@ -66,6 +66,13 @@ _TYPES: Final = {
         lambda found: [(stored_member(member), pack(score + 0.0)) for member, score in found],
     ),
 }
+
+
+class Skipped(NamedTuple):
+    """A key that is not imported."""
+
+    key: bytes
+    reason: str
 
 
 @attrs.frozen
@@ -107,13 +114,8 @@ class RedisSource:
 
     def sizes(self) -> dict[int, int]:
         """Return the number of keys of each database to import: the URL's, or else all that have keys."""
-        with self._connected(self.database or 0) as server:
-            from redis import ResponseError
-
-            try:
-                info = server.info()
-            except ResponseError:
-                info = {}
+        with self.connected(self.database or 0) as server:
+            info = _information(server)
             self.is_cluster = bool(info.get("cluster_enabled"))
             if self.is_cluster:
                 self.warnings.append("this is one node of a Redis Cluster; import each of its primaries")
@@ -121,76 +123,45 @@ class RedisSource:
                 return {self.database: server.dbsize()}
             if not info:
                 raise InvalidOption("source: Redis refuses INFO, which lists its databases; name one in the URL, as /0")
-            return {int(name[2:]): info[name]["keys"] for name in info if name[:2] == "db" and name[2:].isdigit()}
+            return _key_counts(info)
+
+    def command_calls(self) -> dict[str, int] | None:
+        """Return how often each command has been called, by its name in upper case. None if Redis does not say."""
+        with self.connected(self.database or 0) as server:
+            statistics = _information(server, "commandstats")
+        calls = {name.removeprefix("cmdstat_").upper(): row["calls"] for name, row in statistics.items()}
+        return calls or None
 
     def items(self, database: int, into: Destination, advance: Callable[[int], None]) -> Iterator[Item]:
         """Yield the keys of a database. ``advance`` is called for each key that is skipped instead."""
-        with self._connected(database) as server:
-            cursor = None
-            while cursor != 0:
-                cursor, keys = server.scan(cursor or 0, match=self.pattern, count=_PAGE_COUNT)
-                before = self.skipped.total()
-                for group in self._groups(server, keys):
-                    yield from self._read(server, group, into)
-                advance(self.skipped.total() - before)
+        with self.connected(database) as server:
+            for keys in self.pages(server):
+                for found in read_keys(server, keys, into):
+                    if isinstance(found, Item):
+                        yield found
+                    else:
+                        self.skip(found)
+                        advance(1)
 
-    def _groups(self, server: Any, keys: Sequence[bytes]) -> Iterator[list[tuple[bytes, _Type]]]:
-        """Yield the keys that can be imported, with their types, in groups that are small enough to read at once."""
-        pipeline = server.pipeline(transaction=False)
-        for key in keys:
-            pipeline.type(key).memory_usage(key)
-        replies = pipeline.execute(raise_on_error=False)
-        group: list[tuple[bytes, _Type]] = []
-        group_bytes = 0
-        for key, name, usage in zip(keys, replies[::2], replies[1::2], strict=True):
-            size_bytes = usage if type(usage) is int else 0  # MEMORY may be disabled
-            if isinstance(name, Exception):
-                raise name
-            if not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
-                self._skip(key, f"key is empty or longer than {USER_KEY_LIMIT_BYTES} bytes")
-            elif name not in _TYPES:
-                self._skip(key, GONE if name == b"none" else f"unsupported type {ascii(name)[2:-1][:40]}")
-            elif size_bytes > _UNREAD_BYTES:
-                self._skip(key, _TOO_LARGE)
-            else:
-                group.append((key, _TYPES[name]))
-                group_bytes += size_bytes
-                if group_bytes >= _READ_BYTES:
-                    yield group
-                    group = []
-                    group_bytes = 0
-        yield group
+    def pages(self, server: Any) -> Iterator[list[bytes]]:
+        """Yield the names of the keys that match the pattern. A name may come twice."""
+        cursor = None
+        while cursor != 0:
+            cursor, keys = server.scan(cursor or 0, match=self.pattern, count=PAGE_COUNT)
+            yield keys
 
-    def _read(self, server: Any, group: Sequence[tuple[bytes, _Type]], into: Destination) -> Iterator[Item]:
-        pipeline = server.pipeline(transaction=False)
-        for key, kind in group:
-            kind.read(pipeline, key)
-            pipeline.pttl(key)
-        asked_ms = into.now_ms()  # before the read, so that no key outlives its TTL
-        replies = pipeline.execute(raise_on_error=False)
-        hashes = {key: found for (key, _), found in zip(group, replies[::2], strict=True) if type(found) is dict}
-        with_field_ttls = _find_field_ttls(server, hashes)
-        for (key, kind), found, ttl_ms in zip(group, replies[::2], replies[1::2], strict=True):
-            for reply in (found, ttl_ms):
-                if isinstance(reply, Exception) and "WRONGTYPE" not in str(reply):
-                    raise reply
-            if isinstance(found, Exception) or ttl_ms == _MISSING or not (found or found == b""):
-                self._skip(key, GONE)
-            elif kind.code == PLAIN and _is_hyperloglog(found):
-                self._skip(key, "unsupported type HyperLogLog")
-            elif key in with_field_ttls:
-                self._skip(key, "unsupported TTLs of hash fields")
-            elif entry := _packed(kind, found, into.value(asked_ms, ttl_ms)):
-                yield Item(into.namespace, key, entry)
-            else:
-                self._skip(key, _TOO_LARGE)
+    def databases(self, server: Any) -> list[int]:
+        """Return the databases to import as they are now."""
+        return [self.database] if self.database is not None else sorted(_key_counts(server.info("keyspace")))
 
-    def _skip(self, key: bytes, reason: str) -> None:
-        self.skipped[reason] += 1
-        self.examples.setdefault(reason, key)
+    def skip(self, skipped: Skipped) -> None:
+        """Count a key that is not imported."""
+        self.skipped[skipped.reason] += 1
+        self.examples.setdefault(skipped.reason, skipped.key)
 
     @contextlib.contextmanager
-    def _connected(self, database: int) -> Iterator[Any]:
+    def connected(self, database: int) -> Iterator[Any]:
+        """Open a redis-py client, and translate the errors that it raises in the block."""
         import redis
 
         options = {"password": os.environ.get("REDISCLI_AUTH"), "socket_connect_timeout": 5, "socket_timeout": 60}
@@ -212,6 +183,75 @@ class RedisSource:
             raise AuthenticationFailed(f"Redis at {address} refused the login; {hint}") from error
         except redis.RedisError as error:
             raise UnavailableError(f"Redis at {address}: {ascii(str(error))[1:-1][:200]}") from error
+
+
+def read_keys(server: Any, keys: Sequence[bytes], into: Destination) -> Iterator[Item | Skipped]:
+    """Yield the entry of each key, or why it has none. Values are read in groups of limited size."""
+    pipeline = server.pipeline(transaction=False)
+    for key in keys:
+        pipeline.type(key).memory_usage(key)
+    replies = pipeline.execute(raise_on_error=False)
+    group: list[tuple[bytes, _Type]] = []
+    group_bytes = 0
+    for key, name, usage in zip(keys, replies[::2], replies[1::2], strict=True):
+        size_bytes = usage if type(usage) is int else 0  # MEMORY may be disabled
+        if isinstance(name, Exception):
+            raise name
+        if name == b"none":
+            yield Skipped(key, GONE)
+        elif not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
+            yield Skipped(key, f"key is empty or longer than {USER_KEY_LIMIT_BYTES} bytes")
+        elif name not in _TYPES:
+            yield Skipped(key, f"unsupported type {ascii(name)[2:-1][:40]}")
+        elif size_bytes > _UNREAD_BYTES:
+            yield Skipped(key, _TOO_LARGE)
+        else:
+            group.append((key, _TYPES[name]))
+            group_bytes += size_bytes
+            if group_bytes >= _READ_BYTES:
+                yield from _read(server, group, into)
+                group = []
+                group_bytes = 0
+    yield from _read(server, group, into)
+
+
+def _read(server: Any, group: Sequence[tuple[bytes, _Type]], into: Destination) -> Iterator[Item | Skipped]:
+    pipeline = server.pipeline(transaction=False)
+    for key, kind in group:
+        kind.read(pipeline, key)
+        pipeline.pttl(key)
+    asked_ms = into.now_ms()  # before the read, so that no key outlives its TTL
+    replies = pipeline.execute(raise_on_error=False)
+    hashes = {key: found for (key, _), found in zip(group, replies[::2], strict=True) if type(found) is dict}
+    with_field_ttls = _find_field_ttls(server, hashes)
+    for (key, kind), found, ttl_ms in zip(group, replies[::2], replies[1::2], strict=True):
+        for reply in (found, ttl_ms):
+            if isinstance(reply, Exception) and "WRONGTYPE" not in str(reply):
+                raise reply
+        if isinstance(found, Exception) or ttl_ms == _MISSING or not (found or found == b""):
+            yield Skipped(key, GONE)
+        elif kind.code == PLAIN and _is_hyperloglog(found):
+            yield Skipped(key, "unsupported type HyperLogLog")
+        elif key in with_field_ttls:
+            yield Skipped(key, "unsupported TTLs of hash fields")
+        elif entry := _packed(kind, found, into.value(asked_ms, ttl_ms)):
+            yield Item(into.namespace, key, entry)
+        else:
+            yield Skipped(key, _TOO_LARGE)
+
+
+def _information(server: Any, *sections: str) -> dict[str, Any]:
+    """Return the fields of ``INFO``, or none if Redis refuses it."""
+    from redis import ResponseError
+
+    try:
+        return dict(server.info(*sections))
+    except ResponseError:
+        return {}
+
+
+def _key_counts(info: Mapping[str, Any]) -> dict[int, int]:
+    return {int(name[2:]): info[name]["keys"] for name in info if name[:2] == "db" and name[2:].isdigit()}
 
 
 def _parse_url(text: str) -> dict[str, Any]:

@@ -1,8 +1,8 @@
-"""`dynacache backup` and `dynacache import`."""
+"""`dynacache backup`."""
 
 import contextlib
 import signal
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from typing import Annotated, Any, Literal
 
 from cyclopts import App, Parameter
@@ -11,22 +11,25 @@ from dynacache.cli.backup import export
 from dynacache.cli.backup.archive import FULLER_FACTOR, ID, Archive, Listed
 from dynacache.cli.backup.cluster import Cluster
 from dynacache.cli.backup.format import DamagedBackup, Manifest
-from dynacache.cli.backup.loader import REFUSED, Loader
-from dynacache.cli.backup.redis_source import GONE, Destination, RedisSource
+from dynacache.cli.backup.outcomes import (
+    SKIPPED,
+    counted_on_failure,
+    error_lines,
+    load_result,
+    parse_namespace,
+    skip_notes,
+)
 from dynacache.cli.backup.restore import Restore
 from dynacache.cli.backup.targets import open_target
 from dynacache.cli.backup.tokens import restore_tokens
 from dynacache.cli.command import Context, cluster_command
-from dynacache.cli.database_zero import database_zero
 from dynacache.cli.members import warn_of_missing_addresses
-from dynacache.cli.options import LEVEL, Flag, OutputOption, check_minimum, encode_key
-from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_key, plural, show
+from dynacache.cli.options import LEVEL, Flag, OutputOption, check_minimum
+from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, plural, show
 from dynacache.cli.progress import progress_bar
-from dynacache.common.backup.restoring import DELETED, EXPIRED, INVALIDATED, KEPT, RESTORED, UNSURE
+from dynacache.common.backup.restoring import DELETED, INVALIDATED, RESTORED, UNSURE
 from dynacache.common.formatting import format_bytes, format_duration, format_timestamp
-from dynacache.common.namespaces.names import check_name
-from dynacache.core.redis.mapping import namespace_of_database
-from dynacache.errors import DynacacheError, InvalidOption
+from dynacache.errors import DynacacheError
 from dynacache.types import Level
 
 _Target = Annotated[str, Parameter(help="The folder or `s3://BUCKET/PREFIX` that holds the backups.")]
@@ -36,14 +39,6 @@ _Endpoint = Annotated[
 ]
 _LEVELS = {"one": Level.ONE, "quorum": Level.STRICT_QUORUM, "all": Level.ALL}
 _NO_MANIFEST = "it has no manifest, so it is still being written or was interrupted"
-_SKIPPED = {
-    KEPT: "already in the cluster",
-    EXPIRED: "expired",
-    DELETED: "deleted since the backup",
-    INVALIDATED: "invalidated since the backup",
-    UNSURE: "possibly changed or deleted since the backup",
-    REFUSED: "refused by the cluster",
-}
 
 app = App(name="backup")
 
@@ -71,7 +66,7 @@ def create(
     exclude
         Leave out this namespace, . for the default one; repeatable.
     """
-    excluded = frozenset(map(_namespace, exclude))
+    excluded = frozenset(map(parse_namespace, exclude))
     if keep is not None:
         check_minimum("--keep", keep, 1)
     archive = Archive(open_target(target, endpoint))
@@ -110,7 +105,7 @@ def create(
         {**_describe(Listed(backup_id, manifest)), "deleted": deleted, "notes": notes, "warnings": warnings},
         text=f"created backup {backup_id}: {_size(manifest)}, in {took}",
         notes=(*notes, *(f"deleted backup {each}" for each in deleted)),
-        error=_lines(warnings),
+        error=error_lines(warnings),
     )
 
 
@@ -141,7 +136,7 @@ def verify(
     problems = _problems(archive, chosen)
     warnings = [] if _is_named(chosen, target, backup_id) else _passed_over(archive, chosen)
     record = {**_describe(chosen), "valid": not problems, "problems": problems, "warnings": warnings}
-    error = _lines(warnings, [f"{chosen.id}: {each}" for each in problems])
+    error = error_lines(warnings, [f"{chosen.id}: {each}" for each in problems])
     if problems or chosen.manifest is None:
         return show(Result(record, error=error, exit_code=1), output)
     return show(Result(record, text=f"backup {chosen.id} is valid: {_size(chosen.manifest)}", error=error), output)
@@ -177,7 +172,7 @@ def restore(
     tokens
         Also restore the access tokens. A new cluster cannot know which of them were revoked since the backup.
     """
-    only = frozenset(map(_namespace, namespace))
+    only = frozenset(map(parse_namespace, namespace))
     archive, chosen = _choose(target, backup_id, endpoint)
     if isinstance(chosen, Result):
         return chosen
@@ -198,11 +193,11 @@ def restore(
         return Result({"id": chosen.id, "restored": 0}, error=error, exit_code=EXIT_NOT_FOUND)
     valid, revoked, failures = restore_tokens(job.cluster, chosen.manifest.tokens if tokens else ())
     loader = job.prepare()
-    with _counted_on_failure(loader), progress_bar("Restoring", "keys", chosen.manifest.keys) as bar:
+    with counted_on_failure(loader), progress_bar("Restoring", "keys", chosen.manifest.keys) as bar:
         job.load(loader, bar.advance)
     outcomes = loader.outcomes
     failures += job.failures
-    notes = [*_skip_notes(loader.outcomes), *job.notes]
+    notes = [*skip_notes(loader.outcomes), *job.notes]
     if outcomes[DELETED] or outcomes[INVALIDATED]:
         notes.append("use --undelete to restore deleted and invalidated keys too")
     if outcomes[UNSURE]:
@@ -213,72 +208,11 @@ def restore(
     if chosen.manifest.excluded and not only:
         notes.append(f"this backup was made without {_names(chosen.manifest.excluded)}")
     notes += _token_notes(len(chosen.manifest.tokens), tokens, valid, revoked)
-    record = {"id": chosen.id, "restored": outcomes[RESTORED], "skipped": {each: outcomes[each] for each in _SKIPPED}}
+    record = {"id": chosen.id, "restored": outcomes[RESTORED], "skipped": {each: outcomes[each] for each in SKIPPED}}
     record |= {"namespaces": job.configured, "notes": job.notes, "tokens": valid}
     settings = f" and the settings of {plural(len(job.configured), 'namespace')}" if job.configured else ""
     text = f"restored {outcomes[RESTORED]} of {plural(outcomes.total(), 'key')}{settings} from backup {chosen.id}"
-    return _loaded(loader, record, text, notes, warnings, failures)
-
-
-@cluster_command
-def import_redis(
-    context: Context,
-    source: str,
-    *,
-    namespace: Annotated[str | None, Parameter(name=["--namespace", "-n"])] = None,
-    pattern: str | None = None,
-    overwrite: Flag = False,
-) -> Result:
-    """Copy the keys of a Redis server into the cluster, with their types and TTLs.
-
-    Database 0 goes to the default namespace, and database N to the namespace N. Redis is only read. Streams,
-    HyperLogLogs, module types, hashes with field TTLs and oversized keys are skipped and counted. Exits with 1 if there
-    are any, or if the cluster refused keys or has no room for them.
-
-    Parameters
-    ----------
-    source
-        A redis://, rediss:// or unix:// URL. Without a database number, all databases are copied. The password may
-        also be in REDISCLI_AUTH.
-    namespace
-        Copy one database into this namespace instead, . for the default one. Required for a Redis Cluster.
-    pattern
-        Copy only keys that match this glob pattern.
-    overwrite
-        Replace keys that already exist in the cluster.
-    """
-    into = None if namespace is None else _namespace(namespace)
-    redis = RedisSource(source, None if pattern is None else encode_key(pattern))
-    sizes = redis.sizes()
-    if into is not None and len(sizes) > 1:
-        raise InvalidOption(f"--namespace: Redis has keys in the databases {sorted(sizes)}; name one in the URL")
-    if into is None and redis.is_cluster:
-        raise InvalidOption(
-            "--namespace: the source is a Redis Cluster; pass --namespace cluster for clients of the cluster port, or"
-            " --namespace . for the default namespace"
-        )
-    loader = Loader(Cluster(context.client), overwrite)
-    total = None if pattern else sum(sizes.values())
-    with _counted_on_failure(loader), progress_bar("Importing", "keys", total) as bar:
-        for database in sorted(sizes):
-            name = namespace_of_database(database, database_zero(context)) if into is None else into
-            settings = context.client.namespace(name).settings()["settings"]
-            destination = Destination(name, settings["default_ttl_ms"], settings["sliding"], loader.now_ms)
-            loader.load(redis.items(database, destination, bar.advance), bar.advance)
-    outcomes = loader.outcomes
-    skipped = {reason: count for reason, count in (outcomes + redis.skipped).items() if reason != RESTORED}
-    notes = _skip_notes(outcomes)
-    for reason, count in redis.skipped.most_common():
-        notes.append(f"skipped {count}: {reason}, such as '{format_key(redis.examples[reason][:60])}'")
-    record = {"imported": outcomes[RESTORED], "skipped": skipped, "databases": sorted(sizes)}
-    text = f"imported {plural(outcomes[RESTORED], 'key')}, skipped {sum(skipped.values())}"
-    left = redis.skipped.total() - redis.skipped[GONE]
-    failures = [f"{plural(left, 'key')} could not be converted; --pattern limits the import to the others"]
-    return _loaded(loader, record, text, notes, redis.warnings, failures if left else [])
-
-
-def _namespace(text: str) -> str:
-    return "" if text == "." else check_name(text)
+    return load_result(loader, record, text, notes, warnings, failures)
 
 
 def _choose(target: str, backup_id: str | None, endpoint: str | None) -> tuple[Archive, Listed | Result]:
@@ -364,47 +298,11 @@ def _names(namespaces: Iterable[str]) -> str:
     return ", ".join(name or "." for name in sorted(namespaces))
 
 
-def _skip_notes(outcomes: Mapping[str, int]) -> list[str]:
-    return [f"skipped {outcomes[reason]}: {text}" for reason, text in _SKIPPED.items() if outcomes[reason]]
-
-
 def _token_notes(count: int, is_wanted: bool, valid: list[str], revoked: list[str]) -> list[str]:
     if not is_wanted:
         return [f"skipped {plural(count, 'token')}; use --tokens to restore them"] if count else []
     notes = [f"valid tokens from the backup: {', '.join(valid) or 'none'}"]
     return notes + [f"skipped token {name}: revoked since the backup" for name in revoked]
-
-
-def _loaded(
-    loader: Loader, record: dict[str, Any], text: str, notes: list[str], warnings: list[str], failures: list[str]
-) -> Result:
-    """Return the result of a restore or import. It has failed if keys were refused or did not fit."""
-    with _counted_on_failure(loader):
-        evicted, lost = loader.survival.losses()
-    failures += [f"{item.namespace or '.'}: {format_key(item.key[:60])}: {reason}" for item, reason in loader.refusals]
-    if evicted:
-        counts = ", ".join(f"{count} on {node}" for node, count in evicted.items())
-        warnings.append(f"entries evicted meanwhile for lack of memory: {counts}")
-    if lost:
-        failures.append(
-            f"the data does not fit: about {plural(lost, 'key')} of it had been evicted by the end; raise --memory or"
-            " the namespace's memory share, or add nodes, and run the command again"
-        )
-    record |= {"evicted_entries": sum(evicted.values()), "evicted_keys": lost, "warnings": warnings}
-    return Result(record, text, notes=tuple(notes), error=_lines(warnings, failures), exit_code=int(bool(failures)))
-
-
-def _lines(warnings: Iterable[str], failures: Iterable[str] = ()) -> str:
-    return "\n".join([*(f"warning: {each}" for each in warnings), *failures])
-
-
-@contextlib.contextmanager
-def _counted_on_failure(loader: Loader) -> Iterator[None]:
-    try:
-        yield
-    except DynacacheError as error:
-        done = plural(loader.outcomes[RESTORED], "key")
-        raise type(error)(f"stopped after writing {done}; it is safe to run the command again: {error}") from error
 
 
 @contextlib.contextmanager

@@ -58,7 +58,7 @@ class FakeRedis:
     ],
 )
 def test_no_field_outlives_its_ttl(monkeypatch, field_ttls, sizes, skipped):
-    monkeypatch.setattr(RedisSource, "_connected", lambda *_: contextlib.nullcontext(FakeRedis(field_ttls)))
+    monkeypatch.setattr(RedisSource, "connected", lambda *_: contextlib.nullcontext(FakeRedis(field_ttls)))
     source = RedisSource("redis://localhost")
     items = source.items(0, Destination("", 0, False, lambda: 0), lambda _: None)
     assert [len(unpack_entry(item.entry).members) for item in items] == sizes

@@ -15,6 +15,7 @@ import redis
 import dynacache
 from dynacache.cli.app import run
 from dynacache.cli.backup.targets import open_target
+from dynacache.cli.harness.processes import dynacache_command
 from tests.cli.backup.fakes import CONTENTS, KEY_COUNT, contents, fill
 from tests.fuzz.backups import SAMPLES
 from tests.processes.nodes import HOST, free_ports, nodes_in, until
@@ -254,6 +255,94 @@ def test_import_copies_keys_types_and_ttls_and_counts_the_rest(command, clusters
     assert "name one in the URL" in command("import", url, "-n", "other", *options, code=2)["stderr"]
     for bad, code in ((url.replace("p%40ss", "hunter2"), 14), (f"http://:hunter2@{HOST}", 2), (f"{url}?colour=1", 2)):
         assert "hunter2" not in command("import", bad, *options, code=code)["stderr"]
+
+
+def test_a_check_names_what_would_fail_and_writes_nothing(command, clusters, redis_port):
+    cache, url = clusters[1].cache, f"redis://:p%40ss@{HOST}:{redis_port}"
+    arguments = ("import", url, "--check", *clusters[1].options)
+    empty(clusters[1])
+    with redis.Redis.from_url(url) as source:
+        source.mset({f"key:{index}": bytes(1_000) for index in range(100)})
+        source.save()
+        source.eval("return 1", 0)
+        result = command(*arguments)
+        assert (result["keys"], result["problems"]) == (100, [])
+        assert 100_000 < result["needed_bytes"] < 130_000 < result["free_bytes"]
+        assert "probably for tools: SAVE (1 call)" in result["stderr"]
+        assert "Lua scripts" in result["stderr"]
+        source.xadd("events", {"kind": "sale"})
+        source.eval("for i = 1, 300000 do redis.call('RPUSH', KEYS[1], '0123456789') end", 1, "backlog")
+        source.sadd("_kombu.binding.celery", "celery")
+        source.move("_kombu.binding.celery", 7)
+    colocate = "dynacache namespaces set 7 --colocated"
+    assert command(*arguments, code=1)["problems"] == [
+        "unusable keys, 1: unsupported type stream, such as 'events'",
+        "unusable keys, 1: larger than the limit of 16.0 MiB, such as 'backlog'",
+        f"database 7 has keys of Celery, so it probably needs colocation; before the import, run `{colocate}`",
+        "Redis has run unsupported commands: XADD (1 call)",
+    ]
+    assert list(cache.scan()) == []
+    assert "--follow" in command(*arguments, "--follow", code=2)["stderr"]
+
+
+@contextlib.contextmanager
+def following(url, cluster, *options):
+    arguments = dynacache_command("import", url, "--follow", "--output", "json", *cluster.options, *options)
+    with subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            assert "s behind" in process.stderr.readline()
+            yield process
+        finally:
+            process.kill()
+
+
+def test_a_follower_copies_changes_and_deletes_only_its_own_keys(clusters, redis_port):
+    cache, url = clusters[1].cache, f"redis://:p%40ss@{HOST}:{redis_port}"
+    empty(clusters[1])
+    cache.set_many({"ours": 1, "both": 1, "in both until deleted": 1})
+    with redis.Redis.from_url(url) as source, redis.Redis.from_url(f"{url}/5") as fifth:
+        source.mset({"session": "ada", "price": 3, "both": 2, "in both until deleted": 2, "retyped": 1})
+        source.set("kept for good", 1, ex=1_000)
+        source.hset("cart", mapping={"tea": 1, "milk": 1})
+        with following(url, clusters[1]) as follower:
+            fifth.mset({"session": "bob", "flushed": 1})
+            source.delete("session", "in both until deleted", "retyped")
+            source.xadd("retyped", {"a": 1})
+            source.hdel("cart", "milk")
+            source.persist("kept for good")
+            until(lambda: cache.namespace("5").get("flushed"), 30, "a new database is followed")
+            fifth.flushdb()
+            fifth.set("session", "eve")
+            source.set("price", 4, ex=600)
+            follower.terminate()
+            out, error = follower.communicate(timeout=60)
+    assert follower.returncode == 1
+    assert json.loads(out)["skipped"] == {"kept": 1, "unsupported type stream": 1}
+    assert "pass --overwrite" in error
+    assert cache.get_many(["session", "price", "retyped", "ours", "both", "in both until deleted"]) == {
+        "price": b"4",
+        "ours": 1,
+        "both": 1,
+        "in both until deleted": 1,
+    }
+    assert cache.hash("cart").get_all() == {"tea": b"1"}
+    assert cache.ttl("kept for good") is None
+    assert 0 < cache.ttl("price") <= 601
+    assert cache.namespace("5").get_many(["session", "flushed"]) == {"session": b"eve"}
+
+
+def test_a_follower_keeps_to_its_pattern_and_stops_when_it_may_have_missed_a_change(clusters, redis_port):
+    cache, url = clusters[1].cache, f"redis://:p%40ss@{HOST}:{redis_port}/0"
+    empty(clusters[1])
+    cache.set("a:1", "ours")
+    with redis.Redis.from_url(url) as source, following(url, clusters[1], "--pattern=a:*", "--overwrite") as follower:
+        source.mset({"b:1": 1, "a:1": 1})
+        until(lambda: cache.get("a:1") == b"1", 30, "the change is copied")
+        source.client_kill_filter(_type="pubsub")
+        _, error = follower.communicate(timeout=60)
+    assert follower.returncode == 4
+    assert "stopped following, so the copy may lack changes" in error
+    assert cache.get("b:1") is None
 
 
 def test_import_treats_every_spelling_of_a_url_alike(command, clusters, redis_port, tmp_path, monkeypatch):

@@ -38,6 +38,7 @@ class Backups:
             "cluster": members.table.cluster_id.hex(),
             "partitions": [[numbers.start, numbers.stop] for numbers in members.placement.partitions],
             "clock": clock.last,
+            "value_limit_bytes": self.turn.value_limit_bytes,
             "skew_ms": clock.max_skew_ms,
             "forgotten_ms": horizon_ms if horizon_ms > self._founded_ms() else 0,
             **self.statistics(),

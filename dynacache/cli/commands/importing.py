@@ -1,0 +1,224 @@
+"""`dynacache import`."""
+
+import contextlib
+import signal
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import Annotated, Final
+
+import attrs
+from cyclopts import Parameter
+
+from dynacache.cli.backup.cluster import Cluster
+from dynacache.cli.backup.loader import Loader
+from dynacache.cli.backup.outcomes import counted_on_failure, error_lines, load_result, parse_namespace, skip_notes
+from dynacache.cli.backup.redis_check import Check
+from dynacache.cli.backup.redis_follower import Follower
+from dynacache.cli.backup.redis_source import GONE, Destination, RedisSource
+from dynacache.cli.command import Context, cluster_command
+from dynacache.cli.database_zero import database_zero
+from dynacache.cli.options import Flag, encode_key
+from dynacache.cli.output import Result, format_key, plural
+from dynacache.cli.progress import progress_bar
+from dynacache.common.backup.restoring import KEPT, RESTORED
+from dynacache.common.entropy import wall_ms_now
+from dynacache.common.formatting import format_bytes
+from dynacache.core.redis.mapping import namespace_of_database
+from dynacache.errors import DynacacheError, InvalidOption
+
+_STATUS_INTERVAL_S: Final = 2.0
+_START_AGAIN: Final = "flush the namespaces and run the command again"
+
+
+@attrs.frozen
+class _Import:
+    """What is copied, and where to."""
+
+    context: Context
+    redis: RedisSource
+    sizes: dict[int, int]
+    """The number of keys of each database."""
+    namespace: str | None
+
+    @property
+    def total(self) -> int | None:
+        return None if self.redis.pattern else sum(self.sizes.values())
+
+    def destination(self, database: int, now_ms: Callable[[], int]) -> Destination:
+        name = self.namespace
+        if name is None:
+            name = namespace_of_database(database, database_zero(self.context))
+        else:
+            self.sizes.setdefault(database, 0)
+            _check_one_database(self.sizes)
+        settings = self.context.client.namespace(name).settings()["settings"]
+        return Destination(name, settings["default_ttl_ms"], settings["sliding"], now_ms)
+
+
+@cluster_command
+def import_redis(
+    context: Context,
+    source: str,
+    *,
+    namespace: Annotated[str | None, Parameter(name=["--namespace", "-n"])] = None,
+    pattern: str | None = None,
+    overwrite: Flag = False,
+    check: Flag = False,
+    follow: Flag = False,
+) -> Result:
+    """Copy the keys of a Redis server into the cluster, with their types and TTLs.
+
+    Database 0 goes to the default namespace, and database N to the namespace N. Redis is only read. Streams,
+    HyperLogLogs, module types, hashes with field TTLs and oversized keys are skipped and counted. Exits with 1 if there
+    are any, or if the cluster refused keys or has no room for them.
+
+    Parameters
+    ----------
+    source
+        A redis://, rediss:// or unix:// URL. Without a database number, all databases are copied. The password may
+        also be in REDISCLI_AUTH.
+    namespace
+        Copy one database into this namespace instead, . for the default one. Required for a Redis Cluster.
+    pattern
+        Copy only keys that match this glob pattern.
+    overwrite
+        Replace keys that already exist in the cluster.
+    check
+        Write nothing, and report the commands and keys that would not work, and the memory needed.
+    follow
+        Then keep copying changes and deletes. Ctrl-C or SIGTERM copies the last ones and exits.
+    """
+    if check and follow:
+        raise InvalidOption("--check writes nothing, so it cannot be combined with --follow")
+    into = None if namespace is None else parse_namespace(namespace)
+    redis = RedisSource(source, None if pattern is None else encode_key(pattern))
+    sizes = redis.sizes()
+    if into is not None:
+        _check_one_database(sizes)
+    elif redis.is_cluster:
+        raise InvalidOption(
+            "--namespace: the source is a Redis Cluster; pass --namespace cluster for clients of the cluster port, or"
+            " --namespace . for the default namespace"
+        )
+    job = _Import(context, redis, sizes, into)
+    if check:
+        return _check(job)
+    return _follow(job, overwrite) if follow else _copy(job, overwrite)
+
+
+def _check_one_database(sizes: dict[int, int]) -> None:
+    if len(sizes) > 1:
+        raise InvalidOption(f"--namespace: Redis has keys in the databases {sorted(sizes)}; name one in the URL")
+
+
+def _copy(job: _Import, overwrite: bool) -> Result:
+    redis = job.redis
+    loader = Loader(Cluster(job.context.client), overwrite)
+    with counted_on_failure(loader), progress_bar("Importing", "keys", job.total) as bar:
+        for database in sorted(job.sizes):
+            loader.load(redis.items(database, job.destination(database, loader.now_ms), bar.advance), bar.advance)
+    outcomes = loader.outcomes
+    skipped = {reason: count for reason, count in (outcomes + redis.skipped).items() if reason != RESTORED}
+    notes = skip_notes(outcomes) + [f"skipped {line}" for line in _skip_lines(redis)]
+    record = {"imported": outcomes[RESTORED], "skipped": skipped, "databases": sorted(job.sizes)}
+    text = f"imported {plural(outcomes[RESTORED], 'key')}, skipped {sum(skipped.values())}"
+    left = redis.skipped.total() - redis.skipped[GONE]
+    failures = [f"{plural(left, 'key')} could not be converted; --pattern limits the import to the others"]
+    return load_result(loader, record, text, notes, redis.warnings, failures if left else [])
+
+
+def _check(job: _Import) -> Result:
+    redis = job.redis
+    check = Check(redis, Cluster(job.context.client))
+    with progress_bar("Checking", "keys", job.total) as bar:
+        for database in sorted(job.sizes):
+            check.database(database, job.destination(database, wall_ms_now), bar.advance)
+    check.commands()
+    check.memory()
+    del redis.skipped[GONE]
+    problems = [f"unusable keys, {line}" for line in _skip_lines(redis)] + check.problems
+    warnings = redis.warnings + check.warnings
+    record = {
+        "keys": check.keys,
+        "skipped": dict(redis.skipped),
+        "needed_bytes": check.needed_bytes,
+        "free_bytes": check.free_bytes,
+        "problems": problems,
+        "warnings": warnings,
+    }
+    text = (
+        f"{plural(check.keys, 'key')} would take about {format_bytes(check.needed_bytes)} with all replicas, and the"
+        f" nodes have {format_bytes(check.free_bytes)} free\nfound {plural(len(problems), 'problem')}"
+    )
+    return Result(record, text, error=error_lines(warnings, problems), exit_code=int(bool(problems)))
+
+
+def _follow(job: _Import, overwrite: bool) -> Result:
+    redis = job.redis
+    follower = Follower(redis, Cluster(job.context.client), overwrite, job.destination)
+    report = _status_printer(follower)
+    try:
+        with follower.subscribed():
+            with progress_bar("Importing", "keys", job.total) as bar:
+                follower.copy(bar.advance)
+            with _stop_requests() as requests:
+                while not requests:
+                    follower.catch_up(report)
+                follower.catch_up(report)
+    except DynacacheError as error:
+        if not follower.imported:
+            raise
+        raise type(error)(f"stopped following, so the copy may lack changes; {_START_AGAIN}: {error}") from error
+    for each in follower.left_out():
+        redis.skip(each)
+    skipped = redis.skipped
+    record = {"imported": follower.imported, "deleted": follower.deleted, "skipped": dict(skipped)}
+    record |= {"databases": sorted(follower.databases)}
+    text = f"imported {plural(follower.imported, 'key')}, deleted {follower.deleted}, skipped {skipped.total()}"
+    failures = [f"not copied, {line}" for line in _skip_lines(redis)]
+    if skipped[KEPT]:
+        failures.append(f"keys that were already in the cluster were kept; pass --overwrite, or {_START_AGAIN}")
+    return load_result(follower.loader, record, text, [], redis.warnings, failures)
+
+
+def _status_printer(follower: Follower) -> Callable[[int], None]:
+    due_s = 0.0
+
+    def print_status(waiting: int) -> None:
+        nonlocal due_s
+        if time.monotonic() < due_s:
+            return
+        due_s = time.monotonic() + _STATUS_INTERVAL_S
+        line = f"following {plural(follower.imported, 'key')}: {follower.lag_s:.1f} s behind, {waiting} to copy"
+        reasons = Counter(each.reason for each in follower.left_out())
+        line += "".join(f"; skipped {count}: {reason}" for reason, count in reasons.items())
+        print(line, file=sys.stderr, flush=True)
+
+    return print_status
+
+
+@contextlib.contextmanager
+def _stop_requests() -> Iterator[list[int]]:
+    """Collect the first SIGINT or SIGTERM in a list. A second one interrupts."""
+    requests: list[int] = []
+
+    def handle(number: int, _: object) -> None:
+        if requests:
+            raise KeyboardInterrupt
+        requests.append(number)
+
+    previous = {number: signal.signal(number, handle) for number in (signal.SIGINT, signal.SIGTERM)}
+    try:
+        yield requests
+    finally:
+        for number, handler in previous.items():
+            signal.signal(number, handler)
+
+
+def _skip_lines(redis: RedisSource) -> list[str]:
+    return [
+        f"{count}: {reason}, such as '{format_key(redis.examples[reason][:60])}'"
+        for reason, count in redis.skipped.most_common()
+    ]
