@@ -26,6 +26,7 @@ from typing import Any
 
 import attrs
 
+from docs.measure.entries import count_entries
 from docs.measure.failover import tabulate_runs
 from docs.measure.features import CPU_COLUMN, FEATURES, PLAIN, measure_feature
 from docs.measure.headline import derived_blocks
@@ -164,13 +165,17 @@ def aged(run: Run) -> _Tables:
     20 seconds, after a warm-up. A get's latency counts from when it was due, and CPU time is the sum over the servers.
 
     Redis has ``allkeys-lfu``, and about the same resident memory as a full node. It holds more entries, because the
-    interpreter takes over half of so small a node. A request costs more CPU time than in `capacity`: it includes the
-    set after a miss, and at this low rate few requests share a turn or the background work.
+    interpreter takes over half of so small a node. So the last row fills servers of 1 GiB, with sets alone.
+
+    A request costs more CPU time than in `capacity`: it includes the set after a miss, and at this low rate few
+    requests share a turn or the background work.
     """
     size = {"value_bytes": 32_768, "rate": (100,)} if run.is_quick else {}
     rows = measure_aged(run.options(limit="128MiB", **size)).record["aged"]
     systems = [TITLES.get(row["system"], row["system"]) for row in rows]
-    cells = [[title, *(number(row[name]) if row[name] else 0 for row in rows)] for name, title in _AGED.items()]
+    cells = [[title, *(number(row[name]) if row[name] else "0" for row in rows)] for name, title in _AGED.items()]
+    ours, theirs = count_entries(128 << 20, 32_768) if run.is_quick else count_entries(1 << 30, 1_024)
+    cells.append(["Entries per server of 1 GiB", number(ours), "", number(theirs)])
     yield "aged", _with_release(markdown(["Figure", *systems], cells) + "\n\nResults of one run.")
 
 
