@@ -10,6 +10,7 @@ from dynacache.core.redis import native
 from dynacache.errors import OutOfMemory, UncertainError
 from tests.core.redis.local import Local
 
+MOVE_ROUNDS = 7
 FILLS = {
     "string": ("SET {} {}", "GET {}"),
     "list": ("RPUSH {} {}", "LRANGE {} 0 -1"),
@@ -99,6 +100,29 @@ def test_each_element_is_moved_once(jobs, seed):
     assert held() == sorted(jobs) == sorted(moved + race.ask("LRANGE a 0 -1").decode().split()[2::2])
 
 
+@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("jobs", ["x", "xy", "xyzw"])
+def test_a_worker_on_the_target_gets_each_job_once_although_several_nodes_move_them(jobs, seed):
+    race = Race(["LPUSH", "a", *jobs])
+    popped = []
+
+    def work():
+        popped.extend(race.ask("RPOP b").decode().split()[1:])
+
+    race.run(["RPOPLPUSH a b"] * 4, seed, work)
+    assert sorted(popped) == sorted(jobs)
+
+
+def test_an_element_that_comes_back_is_moved_again_at_once():
+    race = Race("RPUSH a x")
+    for source, target in ("ab", "ba", "ab"):
+        session = race.local.open()
+        race.local.send(session, f"RPOPLPUSH {source} {target}")
+        for _ in range(MOVE_ROUNDS):
+            race.local.turn()
+        assert session.take_output() == b"$1\r\nx\r\n"
+
+
 @pytest.mark.parametrize("command", ["RPOPLPUSH list b", "SMOVE set b x"])
 def test_a_move_uses_no_new_operation_while_a_member_lacks_it(command, monkeypatch):
     race = Race("RPUSH list x", "SADD set x")
@@ -115,7 +139,7 @@ def test_the_moves_at_one_node_take_different_elements_at_once():
     local.ask(workers[0], ["LPUSH", "a", *"01234567"])
     for worker in workers:
         local.send(worker, "RPOPLPUSH a b")
-    for _ in range(4):
+    for _ in range(MOVE_ROUNDS):
         local.turn()
     assert [worker.take_output() for worker in workers] == [b"$1\r\n%d\r\n" % at for at in range(8)]
     assert not local.shared.claims
@@ -161,3 +185,9 @@ def test_the_copy_stays_only_if_the_source_may_have_been_taken(command, error, r
     session.answer([(ERROR, take[1], error.code, "no")])
     assert local.settle(session) == reply
     assert race.ask("LLEN a", "LLEN b") == b":1\r\n:%d\r\n" % copies
+
+
+def test_a_refused_copy_is_not_uncertain_and_leaves_the_element_to_the_next_move():
+    race = Race("RPUSH a x", "SET b string")
+    assert race.ask("RPOPLPUSH a b").startswith(b"-WRONGTYPE")
+    assert race.ask("RPOPLPUSH a c") == b"$1\r\nx\r\n"

@@ -196,7 +196,7 @@ def test_rename_moves_a_write_that_arrives_while_it_copies(local, session, write
 def test_a_move_whose_push_fails_leaves_the_element(local, session):
     local.ask(session, "RPUSH a 1 2")
     local.send(session, "LMOVE a b LEFT RIGHT")
-    for _ in range(2):
+    for _ in range(4):
         local.turn()
     push = session.requests.pop()
     assert (push[0], push[2]) == (CALL, b"b")

@@ -11,8 +11,10 @@ import attrs
 from dynacache.common.features import VOTED_TAKES
 from dynacache.core.redis import native
 from dynacache.core.redis.client import Client
+from dynacache.core.redis.commands.reservations import Reservation
 from dynacache.core.redis.moves import carry_out, in_turn
 from dynacache.core.redis.plans import Script
+from dynacache.core.redis.replies import CommandError
 from dynacache.core.redis.stepwise import retries
 
 _ONE_FROM: Final = {"left": 1, "right": -1}
@@ -26,9 +28,18 @@ def move_element(
     """Move an element from the end of a list, and return it as it is stored. Return None if the list is empty."""
     claims = client.shared.claims.setdefault(source, {})
     claims[client] = None
+    reservation = Reservation(client, source)
+    move = _ElementMove(client, source, target, source_side, target_side, reservation)
     try:
-        is_moved = yield from carry_out(client, source, _ElementMove(client, source, target, source_side, target_side))
-        return claims[client] if is_moved else None
+        is_moved = yield from carry_out(client, source, move)
+    except CommandError as error:
+        yield from reservation.release()
+        error.is_undone = True  # a lease is no write, and a copy only stays if the error is UNCERTAIN already
+        raise
+    else:
+        element, claims[client] = claims[client], None
+        yield from reservation.release()
+        return element if is_moved else None
     finally:
         del claims[client]
         if not claims:
@@ -44,8 +55,9 @@ def move_member(client: Client, source: bytes, target: bytes, member: bytes) -> 
 class _ElementMove:
     """A `Move` from a list. Each caller pushes a copy of its own, so a loser removes exactly one.
 
-    It passes over the elements that other clients of this node are moving. Those of other nodes are unknown, and a
-    slower node would lose to them for ever. So from its second loss on, it also passes over a random number.
+    It passes over the elements that other clients of this node are moving. Those of other nodes are unknown until a
+    `Reservation` is refused, and a slower node would lose to them for ever. So after a loss, it also passes over a
+    random number.
     """
 
     client: Client
@@ -53,26 +65,40 @@ class _ElementMove:
     target: bytes
     source_side: str
     target_side: str
+    reservation: Reservation
     _element: bytes = attrs.field(default=b"", init=False)
     _losses: int = attrs.field(default=0, init=False)
 
     def copy(self) -> Script[bool]:
         """Push an element from the end of the source."""
         claims = self.client.shared.claims[self.source]
-        claims[self.client] = None
         pauses = retries(self.client)
-        skipped = self.client.random.randrange(min(max(2**self._losses - 1, 1), _SKIPPED_LIMIT))
         while True:
+            claims[self.client] = None
+            yield from self.reservation.release()
+            skipped = self.client.random.randrange(min(4**self._losses, _SKIPPED_LIMIT))
             earlier = Counter(claims.values())  # the read may still show what they take meanwhile
             elements = yield from self._nearest(len(claims) + skipped)
             if not elements:
                 return False
             if free := _unclaimed(elements, earlier | Counter(claims.values())):
-                break
+                index = free[skipped % len(free)]
+                self._element = claims[self.client] = elements[index]
+                if (yield from self._reserve(occurrence=elements[:index].count(self._element))):
+                    break
+                self._losses += 1
             yield next(pauses)
-        self._element = claims[self.client] = free[min(skipped, len(free) - 1)]
         yield native.call(self.target, f"list.push_{self.target_side}", [self._element])
         return True
+
+    def _reserve(self, occurrence: int) -> Script[bool]:
+        """Return whether no other move has the element, or has taken it since it was read."""
+        if not (yield from self.reservation.acquire(self._element, occurrence)):
+            return False
+        self.client.shared.pins.add(self.source)
+        whole_list = 0, None
+        nearest = self.source_side == "right", 0, 1
+        return bool((yield native.call(self.source, "list.positions", self._element, *whole_list, *nearest)))
 
     def _nearest(self, count: int) -> Script[list[bytes]]:
         is_left = self.source_side == "left"
@@ -94,12 +120,13 @@ class _ElementMove:
         yield native.call(self.target, "list.remove", self._element, _ONE_FROM[self.target_side])
 
 
-def _unclaimed(elements: list[bytes], claimed: Counter[bytes | None]) -> list[bytes]:
+def _unclaimed(elements: list[bytes], claimed: Counter[bytes | None]) -> list[int]:
+    """Return the indexes of the elements that are not claimed."""
     free = []
-    for element in elements:
+    for index, element in enumerate(elements):
         claimed[element] -= 1
         if claimed[element] < 0:
-            free.append(element)
+            free.append(index)
     return free
 
 
