@@ -41,7 +41,7 @@ class RespConfig:
     """Address to serve both ports on; ``network.host`` if empty. Any address but loopback requires a cluster secret."""
 
     cluster_advertise_host: str = attrs.field(default="", converter=_advertised_host)
-    """Host that the slot map gives for this node. If empty, ``resp.host`` or else the node's advertised host."""
+    """Host that the slot map and Sentinel give for this node. If empty, ``resp.host`` or else its advertised host."""
 
     cluster_advertise_port: int = 0
     """Port that the slot map gives for this node, if clients reach ``resp.cluster_port`` under another number."""

@@ -139,6 +139,7 @@ MUTED: Final = 106
 
 TABLE_DIGEST: Final = 112
 CLUSTER_PORT: Final = 113
+REDIS_PORT: Final = 114
 
 FLAG_METADATA: Final = 1
 """Answer with context, timestamps and expiry."""

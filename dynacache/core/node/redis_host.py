@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 from dynacache.common import features
 from dynacache.common.events import Address
 from dynacache.common.namespaces.names import COLOCATED
+from dynacache.common.placement.identity import split_location
 from dynacache.common.placement.partitions import partition_of_key, partitions_of
 from dynacache.common.placement.table import MemberTable
 from dynacache.common.wire.limits import Limit
@@ -15,6 +16,7 @@ from dynacache.core.node.core import Node
 from dynacache.core.redis.lua.scripts import Scripts
 from dynacache.core.redis.mapping import DATABASES, namespace_of_database
 from dynacache.core.redis.replies import CommandError
+from dynacache.core.redis.sentinel import Candidate
 from dynacache.core.redis.slot_map import CLUSTER_NAMESPACE, Primary, SlotMap, assign_slots
 from dynacache.core.redis.tracking.feed import Replicas
 from dynacache.core.runtime.routes import Route
@@ -46,6 +48,10 @@ class NodeHost:
         self._clock_ms = clock_ms
         self.cluster_address: Address = ("", 0)
         """Where Redis Cluster clients reach this node, if it has a cluster port."""
+        self.standalone_address: Address | None = None
+        """Where other Redis clients reach this node, if it has a standalone port."""
+        self.is_leaving = False
+        """The listener is about to close."""
         self._slot_map: _BuiltMap | None = None
 
     @property
@@ -67,6 +73,29 @@ class NodeHost:
             return f"LOADING {STARTING}"
         reason = self.node.state.why_not_ready
         return None if reason is None else f"LOADING {reason}"
+
+    def offered_address(self) -> Address | None:
+        """Return the standalone port's address while sentinels may name this node."""
+        is_fit = not self.is_leaving and self.unavailable() is None and not self.node.cluster.links.is_isolated
+        return self.standalone_address if is_fit else None
+
+    def sentinel_candidates(self) -> dict[NodeId, Candidate]:
+        """Return the nodes that this one may name as a sentinel."""
+        node = self._find_node()
+        if node is None:
+            return {}
+        addresses = node.redis_ports.addresses()
+        addresses.pop(node.node_id, None)  # its latest announcement may be a moment old
+        own = self.offered_address()
+        is_passed_over = bool(addresses) and node.node_id in node.cluster.routes.standby
+        if own is not None and not is_passed_over:
+            addresses[node.node_id] = own
+        entries = node.members.table.entries
+        zones = {name: split_location(entries[name].zone)[0] for name in (*addresses, node.node_id)}
+        return {
+            name: Candidate(address, is_near=zones[name] == zones[node.node_id], is_own=name == node.node_id)
+            for name, address in addresses.items()
+        }
 
     def partition_of(self, key: bytes) -> int:
         """Return the partition of a qualified key."""

@@ -22,10 +22,13 @@ def install(folder):
     folder.mkdir(exist_ok=True)
     for name in ("package.json", "main.js", "go.mod", "go.sum", "main.go", "pom.xml", "Main.java"):
         shutil.copy(_SOURCES / name, folder)
+    for name in ("sentinel.js", "sentinel.go", "Sentinel.java"):
+        shutil.copy(_SOURCES.with_name("sentinel_clients") / name, folder)
     _run(folder, "npm", "install", "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund")
-    _run(folder, "go", "build", "-buildvcs=false", "-o", "driver")
+    _run(folder, "go", "build", "-buildvcs=false", "-o", "driver", "main.go")
+    _run(folder, "go", "build", "-buildvcs=false", "-o", "sentinel", "sentinel.go")
     _run(folder, "mvn", "--quiet", "--batch-mode", _COPY_JARS, "-DoutputDirectory=jars")
-    _run(folder, "javac", "-cp", "jars/*", "Main.java")
+    _run(folder, "javac", "-cp", "jars/*", "Main.java", "Sentinel.java")
     _run(folder, sys.executable, "-m", "pip", "install", "--target", "python", "-r", _SOURCES / "requirements.txt")
     shutil.copy(_SOURCES / "glide_driver.py", folder / "python")  # a script finds the packages beside it
 

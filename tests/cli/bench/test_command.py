@@ -101,7 +101,8 @@ def test_application(redis_server_path):
 @slow
 def test_failover(bench, redis_server_path):
     report, _ = bench("--failover --fault slow --seconds 1")
-    native, through_redis, sentinel, retrying, cluster = report["failover"]
+    native, through_redis, through_sentinel, sentinel, retrying, cluster = report["failover"]
+    assert through_sentinel["system"] == "dynacache, Sentinel"
     assert retrying["system"] == "Redis Sentinel, retries"
     assert [sentinel["system"], cluster["system"]] == list(report["settings"])
     assert all(row["calls"] > row["failed"] for row in report["failover"])

@@ -88,6 +88,7 @@ KINDS = {
     "MUTED": 106,
     "TABLE_DIGEST": 112,
     "CLUSTER_PORT": 113,
+    "REDIS_PORT": 114,
 }
 
 

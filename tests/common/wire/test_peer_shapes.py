@@ -24,6 +24,7 @@ RELEASED = {
     kinds.STANDBY_ACK: (1, (int,)),
     kinds.MUTED: (3, (list, list, int)),
     kinds.CLUSTER_PORT: (3, (int, str, int)),
+    kinds.REDIS_PORT: (3, (int, str, int)),
     kinds.CLOCK: (1, (int,)),
     kinds.CLOCKED: (2, (int, int)),
     kinds.HOLDS: (3, (*HEAD, str)),

@@ -1,4 +1,4 @@
-"""Three dynacache nodes with default settings, used through the native client and through redis-py."""
+"""Three dynacache nodes with default settings, each in a zone, used through the native client and through redis-py."""
 
 import contextlib
 import importlib
@@ -7,10 +7,12 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from dynacache.cli.bench.failover.hosts import FAILING, HEALTHY, HOSTS, Hosts
+from dynacache.cli.bench.failover.redis_systems import ASKING_SENTINELS
 from dynacache.cli.harness.local_cluster import agreed
 from dynacache.cli.harness.processes import dynacache_command
 from dynacache.client.io.blocking.client import Client
 from dynacache.common.parsing import format_address
+from dynacache.core.redis.sentinel import SERVICE
 from dynacache.errors import DynacacheError
 
 
@@ -21,16 +23,19 @@ class Dynacache:
         ports = hosts.ports
         native = {host: (hosts.address(host), next(ports)) for host in HOSTS}
         self._resp = {host: (hosts.address(host), next(ports)) for host in HOSTS}
+        self.sentinels = [self._resp[host] for host in (FAILING, *HEALTHY)]
+        """A sentinel names a node of its own zone, so its clients begin at the failing host."""
         self._addresses = [format_address(*each) for each in native.values()]
-        self._secret = secrets.token_hex(16)
+        self.secret = secrets.token_hex(16)
         secret_file = hosts.folder / "secret"
-        secret_file.write_text(self._secret)
+        secret_file.write_text(self.secret)
         for host, (address, port) in native.items():
             _, resp_port = self._resp[host]
             options = {
                 "host": address,
                 "port": port,
                 "resp-port": resp_port,
+                "zone": host,
                 "founders": len(HOSTS),
                 "seed": ",".join(self._addresses),
                 "secret-file": secret_file,
@@ -45,7 +50,7 @@ class Dynacache:
     def is_whole(self) -> bool:
         """Return whether every node reaches the others and has its data."""
         try:
-            with Client(self._addresses, secret=self._secret, fail_fast=True) as client:
+            with Client(self._addresses, secret=self.secret, fail_fast=True) as client:
                 statuses = [client.report("status", address=each) for each in self._addresses]
                 warming = [client.report("ready", address=each)["warming_partitions"] for each in self._addresses]
         except DynacacheError:
@@ -56,11 +61,19 @@ class Dynacache:
         """Do nothing, because SIGTERM is enough."""
 
     def clients(self) -> Mapping[str, Any]:
-        """Open both clients. redis-py prefers the healthy hosts, as it would behind a load balancer."""
+        """Open the clients. Without Sentinel, redis-py prefers the healthy hosts, as behind a load balancer."""
         return {
-            "dynacache": Client(self._addresses, secret=self._secret),
-            "dynacache, redis-py": _redis_client([self._resp[host] for host in (*HEALTHY, FAILING)], self._secret),
+            "dynacache": Client(self._addresses, secret=self.secret),
+            "dynacache, redis-py": _redis_client([self._resp[host] for host in (*HEALTHY, FAILING)], self.secret),
+            "dynacache, Sentinel": _sentinel_client(self.sentinels, self.secret),
         }
+
+
+def _sentinel_client(addresses: Sequence[tuple[str, int]], secret: str) -> Any:
+    """Return a client with the settings of the row "Redis Sentinel, retries"."""
+    redis = importlib.import_module("redis")
+    sentinels = redis.Sentinel(addresses, sentinel_kwargs={**ASKING_SENTINELS, "password": secret})
+    return sentinels.master_for(SERVICE.decode(), password=secret, retry=redis.Redis().get_retry())
 
 
 def _redis_client(addresses: Sequence[tuple[str, int]], secret: str) -> Any:

@@ -32,6 +32,7 @@ _CLUSTER: Final = (
     "cluster-require-full-coverage no",  # a departure: the other slots stay available
 )
 SETTINGS: Final = {"Redis Sentinel": (*_GUARDED, *_SENTINEL), "Redis Cluster": _CLUSTER}
+ASKING_SENTINELS: Final = {"socket_timeout": 0.5, "socket_connect_timeout": 0.5, "retry": None}
 _REDIRECT_S: Final = 1.0
 """How long a demoted primary keeps running, so that clients learn of its successor."""
 
@@ -121,8 +122,9 @@ class Sentinel:
 
     def _client(self, **options: object) -> Any:
         redis = importlib.import_module("redis")
-        asking = {"socket_timeout": 0.5, "socket_connect_timeout": 0.5, "retry": None}
-        sentinels = redis.Sentinel([(each.address, each.port) for each in self._sentinels], sentinel_kwargs=asking)
+        sentinels = redis.Sentinel(
+            [(each.address, each.port) for each in self._sentinels], sentinel_kwargs=dict(ASKING_SENTINELS)
+        )
         return sentinels.master_for(_SERVICE, **options)
 
 

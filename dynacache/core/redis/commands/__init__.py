@@ -21,6 +21,7 @@ from dynacache.core.redis.commands import (
     pubsub,
     scans,
     scripts,
+    sentinel,
     server,
     sets,
     sorted_algebra,
@@ -47,7 +48,7 @@ GROUPS = tuple(
         module.command.name
         for module in (
             *(strings, keys, dumping, expiry, scans, sorting, hashes, lists, sets, sorted_sets, sorted_algebra),
-            *(bitmaps, hyperloglogs, pubsub, scripts, transactions, connection, tracking, server, cluster),
+            *(bitmaps, hyperloglogs, pubsub, scripts, transactions, connection, tracking, server, cluster, sentinel),
         )
     )
 )
@@ -95,7 +96,8 @@ def _uses_data(command: Command) -> bool:
 
 def _check_state(client: Client, command: Command) -> None:
     if not client.is_authenticated and "no_auth" not in command.flags:
-        raise CommandError("NOAUTH Authentication required.")
+        hint = f" {connection.SENTINELS_NEED_PASSWORD}" if command.group == sentinel.command.name else ""
+        raise CommandError(f"NOAUTH Authentication required.{hint}")
     if client.is_cluster:
         if "no_auth" not in command.flags and not command.name.startswith("CLIENT|"):
             client.shared.host.slot_map()  # raises until the port can serve

@@ -17,6 +17,8 @@ from dynacache.errors import PermissionDenied
 
 command = Group("Connection", NO_KEYS)
 
+SENTINELS_NEED_PASSWORD: Final = "Sentinels need the password too, and most clients have a separate setting for it."
+
 _LABEL: Final = re.compile(rb"[!-~]{0,256}")
 _ALWAYS_ALLOWED: Final = "no_auth immediate subscribed"
 
@@ -158,7 +160,10 @@ def _hello(client: Client, version: bytes | None = None, *rest: bytes) -> Script
     if password is not None:
         _log_in(client, password)
     if not client.is_authenticated:
-        raise CommandError("NOAUTH HELLO must be called with the client already authenticated, or with AUTH")
+        raise CommandError(
+            "NOAUTH HELLO must be called with the client already authenticated, or with AUTH."
+            f" {SENTINELS_NEED_PASSWORD}"
+        )
     if name is not None:
         _set_label(client, name, label="name")
     client.protocol = protocol

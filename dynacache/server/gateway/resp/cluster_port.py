@@ -30,14 +30,14 @@ _LEAVE_SHARE: Final = 0.6
 _POLL_S: Final = 0.1
 
 
-def advertised_address(server: Server, listener: Listener) -> Address:
-    """Return where clients reach a node's cluster port."""
+def advertised_address(server: Server, listener: Listener, mapped_port: int = 0) -> Address:
+    """Return where clients reach one of a node's Redis ports."""
     resp = server.config.resp
     node_host, _ = server.address
     bound_host, port = listener.address
     is_elsewhere = resp.host not in ("", server.config.network.host) and not ip_address(bound_host).is_unspecified
     host = resp.host if is_elsewhere else node_host
-    return resp.cluster_advertise_host or host, resp.cluster_advertise_port or port
+    return resp.cluster_advertise_host or host, mapped_port or port
 
 
 @attrs.define(eq=False)

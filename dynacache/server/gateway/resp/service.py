@@ -20,6 +20,7 @@ from dynacache.server.gateway.resp.cluster_port import ClusterPort, advertised_a
 from dynacache.server.gateway.resp.connections import RespConnection, RespListener
 from dynacache.server.gateway.resp.draining import close_gracefully
 from dynacache.server.gateway.resp.information import Fields, Information
+from dynacache.server.gateway.resp.sentinel import SentinelRunner
 from dynacache.server.gateway.resp.subscriptions import SubscriptionChange, Subscriptions
 from dynacache.server.gateway.resp.tracking import FeedRunner
 from dynacache.server.gateway.security import local_client
@@ -56,16 +57,18 @@ class RespService(NodeHost):
         table.limit_bytes = min(table.limit_bytes, memory_bytes // _TRACKING_SHARE)
         self._feed = FeedRunner(loop, table, self.tracked_replicas)
         self._listener = RespListener(loop, self._shared)
+        self._sentinel = SentinelRunner(server, self, self._shared)
         self._socket: Listener | None = None
         self._cluster_port: ClusterPort | None = None
         if config.resp.port is not None:
             self._socket = self._bind(config.resp.port)
             server.log.write(Note("resp.listening", {"url": _url_of(self._socket)}))
             self._listener.listen(self._socket)
+            self.standalone_address = advertised_address(server, self._socket)
         if config.resp.cluster_port is not None:
             socket = self._bind(config.resp.cluster_port)
             server.log.write(Note("resp.cluster_listening", {"url": _url_of(socket)}))
-            self.cluster_address = advertised_address(server, socket)
+            self.cluster_address = advertised_address(server, socket, config.resp.cluster_advertise_port)
             self._cluster_port = ClusterPort(server, self._listener, socket, self.cluster_address)
         self.address = self._socket.address if self._socket else self.cluster_address
         self._information = Information(server, self._listener, self._shared, port=self.address[1])
@@ -98,6 +101,8 @@ class RespService(NodeHost):
                 nursery.start_soon(self._close_while_drained, nursery)
                 nursery.start_soon(self._feed.run, native)
                 nursery.start_soon(self._information.measure_rate)
+                if self._socket is not None:
+                    nursery.start_soon(self._sentinel.run)
                 if self._cluster_port is not None:
                     nursery.start_soon(self._cluster_port.run)
                 await self._subscriptions.stay_connected()
@@ -108,6 +113,7 @@ class RespService(NodeHost):
             if self._cluster_port is not None:
                 nursery.start_soon(self._cluster_port.drain)
             if self._socket is not None:
+                await self._sentinel.leave()
                 self._server.loop.listeners.close(self._socket)
                 with trio.move_on_after(self._server.config.network.stop_timeout_s):
                     await close_gracefully(self._connections(is_cluster=False))

@@ -1,14 +1,15 @@
-"""The addresses at which the members serve Redis Cluster clients.
+"""The addresses at which the members serve Redis clients. The cluster port and the standalone port each have a table.
 
-They are not in the member table, because released clients parse that. A node with a cluster port announces its address
-on each new link, and withdraws it before it stops. An address counts only for the process that announced it, because
-the next one may have no cluster port.
+They are not in the member table, because released clients parse that. A node with such a port announces its address on
+each new link, and withdraws it before it stops. An address counts only for the process that announced it, because the
+next one may not have the port.
 """
 
 import attrs
 
 from dynacache.common.events import Address, ConnectionId, Message
-from dynacache.common.wire.peers import ClusterPort
+from dynacache.common.features import Feature
+from dynacache.common.wire.peers import ClusterPort, RedisPort
 from dynacache.common.wire.rows import build, unpack
 from dynacache.core.node.peers.members import Members
 from dynacache.core.runtime.cluster_view import ClusterView
@@ -17,15 +18,18 @@ from dynacache.types import NodeId
 
 
 @attrs.define(eq=False)
-class ClusterPorts:
+class RedisPorts:
     """What one node has announced and received."""
 
     turn: Turn
     cluster: ClusterView
     members: Members
+    row: type[ClusterPort] | type[RedisPort]
+    feature: Feature | None = None
+    """Nothing is sent without it."""
     changes: int = attrs.field(default=0, init=False)
     """Counts the changes of any announcement."""
-    _announcements: dict[NodeId, ClusterPort] = attrs.field(factory=dict, init=False)
+    _announcements: dict[NodeId, ClusterPort | RedisPort] = attrs.field(factory=dict, init=False)
     _last_addresses: dict[NodeId, Address] = attrs.field(factory=dict, init=False)
     _sent_on: dict[NodeId, ConnectionId] = attrs.field(factory=dict, init=False)
 
@@ -33,7 +37,7 @@ class ClusterPorts:
         """Set or withdraw this node's address. Return whether a turn is needed to send it. Call this regularly."""
         own = self.cluster.node_id
         host, port = address or ("", 0)
-        if self._record(own, ClusterPort(self.members.table.entries[own].generation, host, port)):
+        if self._record(own, self.row(self.members.table.entries[own].generation, host, port)):
             self._sent_on.clear()
         if not self._uninformed():
             return False
@@ -41,8 +45,9 @@ class ClusterPorts:
         return True
 
     def handle(self, peer: NodeId, message: Message) -> None:
-        """Handle a peer's CLUSTER_PORT."""
-        self._record(peer, unpack(ClusterPort, message))
+        """Handle a peer's announcement."""
+        announcement: ClusterPort | RedisPort = unpack(self.row, message)
+        self._record(peer, announcement)
 
     def addresses(self) -> dict[NodeId, Address]:
         """Return the addresses of the nodes that clients should use now, which may include this one."""
@@ -69,7 +74,7 @@ class ClusterPorts:
         links = self.cluster.links
         return node_id in self.members.peers and links.usable(node_id) and links.link(node_id).health.rules.coordinates
 
-    def _record(self, node_id: NodeId, announcement: ClusterPort) -> bool:
+    def _record(self, node_id: NodeId, announcement: ClusterPort | RedisPort) -> bool:
         """Return whether the announcement is new."""
         if self._announcements.get(node_id) == announcement:
             return False
@@ -81,6 +86,8 @@ class ClusterPorts:
 
     def _uninformed(self) -> dict[NodeId, ConnectionId]:
         """Return the connections on which the present announcement has not been sent."""
+        if self.feature is not None and self.cluster.version not in self.feature:
+            return {}
         links = self.cluster.links.by_node
         return {
             peer: link.connection for peer, link in links.items() if link.connection not in (0, self._sent_on.get(peer))
@@ -89,4 +96,4 @@ class ClusterPorts:
     def _send(self) -> None:
         for peer, connection in self._uninformed().items():
             self._sent_on[peer] = connection
-            self.turn.effects.send(connection, build(ClusterPort, *self._announcements[self.cluster.node_id]))
+            self.turn.effects.send(connection, build(self.row, *self._announcements[self.cluster.node_id]))
