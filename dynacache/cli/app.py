@@ -77,6 +77,7 @@ _SECTIONS: dict[str, dict[str, Any]] = {
         "stats": stats.stats,
         "misses": misses.misses,
         "hot": diagnostics.hot,
+        "slowlog": (f"{_COMMANDS}.slowlog:slowlog", "Show the latest slow requests of all nodes, with their clients."),
         "explain": explain.explain,
     },
     "Testing": {

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from typing import Final, Protocol
 
 from dynacache.common.events import Message, Received
+from dynacache.core.observability.slow_log import Sender
 from dynacache.errors import DynacacheError
 
 ANSWERED: Final[list[Message]] = []
@@ -25,6 +26,9 @@ class Dialect(Protocol):
 
     def refusal(self, error: DynacacheError) -> bytes:
         """Return the bytes that explain why the connection is being closed."""
+
+    def slow_sender(self, native: Sender, rid: int) -> Sender | None:
+        """Return how the slow log names the client of a request, or None if the dialect has timed that itself."""
 
     def may_read(self) -> bool:
         """Return whether to read from the socket. Called whenever the connection's output has changed."""

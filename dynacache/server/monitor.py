@@ -14,8 +14,10 @@ import trio
 
 from dynacache.common.entropy import monotonic_now, wall_ms_now
 from dynacache.common.events import Note
+from dynacache.common.parsing import format_address
 from dynacache.common.placement.identity import has_machine, split_location
 from dynacache.common.placement.table import MemberState
+from dynacache.common.wire.requests import RID_AT
 from dynacache.config import Config
 from dynacache.core.cluster.swim.state import Liveness
 from dynacache.core.node import Node
@@ -24,8 +26,9 @@ from dynacache.core.node.peers.members import GONE
 from dynacache.core.observability.alerts import Alerts
 from dynacache.core.observability.latency import merged
 from dynacache.core.observability.readings import History, Reading, Scrape
-from dynacache.core.observability.requests import KEY_OPERATIONS, OTHER_LABEL, READ_OPERATIONS, RequestMeter
+from dynacache.core.observability.requests import KEY_OPERATIONS, OTHER_LABEL, READ_OPERATIONS, RequestMeter, Sample
 from dynacache.core.observability.saturation import SATURATED, is_saturated
+from dynacache.core.observability.slow_log import Sender, SlowLog
 from dynacache.core.observability.summary import HISTORY_S, HOT_KEYS_SHOWN, RECENT_S, summarize
 from dynacache.core.persistence.core import DiskFigures
 from dynacache.errors import InvalidRequest, OutOfMemory
@@ -50,6 +53,7 @@ class Monitor:
     loop: DataLoop
     note: Callable[[Note], None]
     meter: RequestMeter = attrs.field(init=False)
+    slow_log: SlowLog = attrs.field(init=False)
     alerts: Alerts = attrs.field(init=False)
     _history: History = attrs.field(init=False)
     _past: deque[tuple[int, dict[str, Any]]] = attrs.field(
@@ -59,7 +63,9 @@ class Monitor:
     _started_s: float = attrs.field(factory=monotonic_now, init=False)
 
     def __attrs_post_init__(self) -> None:
-        self.meter = RequestMeter(self.config.observability.namespace_labels)
+        settings = self.config.observability
+        self.slow_log = SlowLog(settings.slow_request_ms / 1000, wall_ms_now)
+        self.meter = RequestMeter(settings.namespace_labels, self.slow_log.threshold_s, self._log_slow)
         self.alerts = Alerts(self.node_id, self.config.alerts)
         self._history = History(max(self.config.alerts.window_s, RECENT_S))
 
@@ -69,6 +75,18 @@ class Monitor:
         if self.config.observability.metrics:
             self.loop.meter = self.meter
             self._history.add(self.read())
+
+    def _log_slow(self, sample: Sample, latency_s: float) -> None:
+        connection = self.loop.transport.by_number.get(sample.connection)
+        if connection is None or sample.message is None:
+            return
+        grant = connection.grant
+        name = "" if grant is None or grant.is_root else grant.name
+        native = Sender("native", format_address(*connection.address), name)
+        dialect = connection.dialect
+        sender = native if dialect is None else dialect.slow_sender(native, sample.message[RID_AT])
+        if sender is not None:
+            self.slow_log.add(latency_s, sender, *sample.describe())
 
     def report_topics(self) -> dict[str, Callable[[], dict[str, Any]]]:
         """Return the reports that come from these measurements."""

@@ -140,7 +140,7 @@ REPORTS: Final[dict[str, Rule]] = {
     **dict.fromkeys(("alerts", "change", "handoff", "hints", "node", "ready", "repair"), _ANY_TOKEN),
     **dict.fromkeys(("backup", "statistics", "status", "strong", "table"), _ANY_TOKEN),
     **dict.fromkeys(("explain", "owners"), Rule(READ, key_at(3))),
-    **dict.fromkeys(("history", "hot", "misses", "rotation", "summary"), Rule(READ, EVERYTHING)),
+    **dict.fromkeys(("history", "hot", "misses", "rotation", "slowlog", "summary"), Rule(READ, EVERYTHING)),
     "invalidations": Rule(READ, _invalidated_namespaces),
     **dict.fromkeys(("activity", "namespaces"), Rule(READ, _reported_namespace)),
     "sizes": Rule(READ, keys_at(3)),

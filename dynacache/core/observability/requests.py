@@ -3,17 +3,20 @@
 A sampled request gives its latency, and its namespace and outcome. It is weighted by the number of messages since the
 previous sample. The gap grows with the load, so a quiet node follows every request and a busy one spends a fixed time
 per second. Gaps vary, because a fixed one would keep hitting the same position of a repeating pipeline.
+
+Requests that can take long by their nature are all followed, without a weight, so that the slow log misses none.
 """
 
+import math
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 import attrs
 
-from dynacache.common.datatypes.operations import is_read
+from dynacache.common.datatypes.operations import OPERATIONS, is_read
 from dynacache.common.events import ConnectionId, Message
-from dynacache.common.namespaces.names import split
+from dynacache.common.namespaces.names import split, user_key
 from dynacache.common.wire.messages import (
     BATCH,
     CALL,
@@ -24,8 +27,10 @@ from dynacache.common.wire.messages import (
     GET_HITS,
     HIT_MISSED,
     HITS,
+    INVALIDATE,
     MISS,
     RESULT,
+    SCAN,
     SET,
     TRANSACT,
     VALUE,
@@ -51,6 +56,7 @@ _OPERATIONS[_COLLECTION_READ] = "collection_read"
 READ_OPERATIONS: Final = ("get", "collection_read", "scan")
 KEY_OPERATIONS: Final = tuple(name for name in _OPERATIONS.values() if name not in ("scan", "invalidate"))
 """The operations that are expected to be fast."""
+_ALWAYS_TIMED: Final = frozenset((_COLLECTION_READ, BATCH, INVALIDATE, SCAN, TRANSACT))
 _OUTCOMES: Final = {VALUE: "hit", HITS: "hit", MISS: "miss", ERROR: "error"}
 _FIGURES: Final = {("get", "hit"): HIT_GETS, ("get", "miss"): MISSED_GETS, ("collection_read", "ok"): COLLECTION_READS}
 _CALL_AT: Final = position(CALL, "call")
@@ -70,6 +76,20 @@ class Sample:
     """None if its outcome is not counted."""
     weight: int
     arrived_s: float
+    connection: ConnectionId = 0
+    message: Message | None = None
+    """None for a direct read, which waits for nothing."""
+
+    def describe(self) -> tuple[list[bytes], list[bytes]]:
+        """Return the words and the qualified keys for the slow log. Values are left out."""
+        assert self.message is not None
+        name = self.operation
+        if self.message[0] == CALL and len(self.message) > _CALL_AT:
+            number = self.message[_CALL_AT]
+            name = OPERATIONS[number].name if type(number) is int and number in OPERATIONS else name
+        key = _key_of(self.message) if self.operation in KEY_OPERATIONS else None
+        keys = [] if key is None else [key]
+        return [name.upper().encode(), *map(user_key, keys)], keys
 
 
 @attrs.define(eq=False)
@@ -77,6 +97,9 @@ class RequestMeter:
     """The request metrics of one node. Call `tick` once a second."""
 
     namespace_limit: int
+    slow_s: float = math.inf
+    on_slow: Callable[[Sample, float], None] = lambda sample, latency_s: None
+    """Takes each followed request that took at least ``slow_s``."""
     followed: dict[ConnectionId, dict[int, Sample]] = attrs.field(factory=dict, init=False)
     """Samples that wait for their reply, by request id."""
     latency: dict[str, list[int]] = attrs.field(init=False)
@@ -112,9 +135,13 @@ class RequestMeter:
             elif kind == SET:
                 sets += 1
             elif kind in counts:
-                counts[kind if kind != CALL else _kind_of(message)] += 1
+                if kind == CALL:
+                    kind = _kind_of(message)
+                counts[kind] += 1
+                if kind in _ALWAYS_TIMED and len(self.followed.get(connection, ())) < FOLLOWED_LIMIT // 2:
+                    self._follow(connection, message, _OPERATIONS[kind], now_s, weight=0)
             elif kind == GET_HITS:  # always followed, because only its reply tells how many gets it stands for
-                self._follow(connection, message, _OPERATIONS[GET], now_s)
+                self._follow(connection, message, _OPERATIONS[GET], now_s, self._gap)
             elif kind == WRITE_MANY and len(message) >= _WRITE_MANY_FIELDS:
                 _, _, keys, values = message[:_WRITE_MANY_FIELDS]
                 if type(keys) is list:
@@ -128,7 +155,7 @@ class RequestMeter:
         self.countdown -= len(messages)
         while self.countdown <= 0 and messages:
             message = messages[max(self.countdown - 1, -len(messages))]  # an exception may have left it too low
-            self._follow(connection, message, _OPERATIONS.get(_kind_of(message)), now_s)
+            self._follow(connection, message, _OPERATIONS.get(_kind_of(message)), now_s, self._gap)
             self._draw_gap()
 
     def answered(self, sends: Mapping[ConnectionId, Sequence[Message]]) -> list[Sample]:
@@ -158,6 +185,8 @@ class RequestMeter:
             latency_s = now_s - sample.arrived_s
             self.latency[sample.operation][bucket_of(latency_s)] += sample.weight
             self.latency_sum_s[sample.operation] += sample.weight * latency_s
+            if latency_s >= self.slow_s and sample.message is not None:
+                self.on_slow(sample, latency_s)
 
     def count_direct(self, message: Message, reply: Message, arrived_s: float, clock: Callable[[], float]) -> None:
         """Count a GET, a GET_HITS or a read of a collection that has been answered without a turn."""
@@ -225,7 +254,7 @@ class RequestMeter:
         return namespace if namespace in self._labelled else OTHER_LABEL
 
     def _follow(
-        self, connection: ConnectionId, message: Message, operation: str | None, now_s: float, weight: int = 0
+        self, connection: ConnectionId, message: Message, operation: str | None, now_s: float, weight: int
     ) -> None:
         if operation is None or len(message) <= KEY_AT:
             return
@@ -235,7 +264,7 @@ class RequestMeter:
         samples = self.followed.setdefault(connection, {})
         if len(samples) < FOLLOWED_LIMIT:
             namespace = _namespace_of(message) if operation in KEY_OPERATIONS and not _is_uncounted(message) else None
-            samples[rid] = Sample(operation, namespace, weight or self._gap, now_s)
+            samples[rid] = Sample(operation, namespace, weight, now_s, connection, message)
 
     def _draw_gap(self) -> None:
         self._seen += self._gap
@@ -247,6 +276,12 @@ class RequestMeter:
 
 def _namespace_of(message: Message) -> str | None:
     """Return the namespace of an unchecked request's first key, or None."""
+    key = _key_of(message)
+    return None if key is None else split(key)[0]
+
+
+def _key_of(message: Message) -> bytes | None:
+    """Return an unchecked request's first key, or None if that is malformed."""
     kind = message[0]
     try:
         key = message[KEY_AT]
@@ -257,10 +292,10 @@ def _namespace_of(message: Message) -> str | None:
             key = key[0]
         if type(key) is not bytes:
             return None
-        namespace, _ = split(key)
-        return namespace
+        split(key)
     except (InvalidRequest, LookupError, TypeError):
         return None
+    return key
 
 
 def _hits_and_misses(reply: Message) -> tuple[int, int]:

@@ -119,7 +119,9 @@ class DirectGets:
         self._slots.next += 1
         if is_done:
             self._slots.write(slot, encode(payloads, self.client.protocol))
-        elif is_gathered:
+            return 1
+        self.client.time_command(slot, words)
+        if is_gathered:
             self.start_script(slot, self._gathered.run(words, keys, flags, payloads))
         else:
             self.finish_mget(slot, words, flags, payloads)
@@ -142,6 +144,7 @@ class DirectGets:
             is_one_call = type(plan) is Ask and len(plan.requests) == 1 and plan.requests[0][0] == CALL
             reply = self.read(plan.requests[0]) if is_one_call and plan.fallback is None else None
             if reply is None:
+                client.time_command(slot, words)
                 self.start_plan(slot, words[0], plan)
                 break
             slots.write(slot, encode(plan.outcome((reply,)), client.protocol))

@@ -108,10 +108,11 @@ UNSUPPORTED: Final = {
     "Modules": "MODULE",
     "Redis's replication and migration": "FAILOVER MIGRATE PSYNC REPLCONF REPLICAOF SLAVEOF SYNC",
     "Redis's storage formats": "BGREWRITEAOF BGSAVE LASTSAVE OBJECT PFDEBUG PFSELFTEST SAVE",
-    "Server administration commands": "DEBUG LATENCY LOLWUT MONITOR SHUTDOWN SLOWLOG SWAPDB",
+    "Server administration commands": "DEBUG LATENCY LOLWUT MONITOR SHUTDOWN SWAPDB",
     "String comparisons": "LCS",
 }
 """The Redis 7.0 commands that are refused, by feature."""
+_INSTEAD_OF_MONITOR: Final = "; use SLOWLOG GET, INFO commandstats, and `dynacache hot` for the hot keys"
 _FEATURES: Final = {name.encode(): feature for feature, names in UNSUPPORTED.items() for name in names.split()}
 
 
@@ -199,6 +200,8 @@ def _unknown_command(name: bytes, words: Sequence[bytes]) -> CommandError:
         return wrong_count(name.decode())
     spelling, *first_arguments = map(shown, words[:9])
     if name in _FEATURES:
-        return CommandError(f"ERR unknown command '{spelling}': {_FEATURES[name]} are not supported by dynacache")
+        advice = _INSTEAD_OF_MONITOR if name == b"MONITOR" else ""
+        reason = f"{_FEATURES[name]} are not supported by dynacache"
+        return CommandError(f"ERR unknown command '{spelling}': {reason}{advice}")
     quoted = "".join(f"'{argument}' " for argument in first_arguments)
     return CommandError(f"ERR unknown command '{spelling}', with args beginning with: {quoted[:256]}")

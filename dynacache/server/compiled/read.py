@@ -398,7 +398,11 @@ class Read:
             if not self._string():
                 return False
         results: p_Found = self._log.entries + self._log.counted
-        return count == 1 or results[0].partition != results[count - 1].partition  # otherwise it may be a transaction
+        if count > 1 and results[0].partition == results[count - 1].partition:  # it may be a transaction
+            return False
+        if not (request.failed or self._output.failed):
+            self._permit.session.calls.compiled_mgets += 1
+        return True
 
     def _string(self) -> bint:
         """Read a key, and write its value or a null."""

@@ -7,6 +7,7 @@ import io.lettuce.core.masterreplica.MasterReplica;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Scanner;
+import java.util.concurrent.CancellationException;
 
 public class Sentinel {
   public static void main(String[] arguments) {
@@ -28,7 +29,7 @@ public class Sentinel {
           default -> redis.incr(words[1]);
         };
         System.out.println("+" + (reply == null ? "" : reply));
-      } catch (RedisException error) {
+      } catch (RedisException | CancellationException error) {
         System.out.println("-" + error.toString().replace('\n', ' '));
       }
     }

@@ -7,6 +7,7 @@ from dynacache.common.namespaces import notifications
 from dynacache.common.wire.messages import COMMAND, INVALIDATE
 from dynacache.common.wire.patterns import compile_pattern
 from dynacache.common.wire.requests import build
+from dynacache.core.observability.slow_log import SlowRequest
 from dynacache.core.redis import native
 from dynacache.core.redis.arguments import integer, one_of, syntax_error
 from dynacache.core.redis.client import Caller, Client
@@ -59,6 +60,8 @@ def _info(client: Client, *sections: bytes) -> Text:
     wants_all = not wanted or wanted & {b"all", b"default", b"everything"}
     host = client.shared.host
     information = host.information(client.namespace)
+    if not wanted & {b"all", b"everything", b"commandstats"}:
+        information.pop("Commandstats", None)
     if client.is_cluster:
         information["Server"] |= {"redis_mode": "cluster", "tcp_port": host.slot_map().own.port}
         information["Cluster"]["cluster_enabled"] = 1
@@ -109,6 +112,34 @@ def _config_set(client: Client, *words: bytes) -> Script[str]:
         "options": {notifications.SETTING: notifications.normalized(flags)},
     }
     yield Ask([build(COMMAND, name="namespace_set", arguments=arguments)], lambda _: None)
+    return OK
+
+
+@command("SLOWLOG|GET", -2, note="This node's [slow requests](../guides/inspecting.md#slow-requests).")
+def _slowlog_get(client: Client, count: bytes = b"10", *extra: bytes) -> list[Reply]:
+    if extra:
+        raise syntax_error()
+    wanted = integer(count)
+    if wanted < -1:
+        raise CommandError("ERR count should be greater than or equal to -1")
+    entries = client.shared.host.slow_requests(client)
+    return [_slowlog_row(entry) for entry in (entries if wanted == -1 else entries[:wanted])]
+
+
+def _slowlog_row(entry: SlowRequest) -> list[Reply]:
+    sender = entry.sender
+    time_s = entry.time_ms // 1000
+    return [entry.id, time_s, entry.duration_us, list(entry.words), sender.address.encode(), sender.name.encode()]
+
+
+@command("SLOWLOG|LEN", 2)
+def _slowlog_len(client: Client) -> int:
+    return len(client.shared.host.slow_requests(client))
+
+
+@command("SLOWLOG|RESET", 2, note="Needs the role `admin`.")
+def _slowlog_reset(client: Client) -> str:
+    client.shared.host.clear_slow_log(client)
     return OK
 
 

@@ -13,6 +13,7 @@ from dynacache.common import fast_paths
 from dynacache.common.events import Message
 from dynacache.common.security.tls.session import HANDSHAKE_BYTE
 from dynacache.common.wire.messages import MISS
+from dynacache.core.observability.slow_log import Sender
 from dynacache.errors import DynacacheError, Overloaded, TlsFailed
 from dynacache.server.connections import Connection
 from dynacache.server.gateway.http.conversation import READING, Conversation, State
@@ -153,6 +154,10 @@ class HttpConnection:
 
     def delayed(self, requests: list[Message], now_s: float) -> None:
         """Do nothing, because no state of this connection expires while its requests wait."""
+
+    def slow_sender(self, native: Sender, rid: int) -> Sender | None:
+        """Return how the slow log names this client."""
+        return native._replace(protocol="http")
 
     def may_read(self) -> bool:
         """Return whether to read from the socket, and go on if the output has drained."""

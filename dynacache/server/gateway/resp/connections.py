@@ -12,14 +12,17 @@ import attrs
 from dynacache.common.entropy import draw_nonce, monotonic_now
 from dynacache.common.events import Message, Received
 from dynacache.common.parsing import format_address
+from dynacache.core.observability.slow_log import Sender, SlowLog
 from dynacache.core.redis.client import Client, Shared
 from dynacache.core.redis.replies import CommandError, encode, translated
-from dynacache.core.redis.session import Session
+from dynacache.core.redis.session import FIRST_ROUND_ID, Session
 from dynacache.core.redis.slots import fails_as_one_server
+from dynacache.core.redis.statistics import CommandTimer
 from dynacache.errors import DynacacheError, Overloaded, UncertainError
 from dynacache.server.connections import Connection
 from dynacache.server.data_loop import DataLoop
 from dynacache.server.dialects import ANSWERED
+from dynacache.server.gateway.resp.slow_commands import log_slow_command, sender_of
 from dynacache.server.listener import Listener
 
 _UNREAD_LIMIT_BYTES: Final = 256 * 1024
@@ -36,6 +39,7 @@ class RespListener:
 
     loop: DataLoop
     shared: Shared
+    slow_log: SlowLog | None = None
     due_s: float = attrs.field(default=math.inf, init=False)
     accepted: int = attrs.field(default=0, init=False)
     commands: int = attrs.field(default=0, init=False)
@@ -91,6 +95,9 @@ class RespListener:
         connection = transport.accept(socket)
         client = Client(self.shared, connection.number, format_address(*connection.address))
         client.is_authenticated = self.shared.host.is_open()
+        if self.slow_log is not None:
+            report = partial(log_slow_command, self.slow_log, client)
+            client.timer = CommandTimer(monotonic_now, self.slow_log.threshold_s, report)
         self.connections[connection.number] = connect(connection, client)
         routing = self.shared.pins.policy(is_cluster=client.is_cluster)
         transport.open_dialect(connection, routing, is_stranger=not client.is_authenticated)
@@ -174,6 +181,10 @@ class RespConnection:
         if isinstance(error, UncertainError) and fails_as_one_server(self.session.client):
             return b""
         return encode(CommandError(f"ERR {error}") if isinstance(error, Overloaded) else translated(error), 2)
+
+    def slow_sender(self, native: Sender, rid: int) -> Sender | None:
+        """Return how the slow log names this client. The requests of rounds belong to commands that it times."""
+        return sender_of(self.session.client) if rid < FIRST_ROUND_ID else None
 
     def may_read(self) -> bool:
         """Return whether to read from the socket.
@@ -325,3 +336,4 @@ class RespConnection:
         owner.commands += session.commands
         owner.unread_bytes -= self._unread_bytes
         session.close()
+        session.client.timer = None  # it refers to the client

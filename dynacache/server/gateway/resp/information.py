@@ -8,8 +8,9 @@
 - ``keyspace_hits`` and ``keyspace_misses`` count the reads of any protocol at the node that coordinates them. Of the
   writes, only ``GETEX`` counts. ``evicted_keys`` and ``expired_keys`` are counted at each replica.
 - The byte counters of the network include native clients and other nodes.
+- ``commandstats`` has only the calls, including refused ones. A subcommand counts as its command.
 
-Fields about Redis's allocator, latency, single commands, the slow log, RDB files and replication offsets are absent.
+Fields about Redis's allocator, latency, RDB files and replication offsets are absent.
 """
 
 import os
@@ -24,6 +25,7 @@ from dynacache.common.namespaces.names import DEFAULT
 from dynacache.common.namespaces.notifications import notifying_namespace
 from dynacache.common.namespaces.settings import NamespaceSettings
 from dynacache.common.wire.limits import STRONG_VALUE_LIMIT_BYTES
+from dynacache.core.observability.slow_log import ENTRIES_LIMIT
 from dynacache.core.redis.client import Shared
 from dynacache.core.redis.mapping import DATABASES
 from dynacache.server.gateway.resp.connections import RespListener
@@ -82,12 +84,15 @@ class Information:
             "notify-keyspace-events": self._namespace(notifying_namespace(namespace)).notify_keyspace_events,
             "port": self.port,
             "proto-max-bulk-len": value_limit_bytes,
+            "slowlog-log-slower-than": round(config.observability.slow_request_ms * 1000),
+            "slowlog-max-len": ENTRIES_LIMIT,
             "timeout": 0,
         }
 
     def sections(self, namespace: str) -> dict[str, Fields]:
         """Return the fields of ``INFO`` by section."""
         times = os.times()
+        calls = self.shared.calls.by_name(self._command_count())
         return {
             "Server": self._process(),
             "Clients": self._clients(),
@@ -96,6 +101,7 @@ class Information:
             "Stats": self._traffic() | self._activity(namespace) | self._tracking(),
             "Replication": {"role": "master", "connected_slaves": 0},
             "CPU": {"used_cpu_sys": f"{times.system:.6f}", "used_cpu_user": f"{times.user:.6f}"},
+            "Commandstats": {f"cmdstat_{name}": f"calls={count}" for name, count in calls.items()},
             "Cluster": {"cluster_enabled": 0},
         }
 

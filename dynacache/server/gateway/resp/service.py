@@ -11,9 +11,11 @@ from dynacache.common.events import Message, Note
 from dynacache.common.namespaces.names import prefix
 from dynacache.common.namespaces.notifications import CHANNEL_PREFIX, notifying_namespace
 from dynacache.common.parsing import format_address
+from dynacache.common.security.rules import ADMIN, EVERYTHING, Rule, require
 from dynacache.common.wire.messages import LISTEN
 from dynacache.core.node import Node
 from dynacache.core.node.redis_host import NodeHost
+from dynacache.core.observability.slow_log import SlowRequest
 from dynacache.core.redis.client import Client, Shared
 from dynacache.errors import AuthenticationFailed, NotReady
 from dynacache.server.gateway.resp.cluster_port import ClusterPort, advertised_address
@@ -56,7 +58,7 @@ class RespService(NodeHost):
         memory_bytes = config.memory.limit_bytes or config.storage.limit_bytes
         table.limit_bytes = min(table.limit_bytes, memory_bytes // _TRACKING_SHARE)
         self._feed = FeedRunner(loop, table, self.tracked_replicas)
-        self._listener = RespListener(loop, self._shared)
+        self._listener = RespListener(loop, self._shared, server.monitor.slow_log)
         self._sentinel = SentinelRunner(server, self, self._shared)
         self._socket: Listener | None = None
         self._cluster_port: ClusterPort | None = None
@@ -216,6 +218,17 @@ class RespService(NodeHost):
         """End a connection's subscription, if it has one."""
         if self._subscriptions is not None:
             self._subscriptions.end(client)
+
+    def slow_requests(self, client: Client) -> list[SlowRequest]:
+        """Return what a connection may see of the slow log, newest first."""
+        return self._server.monitor.slow_log.entries(self._server.loop.transport.by_number[client.number].grant)
+
+    def clear_slow_log(self, client: Client) -> None:
+        """Empty the slow log, or raise PermissionDenied."""
+        grant = self._server.loop.transport.by_number[client.number].grant
+        if grant is not None and not grant.is_root:
+            require(grant, Rule(ADMIN, EVERYTHING), "SLOWLOG RESET")
+        self._server.monitor.slow_log.clear()
 
     def settings(self, namespace: str) -> Fields:
         """Return the parameters of ``CONFIG GET``."""

@@ -1,0 +1,75 @@
+"""Counts a listener's commands by name, and times a connection's commands for the slow log."""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+import attrs
+
+from dynacache.core.redis.table import COMMANDS
+
+_COUNTED_AS: Final = {b"setex": b"set", b"psetex": b"set"}
+"""The compiled loop does not tell these apart."""
+_NAME_LIMIT_BYTES: Final = 64
+
+
+def _spellings() -> dict[bytes, int]:
+    names = {name.partition(b"|")[0] for name in COMMANDS}
+    return {spelling: 0 for name in sorted(names) for spelling in (name, name.lower())}
+
+
+@attrs.define(eq=False)
+class CallCounts:
+    """``GET`` is what remains of the total, so that its fast paths count nothing here."""
+
+    compiled_sets: int = attrs.field(default=0, init=False)
+    compiled_mgets: int = attrs.field(default=0, init=False)
+    _by_spelling: dict[bytes, int] = attrs.field(factory=_spellings, init=False)
+    _unknown: int = attrs.field(default=0, init=False)
+
+    def add(self, commands: Iterable[Sequence[bytes]]) -> None:
+        """Count commands that have been parsed."""
+        counts = self._by_spelling
+        for words in commands:
+            try:
+                counts[words[0]] += 1
+            except KeyError:
+                self._add_unusual(words[0][:_NAME_LIMIT_BYTES].lower())
+
+    def _add_unusual(self, name: bytes) -> None:
+        if name in self._by_spelling:
+            self._by_spelling[name] += 1
+        else:
+            self._unknown += 1
+
+    def by_name(self, total: int) -> dict[str, int]:
+        """Return the calls of each command that has any. ``total`` is the number of all commands."""
+        calls = Counter({b"set": self.compiled_sets, b"mget": self.compiled_mgets})
+        for spelling, count in self._by_spelling.items():
+            name = spelling.lower()
+            calls[_COUNTED_AS.get(name, name)] += count
+        calls[b"get"] += total - calls.total() - self._unknown
+        return {name.decode(): count for name, count in sorted(calls.items()) if count > 0}
+
+
+@attrs.define(eq=False)
+class CommandTimer:
+    """The running commands of one connection. Those that are translated inline are left to the request meter."""
+
+    clock: Callable[[], float]
+    threshold_s: float
+    report: Callable[[Sequence[bytes], float], None]
+    """Takes the words and the duration of a slow command."""
+    _running: dict[int, tuple[Sequence[bytes], float]] = attrs.field(factory=dict, init=False)
+
+    def begin(self, slot: int, words: Sequence[bytes]) -> None:
+        """Note that a command starts."""
+        self._running[slot] = words, self.clock()
+
+    def end(self, slot: int) -> None:
+        """Note that a command has its reply."""
+        if slot in self._running:
+            words, began_s = self._running.pop(slot)
+            duration_s = self.clock() - began_s
+            if duration_s >= self.threshold_s:
+                self.report(words, duration_s)
