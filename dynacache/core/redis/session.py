@@ -57,6 +57,7 @@ from dynacache.core.redis.plans import Ask, Deferred, Plan, Request, Script, Sle
 from dynacache.core.redis.read_keys import GET_NAMES, LONE_GETS, MGET_NAMES
 from dynacache.core.redis.replies import ENCODED_NULL, OK, CommandError, encode, rows_of, translated
 from dynacache.core.redis.slots import Slots
+from dynacache.core.redis.statistics import CallCounts
 from dynacache.errors import ConnectionLost, DynacacheError, InvalidRequest
 
 WINDOW: Final = 1_024
@@ -70,7 +71,7 @@ OUTPUT_LIMIT_BYTES: Final = 256 * 1024
 STRANGER_LIMIT_BYTES: Final = 16 * 1024
 """The largest incomplete command before authentication."""
 
-_FIRST_ROUND_ID: Final = 1 << 56
+FIRST_ROUND_ID: Final = 1 << 56
 """Request ids from here on belong to rounds. Lower ones are slots."""
 _RUN_COUNT: Final = 40
 """The most gets in one direct read. It has room for this many times ``HIT_LIMIT_BYTES``."""
@@ -133,6 +134,7 @@ class Session:
     """Set this while the client is not taking its replies. No command starts then."""
     is_plain: bool = attrs.field(default=False, init=False)
     """Nothing waits and no mode is on, so plain commands start as they arrive and replies cause no more work."""
+    calls: CallCounts = attrs.field(init=False)
     parser: Parser = attrs.field(init=False)
     unread_bytes: int = attrs.field(default=0, init=False)
     slots: Slots = attrs.field(init=False)
@@ -145,7 +147,7 @@ class Session:
     _unread: deque[bytes] = attrs.field(factory=deque, init=False)
     _queue: deque[Sequence[bytes]] = attrs.field(factory=deque, init=False)
     _queue_bytes: int = attrs.field(default=0, init=False)
-    _next_round_id: int = attrs.field(default=_FIRST_ROUND_ID, init=False)
+    _next_round_id: int = attrs.field(default=FIRST_ROUND_ID, init=False)
     _rounds: dict[int, tuple[_Round, int]] = attrs.field(factory=dict, init=False)
     """The round of each request in flight and its position there, by request id."""
     _unsent: deque[tuple[_Round, int]] = attrs.field(factory=deque, init=False)
@@ -166,6 +168,7 @@ class Session:
         client = self.client
         self._identity = self._identity.replace(b"%", b"%%") + b"%d"
         self.parser = Parser(client.shared.request_limit_bytes)
+        self.calls = client.shared.calls
         self._pins = client.shared.pins
         self.slots = Slots(client, self.output)
         self.direct = DirectGets(client, self.slots, self._finish_get, self._finish_mget, self._start_script)
@@ -252,6 +255,7 @@ class Session:
             parser = self.parser
             count = len(commands)
             self.commands += count
+            self.calls.add(commands)
             taken = 0
             if count and slots.due == slots.next:
                 if count > 1 and commands[0][0] in GET_NAMES:
@@ -285,7 +289,7 @@ class Session:
             if kind == VALUE and slot in read_keys and reply[VALUE_FLAGS_AT] == PAYLOAD_RAW:
                 del read_keys[slot]
                 text = b"$%d\r\n%b\r\n" % (len(reply[VALUE_PAYLOAD_AT]), reply[VALUE_PAYLOAD_AT])
-            elif kind == DONE and slot < _FIRST_ROUND_ID:
+            elif kind == DONE and slot < FIRST_ROUND_ID:
                 if slot != slots.due:  # each replica confirms a part of a pipeline; so little can wait unnoticed
                     if slot > slots.due and slot not in early:  # after a bug it may have been answered already
                         early[slot] = _OK
@@ -344,6 +348,7 @@ class Session:
                 self.unread_bytes -= len(data)
                 commands = self.parser.feed(data)
                 self.commands += len(commands)
+                self.calls.add(commands)
                 self._enqueue(commands, len(data))
             else:
                 self._queue_bytes = 0
@@ -471,6 +476,7 @@ class Session:
         words = queue.popleft()
         slot = slots.next
         slots.next += 1
+        self.client.time_command(slot, words)
         self.client.begin_command()
         if self.client.tracking:
             track_command(self.client, self.client.tracking, slot, words)
@@ -490,6 +496,8 @@ class Session:
             self._reply(slot, plan)
 
     def _reply(self, slot: int, reply: Any) -> None:
+        if self.client.timer is not None:
+            self.client.timer.end(slot)
         if type(reply) is Deferred:
             self.client.deferred += 1
             reply.finish = partial(self._reply_later, slot)

@@ -106,6 +106,7 @@ class Write:
             slots.next += len(requests)
             slots.last_write = slots.next - 1
             permit.commands += len(requests)
+            permit.session.calls.compiled_sets += len(requests)
         self._meter(permit.number, requests, now_s)
         return True
 
