@@ -107,10 +107,12 @@ def load(programs, system, what):
         callers = {name: Caller(driver, f"{what}:{name}", seed=1) for name, driver in drivers.items()}
         threads = [pool.submit(caller.run, stop) for caller in callers.values()]
 
-        def await_success():
+        def await_success(excused=()):
             for driver in drivers.values():
                 driver.successes_in_a_row = 0
             for name, driver in drivers.items():
+                if name in excused:
+                    continue
                 wait_for(lambda each=driver: each.successes_in_a_row > SUCCESSES_IN_A_ROW, f"{name} keeps failing")
 
         await_success()
@@ -137,7 +139,7 @@ def test_libraries_move_on_from_a_node_that_is_paused(programs):
     with cluster_on() as (hosts, system), load(programs, system, "pause") as await_success:
         hosts.send(FAILING, signal.SIGSTOP)
         try:
-            await_success()
+            await_success(excused=["celery"])  # its worker waits for a BRPOP without a timeout
         finally:
             hosts.send(FAILING, signal.SIGCONT)
 

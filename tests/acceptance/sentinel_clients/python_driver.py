@@ -9,6 +9,7 @@ import sys
 import redis
 from redis.backoff import ExponentialBackoff
 from redis.retry import Retry
+from redis.sentinel import SentinelManagedConnection
 
 LIBRARY, PASSWORD, *ADDRESSES = sys.argv[1:]
 SENTINELS = [(host, int(port)) for host, port in (each.split(":") for each in ADDRESSES)]
@@ -16,9 +17,20 @@ ASKING = {"password": PASSWORD, "socket_timeout": 1}
 RETRY = Retry(ExponentialBackoff(1, 0.05), 5)
 
 
+class AskAgain(SentinelManagedConnection):
+    """As in the guide."""
+
+    def _connect(self):
+        self.host, self.port = self.connection_pool.get_master_address()
+        return super()._connect()
+
+
+RETRYING = {"retry": RETRY, "connection_class": AskAgain}
+
+
 def redis_py(_):
     sentinel = redis.Sentinel(SENTINELS, sentinel_kwargs=ASKING)
-    return sentinel.master_for("mymaster", password=PASSWORD, socket_timeout=2, retry=RETRY).execute_command
+    return sentinel.master_for("mymaster", password=PASSWORD, socket_timeout=2, **RETRYING).execute_command
 
 
 def django_redis(_):
@@ -27,7 +39,7 @@ def django_redis(_):
 
     options = {
         "CLIENT_CLASS": "django_redis.client.SentinelClient",
-        "CONNECTION_POOL_KWARGS": {"retry": RETRY},
+        "CONNECTION_POOL_KWARGS": RETRYING,
         "PASSWORD": PASSWORD,
         "SENTINELS": SENTINELS,
         "SENTINEL_KWARGS": ASKING,

@@ -70,10 +70,18 @@ class Dynacache:
 
 
 def _sentinel_client(addresses: Sequence[tuple[str, int]], secret: str) -> Any:
-    """Return a client with the settings of the row "Redis Sentinel, retries"."""
+    """Return a client as the guide sets it up. Without the subclass, a retry goes to the node that has failed."""
     redis = importlib.import_module("redis")
+    base: Any = redis.SentinelManagedConnection
+
+    class AskAgain(base):  # type: ignore[misc]
+        def _connect(self) -> Any:
+            self.host, self.port = self.connection_pool.get_master_address()
+            return super()._connect()
+
     sentinels = redis.Sentinel(addresses, sentinel_kwargs={**ASKING_SENTINELS, "password": secret})
-    return sentinels.master_for(SERVICE.decode(), password=secret, retry=redis.Redis().get_retry())
+    retry = redis.Redis().get_retry()
+    return sentinels.master_for(SERVICE.decode(), password=secret, retry=retry, connection_class=AskAgain)
 
 
 def _redis_client(addresses: Sequence[tuple[str, int]], secret: str) -> Any:
