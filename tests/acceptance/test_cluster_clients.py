@@ -5,17 +5,14 @@ install the libraries themselves. With `-s`, the second test prints when calls f
 """
 
 import contextlib
-import os
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
 from tests.acceptance.cluster_clients.commands import ACROSS_NODES, REFUSED, REQUESTS, SCANNED_KEYS, error_code
 from tests.acceptance.cluster_clients.drivers import LIBRARIES, LOADED_LIBRARIES, driver_of
-from tests.acceptance.cluster_clients.install import CannotInstall, install
 from tests.acceptance.cluster_clients.load import Load
 from tests.acceptance.cluster_clients.servers import FOUNDERS, JOINER, NAMESPACE, PATIENCE_S, Cluster, redis_cluster
 from tests.processes.nodes import nodes_in, until
@@ -31,18 +28,6 @@ SUCCESSES_IN_A_ROW = 60
 """So many calls cannot all miss the slots of one node among five by chance."""
 UNKNOWN_NODE = "not known in the cluster view"
 """Lettuce's error for a redirection to a node that was missing from `CLUSTER NODES`."""
-
-
-@pytest.fixture(scope="module")
-def installed(tmp_path_factory, missing):
-    if folder := os.environ.get("DYNACACHE_TEST_CLUSTER_CLIENTS"):
-        return Path(folder)
-    folder = tmp_path_factory.mktemp("clients")
-    try:
-        install(folder)
-    except CannotInstall as error:
-        missing("cluster-clients", str(error))
-    return folder
 
 
 @pytest.fixture(scope="module")

@@ -19,7 +19,6 @@ from dynacache.cli.bench.failover.hosts import FAILING, HEALTHY, HOSTS, PORT_COU
 from dynacache.cli.bench.failover.our_system import Dynacache
 from dynacache.cli.harness.network_lab import NamespacesRefused, enter, lab_of
 from dynacache.cli.harness.processes import ProcessGroup, free_ports
-from tests.acceptance.test_cluster_clients import installed  # noqa: F401
 
 pytestmark = [
     pytest.mark.slow,
@@ -65,7 +64,7 @@ class Driver:
 
 
 @pytest.fixture
-def programs(installed, libraries):  # noqa: F811
+def programs(installed, libraries):
     python = [sys.executable, PYTHON_DRIVER]
     return {
         "redis-py": [*python, "redis-py"],

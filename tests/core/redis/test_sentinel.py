@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from dynacache.core.redis.sentinel import HOSTS_LIMIT, Assignments, Candidate
-from tests.core.redis.test_cluster_commands import NodeLink
+from tests.core.redis.node_link import NodeLink
 from tests.fake_cluster import FakeCluster
 from tests.server.gateway.resp.link import error_of
 
