@@ -148,20 +148,16 @@ def test_libraries_keep_their_writes_through_a_rolling_restart(programs):
         FAULTS["rolling"](hosts, system, 0)
 
 
-def test_libraries_pass_over_an_isolated_node_when_they_connect(programs, missing):
+def test_libraries_move_on_from_a_node_that_is_isolated(programs, missing):
     def trial(lab):
         enter(lab.namespace("client"))
-        with cluster_on(lab) as (hosts, system):
-            with load(programs, system, "connected"):
-                FAULTS["isolate"](hosts, system, 8)
-            for peer in HEALTHY:
-                lab.drop_between(FAILING, peer)
-                lab.drop_between(peer, FAILING)
-            wait_for(lambda: not system.is_whole(), "the partition was not noticed")
-            with load(programs, system, "connecting"):
-                for peer in HEALTHY:
-                    lab.restore_between(FAILING, peer)
-                    lab.restore_between(peer, FAILING)
+        with cluster_on(lab) as (_, system), load(programs, system, "isolate") as await_success:
+            directions = [pair for peer in HEALTHY for pair in ((FAILING, peer), (peer, FAILING))]
+            for source, target in directions:
+                lab.drop_between(source, target)
+            await_success()
+            for source, target in directions:
+                lab.restore_between(source, target)
 
     try:
         with lab_of((*HOSTS, "client")) as lab, ThreadPoolExecutor(1) as own_thread:

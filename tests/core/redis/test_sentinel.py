@@ -78,7 +78,10 @@ def test_an_isolated_node_names_nobody(cluster, links):
     announce(cluster, links)
     assert links["n1"](ASK) == [b"n1", b"6379"]
     host.node.cluster.links.is_isolated = True
-    assert error_of(links["n1"](ASK)).startswith("LOADING this node cannot reach a majority")
+    for command in (ASK, "HELLO 2"):
+        assert error_of(links["n1"](command)).startswith("LOADING this node cannot reach a majority")
+    links["n1"].session.client.address = "another host:1"
+    assert b"standalone" in links["n1"]("HELLO 2")
 
 
 def test_refusals_say_what_to_do(links):

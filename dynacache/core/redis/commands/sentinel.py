@@ -30,14 +30,19 @@ class _View(NamedTuple):
         return {b"name": name, b"ip": host.encode(), b"port": b"%d" % port, b"runid": run_id, b"flags": flags}
 
 
-def _view(client: Client) -> _View:
-    """Without a node to name, fail with ``LOADING``, on which clients ask their next sentinel."""
-    if client.is_cluster:
-        raise CommandError("ERR SENTINEL is supported only on the port of --resp-port")
+def require_candidates(client: Client) -> dict[NodeId, Candidate]:
+    """Return the nodes that can be named. Without any, raise ``LOADING``, on which clients ask the next sentinel."""
     host = client.shared.host
     candidates = host.sentinel_candidates()
     if not candidates:
         raise CommandError(host.unavailable() or "LOADING this node cannot reach a majority of the cluster")
+    return candidates
+
+
+def _view(client: Client) -> _View:
+    if client.is_cluster:
+        raise CommandError("ERR SENTINEL is supported only on the port of --resp-port")
+    candidates = require_candidates(client)
     return _View(client.shared.assignments.choose(client.address, candidates), candidates)
 
 

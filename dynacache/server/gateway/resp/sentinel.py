@@ -1,8 +1,12 @@
 """Announces the standalone port to the other nodes, and tells subscribers of ``+switch-master`` when a node is gone.
 
 Every subscriber is told of every node, because a client may have its node from another sentinel.
+
+Few clients listen, and the others ask again only for a new connection. So a node that is cut off closes the connections
+of the hosts that it knows to use Sentinel. They would otherwise go on reading outdated values from it.
 """
 
+import math
 from typing import Final
 
 import attrs
@@ -12,9 +16,11 @@ from dynacache.common.entropy import monotonic_now
 from dynacache.common.events import Address
 from dynacache.common.wire.patterns import compile_pattern
 from dynacache.core.node.redis_host import NodeHost
-from dynacache.core.redis.client import Client, Shared
+from dynacache.core.redis.client import Client
 from dynacache.core.redis.replies import Push
 from dynacache.core.redis.sentinel import SWITCH_CHANNEL, Candidate, switch_message
+from dynacache.server.gateway.resp.connections import RespListener
+from dynacache.server.gateway.resp.draining import close_gracefully
 from dynacache.server.server import Server
 from dynacache.types import NodeId
 
@@ -33,19 +39,41 @@ class SentinelRunner:
 
     server: Server
     host: NodeHost
-    shared: Shared
+    listener: RespListener
     _last_seen: dict[NodeId, tuple[Candidate, float]] = attrs.field(factory=dict, init=False)
+    _close_at_s: float = attrs.field(default=math.inf, init=False)
 
     async def run(self) -> None:
         """Follow the node until cancelled."""
-        while True:
-            self._follow()
-            await trio.sleep(_POLL_S)
+        async with trio.open_nursery() as nursery:
+            while True:
+                self._follow()
+                if self._has_become_isolated():
+                    nursery.start_soon(self._send_clients_away)
+                await trio.sleep(_POLL_S)
+
+    def _has_become_isolated(self) -> bool:
+        """Return True once for each time that the node has been without a majority for `_SETTLE_S`."""
+        node = self.server.node
+        now_s = monotonic_now()
+        if node is None or not node.cluster.links.is_isolated:
+            self._close_at_s = now_s + _SETTLE_S
+        elif now_s >= self._close_at_s:
+            self._close_at_s = math.inf
+            return True
+        return False
+
+    async def _send_clients_away(self) -> None:
+        has_asked = self.listener.shared.assignments.has_asked
+        clients = {each: each.session.client for each in self.listener.connections.values()}
+        await close_gracefully(
+            [each for each, client in clients.items() if not client.is_cluster and has_asked(client.address)]
+        )
 
     async def leave(self) -> None:
         """Withdraw the address, and give the other nodes time to learn of it."""
         self.host.is_leaving = True
-        if self._follow() and self.shared.clients:
+        if self._follow() and self.listener.shared.clients:
             await trio.sleep(_LEAVE_S)
 
     def _follow(self) -> _Candidates:
@@ -65,10 +93,10 @@ class SentinelRunner:
         return candidates
 
     def _notify(self, gone: Address, candidates: _Candidates) -> None:
-        for client in self.shared.clients.values():
+        for client in self.listener.shared.clients.values():
             heads = self._message_heads(client)
-            if heads and self.shared.host.may_push(client):
-                successor = candidates[self.shared.assignments.choose(client.address, candidates)]
+            if heads and self.listener.shared.host.may_push(client):
+                successor = candidates[self.listener.shared.assignments.choose(client.address, candidates)]
                 for head in heads:
                     client.push(Push([*head, SWITCH_CHANNEL, switch_message(gone, successor.address)]))
 
@@ -80,6 +108,6 @@ class SentinelRunner:
         if client.is_cluster:
             return []
         heads = [[b"message"]] if SWITCH_CHANNEL in client.channels else []
-        if client.patterns and self.shared.assignments.has_asked(client.address):
+        if client.patterns and self.listener.shared.assignments.has_asked(client.address):
             heads += [[b"pmessage", each] for each in client.patterns if compile_pattern(each)(SWITCH_CHANNEL)]
         return heads

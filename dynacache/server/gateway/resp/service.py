@@ -59,7 +59,7 @@ class RespService(NodeHost):
         table.limit_bytes = min(table.limit_bytes, memory_bytes // _TRACKING_SHARE)
         self._feed = FeedRunner(loop, table, self.tracked_replicas)
         self._listener = RespListener(loop, self._shared, server.monitor.slow_log)
-        self._sentinel = SentinelRunner(server, self, self._shared)
+        self._sentinel = SentinelRunner(server, self, self._listener)
         self._socket: Listener | None = None
         self._cluster_port: ClusterPort | None = None
         if config.resp.port is not None:
