@@ -12,15 +12,15 @@ _SHARD_CHANNELS: Final = {"SPUBLISH": ONE_KEY, "SSUBSCRIBE": ALL_KEYS, "SUNSUBSC
 _SORT_VALUE_COUNTS: Final = {b"LIMIT": 2, b"BY": 1, b"GET": 1, b"STORE": 1}
 _TIPS: Final = {
     b"nondeterministic_output": "DUMP HRANDFIELD HSCAN INFO PTTL RANDOMKEY SCAN SPOP SRANDMEMBER SSCAN TIME TTL"
-    " ZRANDMEMBER ZSCAN",
-    b"request_policy:all_nodes": "CONFIG|SET SCRIPT|FLUSH SCRIPT|LOAD",
+    " SLOWLOG|GET SLOWLOG|LEN ZRANDMEMBER ZSCAN",
+    b"request_policy:all_nodes": "CONFIG|SET SCRIPT|FLUSH SCRIPT|LOAD SLOWLOG|GET SLOWLOG|LEN SLOWLOG|RESET",
     b"request_policy:all_shards": "DBSIZE FLUSHALL FLUSHDB INFO KEYS PING RANDOMKEY SCRIPT|EXISTS SCRIPT|KILL WAIT",
     b"request_policy:multi_shard": "DEL EXISTS MGET MSET TOUCH UNLINK",
     b"request_policy:special": "SCAN",
     b"response_policy:agg_logical_and": "SCRIPT|EXISTS",
     b"response_policy:agg_min": "WAIT",
-    b"response_policy:agg_sum": "DBSIZE DEL EXISTS TOUCH UNLINK",
-    b"response_policy:all_succeeded": "CONFIG|SET FLUSHALL FLUSHDB MSET PING SCRIPT|FLUSH SCRIPT|LOAD",
+    b"response_policy:agg_sum": "DBSIZE DEL EXISTS SLOWLOG|LEN TOUCH UNLINK",
+    b"response_policy:all_succeeded": "CONFIG|SET FLUSHALL FLUSHDB MSET PING SCRIPT|FLUSH SCRIPT|LOAD SLOWLOG|RESET",
     b"response_policy:one_succeeded": "SCRIPT|KILL",
     b"response_policy:special": "INFO",
 }

@@ -164,7 +164,7 @@ def test_dump_and_restore_equal_those_of_redis(link, redis_port, kind):
 
 def test_every_data_command_is_compared_and_has_the_arity_and_keys_of_redis(link, redis_port):
     compared = set((TEMPLATES + EDGES + RESTORES).replace("|", " ").replace(";", " ").split())
-    data = {row.name for row in COMMANDS.values() if row.group in GROUPS[:-5] and row.words == 1}
+    data = {row.name for row in COMMANDS.values() if row.group in GROUPS[:-6] and row.words == 1}
     assert data - compared == {"SUBSCRIBE", "PSUBSCRIBE", "PUNSUBSCRIBE", "SSUBSCRIBE"}
     with Link(redis_port) as redis:
         for name in sorted(data):
@@ -196,7 +196,7 @@ def _routing(description):
 
 
 def test_clients_route_commands_as_they_do_with_redis(link, redis_port):
-    names = [row.name for row in COMMANDS.values() if row.group not in ("Connection", "Cluster")]
+    names = [row.name for row in COMMANDS.values() if row.group not in ("Connection", "Cluster", "Sentinel")]
     names.remove("COMMAND")
     commands = Commands(Random(1))
     calls = [drawn.words for drawn in (commands.draw() for _ in range(1000)) if not drawn.is_mutated]
