@@ -39,8 +39,14 @@ def test_an_imported_value_is_a_miss(cache, importer):
         importer.set(f":1:{number}", stored)
         assert cache.get(number, "miss") == asyncio.run(cache.aget(number, "miss")) == "miss"
         assert cache.get_many([number]) == {}
-        assert cache.get_or_set(number, "plain") == "plain"
         assert cache.get_or_set(number, lambda: "loaded") == cache.get(number) == "loaded"
+
+
+def test_a_plain_default_replaces_an_imported_value(cache, importer):
+    for number, stored in enumerate(FORMS):
+        importer.set(f":1:{number}", stored)
+        assert cache.get_or_set(number, "first", 60) == cache.get_or_set(number, "second") == "first"
+        assert 0 < cache.ttl(number) <= 60
 
 
 def test_the_applications_own_bytes_are_never_taken_for_one(cache, importer):
@@ -54,6 +60,7 @@ def test_the_applications_own_bytes_are_never_taken_for_one(cache, importer):
 
 def test_an_imported_counter_goes_on(cache, importer):
     importer.set(":1:attempts", b"5", ttl=60)
+    assert cache.get_or_set("attempts", 0) == 5
     assert cache.incr("attempts") == cache.get("attempts") == 6
     assert 0 < cache.ttl("attempts") <= 60
     importer.set(":1:menu", MENU)
