@@ -102,7 +102,8 @@ class Connection:
         if self.secret_file and self.token_file:
             raise InvalidOption("--secret-file and --token-file are mutually exclusive")
         secret = read_secret(self.secret_file) or _checked_token(read_secret(self.token_file, "--token-file"))
-        secret = secret or url.secret or _environment_token() or environment_secret()
+        url_file = Path(url.options["secret_file"]) if "secret_file" in url.options else None
+        secret = secret or read_secret(url_file) or url.secret or _environment_token() or environment_secret()
         tls = self.tls or parse_bool(url.options.get("tls", False), "tls")
         tls_ca = self.tls_ca or (Path(url.options["tls_ca"]) if "tls_ca" in url.options else None)
         return attrs.evolve(self, secret=secret, timeout=timeout, tls=tls, tls_ca=tls_ca)

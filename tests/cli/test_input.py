@@ -132,10 +132,12 @@ def test_flags_beat_the_url_which_beats_the_environment(command, fake_client, op
     url = ("-s", "dynacache://:hunter3@a,[::1]:2/url?timeout=2s")
     for flags in ((), url, (*url, "-n", "none", "--timeout", "3s", "--secret-file", str(tmp_path / "secret"))):
         command("get", "k", *flags)
+    command("get", "k", "-s", f"dynacache://a,[::1]:2/url?secret_file={tmp_path / 'secret'}")
     assert [(each.secret, each.namespace_name, each.timeout) for each in opened] == [
         ("hunter2", "env", 1),
         ("hunter3", "url", 2),
         ("filed", "none", 3),
+        ("filed", "url", 1),
     ]
     assert {each.addresses for each in opened} == {("a:7400", "[::1]:2")}
     assert "hunter" not in repr([opened, ServeOptions(secret="hunter2", setting=("network.secret=hunter2",))])
