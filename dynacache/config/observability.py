@@ -29,13 +29,13 @@ class ObservabilityConfig:
     namespace_labels: int = 20
     """Namespaces that get their own label in ``/metrics``, in order of first use. The rest share ``(other)``."""
 
-    slow_request_ms: float = 10.0
-    """Duration from which a request enters the node's slow log. It includes the wait for other nodes."""
-
     hot_key_reads_per_s: int | None = None
     """Reads per second at one node from which clients spread a key's reads over its replicas, however idle the
     node is. If unset, they do so from 250, and only while the node is busy. 0 turns spreading off.
     """
+
+    slow_request_ms: float = 10.0
+    """Duration from which a request enters the node's slow log. It includes the wait for other nodes."""
 
     def __attrs_post_init__(self) -> None:
         """Check ranges."""

@@ -10,6 +10,7 @@ from tests.measure.costs.inputs import OTHER_DATABASE
 
 UNMEASURED = {
     "Cluster": "only the cluster port has this group, and the Redis server is no cluster",
+    "Sentinel": "the Redis server is no sentinel",
     "QUIT": "it closes the connection",
     "AUTH": "the servers have no password",
     "SCRIPT|KILL": "it always fails",
@@ -346,6 +347,7 @@ _CONNECTIONS = group(
     flat("CLIENT SETNAME $new ; CLIENT GETNAME ; CLIENT ID ; CLIENT INFO ; ACL WHOAMI"),
     flat("CLIENT TRACKING ON OPTIN ; CLIENT CACHING YES ; CLIENT GETREDIR ; CLIENT TRACKINGINFO ; CLIENT TRACKING OFF"),
     flat("TIME ; ROLE ; WAIT 0 0"),
+    flat("SLOWLOG RESET ; SLOWLOG LEN ; SLOWLOG GET"),
     flat("CONFIG GET databases"),
     flat("CONFIG SET notify-keyspace-events ''"),
     flat("COMMAND"),

@@ -83,7 +83,7 @@ def _at_rest() -> Scenario:
 
 def _writes_no_copy(original: Callable[..., Any]) -> Callable[..., Any]:
     def copy(self: Any) -> Generator[Any, Any, bool]:
-        has_copied = yield from original(self)
+        has_copied: bool = yield from original(self)
         yield from self.withdraw()
         return has_copied
 

@@ -78,7 +78,7 @@ def _late_hint() -> Scenario:
 def _only_hints() -> Scenario:
     """A client reaches only the fallback nodes, which are cut off from the owners for longer than hints last."""
     script = Script.of(nodes=5, hint_lifetime_ms=3_000, hint_settle_s=1.0)
-    owners = script.owners()
+    owners = list(script.owners())
     script.part(1.0, 22.0, owners)
     script.hide(1.0, 22.0, 0, owners)
     script.set(12.0)

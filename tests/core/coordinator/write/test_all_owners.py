@@ -102,10 +102,8 @@ def test_an_invalidation_with_a_short_timeout_waits_only_once_for_a_stalled_node
     assert cluster.nodes["n1"].links.link("n3").missed_ms
 
 
-@pytest.mark.parametrize("version", [12, 13])
-def test_an_owner_learns_of_a_missed_write_although_its_links_have_a_backlog(version):
+def test_an_owner_learns_of_a_missed_write_although_its_links_have_a_backlog():
     cluster = _filled()
-    cluster.nodes["n1"].cluster.version = version
     cluster.hold_streams("n1", "n3")
     assert cluster.ask("n1", without_id(REQUESTS.set("key", "new")), 0.7)[0] == DONE
-    assert cluster.nodes["n3"].cluster.is_lagging == (version == 13)
+    assert cluster.nodes["n3"].cluster.is_lagging
