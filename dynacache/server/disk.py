@@ -18,7 +18,7 @@ from dynacache.core.cluster.bootstrap.outcome import Failed
 from dynacache.core.node import Node
 from dynacache.core.node.services.direct_reads import DirectReads
 from dynacache.core.node.services.direct_writes import DirectWrites
-from dynacache.core.node.services.relayed_reads import RelayedReads
+from dynacache.core.node.services.relayed_requests import RelayedRequests
 from dynacache.core.persistence.core import PersistentNode
 from dynacache.core.persistence.loading import refusing_malformed
 from dynacache.core.persistence.reader import Stored, scan
@@ -184,9 +184,9 @@ class Disk:
         return self._core.node.direct_writes
 
     @property
-    def relayed_reads(self) -> RelayedReads:
+    def relayed_requests(self) -> RelayedRequests:
         """The node's relayed gets."""
-        return self._core.node.relayed_reads
+        return self._core.node.relayed_requests
 
     @property
     def direct(self) -> DirectReads:

@@ -138,7 +138,7 @@ def write_cases(cluster, cache, http, redis):
         "successors": (increment, [(overwrites, "successor", lambda *_: None)]),
         "first cell": (lambda: cache.increment(next(new_keys), ttl=60), no_first_cell),
         "direct additions": (redis_increments, no_updates),
-        "lone addition": (increment, [(server.loop, "backlog_until_s", math.inf) for server in servers]),
+        "addition between turns": (increment, [(server.loop, "backlog_until_s", math.inf) for server in servers]),
         "inside functions": (partial(cache.hash("hash").set, "field", VALUE), [(fast_paths, "enabled", False)]),
         "inline Redis commands": (redis_increments, [(InlineCommands, "start", lambda *_: 0)]),
     }

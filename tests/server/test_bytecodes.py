@@ -29,7 +29,7 @@ OPERATIONS = {  # the bytecodes of the client and all three nodes together, on P
     "increment": (by_build(1_838, 12_133), lambda cache: cache.increment("count")),
     "hash set": (by_build(2_413, 17_380), lambda cache: cache.hash("hash").set("field0", VALUE)),
     "hash get_all": (by_build(3_113, 4_080), lambda cache: cache.hash("hash").get_all()),
-    "sorted set increment": (by_build(9_051, 20_758), lambda cache: cache.sorted_set("scores").increment("member")),
+    "sorted set increment": (by_build(3_057, 20_758), lambda cache: cache.sorted_set("scores").increment("member")),
 }
 
 

@@ -20,7 +20,7 @@ TYPED_MODULES: Final[tuple[str, ...]] = (
     "dynacache.core.coordinator.write.minting",
     "dynacache.core.coordinator.write.operation_ids",
     "dynacache.core.node.services.direct_writes",
-    "dynacache.core.node.services.relayed_reads",
+    "dynacache.core.node.services.relayed_requests",
     "dynacache.core.storage.buckets",
     "dynacache.core.storage.engine",
     "dynacache.core.storage.eviction.evictor",

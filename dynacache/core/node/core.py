@@ -48,7 +48,7 @@ from dynacache.core.node.parts import NodeParts
 from dynacache.core.node.peer_messages import Peer
 from dynacache.core.node.services.direct_reads import DirectReads
 from dynacache.core.node.services.direct_writes import DirectWrites
-from dynacache.core.node.services.relayed_reads import RelayedReads
+from dynacache.core.node.services.relayed_requests import RelayedRequests
 from dynacache.core.runtime.durable_tables import DurableTables
 from dynacache.core.runtime.in_flight import Promotion
 from dynacache.types import Instant, NodeId, Role
@@ -91,12 +91,16 @@ class Node(NodeParts):
             next_deadline=self.next_deadline,
             waits_for_disk=None,
         )
+        self.relayed_requests = RelayedRequests(self.direct)
         self.direct_writes = DirectWrites(
-            self.direct, self.dispatcher, self.peer_messages.replica, self.peer_messages.record_filter
+            self.relayed_requests,
+            self.direct,
+            self.dispatcher,
+            self.peer_messages.replica,
+            self.peer_messages.record_filter,
         )
         self.peer_messages.write_directly = self.direct_writes.take_forwarded_in_turn
         self._unsent_additions = self.direct_writes.additions.unsent
-        self.relayed_reads = RelayedReads(self.direct)
         self._slot_order = SlotOrder(self.dispatcher)
         self.peer_messages.slot_order = self._slot_order
         self._peers: dict[ConnectionId, Peer] = {}
@@ -312,7 +316,7 @@ class Node(NodeParts):
 
     def _disconnected(self, item: Disconnected) -> None:
         if item.connection in self.forwarder.relayed:
-            self.forwarder.relayed[item.connection].promoted(Promotion.LOST_CLIENT)
+            self.forwarder.promote(item.connection, Promotion.LOST_CLIENT)
         self.members.clients.discard(item.connection)
         self.members.limited.pop(item.connection, None)
         self.router.disconnected(item.connection)
@@ -330,7 +334,7 @@ class Node(NodeParts):
 
     def _serve_client(self, connection: ConnectionId, messages: list[Message]) -> None:
         if connection in self.forwarder.relayed:
-            self.forwarder.relayed[connection].promoted(Promotion.NEXT_REQUEST)
+            self.forwarder.promote(connection, Promotion.NEXT_REQUEST)
         self.sampling.sample(messages)
         direct_writes = self.direct_writes
         if messages and direct_writes.take_in_turn(connection, messages):

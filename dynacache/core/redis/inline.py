@@ -55,6 +55,8 @@ _ADDITIONS: Final = frozenset(
     for name in b"INCR INCRBY DECR DECRBY LPUSH RPUSH SADD HSET HMSET HINCRBY ZADD ZINCRBY".split()
     for spelling in (name, name.lower())
 )
+WITH_ADDITIONS: Final = frozenset((*_ADDITIONS, *EXPIRE_UNITS_MS, *MULTI_NAMES, b"EXEC", b"exec"))
+"""The additions, and the commands that one can carry."""
 
 
 def plan_of(client: Client, words: Sequence[bytes]) -> Plan:

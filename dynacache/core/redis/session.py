@@ -304,7 +304,8 @@ class Session:
                 del read_keys[slot]
                 text = ENCODED_NULL[self.client.protocol]
             elif slot in self._inline.additions and kind not in FAILURES:
-                text = self._inline.finish_addition(slot, reply)
+                slots.write(slot, self._inline.finish_addition(slot, reply))  # as short as a set's
+                continue
             else:
                 self.is_plain = False
                 self._answer_other(reply)
@@ -317,11 +318,11 @@ class Session:
                 slots.write(slot, text)
 
     def confirm_additions(self, replies: list[Message]) -> bytes | None:
-        """As `answer` and `take_output`, if the replies are the results of the additions that are due. Else None."""
+        """As `answer` and `take_output`, if the replies are results of additions. Else None."""
         if self.client.shared.blocked:  # a push may wake another session
             return None
-        for slot, reply in enumerate(replies, self.slots.due):
-            if reply[0] in FAILURES or reply[RID_AT] != slot or slot not in self._inline.additions:
+        for reply in replies:
+            if reply[0] in FAILURES or reply[RID_AT] not in self._inline.additions:
                 return None
         self.answer(replies)
         return self.take_output()

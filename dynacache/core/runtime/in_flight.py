@@ -14,7 +14,7 @@ from dynacache.errors import Overloaded
 
 
 class Promotion(enum.Enum):
-    """Why a flight or a relayed get becomes an ordinary request."""
+    """Why a flight or a relayed request becomes an ordinary request."""
 
     REPLY = "a reply"
     LOST_LINK = "a lost link"

@@ -4,14 +4,14 @@ from dynacache.server.compiled.lookup cimport Lookup, Permit
 from dynacache.server.compiled.read cimport Read
 from dynacache.server.compiled.relay cimport Relay
 from dynacache.server.compiled.write cimport Write
-from dynacache.core.node.services.relayed_reads cimport RelayedReads
+from dynacache.core.node.services.relayed_requests cimport RelayedRequests
 
 @cython.final
 cdef class Forwards:
     cdef Read _read
     cdef Lookup _lookup
     cdef Relay _relay
-    cdef RelayedReads _reads
+    cdef RelayedRequests _reads
     cdef Write _write
     cdef Permit _permit
     cdef object _turn, _local, _encoder

@@ -89,8 +89,8 @@ class ReadLoop:
     """The connections that wait for one turn."""
     _is_turn_next: bint
     """A peer is ready, or a turn has become due, in this round of events."""
-    _is_last: bint
-    """No other socket of this round is still to be read, or waits for a turn."""
+    _pinned_until_s: double
+    """When the pins end that additions have made between turns. A permit may be older than they are."""
     _buffer: object
     """Holds the input of one round of events. It has room for another read while it is less than half full."""
     _address: p_uchar
@@ -243,7 +243,6 @@ class ReadLoop:
         self._used_bytes = 0
         self._is_turn_next = False
         for connection in postponed:
-            self._is_last = connection is postponed[-1] and not left
             if connection.open and connection.mask & self._readable:
                 self._serve_client(connection.descriptor, left)
         self._end_round()
@@ -253,15 +252,12 @@ class ReadLoop:
         """Serve readable peers and clients, unless a turn must come first. Add other events to ``left``."""
         self._is_turn_next = False
         self._used_bytes = 0
-        self._is_last = count == 1
-        client_count: cython.int = 0
         at: cython.int
         for at in range(count):
             descriptor: cython.int = self._events[at].data.fd
             is_client: bint = descriptor in self._permits.by_descriptor or self._is_client(descriptor)
             is_readable: bint = self._events[at].events == self._readable
             if is_client and is_readable:
-                client_count += 1
                 continue
             if not is_readable or self._is_turn_next or not self._serve_peer(descriptor, left):
                 self._is_turn_next |= not is_client
@@ -270,8 +266,6 @@ class ReadLoop:
         for at in range(count):
             if not self._events[at].events:
                 continue
-            client_count -= 1
-            self._is_last = not (client_count or left or self._postponed)
             if self._is_turn_next:
                 self._postpone(self._events[at].data.fd, left)
             else:
@@ -312,7 +306,7 @@ class ReadLoop:
                 continue
             rest: list = messages[count:]
             served_count = self._write.direct.take_from_peer(
-                connection.number, connection.node_id, rest, now_s, wall_ms, self._is_last
+                connection.number, connection.node_id, rest, now_s, wall_ms
             )
             self._write.send_all()
             if not served_count:
@@ -376,6 +370,8 @@ class ReadLoop:
             left.append((permit.descriptor, self._readable))  # the turn finds out why
             return 0
         permit.heard_s = self._note_input()
+        if permit.session is not None and permit.diverts_until_s < self._pinned_until_s:
+            permit.diverts_until_s = self._pinned_until_s
         plaintext = None
         if permit.tls is not None:
             plaintext = permit.tls.decrypt(self._buffer[start : self._used_bytes])
@@ -387,7 +383,7 @@ class ReadLoop:
         if taken_bytes < data.size and self._take_mixed(permit, part_of(data, taken_bytes, data.size), left):
             self._used_bytes = start
             return 0
-        if taken_bytes < data.size and self._take_sets(permit, part_of(data, taken_bytes, data.size)):
+        if taken_bytes < data.size and self._take_writes(permit, part_of(data, taken_bytes, data.size), left):
             taken_bytes = data.size
         if taken_bytes and (taken_bytes == data.size or not permit.connection.open):
             self._used_bytes = start
@@ -408,7 +404,7 @@ class ReadLoop:
         if not connection.open or connection.output_bytes or not self._answer(permit, self._mixed.gets.close()):
             return False
         writes: Span = self._mixed.writes.close()
-        permit.is_reading = self._take_sets(permit, writes)
+        permit.is_reading = self._take_writes(permit, writes, left)
         if connection.open and not permit.is_reading:
             connection.unread = bytes_of(writes)
             left.append((permit.descriptor, self._unread))
@@ -430,8 +426,8 @@ class ReadLoop:
         return True
 
     @cython.cfunc
-    def _take_sets(self, permit: SocketPermit, data: Span) -> bint:
-        """Serve the rest of a client's input if it is plain sets or a lone addition, and return whether it was."""
+    def _take_writes(self, permit: SocketPermit, data: Span, left: list) -> bint:
+        """Take the rest of a client's input if it is plain sets or has additions, and return whether it did."""
         if (
             not permit.may_write
             or permit.number in self._relay.reads.by_client
@@ -439,9 +435,13 @@ class ReadLoop:
         ):
             return False
         wall_ms: longlong = self._wall_ms()
-        is_served: bint = self._write.take(permit, data, permit.heard_s, wall_ms)
-        if not is_served and not (self._is_last and self._write.take_addition(permit, data, permit.heard_s, wall_ms)):
-            return False
+        if not self._write.take(permit, data, permit.heard_s, wall_ms):
+            if not self._write.take_updates(permit, data, permit.heard_s, wall_ms):
+                return False
+            if permit.session is not None:
+                self._pinned_until_s = permit.routing.pins.last_until_s
+            if self._write.has_rest(permit):
+                left.append((permit.descriptor, self._unread))
         permit.may_be_waiting = True
         self._write.send_all()
         return True

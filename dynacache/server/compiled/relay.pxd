@@ -5,11 +5,11 @@ from dynacache.server.compiled.http_response cimport HttpHit
 from dynacache.server.compiled.lookup cimport Permit
 from dynacache.server.compiled.read cimport RemoteGet
 from dynacache.server.compiled.write cimport Write
-from dynacache.core.node.services.relayed_reads cimport RelayedReads
+from dynacache.core.node.services.relayed_requests cimport RelayedRequests
 
 @cython.final
 cdef class Relay:
-    cdef RelayedReads reads
+    cdef RelayedRequests reads
     cdef Write _write
     cdef HttpHit _http_hit
     cdef Output _output
@@ -22,5 +22,6 @@ cdef class Relay:
     cdef int end_round(self) except -1
     cdef int end_call(self) except -1
     cdef int finish_all(self, list replies) except -1
+    cdef bint _finish_additions(self, object number, list replies) except -1
     cdef bint _finish(self, object relayed, list reply) except -1
     cdef bytes _http_response(self, object http, list reply, object began_s)

@@ -1,8 +1,9 @@
 # cython: binding=False, auto_pickle=False, cdivision=True
-"""Connects relayed gets (``node.services.relayed_reads``) to the Redis and HTTP clients of the compiled loop.
+"""Connects relayed requests (``node.services.relayed_requests``) to the Redis and HTTP clients of the compiled loop.
 
 The client's dialect, admission control and the metrics see the request as they would in a turn. So a turn can take over
-at any point (``coordinator.request.relayed``), and does for any reply but a miss or a small, plain value.
+at any point (``coordinator.request.relayed``), and does for any reply but a miss, a small plain value or the result
+of an addition.
 """
 
 import cython
@@ -59,13 +60,13 @@ def _redis_reply(session: object, reply: list, output: Output) -> bytes:
 
 
 class Relay:
-    """The relayed gets of a ``DataLoop`` and its present core."""
+    """The relayed requests of a ``DataLoop`` and its present core."""
 
     def __init__(self, loop: object, write: Write, monotonic: object) -> None:
         self._loop = loop
         self._write = write
         self._monotonic = monotonic
-        self.reads = loop.core.relayed_reads
+        self.reads = loop.core.relayed_requests
         self._local = loop.core.direct.local
         self._by_number = loop.transport.by_number
         self._flows = loop.admission.flows
@@ -118,7 +119,7 @@ class Relay:
             meter.arrived(number, [message], now_s)
 
     def end_round(self) -> cython.int:
-        """Send the gets of a round of events."""
+        """Send the requests of a round of events."""
         sends: dict = self.reads.take_sends()
         if sends is None:
             return 0
@@ -128,7 +129,7 @@ class Relay:
                 self._write.send(peer, self._encoder.frame([message]))
 
     def end_call(self) -> cython.int:
-        """Have a turn check on the gets that are still unanswered."""
+        """Have a turn check on the requests that are still unanswered."""
         self.end_round()
         if self.reads.by_client:
             self._loop.due_s = min(self._loop.due_s, self.reads.end_call())
@@ -136,13 +137,32 @@ class Relay:
     # Replies
 
     def finish_all(self, replies: list) -> cython.int:
-        """Pass on the usual replies to relayed gets, and remove them from ``replies``."""
+        """Pass on the usual replies to relayed requests, and remove them from ``replies``."""
         others: list = []
+        results: dict = {}
         for reply in replies:
             relayed = self.reads.answered_by(reply)
-            if relayed is None or not self._finish(relayed, list(reply)):
+            if relayed is not None and relayed.message[0] != GET:
+                results.setdefault(relayed.client, []).append(reply)
+            elif relayed is None or not self._finish(relayed, list(reply)):
                 others.append(reply)
+        for number, own in results.items():
+            if not self._finish_additions(number, own):
+                others += own
         replies[:] = others
+
+    def _finish_additions(self, number: object, replies: list) -> bint:
+        """Give one client its results and return True, or do nothing."""
+        client = self._by_number.get(number)
+        additions: list = [self.reads.answered_by(reply) for reply in replies]
+        results: list = [list(reply) for reply in replies]
+        for at, relayed in enumerate(additions):
+            results[at][RID_AT] = relayed.message[RID_AT]
+        if client is None or not self._write.deliver(client, results):
+            return False
+        for relayed in additions:
+            self.reads.finish(relayed)
+        return True
 
     def _finish(self, relayed: object, reply: list) -> bint:
         """Answer the client and return True, or do nothing."""

@@ -14,12 +14,15 @@ cdef class Write:
     cdef Py_ssize_t _room
 
     cdef bint take(self, Permit permit, Span data, double now_s, long long wall_ms) except -1
-    cdef bint take_addition(self, Permit permit, Span data, double now_s, long long wall_ms) except -1
+    cdef bint take_updates(self, Permit permit, Span data, double now_s, long long wall_ms) except -1
+    cdef bint _take_commands(self, Permit permit, Span data, double now_s, long long wall_ms) except -1
+    cdef bint has_rest(self, Permit permit) except -1
+    cdef list _add(self, Permit permit, list requests, double now_s, long long wall_ms)
     cdef bint take_http(self, Permit permit, Span data, double now_s, long long wall_ms) except -1
     cdef bint _has_room(self, Span data) except -1
     cdef bint _serve(self, Permit permit, list requests, double now_s, long long wall_ms) except -1
     cdef int _meter(self, object number, list requests, double now_s) except -1
     cdef int end_round(self) except -1
     cdef int send_all(self) except -1
-    cdef bint _deliver(self, object connection, list messages) except -1
+    cdef bint deliver(self, object connection, list messages) except -1
     cdef int send(self, object connection, bytes data) except -1

@@ -1,8 +1,8 @@
 # cython: binding=False, auto_pickle=False, cdivision=True
 """Connects the direct write (``node.services.direct_writes``) to the connections of the compiled loop.
 
-It admits and meters clients' sets, and sends the messages that result. A message whose connection needs more than that
-is left for a turn.
+It admits and meters clients' writes, and sends the messages that result. A message whose connection needs more than
+that is left for a turn.
 """
 
 import cython
@@ -19,7 +19,6 @@ from dynacache.core.coordinator.direct.runs import COST_UNIT_BYTES
 from dynacache.core.redis.replies import OK, encode
 
 _COST_UNIT_BYTES = cython.declare(Py_ssize_t, COST_UNIT_BYTES)
-_ADDITION_LIMIT_BYTES = cython.declare(Py_ssize_t, 4 * COST_UNIT_BYTES)
 _RID_AT = cython.declare(Py_ssize_t, RID_AT)
 _UNKNOWN = cython.declare(Py_ssize_t, -1)
 _OK = cython.declare(bytes, encode(OK, 2))
@@ -28,10 +27,12 @@ _OK = cython.declare(bytes, encode(OK, 2))
 @cython.cfunc
 def _confirm_writes(session: object, replies: list) -> bytes:
     """As ``Session.answer`` and ``take_output``, if the replies confirm the commands that are due. Otherwise None."""
-    if session is None or not session.is_plain or session.output or session.slots.early:
+    if session is None or not session.is_plain or session.output:
         return None
     if replies and replies[0][0] != DONE:
         return session.confirm_additions(replies)
+    if session.slots.early:
+        return None
     slot: Py_ssize_t = session.slots.due
     for reply in replies:
         if reply[0] != DONE or cython.cast(Py_ssize_t, reply[_RID_AT]) != slot:
@@ -65,17 +66,49 @@ class Write:
         requests: list = self._sets.read(permit, data, self._room)
         return requests is not None and self._serve(permit, requests, now_s, wall_ms)
 
-    def take_addition(self, permit: Permit, data: Span, now_s: double, wall_ms: longlong) -> bint:
-        """As `take`, for a native client's addition, while no other input waits for a turn or for pacing."""
-        if permit.session is not None or data.size > _ADDITION_LIMIT_BYTES or not self._has_room(data):
+    def take_updates(self, permit: Permit, data: Span, now_s: double, wall_ms: longlong) -> bint:
+        """Take a client's input if it has additions, and return whether it did.
+
+        What is left for a turn stays in its Redis session, or else in ``Connection.unread``.
+        """
+        if not self._has_room(data) or self._transport.busy_links or now_s < self._loop.backlog_until_s:
             return False
-        if self._pacing.waiting or self._transport.busy_links or now_s < self._loop.backlog_until_s:
+        if permit.session is not None:
+            return self._sets.has_only_additions(data) and self._take_commands(permit, data, now_s, wall_ms)
+        requests: list = self._sets.additions(data, self._room)
+        if requests is None:
             return False
-        requests: list = self._sets.lone_addition(data)
-        if requests is None or not self.direct.take_addition(permit.number, requests, permit.covers, now_s, wall_ms):
+        left: list = self._add(permit, requests, now_s, wall_ms)
+        if len(left) == len(requests):
             return False
-        self._meter(permit.number, requests, now_s)
+        if left:
+            self._by_number[permit.number].unread = self._encoder.frame(left)
         return True
+
+    def _take_commands(self, permit: Permit, data: Span, now_s: double, wall_ms: longlong) -> bint:
+        session = permit.session
+        session.receive(bytes_of(data), now_s)
+        if session.is_plain and not session.output and 0 < len(session.requests) <= self._room:
+            session.requests = self._add(permit, session.requests, now_s, wall_ms)
+        return True
+
+    def has_rest(self, permit: Permit) -> bint:
+        """Return whether `take_updates` has left something for a turn."""
+        session = permit.session
+        if session is None:
+            return bool(self._by_number[permit.number].unread)
+        return bool(session.requests or session.output or not session.is_plain)
+
+    def _add(self, permit: Permit, requests: list, now_s: double, wall_ms: longlong) -> list:
+        """Return the requests that the direct write leaves, and count the others."""
+        left: list = self.direct.take_updates(permit.number, requests, permit.covers, now_s, wall_ms)
+        taken: list = requests
+        if left:
+            left_ids: set = set(map(id, left))
+            taken = [request for request in requests if id(request) not in left_ids]
+        self._room = max(0, self._room - len(taken))
+        self._meter(permit.number, taken, now_s)
+        return left
 
     def take_http(self, permit: Permit, data: Span, now_s: double, wall_ms: longlong) -> bint:
         """Give an HTTP client's input to its dialect. Return True if it is one plain set, or may begin one."""
@@ -89,7 +122,7 @@ class Write:
 
     def _has_room(self, data: Span) -> bint:
         if self._room == _UNKNOWN:  # once in each round, so that it also limits the sets that are answered at once
-            self._room = max(0, self._admission.direct_credit - self.direct.flights.unanswered_cost)
+            self._room = max(0, self._admission.direct_credit - self.direct.unanswered_cost())
         return data.size <= self._room * _COST_UNIT_BYTES
 
     def _serve(self, permit: Permit, requests: list, now_s: double, wall_ms: longlong) -> bint:
@@ -142,12 +175,12 @@ class Write:
         for number, messages in sends.items():
             connection = self._by_number.get(number)
             try:
-                if connection is not None and not self._deliver(connection, messages):
+                if connection is not None and not self.deliver(connection, messages):
                     self.direct.leave(number, messages)
             except Exception as error:
                 self._transport.abort(connection, error)
 
-    def _deliver(self, connection: object, messages: list) -> bint:
+    def deliver(self, connection: object, messages: list) -> bint:
         """Send the messages of one connection and return True, or do nothing."""
         number = connection.number
         if not connection.open or connection.output_bytes or number in self._flows:
@@ -165,7 +198,8 @@ class Write:
             return False
         if is_paced:
             self._pacing.answered(number, messages)
-        self.send(connection, data)
+        if data:
+            self.send(connection, data)
         meter = self._loop.meter
         if meter is not None and number in meter.followed:
             meter.sent(meter.answered({number: messages}), self._monotonic())

@@ -122,11 +122,13 @@ def test_a_read_and_its_reply(cluster):
 def test_a_relayed_get_and_its_reply():
     node = FakeCluster().nodes["n1"]
     clock, peer = node.turn.clock.last, node.links.link("n2").connection
-    node.relayed_reads.start(CLIENT, peer, [GET, 7, b"sent"], b"stored", node.turn.now_s)
+    node.relayed_requests.start(CLIENT, peer, [GET, 7, b"sent"], b"stored", node.turn.now_s)
     requests = [[GET, node.in_flight.last_id, b"stored"]]
     forward = build(Forward, clock=clock, digest=node.cluster.digest, hops=1, requests=requests)
-    assert list(node.relayed_reads.take_sends()[peer]) == list(forward)
-    assert list(node.relayed_reads.reply_with(requests, [ANY])) == list(build(ForwardReply, clock=clock, replies=[ANY]))
+    assert list(node.relayed_requests.take_sends()[peer]) == list(forward)
+    assert list(node.relayed_requests.reply_with(requests, [ANY])) == list(
+        build(ForwardReply, clock=clock, replies=[ANY])
+    )
 
 
 def test_a_forwarded_request_and_its_reply(cluster):

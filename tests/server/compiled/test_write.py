@@ -140,11 +140,9 @@ def counter_of(writer, prefix=b"k"):
     return request, writer.caller.ask(request)
 
 
-def test_a_lone_addition_is_answered_without_a_turn(writer):
+def test_an_addition_is_answered_without_a_turn(writer):
     request, answer = counter_of(writer)
-    events = writer.caller.poll(request)
-    assert bool(events) == writer.caller.is_redis  # Python parses that command
-    writer.loop.turn(events)
+    assert writer.caller.poll(request) == []
     writer.let_peers_answer()
     assert writer.caller.poll() == []
     assert writer.caller.stream.recv(100) == answer
@@ -154,11 +152,28 @@ def test_a_lone_addition_is_answered_without_a_turn(writer):
 @pytest.mark.parametrize(("role", "prefix"), [("WRITE", b"k"), ("WRITE", b"other"), ("READ", b"k")])
 def test_a_token_adds_only_where_it_may(writer, role, prefix):
     request, _ = counter_of(writer, prefix)
-    counters = writer.loop.core.counters
-    before = counters.direct_additions
     writer.caller.connection.grant = Grant("app", TokenRole[role], bytes(32), prefixes=(b"k",))
     with patch.object(Access, "is_valid", lambda *_: True):
-        is_direct = writer.is_direct(request)
-    if writer.caller.is_redis:  # it is screened and taken in a turn
-        is_direct = counters.direct_additions > before
-    assert is_direct == ((role, prefix) == ("WRITE", b"k"))
+        assert writer.is_direct(request) == ((role, prefix) == ("WRITE", b"k"))
+
+
+def test_what_follows_the_additions_of_an_input_is_served_by_a_turn(writer):
+    request, answer = counter_of(writer)
+    follower = encode_command(b"EXPIRE", b"absent", b"9") if writer.caller.is_redis else writer.caller.get()
+    expected = answer + writer.caller.ask(follower)
+    assert not writer.is_direct(request + follower)
+    assert sorted(writer.output) == sorted(expected)  # a native client gets them in any order
+
+
+def test_a_pipeline_of_additions_for_all_first_owners_needs_no_turn(writer):
+    if not writer.caller.is_redis:  # a native client sends each to its first owner
+        return
+    request = b"".join(encode_command(b"HINCRBY", b"spread %d" % (at % 6), b"f", b"1") for at in range(12))
+    for at in range(6):
+        writer.caller.ask(encode_command(b"HSET", b"spread %d" % at, b"f", b"0"))
+    assert writer.caller.poll(request) == []
+    for _ in range(2):  # the peers replicate to this node before they answer
+        writer.let_peers_answer()
+        assert writer.caller.poll() == []
+    assert writer.caller.stream.recv(100) == b":1\r\n" * 6 + b":2\r\n" * 6
+    assert not writer.loop.core.forwarder.relayed

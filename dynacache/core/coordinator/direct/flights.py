@@ -195,6 +195,10 @@ class Flights:
         run.is_answered = True
         run.make_transaction = None  # it holds whole records
         self.unanswered_cost -= run.cost
+        if run.answers is not None:
+            for connection, reply in run.answers:
+                self._queue_of(connection).append(reply)
+            return
         replies = self._queue_of(run.connection)
         if run.many_rid is not None:
             replies.append((RESULT, run.many_rid, run.failed))

@@ -8,6 +8,7 @@ from collections.abc import Callable
 import attrs
 
 from dynacache.common.events import ConnectionId, Message
+from dynacache.common.wire.messages import DONE
 from dynacache.core.coordinator.direct.flights import Flight, Flights, is_plain_acknowledgement
 from dynacache.core.coordinator.direct.runs import Item, Run
 from dynacache.core.coordinator.dispatch.many import ManyReplies
@@ -15,6 +16,7 @@ from dynacache.core.coordinator.request.key_order import LOOPBACK
 from dynacache.core.coordinator.write.group import WRITE_BYTES, GroupOptions, Outbox, WriteGroup
 from dynacache.core.coordinator.write.write import Answer, Write
 from dynacache.core.runtime.in_flight import Pending, Promotion
+from dynacache.core.runtime.turn import NO_CLIENT
 
 
 @attrs.define(eq=False)
@@ -73,16 +75,23 @@ class PendingFlight(Pending):
         group.request_id = flight.request_id
         group.digest = flight.digest
         for run in flight.runs:
-            connection, first_id = self._reply_address(run)
-            for item in run.items:
-                write = self._add_write(group, item, (connection, item.reply(first_id + item.rid)))
-                if run.is_answered:
-                    write.answer = None
-                elif run.make_transaction is not None:
-                    write.transaction = run.make_transaction()
-                write.conclude(self.outbox.turn)
+            if run.answers is None:
+                self._add_sets(group, run)
+            else:
+                self._add_additions(group, run)
         group.prompt.update(group.writes_by_peer)
         return group
+
+    def _add_sets(self, group: WriteGroup, run: Run) -> None:
+        connection, first_id = self._reply_address(run)
+        for item in run.items:
+            answer = (connection, item.reply(first_id + item.rid))
+            self._add_write(group, item, None if run.is_answered else answer)
+
+    def _add_additions(self, group: WriteGroup, run: Run) -> None:
+        (item,) = run.items
+        transaction, answer = (None, None) if run.make_transaction is None else run.make_transaction()
+        self._add_write(group, item, answer, transaction)
 
     def _reply_address(self, run: Run) -> tuple[ConnectionId, int]:
         """Return the connection that gets the reply to each set of a run, and what to add to its id."""
@@ -92,9 +101,11 @@ class PendingFlight(Pending):
         replies.add_failures(run.failed)
         return LOOPBACK, replies.first_id
 
-    def _add_write(self, group: WriteGroup, item: Item, answer: Answer) -> Write:
+    def _add_write(self, group: WriteGroup, item: Item, answer: Answer | None, transaction: object = None) -> None:
         quorum = item.rule.quorum
-        write = Write(quorum, item.partition, [item.key, item.record], answer)
+        write = Write(quorum, item.partition, [item.key, item.record], (NO_CLIENT, (DONE, 0, True)))
+        write.answer = answer
+        write.transaction = transaction
         write.requirements = quorum.requirements_with_awaited
         group.size_bytes += len(item.key) + len(item.record) + WRITE_BYTES
         for owner in quorum.route.others:
@@ -103,4 +114,4 @@ class PendingFlight(Pending):
                 group.writes_by_peer.setdefault(owner.node_id, []).append(write)
             else:
                 write.acknowledge(owner.node_id)
-        return write
+        write.conclude(self.outbox.turn)

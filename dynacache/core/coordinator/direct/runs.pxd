@@ -24,7 +24,7 @@ cpdef Rule rule_for(cluster, route, level)
 cdef class Item:
     cdef readonly object rid, key, partition, record
     cdef readonly Rule rule
-    cdef object sent_key, payload, ttl_ms, operation_id, held, reply_kind, result
+    cdef object sent_key, payload, ttl_ms, operation_id, held, result
     cdef int64_t flags
     cdef bint is_described, is_delete
     cdef dict metadata
@@ -34,7 +34,7 @@ cdef class Item:
 @cython.final
 cdef class Run:
     cdef readonly object connection, many_rid, check, make_transaction
-    cdef readonly list items, failed
+    cdef readonly list items, failed, answers
     cdef readonly bint is_answered
     cdef list rules
     cdef object fill

@@ -39,6 +39,7 @@ from dynacache.core.coordinator.local.fills import PlainFill
 from dynacache.core.coordinator.request.key_order import LOOPBACK
 from dynacache.core.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS
 from dynacache.core.coordinator.write.quorum import Quorum
+from dynacache.core.coordinator.write.write import Answer
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.timeline import timeout_class_ms
@@ -109,7 +110,7 @@ def rule_for(cluster: ClusterView, route: Route, level: int) -> Rule | None:
 
 
 class Item:
-    """One set, delete or addition."""
+    """One set or delete, or the record of some additions, which has only a key, a partition and a rule."""
 
     rid: int
     """Its request id, or its position in a ``WRITE_MANY``."""
@@ -125,7 +126,6 @@ class Item:
     is_delete: bool
     held: bytes | None
     """The record from which a delete has its ``result``."""
-    reply_kind: int
     result: Any
     record: bytes
     """The new record, once the item is stored."""
@@ -135,7 +135,7 @@ class Item:
 
     def reply(self, rid: int) -> Message:
         """Return its reply, once it is stored."""
-        return (DONE, rid, True, self.metadata) if self.is_described else (self.reply_kind, rid, self.result)
+        return (DONE, rid, True, self.metadata) if self.is_described else (DONE, rid, self.result)
 
 
 class Run:
@@ -149,8 +149,10 @@ class Run:
     """What the replicas report: the ``must_win`` of its ``WRITE``."""
     timeout_ms: int
     cost: int
-    make_transaction: Callable[[], object] | None
-    """Set while its only item is an unanswered addition, which a replica's report may have to correct."""
+    answers: list[Answer] | None
+    """The replies, if its only item stands for the additions to a key."""
+    make_transaction: Callable[[], tuple[object, Answer]] | None
+    """Set while those are unanswered, because a replica's report may have to correct them."""
     fill: PlainFill | None
     """The fill, if the run's only item is one."""
     many_rid: int | None
@@ -164,7 +166,7 @@ class Run:
         self.items = []
         self.rules = []
         self.check = self.timeout_ms = self.cost = 0
-        self.fill = self.many_rid = self.make_transaction = None
+        self.fill = self.many_rid = self.answers = self.make_transaction = None
         self.failed = []
         self.is_answered = False
 
@@ -344,7 +346,6 @@ class Runs:
         item = Item.__new__(Item)
         item.rid = rid
         item.is_delete = False
-        item.reply_kind = DONE
         item.result = True
         item.is_described = request_flags == FLAG_METADATA
         item.sent_key = key

@@ -1,32 +1,46 @@
-"""The dispatcher's fast path for writes to counters and collections.
+"""The fast path for the writes to counters and collections, in a turn or between two.
 
 Each combination of an operation and its options goes through the general parser once, as in ``dispatch.fast_path``.
 At a healthy first owner, an update then becomes a plain addition or a transaction. Another node forwards it there.
 Any doubt leaves it to the general path, which names the error.
+
+A correction can repeat only the latest transaction on a key. So if an input has writes to a key that cannot all be
+plain additions, they are left to ``transaction.coalescing``, which makes one transaction of them.
 """
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from dynacache.common import fast_paths
+from dynacache.common.datatypes.additions import ADDING
 from dynacache.common.datatypes.operations import OPERATIONS, is_read
 from dynacache.common.events import ConnectionId
 from dynacache.common.namespaces.settings import DEFAULTS, NamespaceSettings
-from dynacache.common.wire import rows
-from dynacache.common.wire.messages import CALL, FORWARD, GET, INCREMENT, USER_KEY_LIMIT_BYTES
-from dynacache.common.wire.peers import Forward
-from dynacache.common.wire.requests import KEY_AT, KEYED, RID_AT, position
-from dynacache.core.coordinator.direct.additions import ARGUMENTS_AT, DELTA_AT, Additions, RoutedUpdate, UpdatePlan
+from dynacache.common.wire.messages import CALL, GET, INCREMENT, USER_KEY_LIMIT_BYTES
+from dynacache.common.wire.requests import ACCUMULATING, KEY_AT, KEYED, RID_AT, position
+from dynacache.core.coordinator.direct.additions import (
+    ARGUMENTS_AT,
+    DELTA_AT,
+    TOGETHER_LIMIT,
+    Additions,
+    RoutedUpdate,
+    UpdatePlan,
+)
 from dynacache.core.coordinator.dispatch.fast_path import PLANS_LIMIT, FastPath
 from dynacache.core.coordinator.request.key_order import FORWARDED
+from dynacache.core.coordinator.request.origin import Origin
 from dynacache.core.coordinator.transaction.coalescing import Coalescer
+from dynacache.core.runtime.routes import Route
 from dynacache.core.storage import primitives
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 
 _CALL_AT: Final = position(CALL, "call")
-_REQUESTS_AT: Final = rows.position(Forward, "requests")
 _WRITING_CALLS: Final = frozenset([number for number in OPERATIONS if not is_read(number)])
 _ONE: Final = int(Level.ONE)
+
+Relay = Callable[[ConnectionId, Route, Any, bytes], bool]
+"""Forwards a client's addition under its stored key and returns True, or does nothing."""
 
 
 class Updates:
@@ -41,17 +55,46 @@ class Updates:
         self._key_order = fast_path.key_order
         self._forwarder = fast_path.router.forwarder
         self._plans: dict[tuple[object, ...], UpdatePlan] = {}
-        self._write_counts: dict[bytes, int] = {}
-        self._counted_turn = -1
 
-    def serve(self, connection: ConnectionId, message: Any, hops: int) -> bool:
+    def take(
+        self,
+        connection: ConnectionId,
+        messages: list[Any],
+        hops: int,
+        origin: Origin | None,
+        covers: Callable[[bytes], bool] | None,
+        relay: Relay | None,
+    ) -> list[Any]:
+        """Store or relay the plain additions among the leading updates of an input. Return the other messages."""
+        left: list[Any] = []
+        left_keys = crowded_keys(messages)
+        for at, message in enumerate(messages):
+            if message[0] not in ACCUMULATING or len(message) <= KEY_AT or type(message[KEY_AT]) is not bytes:
+                return left + messages[at:]
+            key = message[KEY_AT]
+            is_open = key not in left_keys and (covers is None or covers(key))
+            update = self.locate(connection, message, hops) if is_open else None
+            if update is None:
+                is_taken = False
+            elif update.route.leads:
+                is_taken = self._additions.take(update, origin)
+            else:
+                is_addition = update.plan.check != 0
+                is_taken = relay is not None and is_addition and relay(connection, update.route, message, update.key)
+            if not is_taken:
+                left.append(message)
+                left_keys.add(key)
+        return left
+
+    def serve(self, connection: ConnectionId, message: Any, hops: int, crowded: set[bytes]) -> bool:
         """Serve an increment or a call in a turn and return True, or do nothing. Raises ``InvalidRequest``."""
         update = self.locate(connection, message, hops)
         if update is None:
             return False
         if not update.route.leads:
             return not hops and self._forward(update)
-        if not (self._is_only_write(message[KEY_AT]) and self._additions.take(update, self._key_order.origin)):
+        may_add = self._turn.received and message[KEY_AT] not in crowded  # later, nothing would send it
+        if not (may_add and self._additions.take(update, self._key_order.origin)):
             request = update.request()
             self._turn.counters.writes += 1
             self._coalescer.start(connection, message, request, update.partition)
@@ -109,28 +152,22 @@ class Updates:
         message[KEY_AT] = update.key
         forwarded = self._forwarder.send_to(peer, update.connection, message, update.plan.request.timeout_ms, 0)
         self._key_order.begin(update.connection, message[RID_AT], (sent_key,), FORWARDED)
-        if not self._is_only_write(sent_key):
-            self._coalescer.note_forward(sent_key, forwarded)
+        self._coalescer.note_forward(sent_key, forwarded)
         return True
 
-    def _is_only_write(self, sent_key: bytes) -> bool:
-        """Return whether this turn is serving its input, and that has exactly one write to a key."""
-        if not self._turn.received:
-            return False
-        if self._counted_turn != self._key_order.turn:
-            self._counted_turn = self._key_order.turn
-            self._write_counts.clear()
-            for _, messages in self._turn.received:
-                for message in messages:
-                    self._count_writes(message)
-        return self._write_counts.get(sent_key) == 1
 
-    def _count_writes(self, message: Any) -> None:
-        is_forward = message[0] == FORWARD and len(message) > _REQUESTS_AT and type(message[_REQUESTS_AT]) is list
-        for request in message[_REQUESTS_AT] if is_forward else (message,):
-            if _writes_one_key(request):
-                key = request[KEY_AT]
-                self._write_counts[key] = self._write_counts.get(key, 0) + 1
+def crowded_keys(messages: list[Any]) -> set[bytes]:
+    """Return the keys to which some unchecked messages write more than plain additions can."""
+    counts: dict[bytes, int] = {}
+    crowded: set[bytes] = set()
+    for message in messages:
+        if _writes_one_key(message):
+            key = message[KEY_AT]
+            counts[key] = count = counts.get(key, 0) + 1
+            is_addition = message[0] == INCREMENT or (message[0] == CALL and message[_CALL_AT] in ADDING)
+            if count > TOGETHER_LIMIT or not is_addition:
+                crowded.add(key)
+    return crowded
 
 
 def _writes_one_key(request: Any) -> bool:

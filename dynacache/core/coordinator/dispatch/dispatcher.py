@@ -115,8 +115,10 @@ class Dispatcher:
     strong: StrongHandler
     is_from_listener: Callable[[Message], bool]
     """Recognizes the requests of subscribers that are served even while other requests are refused."""
-    serve_update: Callable[[ConnectionId, Message, int], bool] = attrs.field(init=False)
+    serve_update: Callable[[ConnectionId, Message, int, set[bytes]], bool] = attrs.field(init=False)
     """Offers an increment or a call to ``direct.updates``, and returns whether it was served."""
+    crowded_keys: Callable[[list[Message]], set[bytes]] = attrs.field(init=False)
+    """Returns the keys of an input whose updates cannot be plain additions."""
     send_additions: Callable[[], None] = attrs.field(init=False)
     """Sends the additions that this has stored, before the state under which they were taken can change."""
     batcher: Batcher = attrs.field(init=False)
@@ -168,6 +170,7 @@ class Dispatcher:
         has_fast_path = state.serves and not key_locks.is_active
         sets = self.key_order.sets
         outer_origin = self.key_order.origin
+        crowded: set[bytes] | None = None
         for at, message in enumerate(messages):
             kind = message[0]
             if sets and kind != SET:
@@ -196,9 +199,11 @@ class Dispatcher:
                             self.serve_from(run_origin, connection, run, hops)
                         break
                     continue
-                elif kind in ACCUMULATING and has_fast_path and self.serve_update(connection, message, hops):
-                    continue
                 else:
+                    if kind in ACCUMULATING and has_fast_path:
+                        crowded = self.crowded_keys(messages) if crowded is None else crowded
+                        if self.serve_update(connection, message, hops, crowded):
+                            continue
                     may_wait = connection in lanes or (gathered and kind in ACCUMULATING)
                     if may_wait and self._waits(connection, message, hops):
                         continue

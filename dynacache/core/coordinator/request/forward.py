@@ -203,8 +203,8 @@ class Forwarder:
     batches: Final[dict[tuple[ConnectionId, int], list[Message]]] = attrs.field(factory=dict)
     abandoned: int = 0
     """Requests that were sent again without an answer, which the earlier node may have served too."""
-    relayed: Final[dict[ConnectionId, Pending]] = attrs.field(factory=dict)
-    """By client, the gets that the compiled loop has forwarded, until they are answered or promoted (``relayed``)."""
+    relayed: Final[dict[ConnectionId, dict[int, Any]]] = attrs.field(factory=dict)
+    """By client and id, what was forwarded between turns, until it is answered or promoted (``relayed.Relayed``)."""
     sequences: Final[Sequences] = attrs.field(factory=Sequences)
     _is_checking: bool = False
     _withheld: dict[Link, dict[int, None]] = attrs.field(factory=dict)
@@ -272,9 +272,10 @@ class Forwarder:
         return forwarded
 
     def adopt(self, forwarded: Forwarded, sent_key: bytes) -> None:
-        """Wait for a read that was sent before this turn. Later requests on its key wait too, and do not follow it."""
-        self.in_flight.extend(forwarded.request_id, forwarded, _wait_ms(forwarded.timeout_ms))
-        self.key_order.begin(forwarded.client, forwarded.rid, (sent_key,), FORWARDED, is_read=True)
+        """Wait for a request that was sent before this turn. Later ones on its key wait too, and do not follow it."""
+        waited_ms = forwarded.timeout_ms - forwarded.remaining_ms()
+        self.in_flight.extend(forwarded.request_id, forwarded, max(1, _wait_ms(forwarded.timeout_ms) - waited_ms))
+        self.key_order.begin(forwarded.client, forwarded.rid, (sent_key,), FORWARDED, forwarded.is_read)
         self.key_order.lanes[forwarded.client][sent_key].turn -= 1
 
     def set_deadlines(self, client: ConnectionId) -> None:
@@ -360,9 +361,15 @@ class Forwarder:
         asked = {each.connection for each in self._unanswered()}
         return not any(link.connection in asked and link.health.rules.coordinates for link in stalled)
 
-    def _unanswered(self) -> list[Forwarded]:
-        for relayed in list(self.relayed.values()):
-            relayed.promoted(Promotion.REVIEW)
+    def promote(self, client: ConnectionId, cause: Promotion) -> None:
+        """Make ordinary requests of a client's relayed ones."""
+        next(iter(self.relayed[client].values())).promoted(cause)
+
+    def _unanswered(self, age_s: float = 0.0) -> list[Forwarded]:
+        """Return the forwarded requests, without the relayed ones that are younger than ``age_s``."""
+        for client, relayed in list(self.relayed.items()):
+            if next(iter(relayed.values())).began_s + age_s <= self.turn.now_s or not age_s:
+                self.promote(client, Promotion.REVIEW)
         return [each for each in self.in_flight.pending.values() if type(each) is Forwarded]
 
     def _retry_after_refusal(self, forwarded: Forwarded, refusal: Message) -> bool:
@@ -475,9 +482,9 @@ class Forwarder:
         for decided in [link for link in self._withheld if not link.health.is_doubtful]:
             for request_id in self._withheld.pop(decided):
                 self._release(request_id)
-        unanswered = self._unanswered()
-        self._is_checking = bool(unanswered)
-        if unanswered:
+        unanswered = self._unanswered(age_s=ROUND_S)
+        self._is_checking = bool(unanswered or self.relayed)
+        if self._is_checking:
             self.turn.call_at(self.turn.now_s + ROUND_S, self._check_unanswered)
         for forwarded in unanswered:
             if forwarded.connection == LOOPBACK or self.turn.now_s < forwarded.began_s + ROUND_S:

@@ -1,19 +1,21 @@
-"""Lets turns handle a get that was forwarded between turns (``node.services.relayed_reads``).
+"""Lets turns handle a get or an addition that was forwarded between turns (``node.services.relayed_requests``).
 
-Whenever a turn has anything to do with it, it is *promoted* to an ordinary ``Forwarded`` with the same id. Order,
-retries and timeouts therefore exist only once. It has no timer of its own: the forwarder's regular check promotes it.
+Whenever a turn has anything to do with one, all those of its client are *promoted* to ordinary ``Forwarded`` requests
+with the same ids. Order, retries and timeouts therefore exist only once. It has no lane and no timer of its own: the
+forwarder's regular check promotes it.
 """
 
 from typing import Any
 
 from dynacache.common.events import ConnectionId
+from dynacache.common.wire.messages import GET
 from dynacache.common.wire.requests import field_of
 from dynacache.core.coordinator.request.forward import Forwarded, Forwarder
 from dynacache.core.runtime.in_flight import Pending, Promotion
 
 
 class Relayed(Pending):
-    """The only unanswered request of its client. It is in ``InFlight.pending`` and in ``Forwarder.relayed``."""
+    """It is in ``InFlight.pending`` and in ``Forwarder.relayed``. Any further request of its client needs a turn."""
 
     __slots__ = ("began_s", "client", "forwarder", "message", "peer", "request_id", "stored_key")
 
@@ -27,27 +29,33 @@ class Relayed(Pending):
     began_s: float
 
     def lost(self, connection: ConnectionId) -> bool:
-        """Ask the next node."""
+        """Ask the next node, if that is harmless."""
         return connection == self.peer and self.promoted(Promotion.LOST_LINK).lost(connection)
 
     def promoted(self, cause: Promotion) -> Pending:
-        """Put the request that a turn would have made in its place, unless that has been done, and return that."""
+        """Put the requests that a turn would have made in their places, unless that has been done. Return this one."""
         forwarder = self.forwarder
-        if forwarder.relayed.pop(self.client, None) is not None:
-            forwarder.in_flight.on_promotion(self, cause)
-            kind, rid, sent_key, *options = self.message
-            forwarded = Forwarded(
-                forwarder,
-                self.client,
-                rid,
-                [kind, rid, self.stored_key, *options],
-                hops=0,
-                timeout_ms=field_of(self.message, "timeout_ms") or forwarder.settings.read_timeout_ms,
-                began_s=self.began_s,
-                connection=self.peer,
-                tried=[self.peer],
-                is_read=True,
-                request_id=self.request_id,
-            )
-            forwarder.adopt(forwarded, sent_key)
+        for each in forwarder.relayed.pop(self.client, {}).values():
+            forwarder.in_flight.on_promotion(each, cause)
+            each.hand_over()
         return forwarder.in_flight.pending[self.request_id]
+
+    def hand_over(self) -> None:
+        """Become an ordinary forwarded request."""
+        settings = self.forwarder.settings
+        kind, rid, sent_key, *options = self.message
+        usual_timeout_ms = settings.read_timeout_ms if kind == GET else settings.write_timeout_ms
+        forwarded = Forwarded(
+            self.forwarder,
+            self.client,
+            rid,
+            [kind, rid, self.stored_key, *options],
+            hops=0,
+            timeout_ms=field_of(self.message, "timeout_ms") or usual_timeout_ms,
+            began_s=self.began_s,
+            connection=self.peer,
+            tried=[self.peer],
+            is_read=kind == GET,
+            request_id=self.request_id,
+        )
+        self.forwarder.adopt(forwarded, sent_key)

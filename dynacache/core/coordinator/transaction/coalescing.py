@@ -37,8 +37,10 @@ from dynacache.core.coordinator.request.parse import Request, timeout_of_write_m
 from dynacache.core.coordinator.request.routing import Router
 from dynacache.core.coordinator.transaction.acknowledgements import ITSELF
 from dynacache.core.coordinator.transaction.combined_writes import Combining, can_combine, operand_of, with_operand
+from dynacache.core.coordinator.transaction.transaction import Transaction
 from dynacache.core.coordinator.transaction.update import Additions, Update
 from dynacache.core.coordinator.transaction.updater import Single, Updater
+from dynacache.core.coordinator.write.write import Answer
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 
@@ -258,6 +260,28 @@ class Coalescer:
             _Coalesced(self.updater, writes).run()
 
 
+def stored_together(
+    updater: Updater,
+    writes: list[tuple[ConnectionId, Message, Request]],
+    copy: Update,
+    deadline_s: float,
+    answers: _Answers,
+) -> tuple[Transaction, Answer]:
+    """Return the transaction that would have left ``copy`` after some additions, and the answer of its write."""
+    transaction: Transaction
+    if len(writes) == 1:
+        ((connection, _, request),) = writes
+        transaction = Single(updater, connection, request, copy.partition, deadline_s)
+        (answer,) = answers
+    else:
+        runs = [_Run.of(*each) for each in writes]
+        transaction = _Coalesced(updater, _KeyWrites(copy.partition, runs, {}, None, deadline_s, len(runs)))
+        transaction.before = copy.held
+        answer = transaction.answer_for(answers, [])
+    transaction.copies = {transaction.key: copy}
+    return transaction, answer
+
+
 def _may_wait(request: Request) -> bool:
     """Return whether a write can be gathered. Its reply must not describe its own version."""
     is_kind = request.call not in _SLICED if request.operation == CALL else request.operation in MERGING
@@ -277,7 +301,7 @@ class _Coalesced(Combining):
         super().__init__(updater.context, connection, rid, first.key, writes.partition, first.level, first.timeout_ms)
         self.updater = updater
         self.writes = writes
-        self._before: bytes | None = None
+        self.before: bytes | None = None
         self.deadline_s = writes.deadline_s
 
     def only_request(self) -> Request:
@@ -300,7 +324,7 @@ class _Coalesced(Combining):
             context.turn.report_bug(error)
             self._one_by_one()
             return
-        self._before = context.local.store.peek(self.partition, self.key)
+        self.before = context.local.store.peek(self.partition, self.key)
         try:
             if self.needs_votes():
                 self.propose(partial(self._finish, answers, failures))
@@ -318,10 +342,13 @@ class _Coalesced(Combining):
 
     def _finish(self, answers: _Answers, failures: _Failures, payload: list[bytes]) -> None:
         context = self.context
-        number = context.acknowledgements.expect(partial(self._answer, answers, failures))
-        if self.replicate(payload, (ITSELF, (DONE, number, True))):
+        if self.replicate(payload, self.answer_for(answers, failures)):
             for connection, rid in self.writes.lane_rids.items():
                 context.key_order.finish(connection, rid)
+
+    def answer_for(self, answers: _Answers, failures: _Failures) -> Answer:
+        """Return the answer that makes this node reply to every write."""
+        return ITSELF, (DONE, self.context.acknowledgements.expect(partial(self._answer, answers, failures)), True)
 
     def additions(self) -> Additions:
         requests = [
@@ -329,7 +356,7 @@ class _Coalesced(Combining):
             for run in self.writes.runs
             for index, (connection, _) in enumerate(run.senders)
         ]
-        return Additions(self._before, requests)
+        return Additions(self.before, requests)
 
     def _apply_all(self, answers: _Answers, failures: _Failures) -> None:
         context = self.context

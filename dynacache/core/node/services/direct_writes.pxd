@@ -5,6 +5,7 @@ from dynacache.core.coordinator.direct.additions cimport Additions
 from dynacache.core.coordinator.direct.flights cimport Flights, is_plain_acknowledgement, plain_acknowledgement
 from dynacache.core.coordinator.direct.runs cimport Run, Runs
 from dynacache.core.coordinator.direct.updates cimport Updates
+from dynacache.core.node.services.relayed_requests cimport RelayedRequests
 
 cdef Py_ssize_t _FORWARD_LENGTH, _RUN_COST_LIMIT, _WRITE_LENGTH
 
@@ -17,17 +18,19 @@ cdef class DirectWrites:
     cdef public object log
     cdef object _reads, _turn, _clock, _key_order, _cluster, _writer, _local, _in_flight, _replica, _record_filter
     cdef object _turn_number, _last_id_before, _counters, _make_reserve, _merge, _partition_of
-    cdef object _hints, _max_skew_ms, _max_age_ms, _digest, _shift, _lateness
-    cdef dict _lanes, _endings, _sends
+    cdef object _hints, _max_skew_ms, _max_age_ms, _digest, _shift, _lateness, _relay
+    cdef dict _lanes, _endings, _sends, _policies
     cdef tuple _other_work
+    cdef RelayedRequests _relayed
     cdef Runs _runs
     cdef Updates _updates
     cdef bint _is_steady, _is_filtering, _is_in_call, _is_current, _has_written
     cdef double _began_s, _until_s
 
     cpdef int64_t take_sets(self, connection, list messages, covers, int64_t room, double now_s, wall_ms) except -1
-    cpdef bint take_addition(self, connection, list messages, covers, double now_s, wall_ms) except -1
-    cdef bint _add_alone(self, connection, message, hops, origin, covers) except -1
+    cpdef list take_updates(self, connection, list messages, covers, double now_s, wall_ms)
+    cdef list _add_updates(self, connection, list messages, hops, origin, covers, relay)
+    cpdef int64_t unanswered_cost(self) except -1
     cdef bint _may_write_in_turn(self) except -1
     cdef bint _has_steady_state(self) except -1
     cpdef bint take_in_turn(self, connection, list messages) except -1
@@ -35,9 +38,9 @@ cdef class DirectWrites:
     cpdef send_gathered(self)
     @cython.locals(run=Run, cost=int64_t)
     cdef int64_t _add_sets(self, connection, list messages, covers, int64_t room, double now_s) except -1
-    cpdef Py_ssize_t take_from_peer(self, connection, peer, list messages, double now_s, wall_ms, bint is_alone) except -1
+    cpdef Py_ssize_t take_from_peer(self, connection, peer, list messages, double now_s, wall_ms) except -1
     cdef bint _take_acknowledgement(self, connection, message, double now_s, wall_ms) except -1
-    cdef bint _take_forward(self, connection, message, double now_s, wall_ms, bint is_alone) except -1
+    cdef bint _take_forward(self, connection, message, double now_s, wall_ms) except -1
     cdef bint _take_write(self, connection, peer, message, double now_s, wall_ms) except -1
     cdef bint _take_proposals(self, connection, peer, message, double now_s, wall_ms) except -1
     cdef bint _observe(self, clock, wall_ms) except -1

@@ -15,8 +15,8 @@ Sets that reach a turn become flights there (`take_in_turn`): those that admissi
 them in a build without that loop. Consecutive inputs of a turn share a flight. It is sent before the turn serves
 anything else, so that replicas get all writes in order.
 
-Plain additions (``coordinator.direct.additions``) are taken in a turn, after admission and pacing, because only a turn
-knows whether their keys have other writes. One that has arrived alone needs no turn (`take_addition`).
+Plain additions (``coordinator.direct.updates``) take the same road. Between turns, `take_updates` stores those of an
+input or relays them to their first owners, and leaves the rest. In a turn, the dispatcher offers them one by one.
 """
 
 import math
@@ -31,13 +31,13 @@ from dynacache.common.wire.messages import DELETE, FORWARD, SET, STAMP, TIME, WR
 from dynacache.common.wire.peer_shapes import are_messages, has_shape
 from dynacache.common.wire.peers import CHECK_VOTE, Forward, Write
 from dynacache.common.wire.positions import STAMP_SENT_AT, STAMP_WANTS_TIME_AT
-from dynacache.common.wire.requests import ACCUMULATING, KEY_AT
+from dynacache.common.wire.requests import ACCUMULATING
 from dynacache.common.wire.rows import position
 from dynacache.core.coordinator.direct.additions import Additions
 from dynacache.core.coordinator.direct.flights import Flights, is_plain_acknowledgement, plain_acknowledgement
 from dynacache.core.coordinator.direct.promotion import PendingFlight
 from dynacache.core.coordinator.direct.runs import COST_UNIT_BYTES, Runs
-from dynacache.core.coordinator.direct.updates import Updates
+from dynacache.core.coordinator.direct.updates import Relay, Updates, crowded_keys
 from dynacache.core.coordinator.dispatch.dispatcher import Dispatcher
 from dynacache.core.coordinator.request.forward import forward_reply, in_frames
 from dynacache.core.coordinator.request.lateness import AGE_SLACK_S
@@ -46,6 +46,7 @@ from dynacache.core.coordinator.write.group import GROUP_LIMIT_BYTES
 from dynacache.core.coordinator.write.replica import Replica
 from dynacache.core.node.catalogue.record_filter import RecordFilter
 from dynacache.core.node.services.direct_reads import DirectReads
+from dynacache.core.node.services.relayed_requests import RelayedRequests
 from dynacache.core.runtime.ports import HintPort, WriteLog
 from dynacache.types import Instant, NodeId
 
@@ -77,10 +78,18 @@ class DirectWrites:
     """The current turn must call `send_gathered` before it does anything but `take_in_turn`."""
 
     def __init__(
-        self, reads: DirectReads, dispatcher: Dispatcher, replica: Replica, record_filter: RecordFilter
+        self,
+        relayed: RelayedRequests,
+        reads: DirectReads,
+        dispatcher: Dispatcher,
+        replica: Replica,
+        record_filter: RecordFilter,
     ) -> None:
         fast_path = dispatcher.fast_path
         self._lateness = dispatcher.lateness
+        self._relayed = relayed
+        self._relay = relayed.take_addition
+        self._policies = dispatcher.router.policies
         self._reads = reads
         self._turn = reads.turn
         self._clock = reads.turn.clock
@@ -97,6 +106,7 @@ class DirectWrites:
         self.additions = Additions(dispatcher.updater, dispatcher.lateness, self.flights, self._may_add)
         self._updates = Updates(fast_path, dispatcher.coalescer, self.additions)
         dispatcher.serve_update = self._updates.serve
+        dispatcher.crowded_keys = crowded_keys
         dispatcher.send_additions = self.send_all
         self.effects = Effects()
         self.needs_turn = False
@@ -124,46 +134,50 @@ class DirectWrites:
         wall_ms: int,
     ) -> int:
         """Serve all of a client's unchecked messages, or none. Return their cost, which is at most ``room``, or 0."""
+        if self.additions.unsent:  # replicas must get the writes of a key in order
+            self.additions.send()
         cost = self._add_sets(connection, messages, covers, room, now_s) if self._begin(now_s, wall_ms) else 0
         if cost:
             self._has_written = True
         return cost
 
-    def take_addition(
+    def take_updates(
         self,
         connection: ConnectionId,
         messages: list[Any],
         covers: Callable[[bytes], bool] | None,
         now_s: float,
         wall_ms: int,
-    ) -> bool:
-        """Serve a client's unchecked messages if they are one plain addition. No other input may wait for a turn."""
-        origin = None
-        if len(messages) == 2 and _is_plain_stamp(messages[0]):
-            origin = Origin(Sender.CLIENT, messages[0][STAMP_SENT_AT] / 1000, now_s)
-        elif len(messages) != 1:
-            return False
-        return self._begin(now_s, wall_ms) and self._add_alone(connection, messages[-1], 0, origin, covers)
+    ) -> list[Any]:
+        """Serve the plain additions of a client's unchecked messages, and return the others, which need a turn."""
+        if not self._begin(now_s, wall_ms):
+            return messages
+        if not _is_plain_stamp(messages[0]):
+            relay = self._relay if connection in self._policies else None
+            return self._add_updates(connection, messages, 0, None, covers, relay)
+        stamp = messages[0]
+        origin = Origin(Sender.CLIENT, stamp[STAMP_SENT_AT] / 1000, now_s)
+        left = self._add_updates(connection, messages[1:], 0, origin, covers, None)
+        return [stamp, *left] if left else left
 
-    def _add_alone(
+    def _add_updates(
         self,
         connection: ConnectionId,
-        message: Any,
+        messages: list[Any],
         hops: int,
         origin: Origin | None,
         covers: Callable[[bytes], bool] | None,
-    ) -> bool:
+        relay: Relay | None,
+    ) -> list[Any]:
         may_be_late = origin is not None and self._turn.now_s - origin.sent_s > AGE_SLACK_S
-        if may_be_late or connection in self._lanes or connection in self._key_order.sets:
-            return False
-        update = self._updates.locate(connection, message, hops)
-        if update is None or (covers is not None and not covers(message[KEY_AT])):
-            return False
-        if not self.additions.take(update, origin):
-            return False
-        self.additions.send()
+        if may_be_late or not self._is_steady or connection in self._key_order.sets:
+            return messages
         self._has_written = True
-        return True
+        return self._updates.take(connection, messages, hops, origin, covers, relay)
+
+    def unanswered_cost(self) -> int:
+        """Return the cost of the requests that were taken between turns, and whose clients still wait."""
+        return self.flights.unanswered_cost + self._relayed.unanswered_count()
 
     def _may_add(self) -> bool:
         return self._is_steady if self._is_in_call else self._may_write_in_turn() and self._has_steady_state()
@@ -239,19 +253,18 @@ class DirectWrites:
         return cost
 
     def take_from_peer(
-        self, connection: ConnectionId, peer: NodeId, messages: list[Any], now_s: float, wall_ms: int, is_alone: bool
+        self, connection: ConnectionId, peer: NodeId, messages: list[Any], now_s: float, wall_ms: int
     ) -> int:
         """Serve the leading ones of a peer's unchecked messages, and return how many those were.
 
-        ``is_alone``: no other connection has input.
+        It may remove the requests that it has served from the next message.
         """
         count = 0
         for message in messages:
             if is_plain_acknowledgement(message):
                 is_served = self._take_acknowledgement(connection, message, now_s, wall_ms)
             elif message[0] == FORWARD:
-                is_last = is_alone and message is messages[-1]
-                is_served = self._take_forward(connection, message, now_s, wall_ms, is_last)
+                is_served = self._take_forward(connection, message, now_s, wall_ms)
             else:
                 is_served = message[0] == WRITE and self._take_write(connection, peer, message, now_s, wall_ms)
             if not is_served:
@@ -270,19 +283,21 @@ class DirectWrites:
         self.flights.acknowledge(flight, connection, now_s)
         return True
 
-    def _take_forward(self, connection: ConnectionId, message: Any, now_s: float, wall_ms: int, is_alone: bool) -> bool:
-        """Serve a young ``FORWARD`` of plain sets, or of a lone addition. Its sender has admitted and paced them."""
+    def _take_forward(self, connection: ConnectionId, message: Any, now_s: float, wall_ms: int) -> bool:
+        """Serve a young ``FORWARD`` of plain sets, or the additions in one. Its sender has admitted and paced them."""
         if len(message) != _FORWARD_LENGTH:
             return False
         _, clock, digest, hops, requests = message
         has_numbers = type(clock) is type(digest) is type(hops) is int
-        is_update = is_alone and _is_one_update(requests)
+        is_update = _begins_with_update(requests)
         if not has_numbers or not (is_update or _are_plain(requests, hops)) or self._reads.is_pacing(connection):
             return False
         if not self._begin(now_s, wall_ms) or digest != self._digest or not self._observe(clock, wall_ms):
             return False
         if is_update:
-            return self._add_alone(-connection, requests[0], hops, self._lateness.origin_of_forward(clock), None)
+            origin = self._lateness.origin_of_forward(clock)
+            requests[:] = self._add_updates(-connection, requests, hops, origin, None, None)
+            return not requests
         age_ms = (self._clock.last >> COUNTER_BITS) - (clock >> COUNTER_BITS)
         return age_ms <= AGE_SLACK_MS and self.take_sets(-connection, requests, None, _ANY_COST, now_s, wall_ms) > 0
 
@@ -386,9 +401,11 @@ class DirectWrites:
         return has_room and not self._local.store.stale
 
     def end_round(self) -> None:
-        """Send the sets that have been gathered, and do what the end of a turn does after writes."""
+        """Send the writes that have been gathered, and do what the end of a turn does after writes."""
         if self._has_written:
             self._has_written = False
+            if self.additions.unsent:
+                self.additions.send()
             self.flights.depart()
             self._make_reserve()
 
@@ -460,8 +477,8 @@ def _are_plain(requests: Any, hops: int) -> bool:
     return {request[0] for request in requests} <= ({SET} if hops > 1 else {SET, DELETE})
 
 
-def _is_one_update(requests: Any) -> bool:
-    return type(requests) is list and len(requests) == 1 and are_messages(requests) and requests[0][0] in ACCUMULATING
+def _begins_with_update(requests: Any) -> bool:
+    return type(requests) is list and len(requests) > 0 and are_messages(requests) and requests[0][0] in ACCUMULATING
 
 
 def _is_plain_stamp(message: Any) -> bool:

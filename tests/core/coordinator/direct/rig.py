@@ -69,8 +69,8 @@ class DirectCluster(FakeCluster):
         now = self.instant(name)
         if connection != CLIENT:
             messages = call.take_from_peer(now, connection, self._links[name, connection][0], messages)
-        elif call.take_sets(now, connection, messages, room, covers):
-            messages = []
+        elif connection not in self.nodes[name].relayed_requests.by_client:
+            messages = call.take_writes(now, connection, messages, room, covers)
         call.end()
         return messages
 
@@ -99,13 +99,15 @@ class DirectCluster(FakeCluster):
                 for place, record in (("store", stored), ("hints", node.hints.find(key, node.turn.now_ms))):
                     if record is not None:
                         versions = decode(record).dots.values()
-                        found[name, place, key] = sorted(_described(each, record, node) for each in versions)
+                        found[name, place, key] = sorted(
+                            _described(each, record, self.instant(name).wall_ms) for each in versions
+                        )
         return found
 
 
-def _described(version, record, node):
+def _described(version, record, now_ms):
     """The members of a collection have timestamps too."""
-    content = repr(content_of(record, node.turn.now_ms)) if version.kind == COLLECTION else version.payload
+    content = repr(content_of(record, now_ms)) if version.kind == COLLECTION else version.payload
     return version.kind, version.flags, version.expire_ms, content
 
 

@@ -8,6 +8,7 @@ import pytest
 from dynacache.common import fast_paths
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.wire.messages import CALL, COMMAND, DELETE, ERROR, GET, INCREMENT, SET, STAMP, TOUCH, WRITE
+from dynacache.core.coordinator.direct.additions import TOGETHER_LIMIT
 from dynacache.core.coordinator.transaction.missed_writes import content_of
 from dynacache.errors import NotReady
 from tests.core.coordinator.direct.rig import DirectCluster, key_of
@@ -42,10 +43,12 @@ def drawn_request(random, keys):
         [INCREMENT, key, random.randint(-3, 300), *options, random.random() < 0.2, 0, touches],
         [*field(key, member), *options, 0, touches],
         [CALL, key, NUMBERS["set.add"], [[member, b"\1more"]], *options],
+        [CALL, key, NUMBERS["sorted_set.increment"], [member, 2.0], *options],
+        [CALL, key, NUMBERS["hash.increment"], [member, 2], *options],
         [CALL, key, NUMBERS[random.choice(["list.push_left", "list.push_right"])], [[member]], *options],
     ]
     others = [[DELETE, key], [SET, key, 1, b"7"], [TOUCH, key, 900], [GET, key, 3], random.choice(additions)]
-    request = additions[at % 4] if random.random() < 0.9 else random.choice(others)
+    request = additions[at % len(additions)] if random.random() < 0.9 else random.choice(others)
     if request in additions and random.random() < 0.06:
         request[random.randrange(2, len(request))] = random.choice(ODD)
     return request
@@ -53,7 +56,7 @@ def drawn_request(random, keys):
 
 def history(options, protocol):
     random = Random(f"{options}{protocol}")
-    cluster = DirectCluster(3, repair=False)
+    cluster = DirectCluster(3, repair=False, delay_s=1e-6)  # the number of round trips must not move an expiry
     cluster.connect("n1", protocol)
     if options:
         assert cluster.ask("n1", [COMMAND, "namespace_set", {"name": "app", "options": options}], 5)[0] != ERROR
@@ -92,7 +95,7 @@ def test_the_connections_of_a_turn_share_one_flight():
 
 
 @pytest.mark.parametrize("missed", [[DELETE, KEY], [SET, KEY, 1, b"text"]])
-@pytest.mark.parametrize("count", [1, 2])
+@pytest.mark.parametrize("count", [1, 2, TOGETHER_LIMIT + 1])
 def test_a_turns_writes_to_a_key_are_corrected_even_if_others_come_between(missed, count):
     healthy, (first, _, third) = holding(field(KEY), list(missed))
     broken, _, _ = after_a_missed(list(missed), field(KEY))
@@ -102,7 +105,7 @@ def test_a_turns_writes_to_a_key_are_corrected_even_if_others_come_between(misse
         replies = [reply[2:] for reply in cluster.ask_many(first, requests, 0.7)[::2]]
         outcomes.append((replies, content_of(cluster.record(third, KEY), cluster.nodes[third].turn.now_ms)))
     assert outcomes[0] == outcomes[1]
-    assert broken.nodes[first].counters.direct_additions == (count == 1)
+    assert broken.nodes[first].counters.direct_additions == count * (count <= TOGETHER_LIMIT)
 
 
 @pytest.mark.parametrize("age_ms", [0, 3_000])

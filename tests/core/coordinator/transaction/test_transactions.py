@@ -150,14 +150,14 @@ def from_many(cluster, name, requests):
     return cluster.nodes[name].handle(cluster.instant(name), received)
 
 
-def test_writes_from_many_connections_are_replicated_as_one_change():
+def test_writes_from_many_connections_are_one_change_after_the_first_plain_additions():
     cluster = FakeCluster()
     first, second, _ = cluster.owners(A)
     cluster.ask_many(first, [[INCREMENT, A, 1], call(B, "list.push_right", [b"x"])])
     requests = [[INCREMENT, A, 1], call(B, "list.push_right", [b"y"]), call(B, "list.pop_left", 1)] * 20
     sends = from_many(cluster, first, requests).sends
-    write, proposal = sends[cluster.nodes[first].links.link(second).connection]
-    assert (write[6][::2], proposal[6][::2]) == ([A], [B])
+    flight, write, proposal = sends[cluster.nodes[first].links.link(second).connection]
+    assert (flight[6][::2], write[6][::2], proposal[6][::2]) == ([A, B], [A], [B])
 
 
 def test_forwarded_writes_from_many_connections_keep_their_replies_and_survive_a_refusal():

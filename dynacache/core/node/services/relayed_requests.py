@@ -1,10 +1,12 @@
-"""Relayed gets: forwards a client's lone get to a healthy owner, and answers it there, between turns.
+"""Forwards a client's lone get, or its additions, to a healthy owner between turns. That owner answers a get here too.
 
 It works on messages and a time, like a turn, and has no I/O. Its callers are the compiled loop and the simulator:
 
-1. At the client's node, `peer_for` chooses the owner, `start` takes the get, and `take_sends` returns the ``FORWARD``.
+1. At the client's node, `peer_for` chooses the owner and `start` takes the get, or the direct write offers an addition
+   to `take_addition`. Then `take_sends` returns the ``FORWARD``.
 2. At the owner, `requests_in` and `may_answer` check that message. `answer` and `reply_with` make the reply.
-3. Back at the first node, `replies_in` and `answered_by` find the get. Once its client has the reply, `finish` ends it.
+3. Back at the first node, `replies_in` and `answered_by` find the request. Once its client has the reply, `finish`
+   ends it.
 4. `end_call` must follow before a turn or another task runs.
 
 A turn can take over at any point (``coordinator.request.relayed``), and must serve whatever is declined here.
@@ -15,27 +17,28 @@ from typing import Any, Final
 
 from dynacache.common.events import ConnectionId, Message, RoutingPolicy
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.common.wire.messages import FORWARD, FORWARD_REPLY, GET, MISS, VALUE
+from dynacache.common.wire.messages import FORWARD, FORWARD_REPLY, GET, MISS, NUMBER, RESULT, VALUE
 from dynacache.common.wire.peers import Forward, ForwardReply
 from dynacache.common.wire.requests import KEY_AT, RID_AT
 from dynacache.common.wire.rows import position
 from dynacache.core.coordinator.dispatch.fast_path import SMALL_RECORD_BYTES
 from dynacache.core.coordinator.request.relayed import Relayed
 from dynacache.core.node.services.direct_reads import DirectReads
-from dynacache.core.runtime.in_flight import Pending
+from dynacache.core.runtime.routes import Route
 
 ANSWERS_LIMIT_COUNT: Final = 256
 """The replies for this many small records fit in one frame."""
 
+_USUAL_REPLIES: Final = frozenset({VALUE, MISS, NUMBER, RESULT})
 _FORWARD_LENGTH: Final = position(Forward, "requests") + 1
 _REPLY_LENGTH: Final = position(ForwardReply, "replies") + 1
 
 
-class RelayedReads:
+class RelayedRequests:
     """An entry point of a node beside ``Node.handle``."""
 
-    by_client: dict[ConnectionId, Pending]
-    """The gets that are neither answered nor promoted. Any further request of their clients needs a turn."""
+    by_client: dict[ConnectionId, dict[int, Relayed]]
+    """The requests that are neither answered nor promoted. Any further request of their clients needs a turn."""
 
     def __init__(self, reads: DirectReads) -> None:
         self._reads = reads
@@ -74,6 +77,25 @@ class RelayedReads:
         self, client: ConnectionId, peer: ConnectionId, message: list[Any], stored_key: bytes, now_s: float
     ) -> None:
         """Take a plain get at level ``one``, which is the only unanswered request of its client."""
+        self._relay(client, peer, message, stored_key, now_s)
+        self._count(message)
+
+    def take_addition(self, client: ConnectionId, route: Route, message: list[Any], stored_key: bytes) -> bool:
+        """Take an addition for its first owner and return True, if all is well with that. The node must be current."""
+        peer = self._forwarder.first_owner(route)
+        if not peer or self._cluster.links.by_connection[peer].health.is_late:
+            return False
+        self._relay(client, peer, message, stored_key, self._turn.now_s)
+        self._turn.counters.forwarded += 1
+        return True
+
+    def unanswered_count(self) -> int:
+        """Return how many requests are neither answered nor promoted."""
+        return sum(map(len, self.by_client.values())) if self.by_client else 0
+
+    def _relay(
+        self, client: ConnectionId, peer: ConnectionId, message: list[Any], stored_key: bytes, now_s: float
+    ) -> None:
         relayed = Relayed()
         relayed.forwarder = self._forwarder
         relayed.request_id = self._in_flight.last_id = request_id = self._in_flight.last_id + 1
@@ -82,12 +104,12 @@ class RelayedReads:
         relayed.message = message
         relayed.stored_key = stored_key
         relayed.began_s = now_s
-        self._in_flight.pending[request_id] = self.by_client[client] = relayed
+        self._in_flight.pending[request_id] = relayed
+        self.by_client.setdefault(client, {})[request_id] = relayed
         request = list(message)
         request[RID_AT] = request_id
         request[KEY_AT] = stored_key
         self._unsent.setdefault(peer, []).append(request)
-        self._count(message)
 
     def _count(self, message: list[Any]) -> None:
         """Count a get. The sampler is called only if it would take it."""
@@ -103,7 +125,7 @@ class RelayedReads:
             self._reads.wake()
 
     def take_sends(self) -> dict[ConnectionId, Message] | None:
-        """Return one ``FORWARD`` for each peer, if there are any. The loss of a connection promotes its gets."""
+        """Return one ``FORWARD`` for each peer, if there are any. The loss of a connection promotes its requests."""
         if not self._unsent:
             return None
         sends: dict[ConnectionId, Message] = {}
@@ -113,7 +135,7 @@ class RelayedReads:
         return sends
 
     def end_call(self) -> float:
-        """Have the forwarder check on the gets that are still unanswered. Return when that needs a turn."""
+        """Have the forwarder check on the requests that are still unanswered. Return when that needs a turn."""
         if not self.by_client:
             return math.inf
         self._forwarder.check_soon()
@@ -173,14 +195,17 @@ class RelayedReads:
         return None if link is None or link.health.is_late else replies  # an answer changes a late peer's health
 
     def answered_by(self, reply: list[Any]) -> Relayed | None:
-        """Return the relayed get for which a reply is a value or a miss."""
+        """Return the relayed request for which a reply is a value, a miss or a result."""
         request = self._in_flight.pending.get(reply[RID_AT])
-        return request if type(request) is Relayed and reply[0] in (VALUE, MISS) else None
+        return request if type(request) is Relayed and reply[0] in _USUAL_REPLIES else None
 
     def finish(self, relayed: Relayed) -> None:
-        """Forget a get whose reply has been passed on."""
+        """Forget a request whose reply has been passed on."""
         del self._in_flight.pending[relayed.request_id]
-        del self.by_client[relayed.client]
+        unanswered = self.by_client[relayed.client]
+        del unanswered[relayed.request_id]
+        if not unanswered:
+            del self.by_client[relayed.client]
 
     def _observe(self, clock: int, wall_ms: int) -> None:
         turn = self._turn
