@@ -149,11 +149,15 @@ class DirectWrites:
         now_s: float,
         wall_ms: int,
     ) -> list[Any]:
-        """Serve the plain additions of a client's unchecked messages, and return the others, which need a turn."""
-        if not self._begin(now_s, wall_ms):
+        """Serve the plain additions of a client's unchecked messages, and return the others, which need a turn.
+
+        Only a turn keeps the order of a hash slot.
+        """
+        policy = self._policies.get(connection)
+        if (policy is not None and policy.orders_slots) or not self._begin(now_s, wall_ms):
             return messages
         if not _is_plain_stamp(messages[0]):
-            relay = self._relay if connection in self._policies else None
+            relay = None if policy is None else self._relay
             return self._add_updates(connection, messages, 0, None, covers, relay)
         stamp = messages[0]
         origin = Origin(Sender.CLIENT, stamp[STAMP_SENT_AT] / 1000, now_s)
