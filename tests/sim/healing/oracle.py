@@ -115,7 +115,8 @@ def _may_miss_shorter_ttl(history, token, sides):
 
 def _has_expired_after_removal(history, sides):
     """A collection stays expired, so that a removed member cannot return. A new bit replaces its chunk."""
-    replacing = {step.side for step in history.steps if step.verb == "add" and history.kind == "bitmap"}
+    is_sliding_bitmap = history.kind == "bitmap" and history.start == "sliding"
+    replacing = {step.side for step in history.steps if step.verb == "add" and is_sliding_bitmap}
     return any(
         cache.has_expired and (cache.removed or side in replacing)
         for side, cache in zip((MAJORITY, MINORITY), sides, strict=True)

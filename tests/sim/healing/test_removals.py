@@ -27,6 +27,7 @@ def test_the_member_stays_removed_unless_that_could_lose_jobs(eviction):
             small.exists(key)
             assert large.set_of(key).remove("delete")
             large.set_of(key).add("write")
+            large.touch(key, 24)
         small.touch(touched, 600)
         small.set_of(added).add("new", ttl=600)
         cluster.advance(30)

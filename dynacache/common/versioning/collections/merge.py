@@ -11,9 +11,9 @@ return, because the tombstone of the last write hides them by timestamp (``expir
 A later change of the TTL wins against that tombstone, until a quorum has confirmed it (``ttl_changes``).
 
 Forgetting those dots also forgets which members were removed. A replica that has missed a removal and renewed the
-collection would bring the member back. The tombstone of a collection that has ever lost a cell is therefore marked
-HAD_REMOVALS, and wins against every replica that has not seen its write. An UNEVICTABLE collection with a fixed TTL is
-the exception, because it may be a queue, and a lost job is worse than a repeated one.
+collection would bring the member back. The tombstone of a collection with LOST_MEMBERS, or of a sliding one that has
+lost a cell, is therefore marked HAD_REMOVALS, and wins against every replica that has not seen its write. A collection
+in a ``noeviction`` namespace never gets LOST_MEMBERS: it may be a queue, and a lost job is worse than a repeated one.
 """
 
 from typing import Final
@@ -45,9 +45,9 @@ from dynacache.common.versioning.kernel import (
     EXPIRED,
     HAD_REMOVALS,
     LEGACY,
+    LOST_MEMBERS,
     SLIDING,
     TOMBSTONE,
-    UNEVICTABLE,
     State,
     Version,
 )
@@ -90,21 +90,22 @@ def expire(collection: Collection, now_ms: int) -> Collection:
         return attrs.evolve(collection, state=state)
     dots = dict(state.dots)
     for dot, version in collection.state.dots.items():
-        if version.kind == COLLECTION and _keeps_removals(version) and _has_lost_cells(collection):
+        if version.kind == COLLECTION and _keeps_removals(version, collection):
             dots[dot] = attrs.evolve(dots[dot], flags=dots[dot].flags | HAD_REMOVALS)
     state = State(state.context, frozenset(dot for dot in state.cloud if dot in dots), dots)
     return Collection(_without_members(state), is_partial=collection.is_partial)
 
 
-def _keeps_removals(version: Version) -> bool:
-    return bool(version.flags & SLIDING or not version.flags & UNEVICTABLE)
+def _keeps_removals(version: Version, collection: Collection) -> bool:
+    """Return whether no renewal may undo a version's expiry. That carries over from an expired collection before it."""
+    if any(map(_had_removals, collection.state.dots.values())):
+        return True
+    return bool(version.flags & (SLIDING | LOST_MEMBERS)) and _has_lost_cells(collection)
 
 
 def _has_lost_cells(collection: Collection) -> bool:
-    """Return whether a member may have been removed or overwritten, in this collection or an expired one before it."""
+    """Return whether a member may have been removed or overwritten."""
     state = collection.state
-    if any(map(_had_removals, state.dots.values())):
-        return True
     written_count = sum(n for actor, n in state.context.items() if may_write_members(actor))
     written_count += sum(may_write_members(actor) for actor, _ in state.cloud)
     return written_count > collection.pages.count

@@ -47,11 +47,11 @@ from dynacache.common.versioning.kernel import (
     BLIND,
     COLLECTION,
     EXPIRED,
+    LOST_MEMBERS,
     MAY_BE_OUTLIVED,
     SLIDING,
     STAMPED,
     TOMBSTONE,
-    UNEVICTABLE,
 )
 from dynacache.common.versioning.layout import (
     COLLECTED,
@@ -65,7 +65,7 @@ from dynacache.common.versioning.layout import (
     RECORD_FLAGS_AT,
 )
 
-TTL_FLAGS: Final = MAY_BE_OUTLIVED | UNEVICTABLE | STAMPED
+TTL_FLAGS: Final = MAY_BE_OUTLIVED | LOST_MEMBERS | STAMPED
 """The flags of a version without tags or a sliding TTL. Any write may change them."""
 
 _BIRTH, _WRITER, _N, _KIND, _FLAGS, _TIME, _EXPIRE_MS, _CREATED_MS, _PAYLOAD, _TTL_TIME = range(10)
@@ -274,8 +274,8 @@ class Settled:
             ttl_time = max(time, ttl_time + 1)
         birth, writer, n = read_dot(self._clock, version_at)
         version = _version(birth, writer, n + 1, time, expire_ms, self.created_ms or now_ms, live[_PAYLOAD], ttl_time)
-        if self.flags & UNEVICTABLE:
-            version[_FLAGS] |= UNEVICTABLE
+        if self.flags & LOST_MEMBERS:
+            version[_FLAGS] |= LOST_MEMBERS
         dot = pack_dot(birth, writer, n + 1)
         seen.append(dot)
         clock = with_part(self._clock, version_at, version_at + ENTRY_BYTES, dot)

@@ -32,6 +32,7 @@ from dynacache.common.versioning.kernel import (
     EXPIRED,
     FILL,
     LEGACY,
+    LOST_MEMBERS,
     MAY_BE_OUTLIVED,
     RAW,
     REGISTER,
@@ -40,7 +41,6 @@ from dynacache.common.versioning.kernel import (
     TAGGED,
     TOMBSTONE,
     UNEVEN,
-    UNEVICTABLE,
     Version,
 )
 from dynacache.common.versioning.layout import (
@@ -60,7 +60,7 @@ ALLOWED_FLAGS: Final = {
     REGISTER: RAW | MAY_BE_OUTLIVED | FILL | TAGGED | SLIDING | COMPRESSED,
     TOMBSTONE: MAY_BE_OUTLIVED | BLIND | EXPIRED | LEGACY,
     COUNTER: MAY_BE_OUTLIVED | TAGGED,
-    COLLECTION: MAY_BE_OUTLIVED | TAGGED | SLIDING | UNEVICTABLE | UNEVEN,
+    COLLECTION: MAY_BE_OUTLIVED | TAGGED | SLIDING | LOST_MEMBERS | UNEVEN,
 }
 """The flags that each kind of version may have, besides STAMPED."""
 
