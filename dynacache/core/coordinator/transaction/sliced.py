@@ -413,7 +413,7 @@ class Sliced(ProgramTransaction):
         if len(self.route.owners) == 1:  # the others have left since it began, and the next attempt needs no votes
             return False
         proposal = SlicedProposal(self, content)
-        with proposal.until_stored():
+        with proposal.until_stored(self._emit_remaining_events):
             has_won = yield from proposal.wait(Pause(memory_bytes=self._memory_bytes(), is_urgent=True))
             if has_won:
                 yield from self._store_winner(prepared.parts)
@@ -503,8 +503,18 @@ class Sliced(ProgramTransaction):
         merged = self._merged(part)
         self.context.local.put_all(self.route, self.partition, merged, is_reserved=True)
         for key, _ in merged:
-            for change in self._used[key].events:
-                self.context.key_events.emit(change, key)
+            self._emit_events(key)
+
+    def _emit_events(self, key: bytes) -> None:
+        events = self._used[key].events
+        for change in events:
+            self.context.key_events.emit(change, key)
+        events.clear()
+
+    def _emit_remaining_events(self) -> None:
+        """Other owners may have stored an abandoned proposal, and they emit nothing."""
+        for key in self._used:
+            self._emit_events(key)
 
     def _merged(self, records: Records) -> Records:
         """Add what other coordinators have written meanwhile."""

@@ -1,6 +1,6 @@
 """The proposal of a sliced transaction. Its key locks hold its keys, and no other transaction joins it."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from dynacache.core.coordinator.transaction.ballots import Ballot, Content, Outcome
@@ -38,13 +38,14 @@ class SlicedProposal:
         """`wait` finds the outcome in its next slice."""
 
     @contextmanager
-    def until_stored(self) -> Iterator[None]:
+    def until_stored(self, on_abandoned: Callable[[], None]) -> Iterator[None]:
         """Enclose the wait and the storing. If that ends early, other owners may be left with the changes."""
         try:
             yield
         except BaseException:
             if self.ballot.outcome is not Outcome.LOST:
                 self.ballot.abandon()
+                on_abandoned()
             raise
         finally:
             self.ballot.close()
