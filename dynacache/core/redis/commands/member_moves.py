@@ -132,7 +132,7 @@ def _unclaimed(elements: list[bytes], claimed: Counter[bytes | None]) -> list[in
 
 @attrs.define(eq=False)
 class _MemberMove:
-    """A `Move` of a set member. Rivals share the copy, so a loser withdraws it only if nobody else has added it too."""
+    """A `Move` of a set member. Concurrent moves share the copy, so only a sole writer withdraws it after a loss."""
 
     client: Client
     source: bytes

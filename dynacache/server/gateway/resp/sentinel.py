@@ -1,6 +1,6 @@
 """Announces the standalone port to the other nodes, and tells subscribers of ``+switch-master`` when a node is gone.
 
-Every subscriber is told of every node, because a client may have its node from another sentinel.
+Every subscriber gets the events of every node, because a client may have its node from another sentinel.
 
 Few clients listen, and the others ask again only for a new connection. So a node that is cut off closes the connections
 of the hosts that it knows to use Sentinel. They would otherwise go on reading outdated values from it.
