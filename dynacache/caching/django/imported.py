@@ -7,14 +7,19 @@ is a session, which is never bytes.
 The backend's own bytes of such a form are written as MessagePack, which tells them apart.
 """
 
+import enum
 import re
 from typing import Any, Final
 
 import attrs
 
+from dynacache.client import results
+from dynacache.client.calls import Call
 from dynacache.client.encoding.values import encode_item
+from dynacache.client.requests import Requests
 from dynacache.client.serializers import BUILT_IN, Codec
 from dynacache.common.wire.messages import PAYLOAD_MSGPACK, PAYLOAD_RAW
+from dynacache.common.wire.positions import VALUE_FLAGS_AT
 
 PICKLE: Final = re.compile(rb"\x80[\x02-\x05]")
 INTEGER: Final = re.compile(rb"-?\d{1,20}\Z")
@@ -30,6 +35,27 @@ class Imported(bytes):
 
     def __reduce__(self) -> tuple[Any, ...]:
         return bytes, (bytes(self),)
+
+
+class Presence(enum.Enum):
+    """What a key holds. Only plain bytes can be `Imported`."""
+
+    NOTHING = enum.auto()
+    BYTES = enum.auto()
+    OTHER = enum.auto()
+
+
+def presence_call(requests: Requests, name: bytes) -> Call[Presence]:
+    """Return a call that asks what a key holds, without transferring its value."""
+    call: Call[Any] = requests.exists(name)
+    call.decode = _read_presence
+    return call
+
+
+def _read_presence(reply: results.Reply, default: object, wall_ms: int) -> Presence:
+    if not results.read_found(reply, default, wall_ms):
+        return Presence.NOTHING
+    return Presence.BYTES if reply[VALUE_FLAGS_AT] & PAYLOAD_RAW else Presence.OTHER
 
 
 def marking_imports(codec: Codec) -> Codec:

@@ -49,11 +49,35 @@ def test_a_plain_default_replaces_an_imported_value(cache, importer):
         assert 0 < cache.ttl(number) <= 60
 
 
+def test_has_key_and_add_miss_what_get_misses(cache, importer):
+    for number, stored in enumerate(FORMS):
+        importer.set(f":1:{number}", stored)
+        assert (cache.has_key(number), cache.add(number, "expired", 0)) == (False, True)
+        assert (cache.add(number, "first", 60), cache.add(number, "second")) == (True, False)
+        assert (cache.has_key(number), cache.get(number)) == (True, "first")
+        assert 0 < cache.ttl(number) <= 60
+
+
+def test_two_adds_over_an_imported_value_have_one_winner(cache, importer, monkeypatch):
+    importer.set(":1:lock", MENU)
+    fetch = cache.client.fetch
+
+    def fetch_before_a_rival(name):
+        found = fetch(name)
+        monkeypatch.undo()
+        assert cache.add("lock", "rival")
+        return found
+
+    monkeypatch.setattr(cache.client, "fetch", fetch_before_a_rival)
+    assert (cache.add("lock", "late"), cache.get("lock")) == (False, "rival")
+
+
 def test_the_applications_own_bytes_are_never_taken_for_one(cache, importer):
     for value in [*FORMS, b"", b"<html>"]:
         cache.set("own", value)
         assert repr(cache.get("own")) == repr(cache.get_or_set("own", lambda: None)) == repr(value)
         assert importer.get(":1:own") == value
+        assert (cache.has_key("own"), cache.add("own", "other")) == (True, False)
     importer.set(":1:page", b"<html>")  # as release 0.14.0 stored it
     assert cache.get("page") == b"<html>"
 
@@ -63,6 +87,9 @@ def test_an_imported_counter_goes_on(cache, importer):
     assert cache.get_or_set("attempts", 0) == 5
     assert cache.incr("attempts") == cache.get("attempts") == 6
     assert 0 < cache.ttl("attempts") <= 60
+    importer.set(":1:requests", b"7", ttl=60)
+    assert (cache.add("requests", 0, 600), cache.get("requests"), cache.incr("requests")) == (False, 7, 8)
+    assert 0 < cache.ttl("requests") <= 60
     importer.set(":1:menu", MENU)
     with pytest.raises(ValueError, match="not found"):
         cache.incr("menu")
@@ -72,3 +99,4 @@ def test_an_imported_session_is_read_only_by_a_site_that_uses_pickle(cache, impo
     key = "django.contrib.sessions.cacheabc"
     importer.set(f":1:{key}", pickle.dumps({"user": 7}))
     assert cache.get(key) == ({"user": 7} if cache.client.requests.codec.is_pickle else None)
+    assert cache.has_key(key) is cache.client.requests.codec.is_pickle
