@@ -1,10 +1,11 @@
-"""Which evictions a lack of memory explains.
+"""Which evictions a lack of memory or a lost hint explains.
 
 An eviction policy may choose any key. A read, repair or a merge may also order an eviction, because the value may be
 outdated. Such an order is no excuse in itself, since it is also how a wrong rule loses a write. It needs one of these:
 
 - The policy of some store has chosen that version of the key or a later one, or a later one has expired.
 - Some store has forgotten a later entry of the partition.
+- A hint with a later, acknowledged write of the key has become too old to deliver (``lost_hints``).
 
 A watermark does not prove the second, because a wrong rule can raise it too. It counts only as far as the entries that
 its store has removed or kept a ghost of, and as those that any store has removed without an order.
@@ -26,6 +27,7 @@ from dynacache.common.versioning.records.packed import time_of
 from ..recording.evidence import Evidence
 from ..recording.history import StoreCause, StoreEvent
 from ..recording.memory import Declined, Forgetting
+from .lost_hints import too_old_hints
 
 _Name = TypeVar("_Name")
 
@@ -44,6 +46,7 @@ class Evictions:
     """The explained evictions of one run."""
 
     _partitions: dict[bytes, int]
+    _too_old_hints: list[StoreEvent]
     _explained: dict[bytes, list[StoreEvent]] = attrs.field(factory=dict)
     _declined: dict[bytes, list[Declined]] = attrs.field(factory=dict)
     _horizons: dict[int, list[_Horizon]] = attrs.field(factory=dict)
@@ -57,7 +60,7 @@ class Evictions:
     @classmethod
     def of(cls, evidence: Evidence) -> "Evictions":
         """Read the events of a run, in order."""
-        evictions = cls(evidence.other_partitions | evidence.partitions)
+        evictions = cls(evidence.other_partitions | evidence.partitions, too_old_hints(evidence))
         replaced = set(_replaced_in_merges(evidence.store_events))
         removals = (each for each in evidence.store_events if _may_leave_a_ghost(each))
         events: list[StoreEvent | Declined | Forgetting] = [*removals, *evidence.declined, *evidence.forgettings]
@@ -99,7 +102,7 @@ class Evictions:
     def _remove(self, event: StoreEvent, is_ordered: bool) -> None:
         assert event.before is not None
         time = time_of(event.before)
-        if is_ordered and not self.hides(event.key, time):
+        if is_ordered and not (self.hides(event.key, time) or self._follows_lost_write(event, time)):
             return
         if event.cause is StoreCause.EVICT:
             self._explained.setdefault(event.key, []).append(event)
@@ -107,6 +110,10 @@ class Evictions:
             _raise(self._chosen_ms, event.key, time)
             _raise(self._unordered_ms, self._partition(event.key), time)
         _raise(self._removed_ms, (event.node_id, self._partition(event.key)), time)
+
+    def _follows_lost_write(self, eviction: StoreEvent, time: int) -> bool:
+        earlier = (each for each in self._too_old_hints if each.sequence < eviction.sequence)
+        return any(each.key == eviction.key and each.before and time < time_of(each.before) for each in earlier)
 
     def _decline(self, event: Declined) -> None:
         partition = self._partition(event.key)

@@ -1,6 +1,6 @@
 """I17: a subscriber receives each event once and in order, or a notice of its loss.
 
-Every event of a node stands for a version that it minted, or an entry that it dropped, at that moment. While the node
+Every event of a node stands for a write that it stored, or an entry that it dropped, at that moment. While the node
 has subscribers, every set and every delete of a value makes one, also if a later write of its transaction replaces it.
 On a calm cluster only one node reports an expiry.
 
@@ -74,10 +74,15 @@ def _made_up(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
     """Yield each event without a cause."""
     causes: dict[int, Counter[_Moment]] = {change: Counter() for change in KeyChange}
     unstored: Counter[_Moment] = Counter()
+    dots: Counter[int] = Counter()
     for mint in case.ledger.mints.values():
         causes[_change(mint)][_moment(mint.event)] += 1
-        unstored[_moment(mint.event)] += _unstored(case, mint)
+        replaced = _unstored(case, mint)
+        unstored[_moment(mint.event)] += replaced
+        dots[mint.event.sequence] += 1 + replaced
     for event in case.evidence.store_events:
+        if event.sequence in dots:  # gathered additions that were applied as one have an event each
+            causes[KeyChange.SET][_moment(event)] += max(0, event.gathered - dots[event.sequence])
         if not event.place and (event.cause is StoreCause.EXPIRE or _replaces_expired(event)):
             causes[KeyChange.EXPIRE][_moment(event)] += 1
         elif not event.place and event.cause is StoreCause.EVICT:

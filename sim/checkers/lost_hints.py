@@ -29,10 +29,7 @@ def lost_hints(evidence: Evidence) -> Mapping[bytes, frozenset[Dot]]:
     ]
     if not logged:
         return {}
-    ended: dict[str, list[StoreEvent]] = {}
-    for event in evidence.store_events:
-        if event.place and event.after is None:
-            ended.setdefault(event.node_id, []).append(event)
+    ended = _ended(evidence)
     found: dict[bytes, set[Dot]] = {}
     for at_s, node_id, name, fields in logged:
         events = ended.get(node_id, [])
@@ -44,6 +41,27 @@ def lost_hints(evidence: Evidence) -> Mapping[bytes, frozenset[Dot]]:
         for event in lost:
             found.setdefault(event.key, set()).update(dots_of(event.before))
     return {key: frozenset(dots) for key, dots in found.items()}
+
+
+def too_old_hints(evidence: Evidence) -> list[StoreEvent]:
+    """Return the removals of the hints that were lost for their age. A node logs those at once."""
+    logged = [note for note in evidence.notes if note[2] == "hint.lost" and note[3]["reason"] == "age"]
+    ended = _ended(evidence) if logged else {}
+    return [
+        event
+        for at_s, node_id, _, fields in logged
+        for event in _offered(ended.get(node_id, []), at_s, HINT + fields["target"], offer_s=0.0)
+        if _is_excused(evidence, event, "age")
+    ]
+
+
+def _ended(evidence: Evidence) -> dict[str, list[StoreEvent]]:
+    """Return the ends of each node's hints."""
+    ended: dict[str, list[StoreEvent]] = {}
+    for event in evidence.store_events:
+        if event.place and event.after is None:
+            ended.setdefault(event.node_id, []).append(event)
+    return ended
 
 
 def _is_excused(evidence: Evidence, removal: StoreEvent, reason: str) -> bool:

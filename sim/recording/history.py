@@ -124,6 +124,8 @@ class StoreEvent:
     """It is about a proposal, which is recorded as if its coordinator had stored it first."""
     is_undecided: bool = False
     """It is a supposed put, and its coordinator's process ended before the votes were counted."""
+    gathered: int = 1
+    """Of a supposed put: how many requests its coordinator had gathered into it. They may share a version."""
 
 
 @attrs.frozen

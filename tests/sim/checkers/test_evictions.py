@@ -114,3 +114,26 @@ def test_a_version_that_its_holder_drops_counts_as_evicted_if_its_receiver_had_n
     for key, declined, expected in (KEY, whole_ms, True), (KEY, whole_ms - 1, False), (OTHER, time, False):
         assert is_excused(story, declined=(Declined(story.step(), story.now_s, "b", key, declined),)) is expected
     assert not is_excused(story, witnessed={KEY: frozenset({time})}), "repair has only offered a ghost"
+
+
+@pytest.mark.parametrize(
+    "flaw", [None, "older write", "other key", "young hint", "not logged", "other reason", "evicted first"]
+)
+def test_only_a_later_write_in_a_hint_that_became_too_old_explains_an_order(flaw):
+    story = Story()
+    key = OTHER if flaw == "other key" else KEY
+    if flaw == "older write":
+        story.mint("c", b"0:")
+    story.set("a", b"1:", "b")
+    if flaw != "older write":
+        story.mint("c", b"2:", key)
+    story.keep_hint("c", "b", "a", key)
+    story.now_s += 3600 * (1 if flaw == "young hint" else 20)
+    if flaw == "evicted first":
+        order_evictions(story, "a", "b")
+    story.end_hint("b", "a", key=key)
+    if flaw != "not logged":
+        story.note("b", "hint.lost", target="a", reason="stop" if flaw == "other reason" else "age")
+    if flaw != "evicted first":
+        order_evictions(story, "a", "b")
+    assert is_excused(story) is (flaw is None)

@@ -72,6 +72,16 @@ def test_events_delivered_in_order_hold() -> None:
     assert followed.texts() == []
 
 
+@pytest.mark.parametrize(("gathered", "events", "made_up"), [(2, 2, 0), (2, 3, 1), (1, 2, 1)])
+def test_gathered_writes_that_share_a_version_have_one_event_each(gathered: int, events: int, made_up: int) -> None:
+    followed = Followed()
+    followed.story.mint("a", b"1:")
+    followed.story.events[-1] = attrs.evolve(followed.story.events[-1], gathered=gathered)
+    for _ in range(events):
+        followed.had(SET)
+    assert ["for nothing that happened" in text for text in followed.texts()] == [True] * made_up
+
+
 def test_a_correctly_counted_loss_holds() -> None:
     followed = Followed()
     followed.sets(4)
