@@ -47,6 +47,7 @@ from dynacache.core.node.environment import Environment
 from dynacache.core.node.parts import NodeParts
 from dynacache.core.node.peer_messages import Peer
 from dynacache.core.node.services.direct_reads import DirectReads
+from dynacache.core.node.services.direct_transactions import DirectTransactions
 from dynacache.core.node.services.direct_writes import DirectWrites
 from dynacache.core.node.services.relayed_requests import RelayedRequests
 from dynacache.core.runtime.durable_tables import DurableTables
@@ -91,6 +92,16 @@ class Node(NodeParts):
             next_deadline=self.next_deadline,
             waits_for_disk=None,
         )
+        self._slot_order = SlotOrder(self.dispatcher)
+        work_for_turns = (  # each part empties its container and never replaces it
+            self.jobs.waiting,
+            self.turn.sliding,
+            self.turn.misses.fresh,
+            self._slot_order.queues,
+            self.forwarder.batches,
+            self.forwarder.loopback,
+        )
+        transactions = DirectTransactions(self.updater.context, work_for_turns)
         self.relayed_requests = RelayedRequests(self.direct)
         self.direct_writes = DirectWrites(
             self.relayed_requests,
@@ -98,10 +109,10 @@ class Node(NodeParts):
             self.dispatcher,
             self.peer_messages.replica,
             self.peer_messages.record_filter,
+            transactions,
         )
         self.peer_messages.write_directly = self.direct_writes.take_forwarded_in_turn
         self._unsent_additions = self.direct_writes.additions.unsent
-        self._slot_order = SlotOrder(self.dispatcher)
         self.peer_messages.slot_order = self._slot_order
         self._peers: dict[ConnectionId, Peer] = {}
         self._sync_times = self.anti_entropy.context.sync
@@ -109,20 +120,13 @@ class Node(NodeParts):
         self._is_returning = not complete or bootstrap.is_resumed
         self._next_tick_s = now.monotonic_s
         self._ballots = self.updater.context.ballots
-        self._collected = (  # the work for the end of a turn; each part empties its container and never replaces it
-            self.writer.groups,
-            self._ballots.unsent,
+        self._collected = (  # all the work for the end of a turn
+            *transactions.unsent,
             self.turn.endings,
-            self.jobs.waiting,
-            self.turn.sliding,
-            self.turn.misses.fresh,
             self.local.long_clocks,
             self.key_order.lanes,
             self.key_order.sets,
-            self._slot_order.queues,
-            self.read_batcher.batches,
-            self.forwarder.batches,
-            self.forwarder.loopback,
+            *work_for_turns,
         )
 
     # One turn

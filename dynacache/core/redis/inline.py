@@ -1,7 +1,7 @@
-"""Translates a plain ``GET``, ``SET`` or addition to a counter or collection into one request, without a round.
+"""Translates a ``GET``, ``SET``, ``SET NX`` or addition to a counter or collection into one request, without a round.
 
 The request's id is the command's slot, so `Session.answer` can encode its reply at once. An addition shares its slot
-with the commands that it carries (`expiring_additions`).
+with the commands that it carries (`expiring_additions`). A ``SET NX`` counts as an addition here.
 """
 
 from collections.abc import Sequence
@@ -14,6 +14,7 @@ from dynacache.common.events import Message
 from dynacache.common.wire.limits import is_size_refusal
 from dynacache.common.wire.messages import (
     BATCHED,
+    DONE,
     ERROR,
     GET,
     PAYLOAD_RAW,
@@ -34,18 +35,20 @@ from dynacache.core.redis.expiring_additions import (
     ttl_ms_behind,
     with_touch,
 )
-from dynacache.core.redis.expiring_sets import EXPIRING_SETS, value_and_ttl_ms
+from dynacache.core.redis.expiring_sets import EXPIRING_SETS, SETNX_NAMES, value_and_ttl_ms, value_and_ttl_ms_of_add
 from dynacache.core.redis.pins import LARGE_BYTES, Pins
 from dynacache.core.redis.plans import Ask, Plan, Script
 from dynacache.core.redis.read_keys import ESCAPED, GET_NAMES
-from dynacache.core.redis.replies import CommandError, Encoded, encode
+from dynacache.core.redis.replies import ENCODED_NULL, CommandError, Encoded, encode
 from dynacache.core.redis.slots import Slots
 from dynacache.core.redis.table import lookup
 from dynacache.errors import DynacacheError
+from dynacache.types import WriteCondition
 
 FAILURES: Final = (ERROR, BATCHED)
 """The replies to an addition that has failed. After the second, the ``EXPIRE`` that it carries has still run."""
 
+_IF_ABSENT: Final = int(WriteCondition.IF_ABSENT)
 _EXACT: Final = 1 << 63
 _SET: Final = frozenset((b"SET", b"set"))
 _HMSET: Final = frozenset((b"HMSET", b"hmset"))
@@ -55,7 +58,7 @@ _ADDITIONS: Final = frozenset(
     for name in b"INCR INCRBY DECR DECRBY LPUSH RPUSH SADD HSET HMSET HINCRBY ZADD ZINCRBY".split()
     for spelling in (name, name.lower())
 )
-WITH_ADDITIONS: Final = frozenset((*_ADDITIONS, *EXPIRE_UNITS_MS, *MULTI_NAMES, b"EXEC", b"exec"))
+WITH_ADDITIONS: Final = frozenset((*_ADDITIONS, *SETNX_NAMES, *EXPIRE_UNITS_MS, *MULTI_NAMES, b"EXEC", b"exec"))
 """The additions, and the commands that one can carry."""
 
 
@@ -154,6 +157,15 @@ class InlineCommands:
                     pins.add(key)
                     pinned = key
                     has_pins = True
+            elif (parsed := value_and_ttl_ms_of_add(words)) and count > 2:
+                value, ttl_ms = parsed
+                if len(value) > LARGE_BYTES:
+                    break
+                requests.append((SET, slot, key, PAYLOAD_RAW, value, 0, 0, ttl_ms, 0, _IF_ABSENT, None, None))
+                self.additions[slot] = (key, words)
+                slots.last_write = slot
+                pins.add(key)
+                has_pins = True
             else:
                 break
             slot += 1
@@ -218,6 +230,10 @@ class InlineCommands:
 
     def _encode(self, words: Sequence[bytes], reply: Message) -> bytes:
         result = reply[RESULT_AT]
+        if reply[0] == DONE and words[0] in SETNX_NAMES:
+            return b":%d\r\n" % result
+        if reply[0] == DONE:
+            return b"+OK\r\n" if result else ENCODED_NULL[self.client.protocol]
         is_number = type(result) is int and reply[0] != ERROR and words[0] not in _HMSET
         if is_number and -_EXACT <= result <= _EXACT:
             return b":%d\r\n" % result

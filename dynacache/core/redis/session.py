@@ -141,6 +141,8 @@ class Session:
     direct: DirectGets = attrs.field(init=False)
     read_keys: dict[int, bytes] = attrs.field(init=False)
     """The keys of the plain gets in flight, by slot."""
+    additions: dict[int, tuple[bytes, Sequence[bytes]]] = attrs.field(init=False)
+    """As ``InlineCommands.additions``."""
 
     _inline: InlineCommands = attrs.field(init=False)
     _pins: Pins = attrs.field(init=False)
@@ -175,6 +177,7 @@ class Session:
         self.direct.start_plan = self._start_plan
         self._inline = InlineCommands(client, self.slots, self._pins, self._identity)
         self.read_keys = self._inline.read_keys
+        self.additions = self._inline.additions
         client.wake = self._wake
         client.push = self._push
         client.is_idle = lambda: self.is_idle
@@ -282,14 +285,15 @@ class Session:
         slots = self.slots
         output = self.output
         early = slots.early
-        read_keys = self._inline.read_keys
+        read_keys = self.read_keys
+        additions = self.additions
         for reply in sorted(replies, key=_ID) if len(replies) > 1 else replies:  # they come grouped by node
             kind = reply[0]
             slot = reply[1]
             if kind == VALUE and slot in read_keys and reply[VALUE_FLAGS_AT] == PAYLOAD_RAW:
                 del read_keys[slot]
                 text = b"$%d\r\n%b\r\n" % (len(reply[VALUE_PAYLOAD_AT]), reply[VALUE_PAYLOAD_AT])
-            elif kind == DONE and slot < FIRST_ROUND_ID:
+            elif kind == DONE and slot < FIRST_ROUND_ID and slot not in additions:
                 if slot != slots.due:  # each replica confirms a part of a pipeline; so little can wait unnoticed
                     if slot > slots.due and slot not in early:  # after a bug it may have been answered already
                         early[slot] = _OK
@@ -303,7 +307,7 @@ class Session:
             elif kind == MISS and slot in read_keys:
                 del read_keys[slot]
                 text = ENCODED_NULL[self.client.protocol]
-            elif slot in self._inline.additions and kind not in FAILURES:
+            elif slot in additions and kind not in FAILURES:
                 slots.write(slot, self._inline.finish_addition(slot, reply))  # as short as a set's
                 continue
             else:
@@ -318,11 +322,12 @@ class Session:
                 slots.write(slot, text)
 
     def confirm_additions(self, replies: list[Message]) -> bytes | None:
-        """As `answer` and `take_output`, if the replies are results of additions. Else None."""
+        """As `answer` and `take_output`, if the replies confirm additions and plain sets. Else None."""
         if self.client.shared.blocked:  # a push may wake another session
             return None
         for reply in replies:
-            if reply[0] in FAILURES or reply[RID_AT] not in self._inline.additions:
+            is_set = reply[0] == DONE and reply[RID_AT] < FIRST_ROUND_ID
+            if reply[0] in FAILURES or not (is_set or reply[RID_AT] in self.additions):
                 return None
         self.answer(replies)
         return self.take_output()
@@ -563,7 +568,10 @@ class Session:
             if self.client.tracking:
                 self.client.tracking.replied(reply)
             self._answer_round(*self._rounds.pop(number), reply)
-        elif number in self._inline.additions:
+        elif number in self.additions:
+            if lost_owners.lacks_replicas(reply):
+                key, _ = self.additions[number]
+                self._refused_keys.add(key)
             if script := self._inline.fail_addition(number, reply):
                 self._start_script(number, script)
         elif number in self._inline.read_keys:

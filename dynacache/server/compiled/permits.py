@@ -89,7 +89,8 @@ class Permits:
         if permit.may_be_waiting:
             has_commands: bint = permit.session is not None and permit.session.slots.due != permit.session.slots.next
             has_commands |= permit.http is not None and (permit.http.started is not None or permit.http.awaits_body)
-            permit.may_be_waiting = has_commands or permit.number in self._key_order.sets
+            is_ordered: bint = permit.number in self._key_order.sets or permit.number in self._key_order.lanes
+            permit.may_be_waiting = has_commands or is_ordered
         return permit.may_be_waiting
 
     def withdraw(self) -> cython.int:

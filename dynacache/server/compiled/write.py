@@ -29,7 +29,7 @@ def _confirm_writes(session: object, replies: list) -> bytes:
     """As ``Session.answer`` and ``take_output``, if the replies confirm the commands that are due. Otherwise None."""
     if session is None or not session.is_plain or session.output:
         return None
-    if replies and replies[0][0] != DONE:
+    if session.additions:
         return session.confirm_additions(replies)
     if session.slots.early:
         return None

@@ -11,13 +11,15 @@ COMMANDS = (
     *("LPUSH {} a", "RPUSH {} a b", "SADD {} a", "HSET {} f 1", "HINCRBY {} f 2", "ZADD {} 1 a", "ZINCRBY {} 0.5 a"),
     *("SET {} 1 EX 600", "set {} 2 px 70000", "SETEX {} 80 3", "psetex {} 90000 4", "TTL {}", "TTL {}", "TTL {}"),
     *("SET {} 1 EX 0", "SET {} 1 EX 01", "SETEX {} -1 v", "SETEX {} 1 EX 1", "SET {} 7 NX", "SET {} 1 EX 9999999999"),
+    *("SETNX {} 8", "set {} 9 nx px 70000", "SET {} 6 EX 600 NX", "SET {} 6 NX EX 0", "SET {} 6 EX NX 5", "SET {} NX"),
+    *("SET {} 6 NX GET", "SET {} 6 NX XX", "SET {} 6 XX", "SETNX {}", "SETNX {} 1 NX", "DEL {}", "DEL {}"),
 )
 
 
 def replies():
     local, random = Local(), Random(1)
     session = local.open()
-    pipelines = [[each.format(random.choice("abc")) for each in random.choices(COMMANDS, k=5)] for _ in range(100)]
+    pipelines = [[each.format(random.choice("abc")) for each in random.choices(COMMANDS, k=5)] for _ in range(150)]
     return [local.ask(session, *pipeline) for pipeline in pipelines]
 
 

@@ -9,7 +9,7 @@ from dynacache.cli.bench.load.resp import encode_command
 from dynacache.common.placement.partitions import key_hash
 from dynacache.common.security.grants import Grant, TokenRole
 from dynacache.common.wire.codec import frame_of_messages
-from dynacache.common.wire.messages import DELETE, DONE, INCREMENT, SET
+from dynacache.common.wire.messages import DELETE, DONE, GET, INCREMENT, SET, VALUE
 from dynacache.server.access import Access
 from sim.world.loop_call import NoDirectWrites
 from tests.fuzz.compiled_sets import check
@@ -63,8 +63,7 @@ def test_a_set_is_replicated_answered_and_counted_without_a_turn(writer):
 
 def test_a_delete_has_the_answer_of_a_turn(writer):
     connection, node = writer.caller, writer.loop.core
-    keys = (b"token%d" % number for number in range(99))
-    key = next(key for key in keys if node.cluster.routes.route(key_hash(key) >> node.cluster.partition_shift).leads)
+    key = own_key(writer, b"token")
     native = frame_of_messages([[DELETE, 2, key, 0, 0, 0, 0, None, None]])
     request = encode_command(b"DEL", key) if connection.is_redis else native
     connection.ask(writer.set(key))
@@ -177,3 +176,44 @@ def test_a_pipeline_of_additions_for_all_first_owners_needs_no_turn(writer):
         assert writer.caller.poll() == []
     assert writer.caller.stream.recv(100) == b":1\r\n" * 6 + b":2\r\n" * 6
     assert not writer.loop.core.forwarder.relayed
+
+
+def own_key(writer, name):
+    node = writer.loop.core
+    keys = (b"%b %d %d" % (name, writer.caller.is_redis, number) for number in range(99))
+    return next(key for key in keys if node.cluster.routes.route(key_hash(key) >> node.cluster.partition_shift).leads)
+
+
+def test_an_add_is_answered_without_a_turn(writer):
+    key = own_key(writer, b"lock")
+    if writer.caller.is_redis:
+        request, refusal = encode_command(b"SET", key, b"v", b"EX", b"9", b"NX"), b"$-1\r\n"
+    else:
+        request = frame_of_messages([[SET, 2, key, 1, b"v", 0, 0, 9_000, 0, 1, None, None]])
+        refusal = frame_of_messages([[DONE, 2, False]])
+    for answer in writer.done, refusal:
+        assert writer.caller.poll(request) == []
+        writer.let_peers_answer()
+        assert writer.caller.poll() == []
+        assert writer.caller.stream.recv(100) == answer
+
+
+def test_a_read_behind_an_unanswered_creation_sees_it(writer):
+    key = own_key(writer, b"new counter")
+    if writer.caller.is_redis:
+        create, read, value = encode_command(b"INCRBY", key, b"77"), encode_command(b"GET", key), b"$2\r\n77\r\n"
+    else:
+        create, read = frame_of_messages([[INCREMENT, 2, key, 77]]), frame_of_messages([[GET, 3, key]])
+        value = frame_of_messages([[VALUE, 3, 0, b"\x4d"]])[5:]
+    assert writer.caller.poll(create) == []
+    assert value in writer.caller.ask(read)
+
+
+def test_a_refused_add_is_not_taken_for_a_set(writer):
+    if writer.caller.is_redis:
+        key, other = own_key(writer, b"held"), own_key(writer, b"other")
+        writer.caller.ask(writer.set(key))
+        assert writer.caller.poll(writer.set(other)) == []
+        assert writer.caller.poll(encode_command(b"SETNX", key, b"v")) == []
+        writer.let_peers_answer()
+        assert writer.caller.finish(writer.caller.poll()) == b"+OK\r\n:0\r\n"

@@ -96,7 +96,7 @@ PIPELINES = {  # the bytecodes of all three nodes for each command, and at least
     "SET expiring:{} text EX 600": by_build(TURN_SHARE, 3_608),
     "GET expiring:{}": by_build(TURN_SHARE, 420),
     "INCR count:{}": by_build(913, 6_737),
-    "HSET hash:{} field text": by_build(1_319, 12_165),
+    "HSET hash:{} field text": by_build(1_640, 14_946),
     "GET value:{}": by_build(TURN_SHARE, 416),  # while the keys above are pinned
 }
 

@@ -3,9 +3,9 @@
 A collection is *settled* if it has members, one live version, no dot cloud and no pruned clock. A recreated key also
 has the tombstones of a delete or an expiry, which must be older than every member. Nearly all collections are settled.
 
-``first_record``, ``Settled.edit`` and ``Settled.put`` return the same as ``write.write``, and ``Settled.merge`` the
-same as ``merge.merge``, or else None. A peer's record is untrusted: it is rebuilt from the fields that were read, and
-compared with what has arrived.
+``first_record`` and ``Settled.edit`` return the same as ``write.write``, and ``Settled.merge`` the same as
+``merge.merge``, or else None. A peer's record is untrusted: it is rebuilt from the fields that were read, and compared
+with what has arrived.
 """
 
 from collections.abc import Sequence
@@ -201,24 +201,10 @@ class Settled:
             at -= ENTRY_BYTES
         return -1
 
-    def put(
-        self, payloads: dict[bytes, bytes], issuer: ActorIssuer, time: int, now_ms: int, expire_ms: int | None
-    ) -> tuple[bytes, bytes, int] | None:
-        """Add or overwrite members. Return (record, delta, number of members)."""
-        member_at = self._own_entry(issuer.member_writer)
-        if member_at < 0:
-            return None
-        birth, writer, last_n = read_dot(self._clock, member_at)
-        listing = _new_cells(self._live[_PAYLOAD], payloads, birth, writer, last_n, time)
-        seen = self._version_dots()
-        members = self._members().changed(listing, partial(_overwrite_member, listing, seen))
-        last_dot = pack_dot(birth, writer, last_n + len(listing))
-        return self._written(issuer, member_at, last_dot, members, listing, seen, time, now_ms, expire_ms)
-
     def edit(
         self, changes: Sequence[_MemberChange], issuer: ActorIssuer, time: int, now_ms: int, expire_ms: int | None
     ) -> tuple[bytes, bytes, int] | None:
-        """As ``put``, for the changes of any operation. There must be a ``member_actor``."""
+        """Return (record, delta, number of members) after some changes. There must be a ``member_actor``."""
         member_at = self._own_entry(issuer.member_writer)
         birth, writer, last_n = read_dot(self._clock, member_at)
         code = self._live[_PAYLOAD]
@@ -467,13 +453,6 @@ def _new_cells(
         n += 1
         listing[code + member] = pack_stamp(birth, writer, n, time) + payload
     return listing
-
-
-def _overwrite_member(listing: dict[bytes, Any], seen: list[bytes], member: bytes, held: Cells | None) -> Cells:
-    """Return a member's new cell, and add its dot and those that it replaces to ``seen``."""
-    cell: bytes = listing[member]
-    seen.extend([part(each, 0, ENTRY_BYTES) for each in [cell, *listed(held)]])
-    return cell
 
 
 def _write_member(

@@ -15,7 +15,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final
 
-from dynacache.common.datatypes.additions import ADDING, PUTS, count, put, takes_additions
+from dynacache.common.datatypes.additions import ADDING, count, takes_additions
 from dynacache.common.datatypes.collections import Terms, perform
 from dynacache.common.datatypes.members import NotYet
 from dynacache.common.datatypes.operations import OPERATIONS
@@ -23,7 +23,7 @@ from dynacache.common.events import ConnectionId
 from dynacache.common.namespaces.settings import NamespaceSettings
 from dynacache.common.versioning.records import packed
 from dynacache.common.wire.limits import NEARLY_FULL_SHARE
-from dynacache.common.wire.messages import CALL, INCREMENT, NUMBER, RESULT
+from dynacache.common.wire.messages import CALL, FLAG_PREVIOUS, INCREMENT, NUMBER, RESULT, SET
 from dynacache.common.wire.peers import CHECK_ADDITIONS, CHECK_TTL
 from dynacache.common.wire.requests import RID_AT, position
 from dynacache.core.coordinator.direct.flights import Flights
@@ -42,6 +42,7 @@ from dynacache.core.coordinator.transaction.updater import Updater
 from dynacache.core.coordinator.write.group import SMALL_BYTES
 from dynacache.core.coordinator.write.write import Answer
 from dynacache.core.runtime.routes import Route
+from dynacache.core.storage.records import is_tombstone
 from dynacache.errors import DynacacheError
 from dynacache.types import KeyChange, Level
 
@@ -69,6 +70,8 @@ class UpdatePlan:
     """The TTL that it gives to an existing key, or 0 if it keeps the key's."""
     check: int
     """What the replicas must check, or 0 unless it can be a plain addition."""
+    is_direct: bool
+    """It is a plain addition or an ``add``, so it is served between turns."""
     may_be_task: bool
     """It is a push in a colocated namespace."""
 
@@ -79,9 +82,14 @@ class UpdatePlan:
         self.check = 0
         self.may_be_task = namespace.colocated and request.call in PUSHES
         is_addition = request.operation == INCREMENT or request.call in ADDING
-        is_usual = request.level == Level.QUORUM and not (request.flags or request.is_relayed or namespace.sliding)
-        if not is_addition or not is_usual:
-            return
+        is_usual = request.level == Level.QUORUM and not request.is_relayed
+        if is_usual and is_addition and not (request.flags or namespace.sliding):
+            self._plan_addition(request)
+        is_add = request.operation == SET and not request.flags & FLAG_PREVIOUS
+        self.is_direct = self.check != 0 or (is_usual and is_add)
+
+    def _plan_addition(self, request: Request) -> None:
+        namespace = self.namespace
         if carries_ttl(request):
             if 0 < request.ttl_ms <= TTL_LIMIT_MS:
                 self.ttl_ms = namespace.lifetime_ms(request.ttl_ms)
@@ -203,6 +211,11 @@ class Additions:
             self._key_events.emit(KeyChange.SET, update.key)
         return True
 
+    def is_absent(self, update: RoutedUpdate) -> bool:
+        """Return whether an update would create its key, as far as this node knows."""
+        held = self._local.valid(update.key, self._store.peek(update.partition, update.key))
+        return held is None or is_tombstone(held)
+
     def _needs_transaction(self, key: bytes, held: bytes) -> bool:
         """Return whether a key is watched or proposed, has a hint here, or has been invalidated."""
         hints = self._local.hints
@@ -252,10 +265,6 @@ class Additions:
         issuer = self._local.issuer
         now_ms = self._turn.now_ms
         request = update.plan.request
-        if request.call in PUTS:
-            change = put(held, issuer, request.call, update.message[ARGUMENTS_AT], time, expire_ms, now_ms)
-            if change is not None:
-                return change
         if not takes_additions(held, issuer, now_ms):
             return None
         operation = OPERATIONS[request.call]

@@ -1,8 +1,10 @@
-"""The fast path for the writes to counters and collections, in a turn or between two.
+"""The fast path for the writes to counters and collections and for ``add``, in a turn or between two.
 
 Each combination of an operation and its options goes through the general parser once, as in ``dispatch.fast_path``.
-At a healthy first owner, an update then becomes a plain addition or a transaction. Another node forwards it there.
-Any doubt leaves it to the general path, which names the error.
+At a healthy first owner, an update then becomes a plain addition or a transaction. Another node relays or forwards it
+there. Any doubt leaves it to the general path, which names the error.
+
+Between turns, only an ``add`` and the creation of a key begin a transaction (``node.services.direct_transactions``).
 
 A correction can repeat only the latest transaction on a key. So if an input has writes to a key that cannot all be
 plain additions, they are left to ``transaction.coalescing``, which makes one transaction of them.
@@ -16,7 +18,7 @@ from dynacache.common.datatypes.additions import ADDING
 from dynacache.common.datatypes.operations import OPERATIONS, is_read
 from dynacache.common.events import ConnectionId
 from dynacache.common.namespaces.settings import DEFAULTS, NamespaceSettings
-from dynacache.common.wire.messages import CALL, GET, INCREMENT, USER_KEY_LIMIT_BYTES
+from dynacache.common.wire.messages import CALL, GET, INCREMENT, SET, USER_KEY_LIMIT_BYTES
 from dynacache.common.wire.requests import ACCUMULATING, KEY_AT, KEYED, RID_AT, position
 from dynacache.core.coordinator.direct.additions import (
     ARGUMENTS_AT,
@@ -26,25 +28,31 @@ from dynacache.core.coordinator.direct.additions import (
     RoutedUpdate,
     UpdatePlan,
 )
+from dynacache.core.coordinator.direct.runs import VALUE_LIMIT_BYTES
 from dynacache.core.coordinator.dispatch.fast_path import PLANS_LIMIT, FastPath
-from dynacache.core.coordinator.request.key_order import FORWARDED
 from dynacache.core.coordinator.request.origin import Origin
 from dynacache.core.coordinator.transaction.coalescing import Coalescer
 from dynacache.core.runtime.routes import Route
 from dynacache.core.storage import primitives
 from dynacache.errors import DynacacheError
-from dynacache.types import Level
+from dynacache.types import WriteCondition
 
 _CALL_AT: Final = position(CALL, "call")
+_PAYLOAD_FLAGS_AT: Final = position(SET, "payload_flags")
+_PAYLOAD_AT: Final = position(SET, "payload")
+_CONDITION_AT: Final = position(SET, "condition")
+_IF_ABSENT: Final = int(WriteCondition.IF_ABSENT)
 _WRITING_CALLS: Final = frozenset([number for number in OPERATIONS if not is_read(number)])
-_ONE: Final = int(Level.ONE)
 
 Relay = Callable[[ConnectionId, Route, Any, bytes], bool]
-"""Forwards a client's addition under its stored key and returns True, or does nothing."""
+"""Forwards a client's update under its stored key and returns True, or does nothing."""
 
 
 class Updates:
     """Serves the updates of one node that wait for no earlier request."""
+
+    has_begun: bool
+    """`take` has begun a transaction. Its caller resets this."""
 
     def __init__(self, fast_path: FastPath, coalescer: Coalescer, additions: Additions) -> None:
         self._fast_path = fast_path
@@ -55,6 +63,7 @@ class Updates:
         self._key_order = fast_path.key_order
         self._forwarder = fast_path.router.forwarder
         self._plans: dict[tuple[object, ...], UpdatePlan] = {}
+        self.has_begun = False
 
     def take(
         self,
@@ -65,26 +74,39 @@ class Updates:
         covers: Callable[[bytes], bool] | None,
         relay: Relay | None,
     ) -> list[Any]:
-        """Store or relay the plain additions among the leading updates of an input. Return the other messages."""
+        """Begin or relay what can be of the leading updates of an input. Return the other messages."""
         left: list[Any] = []
         left_keys = crowded_keys(messages)
         for at, message in enumerate(messages):
-            if message[0] not in ACCUMULATING or len(message) <= KEY_AT or type(message[KEY_AT]) is not bytes:
+            if not is_update(message):
                 return left + messages[at:]
             key = message[KEY_AT]
             is_open = key not in left_keys and (covers is None or covers(key))
             update = self.locate(connection, message, hops) if is_open else None
-            if update is None:
+            if update is None or not update.plan.is_direct:
                 is_taken = False
             elif update.route.leads:
-                is_taken = self._additions.take(update, origin)
+                is_taken = self._additions.take(update, origin) or self._begin_transaction(update, origin)
             else:
-                is_addition = update.plan.check != 0
-                is_taken = relay is not None and is_addition and relay(connection, update.route, message, update.key)
+                is_taken = relay is not None and relay(connection, update.route, message, update.key)
             if not is_taken:
                 left.append(message)
                 left_keys.add(key)
         return left
+
+    def _begin_transaction(self, update: RoutedUpdate, origin: Origin | None) -> bool:
+        """Return False for an addition to an existing key, which a turn can combine with others."""
+        if update.plan.check and not self._additions.is_absent(update):
+            return False
+        try:
+            request = update.request()
+        except DynacacheError:
+            return False
+        self._turn.counters.writes += 1
+        deadline_s = self._forwarder.lateness.deadline_s(update.message, origin)
+        self._coalescer.run_alone(update.connection, update.message[KEY_AT], request, update.partition, deadline_s)
+        self.has_begun = True
+        return True
 
     def serve(self, connection: ConnectionId, message: Any, hops: int, crowded: set[bytes]) -> bool:
         """Serve an increment or a call in a turn and return True, or do nothing. Raises ``InvalidRequest``."""
@@ -92,7 +114,10 @@ class Updates:
         if update is None:
             return False
         if not update.route.leads:
-            return not hops and self._forward(update)
+            goes_to_first_owner = not hops and update.plan.is_direct and self._forwarder.first_owner(update.route)
+            if goes_to_first_owner:
+                self._fast_path.forward(connection, message, update.key, update.plan.request.timeout_ms, hops)
+            return bool(goes_to_first_owner)
         may_add = self._turn.received and message[KEY_AT] not in crowded  # later, nothing would send it
         if not (may_add and self._additions.take(update, self._key_order.origin)):
             request = update.request()
@@ -101,13 +126,13 @@ class Updates:
         return True
 
     def locate(self, connection: ConnectionId, message: Any, hops: int) -> RoutedUpdate | None:
-        """Return an unchecked increment or call with its plan and route, or None if it needs the general path."""
+        """Return an unchecked update with its plan and route, or None if it needs the general path."""
         if len(message) <= DELTA_AT or type(message[RID_AT]) is not int:
             return None
         key = message[KEY_AT]
         if type(key) is not bytes or key in self._coalescer.gathered or not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
             return None
-        options = _options_of(message)
+        options = _options_of(message, min(VALUE_LIMIT_BYTES, self._turn.value_limit_bytes))
         if options is None or key in self._key_order.lanes.get(connection, ()) or not fast_paths.enabled:
             return None
         update = RoutedUpdate.__new__(RoutedUpdate)
@@ -135,39 +160,36 @@ class Updates:
         if plan is None or plan.namespace is not namespace:
             request = self._fast_path.parser.parse_in(namespace, message, hops, is_read=False)
             request.arguments = ()
+            request.payload = b""
             if len(self._plans) >= PLANS_LIMIT:
                 self._plans.clear()
             plan = self._plans[name] = UpdatePlan(namespace, request)
         return plan
 
-    def _forward(self, update: RoutedUpdate) -> bool:
-        """Send a client's update to its healthy first owner. At level ``one``, any owner may take an addition."""
-        peer = self._forwarder.first_owner(update.route)
-        if not peer or update.plan.request.level == _ONE:
-            return False
-        message = list(update.message)
-        if message[0] == CALL:
-            OPERATIONS[message[_CALL_AT]].check(message[ARGUMENTS_AT])
-        sent_key = message[KEY_AT]
-        message[KEY_AT] = update.key
-        forwarded = self._forwarder.send_to(peer, update.connection, message, update.plan.request.timeout_ms, 0)
-        self._key_order.begin(update.connection, message[RID_AT], (sent_key,), FORWARDED)
-        self._coalescer.note_forward(sent_key, forwarded)
-        return True
-
 
 def crowded_keys(messages: list[Any]) -> set[bytes]:
-    """Return the keys to which some unchecked messages write more than plain additions can."""
-    counts: dict[bytes, int] = {}
+    """Return the keys to which some unchecked messages write several times, and more than plain additions can."""
+    places: dict[bytes, int] = {}
     crowded: set[bytes] = set()
     for message in messages:
         if _writes_one_key(message):
             key = message[KEY_AT]
-            counts[key] = count = counts.get(key, 0) + 1
             is_addition = message[0] == INCREMENT or (message[0] == CALL and message[_CALL_AT] in ADDING)
-            if count > TOGETHER_LIMIT or not is_addition:
+            places[key] = count = places.get(key, 0) + (1 if is_addition else TOGETHER_LIMIT)
+            if count > TOGETHER_LIMIT:
                 crowded.add(key)
     return crowded
+
+
+def is_update(message: Any) -> bool:
+    """Return whether an unchecked request is an increment, a call or an ``add``, and has a key."""
+    if len(message) <= KEY_AT or type(message[KEY_AT]) is not bytes:
+        return False
+    return _is_add(message) if message[0] == SET else message[0] in ACCUMULATING
+
+
+def _is_add(request: Any) -> bool:
+    return len(request) > _CONDITION_AT and request[_CONDITION_AT] == _IF_ABSENT
 
 
 def _writes_one_key(request: Any) -> bool:
@@ -181,12 +203,14 @@ def _is_writing_call(call: Any) -> bool:
     return len(call) > ARGUMENTS_AT and type(call[_CALL_AT]) is int and call[_CALL_AT] in _WRITING_CALLS
 
 
-def _options_of(message: Any) -> tuple[object, ...] | None:
+def _options_of(message: Any, value_limit_bytes: int) -> tuple[object, ...] | None:
     """Return a write's operation and options, or None unless they are numbers and its operand has the usual type."""
     if message[0] == INCREMENT and type(message[DELTA_AT]) is int:
-        options = (None, *message[DELTA_AT + 1 :])
+        options = (INCREMENT, *message[DELTA_AT + 1 :])
     elif message[0] == CALL and _is_writing_call(message) and type(message[ARGUMENTS_AT]) is list:
-        options = (message[_CALL_AT], *message[ARGUMENTS_AT + 1 :])
+        options = (CALL, message[_CALL_AT], *message[ARGUMENTS_AT + 1 :])
+    elif message[0] == SET and type(message[_PAYLOAD_AT]) is bytes and len(message[_PAYLOAD_AT]) <= value_limit_bytes:
+        options = (SET, message[_PAYLOAD_FLAGS_AT], *message[_PAYLOAD_AT + 1 :])
     else:
         return None
     for option in options:

@@ -258,17 +258,8 @@ class KeyOrder:
             lane.queue.append(queued)
         return True
 
-    def advance(
-        self,
-        replies: dict[ConnectionId, list[Message]],
-        start: Callable[[ConnectionId, Queued, bool], None],
-        meet_locks: Callable[[ConnectionId, Queued], None],
-    ) -> bool:
-        """Release what ``replies`` answer and start the requests that may now run; return whether there were any.
-
-        The last argument of ``start`` says that the request must follow a forwarded one. ``meet_locks`` gets each
-        queued request that now also waits for a large transaction.
-        """
+    def release(self, replies: dict[ConnectionId, list[Message]]) -> None:
+        """Release the lanes of the requests that ``replies`` answer."""
         for connection in list(filter(replies.__contains__, self.sets)) if self.sets else ():
             sets = self.sets[connection]
             for reply in replies[connection]:
@@ -284,6 +275,27 @@ class KeyOrder:
                     self.finish(connection, reply[RID_AT])
             if not self.lanes[connection]:
                 del self._running[connection], self.lanes[connection]
+
+    def running_count(self) -> int:
+        """Return how many requests hold lanes."""
+        return sum(map(len, self._running.values()))
+
+    def has_unblocked(self) -> bool:
+        """Return whether `advance` may find a queued request to start."""
+        return bool(self.queued_bytes and self._ready)
+
+    def advance(
+        self,
+        replies: dict[ConnectionId, list[Message]],
+        start: Callable[[ConnectionId, Queued, bool], None],
+        meet_locks: Callable[[ConnectionId, Queued], None],
+    ) -> bool:
+        """Release what ``replies`` answer and start the requests that may now run; return whether there were any.
+
+        The last argument of ``start`` says that the request must follow a forwarded one. ``meet_locks`` gets each
+        queued request that now also waits for a large transaction.
+        """
+        self.release(replies)
         started = False
         if self._parked and self._releases != self.key_locks.releases:
             self._ready += self._parked

@@ -115,10 +115,7 @@ class Coalescer:
         last_messages = received[-1][1] if received else ()
         is_last = last_messages and last_messages[-1] is message
         if is_last and connection not in order.lanes:
-            single = Single(self.updater, connection, request, partition, deadline_s)
-            single.run()
-            if not single.has_passed:
-                order.begin(connection, request.rid, (key,), WRITING)
+            self.run_alone(connection, key, request, partition, deadline_s)
             return
         order.begin(connection, request.rid, (key,), WRITING)
         may_gather = _may_wait(request) and key not in self.gathered and not order.lanes[connection][key].queue
@@ -129,6 +126,15 @@ class Coalescer:
         context.turn.at_end(self.flush)
         run = _Run.of(connection, message, request)
         self.gathered[key] = _KeyWrites(partition, [run], {connection: request.rid}, order.origin, deadline_s)
+
+    def run_alone(
+        self, connection: ConnectionId, sent_key: bytes, request: Request, partition: int, deadline_s: float
+    ) -> None:
+        """Run a write at once. Its connection must have no other request on the key."""
+        single = Single(self.updater, connection, request, partition, deadline_s)
+        single.run()
+        if not single.has_passed:
+            self.updater.context.key_order.begin(connection, request.rid, (sent_key,), WRITING)
 
     def note_forward(self, key: bytes, forwarded: Forwarded) -> None:
         """Let this turn's similar writes to a key follow a forwarded one without being checked and routed here."""

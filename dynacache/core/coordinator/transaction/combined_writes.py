@@ -13,7 +13,7 @@ import attrs
 from dynacache.common.datatypes.combining import combined, unchanged_count
 from dynacache.common.datatypes.operations import OPERATIONS
 from dynacache.common.events import Message
-from dynacache.common.wire.messages import CALL, INCREMENT
+from dynacache.common.wire.messages import CALL, INCREMENT, SET
 from dynacache.common.wire.requests import RESULT_AT, position
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.transaction import Transaction
@@ -24,6 +24,7 @@ _DELTA_LIMIT: Final = 1 << 48
 """The increments of one run cannot overflow on the way to a sum below 2**62 if each is below this."""
 _DELTA_AT: Final = position(INCREMENT, "delta")
 _ID_AT: Final = position(INCREMENT, "operation_id")
+_PAYLOAD_AT: Final = position(SET, "payload")
 _CALL_AT: Final = position(CALL, "call")
 _ARGUMENTS_AT: Final = position(CALL, "arguments")
 
@@ -47,10 +48,10 @@ def can_combine(message: Message, first: Message) -> bool:
 
 
 def operand_of(message: Message) -> Any:
-    """Return the operand of a write for which ``can_combine`` is true. Raises ``InvalidRequest``."""
+    """Return the operand of a write whose options have been checked. Raises ``InvalidRequest``."""
     if message[0] == CALL:
         return OPERATIONS[message[_CALL_AT]].check(message[_ARGUMENTS_AT])
-    return message[_DELTA_AT]
+    return message[_PAYLOAD_AT if message[0] == SET else _DELTA_AT]
 
 
 def with_operand(first: Request, rid: int, key: bytes, operand: Any) -> Request:
@@ -60,6 +61,8 @@ def with_operand(first: Request, rid: int, key: bytes, operand: Any) -> Request:
     request.key = key
     if first.operation == CALL:
         request.arguments = operand
+    elif first.operation == SET:
+        request.payload = operand
     else:
         request.delta = operand
     return request

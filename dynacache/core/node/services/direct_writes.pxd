@@ -4,7 +4,7 @@ from libc.stdint cimport int64_t
 from dynacache.core.coordinator.direct.additions cimport Additions
 from dynacache.core.coordinator.direct.flights cimport Flights, is_plain_acknowledgement, plain_acknowledgement
 from dynacache.core.coordinator.direct.runs cimport Run, Runs
-from dynacache.core.coordinator.direct.updates cimport Updates
+from dynacache.core.coordinator.direct.updates cimport Updates, is_update
 from dynacache.core.node.services.relayed_requests cimport RelayedRequests
 
 cdef Py_ssize_t _FORWARD_LENGTH, _RUN_COST_LIMIT, _WRITE_LENGTH
@@ -18,9 +18,9 @@ cdef class DirectWrites:
     cdef public object log
     cdef object _reads, _turn, _clock, _key_order, _cluster, _writer, _local, _in_flight, _replica, _record_filter
     cdef object _turn_number, _last_id_before, _counters, _make_reserve, _merge, _partition_of
-    cdef object _hints, _max_skew_ms, _max_age_ms, _digest, _shift, _lateness, _relay
-    cdef dict _lanes, _endings, _sends, _policies
-    cdef tuple _other_work
+    cdef object _hints, _max_skew_ms, _max_age_ms, _digest, _shift, _lateness, _relay, _transactions
+    cdef dict _lanes, _endings, _groups, _sends, _policies
+    cdef tuple _other_work, _unsent
     cdef RelayedRequests _relayed
     cdef Runs _runs
     cdef Updates _updates
@@ -39,16 +39,21 @@ cdef class DirectWrites:
     @cython.locals(run=Run, cost=int64_t)
     cdef int64_t _add_sets(self, connection, list messages, covers, int64_t room, double now_s) except -1
     cpdef Py_ssize_t take_from_peer(self, connection, peer, list messages, double now_s, wall_ms) except -1
-    cdef bint _take_acknowledgement(self, connection, message, double now_s, wall_ms) except -1
+    cdef bint _take_acknowledgement(self, connection, peer, message, double now_s, wall_ms) except -1
+    cdef bint _take_reply(self, connection, peer, message, double now_s, wall_ms) except -1
+    cdef bint _take_read(self, connection, peer, message, double now_s, wall_ms) except -1
+    cdef bint _are_small(self, list keys) except -1
     cdef bint _take_forward(self, connection, message, double now_s, wall_ms) except -1
     cdef bint _take_write(self, connection, peer, message, double now_s, wall_ms) except -1
-    cdef bint _take_proposals(self, connection, peer, message, double now_s, wall_ms) except -1
+    cdef bint _take_other_write(self, connection, peer, message, double now_s, wall_ms) except -1
+    cdef bint _admits(self, peer, clock, double now_s, wall_ms) except -1
     cdef bint _observe(self, clock, wall_ms) except -1
     cdef bint _begin(self, double now_s, wall_ms) except -1
     cdef _begin_call(self, double now_s)
     cdef double _takes_writes_until_s(self, double now_s) except? -1
     cdef _register_flights(self)
     cpdef end_round(self)
+    cdef _send_stored(self)
     cpdef dict take_sends(self)
     cdef bint _has_other_work(self) except -1
     cpdef double end_call(self) except? -1

@@ -1,6 +1,7 @@
 """The direct write: serves plain sets, also forwarded ones, their replication and its acknowledgements between turns.
 
-A plain delete counts as a set here (``coordinator.direct.deletes``). An owner also votes on small proposals here.
+A plain delete counts as a set here (``coordinator.direct.deletes``). An owner also takes other coordinators' writes of
+single keys here, votes on their proposals, and answers their reads of small records.
 
 It works on messages and a time, like a turn, and has no I/O. Its callers are the compiled loop and the simulator:
 
@@ -16,7 +17,8 @@ them in a build without that loop. Consecutive inputs of a turn share a flight. 
 anything else, so that replicas get all writes in order.
 
 Plain additions (``coordinator.direct.updates``) take the same road. Between turns, `take_updates` stores those of an
-input or relays them to their first owners, and leaves the rest. In a turn, the dispatcher offers them one by one.
+input or relays them to their first owners, and leaves the rest. In a turn, the dispatcher offers them one by one. An
+``add``, or an addition that creates its key, needs a transaction (``direct_transactions``).
 """
 
 import math
@@ -27,18 +29,18 @@ from typing import Any, Final
 from dynacache.common.events import ConnectionId, Effects, Message
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.common.wire.deadlines import AGE_SLACK_MS
-from dynacache.common.wire.messages import DELETE, FORWARD, SET, STAMP, TIME, WRITE, WRITE_MANY
+from dynacache.common.wire.messages import DELETE, FORWARD, READ, READ_REPLY, SET, STAMP, TIME, WRITE, WRITE_MANY
 from dynacache.common.wire.peer_shapes import are_messages, has_shape
-from dynacache.common.wire.peers import CHECK_VOTE, Forward, Write
-from dynacache.common.wire.positions import STAMP_SENT_AT, STAMP_WANTS_TIME_AT
-from dynacache.common.wire.requests import ACCUMULATING
+from dynacache.common.wire.peers import Forward, Write
+from dynacache.common.wire.positions import CLOCK_AT, DIGEST_AT, READ_PAYLOAD_AT, STAMP_SENT_AT, STAMP_WANTS_TIME_AT
 from dynacache.common.wire.rows import position
 from dynacache.core.coordinator.direct.additions import Additions
 from dynacache.core.coordinator.direct.flights import Flights, is_plain_acknowledgement, plain_acknowledgement
 from dynacache.core.coordinator.direct.promotion import PendingFlight
 from dynacache.core.coordinator.direct.runs import COST_UNIT_BYTES, Runs
-from dynacache.core.coordinator.direct.updates import Relay, Updates, crowded_keys
+from dynacache.core.coordinator.direct.updates import Relay, Updates, crowded_keys, is_update
 from dynacache.core.coordinator.dispatch.dispatcher import Dispatcher
+from dynacache.core.coordinator.dispatch.fast_path import SMALL_RECORD_BYTES
 from dynacache.core.coordinator.request.forward import forward_reply, in_frames
 from dynacache.core.coordinator.request.lateness import AGE_SLACK_S
 from dynacache.core.coordinator.request.origin import Origin, Sender
@@ -46,8 +48,10 @@ from dynacache.core.coordinator.write.group import GROUP_LIMIT_BYTES
 from dynacache.core.coordinator.write.replica import Replica
 from dynacache.core.node.catalogue.record_filter import RecordFilter
 from dynacache.core.node.services.direct_reads import DirectReads
-from dynacache.core.node.services.relayed_requests import RelayedRequests
+from dynacache.core.node.services.direct_transactions import DirectTransactions
+from dynacache.core.node.services.relayed_requests import ANSWERS_LIMIT_COUNT, RelayedRequests
 from dynacache.core.runtime.ports import HintPort, WriteLog
+from dynacache.errors import DynacacheError
 from dynacache.types import Instant, NodeId
 
 GRACE_S: Final = 0.02
@@ -57,6 +61,7 @@ Under load a timer is nearly always due. This is too short to hide a pause.
 """
 
 _WRITE_LENGTH: Final = position(Write, "must_win") + 1
+_DELAYED_LENGTH: Final = position(Write, "delay_ms") + 1
 _PROPOSALS_LENGTH: Final = position(Write, "proposals") + 1
 _FORWARD_LENGTH: Final = position(Forward, "requests") + 1
 _KINDS: Final = frozenset({SET, DELETE, WRITE_MANY, STAMP})
@@ -84,11 +89,12 @@ class DirectWrites:
         dispatcher: Dispatcher,
         replica: Replica,
         record_filter: RecordFilter,
+        transactions: DirectTransactions,
     ) -> None:
         fast_path = dispatcher.fast_path
         self._lateness = dispatcher.lateness
         self._relayed = relayed
-        self._relay = relayed.take_addition
+        self._relay = relayed.take_update
         self._policies = dispatcher.router.policies
         self._reads = reads
         self._turn = reads.turn
@@ -101,6 +107,9 @@ class DirectWrites:
         self._in_flight = fast_path.writer.in_flight
         self._replica = replica
         self._record_filter = record_filter
+        self._transactions = transactions
+        self._unsent = transactions.unsent
+        self._groups = fast_path.writer.groups
         self._runs = Runs(fast_path)
         self.flights = Flights(fast_path.writer, reads.key_order)
         self.additions = Additions(dispatcher.updater, dispatcher.lateness, self.flights, self._may_add)
@@ -134,8 +143,9 @@ class DirectWrites:
         wall_ms: int,
     ) -> int:
         """Serve all of a client's unchecked messages, or none. Return their cost, which is at most ``room``, or 0."""
-        if self.additions.unsent:  # replicas must get the writes of a key in order
-            self.additions.send()
+        if self.additions.unsent or self._groups:  # replicas must get the writes of a key in order
+            self._send_stored()
+            self.needs_turn |= bool(self.effects.shared)
         cost = self._add_sets(connection, messages, covers, room, now_s) if self._begin(now_s, wall_ms) else 0
         if cost:
             self._has_written = True
@@ -149,7 +159,7 @@ class DirectWrites:
         now_s: float,
         wall_ms: int,
     ) -> list[Any]:
-        """Serve the plain additions of a client's unchecked messages, and return the others, which need a turn.
+        """Serve the direct updates of a client's unchecked messages, and return the others, which need a turn.
 
         Only a turn keeps the order of a hash slot.
         """
@@ -181,7 +191,7 @@ class DirectWrites:
 
     def unanswered_cost(self) -> int:
         """Return the cost of the requests that were taken between turns, and whose clients still wait."""
-        return self.flights.unanswered_cost + self._relayed.unanswered_count()
+        return self.flights.unanswered_cost + self._relayed.unanswered_count() + self._transactions.waiting_count()
 
     def _may_add(self) -> bool:
         return self._is_steady if self._is_in_call else self._may_write_in_turn() and self._has_steady_state()
@@ -266,9 +276,13 @@ class DirectWrites:
         count = 0
         for message in messages:
             if is_plain_acknowledgement(message):
-                is_served = self._take_acknowledgement(connection, message, now_s, wall_ms)
+                is_served = self._take_acknowledgement(connection, peer, message, now_s, wall_ms)
             elif message[0] == FORWARD:
                 is_served = self._take_forward(connection, message, now_s, wall_ms)
+            elif message[0] == READ:
+                is_served = self._take_read(connection, peer, message, now_s, wall_ms)
+            elif message[0] == READ_REPLY:
+                is_served = self._take_reply(connection, peer, message, now_s, wall_ms)
             else:
                 is_served = message[0] == WRITE and self._take_write(connection, peer, message, now_s, wall_ms)
             if not is_served:
@@ -276,29 +290,65 @@ class DirectWrites:
             count += 1
         return count
 
-    def _take_acknowledgement(self, connection: ConnectionId, message: Any, now_s: float, wall_ms: int) -> bool:
-        """It needs no exact time, so it is enough that the node has been current in this call."""
+    def _take_acknowledgement(
+        self, connection: ConnectionId, peer: NodeId, message: Any, now_s: float, wall_ms: int
+    ) -> bool:
+        """A flight needs no exact time, so it is enough that the node has been current in this call."""
         _, request_id, clock, _ = message
         flight = self.flights.by_id.get(request_id)
-        if flight is None or self.needs_turn or not (self._is_current or self._begin(now_s, wall_ms)):
+        if flight is None:
+            return self._take_reply(connection, peer, message, now_s, wall_ms)
+        if self.needs_turn or not (self._is_current or self._begin(now_s, wall_ms)):
             return False
         if not self._observe(clock, wall_ms):
             return False
         self.flights.acknowledge(flight, connection, now_s)
         return True
 
+    def _take_reply(self, connection: ConnectionId, peer: NodeId, message: Any, now_s: float, wall_ms: int) -> bool:
+        """Continue the transactions that wait for a reply, if they have begun between turns."""
+        if not self._transactions.awaits(message) or not self._admits(peer, message[CLOCK_AT], now_s, wall_ms):
+            return False
+        self._has_written = self._updates.has_begun = True
+        self._transactions.take_reply(connection, message)
+        return True
+
+    def _take_read(self, connection: ConnectionId, peer: NodeId, message: Any, now_s: float, wall_ms: int) -> bool:
+        """Answer a ``READ`` whose reply is too small to need pacing."""
+        if not has_shape(message) or len(message[READ_PAYLOAD_AT]) > 2 * ANSWERS_LIMIT_COUNT:
+            return False
+        if not self._admits(peer, message[CLOCK_AT], now_s, wall_ms) or message[DIGEST_AT] != self._digest:
+            return False
+        if self._hints.total_bytes or not self._are_small(message[READ_PAYLOAD_AT][::2]):
+            return False
+        self._replica.read(connection, message)
+        return True
+
+    def _are_small(self, keys: list[Any]) -> bool:
+        """Return whether some unchecked keys are valid, and none has a large record here."""
+        for key in keys:
+            if type(key) is not bytes or not key:
+                return False
+            try:
+                record = self._local.store.peek(self._partition_of(key), key)
+            except DynacacheError:
+                return False
+            if record is not None and len(record) > SMALL_RECORD_BYTES:
+                return False
+        return True
+
     def _take_forward(self, connection: ConnectionId, message: Any, now_s: float, wall_ms: int) -> bool:
-        """Serve a young ``FORWARD`` of plain sets, or the additions in one. Its sender has admitted and paced them."""
+        """Serve a young ``FORWARD`` of plain sets, or the updates in one. Its sender has admitted and paced them."""
         if len(message) != _FORWARD_LENGTH:
             return False
         _, clock, digest, hops, requests = message
         has_numbers = type(clock) is type(digest) is type(hops) is int
-        is_update = _begins_with_update(requests)
-        if not has_numbers or not (is_update or _are_plain(requests, hops)) or self._reads.is_pacing(connection):
+        has_updates = _begins_with_update(requests)
+        if not has_numbers or not (has_updates or _are_plain(requests, hops)) or self._reads.is_pacing(connection):
             return False
         if not self._begin(now_s, wall_ms) or digest != self._digest or not self._observe(clock, wall_ms):
             return False
-        if is_update:
+        if has_updates:
             origin = self._lateness.origin_of_forward(clock)
             requests[:] = self._add_updates(-connection, requests, hops, origin, None, None)
             return not requests
@@ -308,20 +358,18 @@ class DirectWrites:
     def _take_write(self, connection: ConnectionId, peer: NodeId, message: Any, now_s: float, wall_ms: int) -> bool:
         """Serve a ``WRITE`` that has independent records for this node's own replicas."""
         if len(message) != _WRITE_LENGTH:
-            return self._take_proposals(connection, peer, message, now_s, wall_ms)
+            return self._take_other_write(connection, peer, message, now_s, wall_ms)
         _, request_id, clock, digest, remaining_ms, hint_for, payload, is_batch, _ = message
         has_numbers = type(request_id) is type(clock) is type(digest) is type(remaining_ms) is int
         if not has_numbers or type(payload) is not list:
             return False
         if hint_for is not None or is_batch is not False or len(payload) & 1:
             return False
-        if not self._begin(now_s, wall_ms) or not self._is_steady or digest != self._digest:
+        if not self._admits(peer, clock, now_s, wall_ms) or digest != self._digest:
             return False
         if self._hints.total_bytes and _has_hint(self._hints, payload):
             return False
         if self._local.proposed and _has_key(self._local.proposed, payload):
-            return False
-        if (self._is_filtering and self._record_filter.applies_to(peer)) or not self._observe(clock, wall_ms):
             return False
         self._has_written = True
         self._counters.replica_writes += len(payload) >> 1
@@ -333,20 +381,26 @@ class DirectWrites:
             self._replica.finish_write(connection, message, chain([first], left))
         return True
 
-    def _take_proposals(self, connection: ConnectionId, peer: NodeId, message: Any, now_s: float, wall_ms: int) -> bool:
-        """Let the replica vote on a ``WRITE`` whose proposals each have one key."""
-        if len(message) != _PROPOSALS_LENGTH or not has_shape(message):
+    def _take_other_write(
+        self, connection: ConnectionId, peer: NodeId, message: Any, now_s: float, wall_ms: int
+    ) -> bool:
+        """Give the replica such a ``WRITE`` that has proposals, or whose acknowledgement may wait."""
+        if len(message) not in (_PROPOSALS_LENGTH, _DELAYED_LENGTH) or not has_shape(message):
             return False
-        _, _, clock, digest, _, _, _, is_batch, must_win, *_ = message
-        if is_batch or must_win != CHECK_VOTE:
+        _, _, clock, digest, _, hint_for, _, is_batch, _, confirmed_at, *_ = message
+        if hint_for is not None or is_batch or confirmed_at:
             return False
-        if not self._begin(now_s, wall_ms) or not self._is_steady or digest != self._digest:
-            return False
-        if (self._is_filtering and self._record_filter.applies_to(peer)) or not self._observe(clock, wall_ms):
+        if not self._admits(peer, clock, now_s, wall_ms) or digest != self._digest:
             return False
         self._has_written = True
         self._replica.write(connection, message)
         return True
+
+    def _admits(self, peer: NodeId, clock: int, now_s: float, wall_ms: int) -> bool:
+        """Return whether the node is steady and trusts a peer's records. If so, merge the clock of its message."""
+        if not self._begin(now_s, wall_ms) or not self._is_steady:
+            return False
+        return not (self._is_filtering and self._record_filter.applies_to(peer)) and self._observe(clock, wall_ms)
 
     def _observe(self, clock: int, wall_ms: int) -> bool:
         """Merge a peer's clock. Return False if it may be too old or too far ahead, which a turn decides."""
@@ -382,7 +436,7 @@ class DirectWrites:
         self._last_id_before = self._in_flight.last_id
         self._turn.effects = self.effects
         self._sends = self.effects.sends
-        self._other_work = (self.effects.others, self.effects.shared, self._writer.groups, self._local.long_clocks)
+        self._other_work = (self.effects.others, self.effects.shared, self._local.long_clocks)
         self._until_s = self._takes_writes_until_s(now_s)
 
     def _takes_writes_until_s(self, now_s: float) -> float:
@@ -399,6 +453,7 @@ class DirectWrites:
         self._merge = self._local.store.overwrites.merge
         self._is_filtering = bool(self._record_filter.sync.log.watermarks)
         self._runs.renew()
+        self._transactions.forget_finished()
 
     def _has_steady_state(self) -> bool:
         has_room = 2 * len(self._in_flight.pending) < self._in_flight.settings.pending_limit
@@ -408,10 +463,15 @@ class DirectWrites:
         """Send the writes that have been gathered, and do what the end of a turn does after writes."""
         if self._has_written:
             self._has_written = False
-            if self.additions.unsent:
-                self.additions.send()
-            self.flights.depart()
+            self._send_stored()
             self._make_reserve()
+
+    def _send_stored(self) -> None:
+        if self.additions.unsent:
+            self.additions.send()
+        self.flights.depart()
+        if any(self._unsent):
+            self._transactions.send()
 
     def take_sends(self) -> dict[ConnectionId, list[Message]] | None:
         """Return the messages to send now, if there are any. Near caches and key events get their news with them."""
@@ -419,6 +479,8 @@ class DirectWrites:
             return None
         if self._endings:
             self._turn.run_endings()
+        if self._groups:  # or a later addition to one of their keys would overtake them
+            self._send_stored()
         self.needs_turn = self._has_other_work()
         if self.needs_turn or not self._sends:
             return None
@@ -433,9 +495,13 @@ class DirectWrites:
         return sends
 
     def _has_other_work(self) -> bool:
-        if self._endings or any(self._other_work):
+        if self._endings or any(self._other_work) or (not self._has_written and any(self._unsent)):
             return True
-        return bool(self._lanes) and not self._lanes.keys().isdisjoint(self._sends)  # a reply may free a queued request
+        may_release = bool(self._lanes) and not self._lanes.keys().isdisjoint(self._sends)
+        if not (may_release or self._updates.has_begun):
+            return False
+        self._updates.has_begun = False
+        return self._transactions.leaves_work(self._sends)
 
     def leave(self, connection: ConnectionId, messages: list[Message]) -> None:
         """Let the next turn send some messages of `take_sends`."""
@@ -451,7 +517,7 @@ class DirectWrites:
         self._register_flights()
         if self.log is not None:
             self.log.note_writes(self._began_s)
-        if self.effects.sends:
+        if self.effects.sends or self._has_other_work():
             self.needs_turn = True
         due_s = self._reads.next_deadline()
         self._reads.until_s = min(self._reads.until_s, due_s)
@@ -482,7 +548,7 @@ def _are_plain(requests: Any, hops: int) -> bool:
 
 
 def _begins_with_update(requests: Any) -> bool:
-    return type(requests) is list and len(requests) > 0 and are_messages(requests) and requests[0][0] in ACCUMULATING
+    return type(requests) is list and len(requests) > 0 and are_messages(requests) and is_update(requests[0])
 
 
 def _is_plain_stamp(message: Any) -> bool:

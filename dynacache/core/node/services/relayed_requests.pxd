@@ -10,7 +10,7 @@ cdef class RelayedRequests:
 
     cpdef peer_for(self, routing, sent_key, Py_ssize_t partition, double now_s)
     cpdef start(self, client, peer, list message, stored_key, double now_s)
-    cpdef bint take_addition(self, client, route, message, stored_key) except -1
+    cpdef bint take_update(self, client, route, message, stored_key) except -1
     cpdef Py_ssize_t unanswered_count(self) except -1
     cdef _relay(self, client, peer, message, stored_key, double now_s)
     cdef _count(self, list message)
@@ -25,4 +25,5 @@ cdef class RelayedRequests:
     cpdef finish(self, relayed)
     cdef _observe(self, clock, long long wall_ms)
 
+cdef bint _names_any(list requests, dict keys) except -1
 cdef bint _are_messages(items) except -1

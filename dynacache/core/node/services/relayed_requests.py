@@ -1,9 +1,9 @@
-"""Forwards a client's lone get, or its additions, to a healthy owner between turns. That owner answers a get here too.
+"""Forwards a client's lone get, or its updates, to a healthy owner between turns. That owner answers a get here too.
 
 It works on messages and a time, like a turn, and has no I/O. Its callers are the compiled loop and the simulator:
 
-1. At the client's node, `peer_for` chooses the owner and `start` takes the get, or the direct write offers an addition
-   to `take_addition`. Then `take_sends` returns the ``FORWARD``.
+1. At the client's node, `peer_for` chooses the owner and `start` takes the get, or the direct write offers an update
+   to `take_update`. Then `take_sends` returns the ``FORWARD``.
 2. At the owner, `requests_in` and `may_answer` check that message. `answer` and `reply_with` make the reply.
 3. Back at the first node, `replies_in` and `answered_by` find the request. Once its client has the reply, `finish`
    ends it.
@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from dynacache.common.events import ConnectionId, Message, RoutingPolicy
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.common.wire.messages import FORWARD, FORWARD_REPLY, GET, MISS, NUMBER, RESULT, VALUE
+from dynacache.common.wire.messages import DONE, FORWARD, FORWARD_REPLY, GET, MISS, NUMBER, RESULT, VALUE
 from dynacache.common.wire.peers import Forward, ForwardReply
 from dynacache.common.wire.requests import KEY_AT, RID_AT
 from dynacache.common.wire.rows import position
@@ -29,7 +29,7 @@ from dynacache.core.runtime.routes import Route
 ANSWERS_LIMIT_COUNT: Final = 256
 """The replies for this many small records fit in one frame."""
 
-_USUAL_REPLIES: Final = frozenset({VALUE, MISS, NUMBER, RESULT})
+_USUAL_REPLIES: Final = frozenset({VALUE, MISS, NUMBER, RESULT, DONE})
 _FORWARD_LENGTH: Final = position(Forward, "requests") + 1
 _REPLY_LENGTH: Final = position(ForwardReply, "replies") + 1
 
@@ -80,8 +80,8 @@ class RelayedRequests:
         self._relay(client, peer, message, stored_key, now_s)
         self._count(message)
 
-    def take_addition(self, client: ConnectionId, route: Route, message: list[Any], stored_key: bytes) -> bool:
-        """Take an addition for its first owner and return True, if all is well with that. The node must be current."""
+    def take_update(self, client: ConnectionId, route: Route, message: list[Any], stored_key: bytes) -> bool:
+        """Take an update for its first owner and return True, if all is well with that. The node must be current."""
         peer = self._forwarder.first_owner(route)
         if not peer or self._cluster.links.by_connection[peer].health.is_late:
             return False
@@ -130,6 +130,7 @@ class RelayedRequests:
             return None
         sends: dict[ConnectionId, Message] = {}
         for peer, requests in self._unsent.items():
+            requests.sort(key=_is_write)  # the owner serves the leading gets, and then the updates
             sends[peer] = (FORWARD, self._turn.clock.last, self._cluster.digest, 1, requests)
         self._unsent.clear()
         return sends
@@ -156,12 +157,14 @@ class RelayedRequests:
 
     def may_answer(self, peer: ConnectionId, message: list[Any]) -> bool:
         """Return whether that ``FORWARD`` is recent, and replies would overtake nothing. The node must be current."""
-        _, clock, digest, _, _ = message
+        _, clock, digest, _, requests = message
         age_ms = self._turn.now_ms - (clock >> COUNTER_BITS)
         if digest != self._cluster.digest or age_ms > self._local.settings.max_message_age_ms:
             return False
         order = self._reads.key_order
-        return not (-peer in order.lanes or -peer in order.sets or self._reads.is_pacing(peer))
+        if -peer in order.lanes and _names_any(requests, order.lanes[-peer]):
+            return False
+        return not (-peer in order.sets or self._reads.is_pacing(peer))
 
     def answer(self, peer: ConnectionId, request: list[Any]) -> Message | None:
         """Return the reply to a request if it is a get that needs at most a small local record."""
@@ -213,6 +216,18 @@ class RelayedRequests:
             turn.clock.observe(clock, wall_ms)
             if clock >> COUNTER_BITS > max(wall_ms, turn.now_ms):  # what has expired there has here too
                 self._reads.until_s = -math.inf
+
+
+def _is_write(request: Message) -> bool:
+    return bool(request[0] != GET)
+
+
+def _names_any(requests: list[Any], keys: dict[bytes, Any]) -> bool:
+    """Return whether one of some unchecked requests is a get of one of these keys."""
+    for request in requests:
+        if request[0] == GET and len(request) > KEY_AT and type(request[KEY_AT]) is bytes and request[KEY_AT] in keys:
+            return True
+    return False
 
 
 def _are_messages(items: Any) -> bool:

@@ -173,7 +173,8 @@ class RoomMaker:
         No write in the block is refused for lack of room. A rollback would not do: repair and subscribers may already
         have seen the first records.
         """
-        self.reserve(partition, records)
+        if records:
+            self.reserve(partition, records)
         limit_bytes = self._budget.limit_bytes
         self._budget.limit_bytes = UNLIMITED
         try:

@@ -12,7 +12,7 @@ from unittest.mock import patch
 import pytest
 
 from dynacache.common import fast_paths
-from dynacache.common.datatypes import additions, reading
+from dynacache.common.datatypes import reading
 from dynacache.common.datatypes.collections import Terms
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.collections import columns
@@ -28,7 +28,7 @@ from dynacache.common.versioning.records.horizons import with_horizon
 from dynacache.errors import OutOfMemory
 from tests.architecture_rules import ROOT
 from tests.builds import compiled
-from tests.common.versioning.collections.calls import BY_NAME, run
+from tests.common.versioning.collections.calls import run
 from tests.common.versioning.records.mutations import mutated
 from tests.core.storage.builders import engine_of
 
@@ -134,10 +134,6 @@ class History:
             paged = flat(record) if record and is_packed(record) else record
             expected, *records = run(paged, *call, copy.copy(issuer), *options)
             view = paged and reading.read(paged, now_ms)
-        direct = self.put(record, *call, terms)
-        if direct is not None:
-            self.counts["put"] += 1
-            assert [*map(content, direct[:2]), direct[2]] == [*map(content, records), expected]
         result, local, sent = run(record, *call, issuer, *options)
         assert view == (record and reading.read(record, now_ms))
         assert [result, content(local), content(sent)] == [expected, *map(content, records)]
@@ -145,12 +141,6 @@ class History:
         if local is not None:
             self.store(self.writer, local)
         return sent
-
-    def put(self, record, name, arguments, terms):
-        number, issuer = BY_NAME[name].number, self.issuers[self.writer]
-        if record is None or number not in additions.PUTS or terms.tags or terms.sliding_ms:
-            return None
-        return additions.put(record, issuer, number, arguments, self.time, terms.expire_ms, self.time >> 16)
 
     def deliver(self, at, sent):
         assert packed.is_well_formed(sent)
@@ -195,7 +185,7 @@ def digest_of_histories():
             history.step()
             digest.update(b"".join(filter(None, history.copies)))
     digest.update(repr(counts).encode())
-    assert len(counts) == 7
+    assert len(counts) == 6
     assert min(counts.values()) > 20, counts
     return digest.hexdigest()
 

@@ -12,7 +12,7 @@ from dynacache.core.admission.pacing import DIRECT_CREDIT
 from dynacache.core.coordinator.transaction.missed_writes import content_of
 from dynacache.core.persistence.core import PersistentNode
 from dynacache.core.redis.pins import Pins
-from dynacache.types import Role
+from dynacache.types import Role, WriteCondition
 from sim.world.loop_call import LoopCall, NoDirectWrites
 from tests.fake_cluster import CLIENT, FakeCluster
 
@@ -119,6 +119,10 @@ def without_direct_writes(cluster):
 
 def plain(key, value=b"v", ttl_ms=0, operation_id=None):
     return [SET, key, 1, value, 0, 0, ttl_ms, 0, 0, None, operation_id]
+
+
+def add(key, value=b"v", ttl_ms=0):
+    return [SET, key, 1, value, 0, 0, ttl_ms, 0, int(WriteCondition.IF_ABSENT), None, None]
 
 
 def key_of(cluster, namespace="", place=0):

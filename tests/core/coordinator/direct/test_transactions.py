@@ -1,0 +1,83 @@
+"""An ``add`` or a creation begins its transaction between turns, and needs none unless something unusual happens."""
+
+import pytest
+
+from dynacache.common.wire.messages import DELETE, DONE, GET, INCREMENT, NUMBER, SET
+from dynacache.core.admission.pacing import DIRECT_CREDIT
+from dynacache.types import WriteCondition
+from tests.core.coordinator.direct.rig import DirectCluster, add, key_of, plain
+from tests.fake_cluster import CLIENT
+
+
+def turns(cluster):
+    return sum(node.key_order.turn for node in cluster.nodes.values())
+
+
+def cluster_with_key(place=0):
+    cluster = DirectCluster(3, repair=False, delay_s=1e-6)
+    cluster.connect("n1", "redis")
+    cluster.run(0.013)  # away from the timers
+    return cluster, key_of(cluster, place=place)
+
+
+def is_idle(node):
+    return not (node.key_order.lanes or node.local.proposed or node.direct_writes.unanswered_cost())
+
+
+@pytest.mark.parametrize("place", [0, 1], ids=["at the first owner", "relayed"])
+@pytest.mark.parametrize(
+    ("earlier", "request_of", "kind", "result"),
+    [
+        ([], add, DONE, True),
+        ([plain], add, DONE, False),
+        ([plain, lambda key: [DELETE, key]], add, DONE, True),
+        ([], lambda key: [INCREMENT, key, 5], NUMBER, 5),
+        ([plain, lambda key: [DELETE, key]], lambda key: [INCREMENT, key, 5], NUMBER, 5),
+    ],
+)
+def test_no_node_takes_a_turn(place, earlier, request_of, kind, result):
+    cluster, key = cluster_with_key(place)
+    for each in earlier:
+        cluster.ask("n1", each(key), 1e-4)
+    before = turns(cluster)
+    reply = cluster.ask("n1", request_of(key), 1e-4)
+    assert (reply[0], reply[2]) == (kind, result)
+    assert turns(cluster) == before
+    assert all(map(is_idle, cluster.nodes.values()))
+    assert len({repr(each) for each in cluster.versions([key]).values()}) == 1
+
+
+@pytest.mark.parametrize("place", [0, 1], ids=["at the first owner", "relayed"])
+@pytest.mark.parametrize("first", [add, lambda key: [INCREMENT, key, 5]], ids=["add", "creation"])
+def test_later_input_on_the_key_waits(place, first):
+    cluster, key = cluster_with_key(place)
+    kind, *fields = first(key)
+    assert not cluster.offer("n1", CLIENT, [[kind, 900, *fields]])
+    cluster.ask("n1", plain(key, b"last"))
+    assert cluster.ask("n1", [GET, key, 3])[3] == b"last"
+
+
+def test_an_add_that_an_owner_objects_to_is_refused():
+    cluster, key = cluster_with_key()
+    cluster.ask("n1", plain(key, b"earlier"))
+    first = cluster.nodes["n1"]
+    first.engine.store.remove(first.peer_messages.replica.checked_partition(key), key)
+    assert cluster.ask("n1", add(key))[2] is False
+    assert cluster.ask("n1", [GET, key])[3] == b"earlier"
+
+
+def test_a_creation_counts_what_only_the_other_owners_have():
+    cluster, key = cluster_with_key()
+    cluster.ask("n1", [INCREMENT, key, 100])
+    first = cluster.nodes["n1"]
+    first.engine.store.remove(first.peer_messages.replica.checked_partition(key), key)
+    replies = cluster.ask_many("n1", [[INCREMENT, key, 1], [INCREMENT, key, 1]])
+    assert [reply[2] for reply in replies] == [101, 102]
+
+
+def test_waiting_transactions_use_up_the_credit():
+    cluster, _ = cluster_with_key()
+    keys = [key for key in (b"k%d" % number for number in range(30)) if cluster.owners(key)[0] == "n1"]
+    requests = [[SET, rid, key, 1, b"v", 0, 0, 0, 0, int(WriteCondition.IF_ABSENT)] for rid, key in enumerate(keys)]
+    assert not cluster.offer("n1", CLIENT, requests, room=DIRECT_CREDIT)
+    assert cluster.nodes["n1"].direct_writes.unanswered_cost() == len(keys)
