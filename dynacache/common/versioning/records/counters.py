@@ -129,7 +129,8 @@ def count_on(
     if began_ms >= own[_TIME] >> COUNTER_BITS:
         began_ms = -(-own[_TIME] >> COUNTER_BITS)
     flags = STAMPED | mark if expire_ms else STAMPED
-    record = _with_cell(old, versions, own, _cell(index, own[_N], flags, time, expire_ms, began_ms, subtotal, ttl_time))
+    cell = _cell(index, own[_N], flags, time, expire_ms, began_ms, subtotal, ttl_time)
+    record = _with_cell(old, versions, own, cell, 1)
     return None if record is None else (with_part(record, 0, 1, _OWN), record, value)
 
 
@@ -146,7 +147,7 @@ def is_first_cell(record: bytes) -> bool:
 
 
 def next_counter(held: bytes, incoming: bytes) -> bytes | None:
-    """Merge untrusted bytes if they are the next increment after ``held``."""
+    """Merge untrusted bytes if they follow from ``held`` by increments of one actor."""
     versions = plain_counter(held)
     if versions is None:
         return None
@@ -156,7 +157,9 @@ def next_counter(held: bytes, incoming: bytes) -> bytes | None:
         place += 1
     old = versions[place]
     cell = _checked_cell(old[_ENTRY], old[_N], arrived[place])
-    if not _has_later_ttl(cell, old) or _with_cell(held, versions, old, cell) != incoming:
+    entry_at = HEADER_BYTES + ENTRY_BYTES * old[_ENTRY]
+    steps = read_dot(incoming, entry_at)[2] - read_dot(held, entry_at)[2]
+    if steps < 1 or not _has_later_ttl(cell, old) or _with_cell(held, versions, old, cell, steps) != incoming:
         return None
     return with_part(incoming, 0, 1, part(held, 0, 1)) if held[LOCAL_AT] else incoming
 
@@ -200,15 +203,15 @@ def _first(actor: Actor, cell: list[Any]) -> bytes:
     return pack_header(0, MANY, 0, 1, 0, cell[_TIME], cell[_EXPIRE_MS], 0) + pack_dot(birth, writer, 1) + pack([cell])
 
 
-def _with_cell(record: bytes, versions: list[list[Any]], old: list[Any], cell: list[Any]) -> bytes | None:
-    """Return a plain counter, with byte 0 clear, after the increment that has turned ``old`` into ``cell``.
+def _with_cell(record: bytes, versions: list[list[Any]], old: list[Any], cell: list[Any], steps: int) -> bytes | None:
+    """Return a plain counter, with byte 0 clear, after the increments that have turned ``old`` into ``cell``.
 
     Returns None unless that is its actor's only cell, its time advances, and the counter stays plain.
     """
     entry_at = HEADER_BYTES + ENTRY_BYTES * old[_ENTRY]
     birth, writer, last_n = read_dot(record, entry_at)
     newest = cell[_TIME]
-    if old[_KIND] != COUNTER or last_n == N_LIMIT or newest <= old[_TIME]:
+    if old[_KIND] != COUNTER or last_n + steps > N_LIMIT or newest <= old[_TIME]:
         return None
     listed = []
     for each in versions:
@@ -222,4 +225,4 @@ def _with_cell(record: bytes, versions: list[list[Any]], old: list[Any], cell: l
     count = record[ENTRY_COUNT_AT]
     before = pack_header(0, MANY, 0, count, 0, newest, cell[_EXPIRE_MS], 0) + part(record, HEADER_BYTES, entry_at)
     after = part(record, entry_at + ENTRY_BYTES, HEADER_BYTES + ENTRY_BYTES * count) + pack(listed)
-    return before + pack_dot(birth, writer, last_n + 1) + after
+    return before + pack_dot(birth, writer, last_n + steps) + after

@@ -78,6 +78,15 @@ def check_successor(held, incoming):
     return merged is not None
 
 
+def test_several_increments_are_one_successor():
+    issuer, now_ms = ActorIssuer(1), 1_700_000_000_000
+    stored, held, _ = counter.increment(None, issuer, 1, now_ms << 16, 0, now_ms)
+    for step in range(1, 4):
+        stored, sent, _ = counter.increment(stored, issuer, 1, now_ms << 16 | step, 0, now_ms)
+        assert check_successor(held, sent)
+        assert not check_successor(sent, held)
+
+
 def check_memo(record):
     def parts(collection):
         state, pages = collection.state, attrs.asdict(collection.pages) | {"_firsts": None}
