@@ -54,7 +54,7 @@ from dynacache.common.wire.pieces import LARGE_BYTES, Buffer, Pieces, pack_in_pi
 from dynacache.common.wire.positions import WRITE_PAYLOAD_AT
 from dynacache.config import NetworkConfig
 from dynacache.core.admission.core import Admission
-from dynacache.core.node.services.direct_reads import MANY_ROOM_BYTES, READ_KINDS, ROOM_BYTES, DirectReads
+from dynacache.core.node.services.direct_reads import GOSSIP_AGE_S, MANY_ROOM_BYTES, READ_KINDS, ROOM_BYTES, DirectReads
 from dynacache.core.observability.requests import RequestMeter
 from dynacache.errors import DynacacheError, ProtocolError
 from dynacache.server.accepting import Listeners
@@ -78,12 +78,6 @@ SHARE_S: Final = 0.025
 SWEEP_INTERVAL_S: Final = 1.0
 LAG_NOTICE_S: Final = 0.05
 """A wake-up later than this is reported to the core."""
-GOSSIP_AGE_S: Final = 0.005
-"""No input is served unless the gossip socket has been read at most this long before the input was.
-
-The process can stall anywhere, also between a poll and a read. Its peers then acknowledge writes without it, and say so
-in a datagram (``node.health.lag``). A datagram stops direct reads, and the core takes it before any message.
-"""
 LONG_PAUSE_S: Final = 2.0
 BACKLOG_S: Final = 1.0
 """For so long after a long pause, the input of a client that has closed its connection is discarded.

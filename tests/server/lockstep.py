@@ -40,6 +40,8 @@ class Lockstep:
     """Called with True before a node's turn and with False after it."""
     compiled_loops: list = attrs.field(factory=list)
     """One for each server, after `use_compiled_loops`."""
+    stall_s: float = 0.0
+    """The next reading of the clock by a compiled loop is so much earlier, as if it stalled right afterwards."""
     _thread: int = attrs.field(factory=threading.get_ident)
 
     def use_compiled_loops(self) -> None:
@@ -47,8 +49,12 @@ class Lockstep:
         if is_compiled("dynacache.server.compiled.loop"):
             from dynacache.server.compiled.loop import ReadLoop
 
-            clocks = (lambda: self.now.monotonic_s, lambda: self.now.wall_ms * 10**6)
+            clocks = (self._monotonic_s, lambda: self.now.wall_ms * 10**6)
             self.compiled_loops = [ReadLoop(server.loop, READABLE, UNREAD, *clocks) for server in self.servers]
+
+    def _monotonic_s(self) -> float:
+        stall_s, self.stall_s = self.stall_s, 0.0
+        return self.now.monotonic_s - stall_s
 
     def pump(self) -> None:
         if self.compiled_loops:

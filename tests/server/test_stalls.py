@@ -7,6 +7,7 @@ import pytest
 
 from dynacache.cli.bench.load.resp import encode_command
 from dynacache.common.placement.partitions import partition_of_key
+from dynacache.core.node.services.direct_reads import GOSSIP_AGE_S
 from dynacache.server.poller import READABLE
 from tests.server import lockstep
 from tests.server.gateway.services import serve_all_protocols
@@ -44,6 +45,7 @@ def test_a_read_gets_the_acknowledged_value_although_no_peer_is_read_before_it(i
             for descriptor in others:
                 loop.transport.poller.modify(descriptor, 0)
             loop.gossip_due_s = 0.0
+            cluster.stall_s = 2 * GOSSIP_AGE_S
             cluster.pump()
             for descriptor in others:
                 loop.transport.poller.modify(descriptor, READABLE)

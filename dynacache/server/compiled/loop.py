@@ -30,12 +30,13 @@ from cython.cimports.dynacache.server.compiled.write import Write
 from cython.cimports.libc.math import ceil
 from cython.cimports.posix.time import CLOCK_MONOTONIC, CLOCK_REALTIME, clock_gettime, timespec
 
-from dynacache.core.node.services.direct_reads import MANY_ROOM_BYTES, ROOM_BYTES
+from dynacache.core.node.services.direct_reads import GOSSIP_AGE_S, MANY_ROOM_BYTES, ROOM_BYTES
 from dynacache.core.node.services.direct_writes import GRACE_S
 from dynacache.errors import DynacacheError, TlsFailed
 from dynacache.types import Role
 
 _GRACE_S = cython.declare(double, GRACE_S)
+_GOSSIP_AGE_S = cython.declare(double, GOSSIP_AGE_S)
 _PEER = cython.declare(object, Role.PEER)
 _EVENT_LIMIT = cython.declare(cython.int, 256)
 _ROOM_BYTES = cython.declare(Py_ssize_t, ROOM_BYTES)
@@ -89,6 +90,10 @@ class ReadLoop:
     """The connections that wait for one turn."""
     _is_turn_next: bint
     """A peer is ready, or a turn has become due, in this round of events."""
+    _gossip: cython.int
+    """The descriptor of the gossip socket, or -1."""
+    _no_gossip_until_s: double
+    """A wait has found that socket empty, which is as good as reading it (``GOSSIP_AGE_S``)."""
     _pinned_until_s: double
     """When the pins end that additions have made between turns. A permit may be older than they are."""
     _buffer: object
@@ -117,6 +122,7 @@ class ReadLoop:
         self._has_system_clocks = monotonic is time.monotonic and wall_ns is time.time_ns
         self._readable = readable
         self._unread = unread
+        self._gossip = -1 if loop.gossip is None else loop.gossip.descriptor
         self._epoll = loop.transport.poller.fileno()
         self._by_descriptor = loop.transport.by_descriptor
         self._readers = loop.admission.readers
@@ -169,7 +175,7 @@ class ReadLoop:
     def _note_input(self) -> double:
         """Return the time. Call it after receiving, so that a stall before that is noticed (``GOSSIP_AGE_S``)."""
         now_s: double = self._now_s()
-        if now_s > cython.cast(double, read_field(self._loop, self._loop_gossip_due_s)):
+        if now_s > max(self._no_gossip_until_s, cython.cast(double, read_field(self._loop, self._loop_gossip_due_s))):
             self._loop.read_gossip()
         return now_s
 
@@ -197,6 +203,8 @@ class ReadLoop:
             if count <= 0:
                 break
             has_served = True
+            if count < min(limit, _EVENT_LIMIT) and not self._has_gossip(count):
+                self._no_gossip_until_s = now_s + _GOSSIP_AGE_S  # from before the wait, because it can stall too
             self._serve_events(count, left)
             if left:
                 return left
@@ -207,6 +215,14 @@ class ReadLoop:
                 break
         self._loop.has_served = has_served
         return left
+
+    @cython.cfunc
+    def _has_gossip(self, count: cython.int) -> bint:
+        at: cython.int
+        for at in range(count):  # noqa: SIM110 - a generator would be an object
+            if self._events[at].data.fd == self._gossip:
+                return True
+        return False
 
     @cython.cfunc
     def _needs_turn(self, now_s: double) -> bint:

@@ -33,6 +33,12 @@ ROOM_BYTES: Final = 48 * 1024
 """The most that one batch reads. Admission control lets a connection use this much without a reservation."""
 MANY_ROOM_BYTES: Final = HITS_LIMIT_KEYS * HIT_LIMIT_BYTES
 """The room for a direct read of many keys while no connection holds large replies, so that any would be admitted."""
+GOSSIP_AGE_S: Final = 0.005
+"""No input is served unless the gossip socket has been read at most this long before the input was.
+
+The process can stall anywhere, also between a poll and a read. Its peers then acknowledge writes without it, and say so
+in a datagram (``node.health.lag``). A datagram stops direct reads, and the core takes it before any message.
+"""
 
 _REPLY_BYTES: Final = 160
 """What a reply takes besides its record."""
