@@ -5,7 +5,7 @@ that other projects pay nothing for it and see none of its options.
 
 ``@pytest.mark.simulated(nodes=5, seeds=(3, 17))`` sets the cluster's options and the default seeds. ``--sim-seed
 K`` runs one seed, and ``--sim-seeds N`` the seeds 1 to N. The seed is part of the test's id, and a failure prints
-the story and the command that reproduces it.
+the command that reproduces it, the calls and faults, the replicas of the keys involved, and the path of an HTML report.
 
 The marker also takes options of the simulator, such as ``storage_limit_bytes`` and ``loss_rate``. Its levels and
 timeout apply to ``client()`` and ``clients``, while the clients of the URL keep their own. A quarter of the crashes
@@ -20,10 +20,13 @@ from typing import Any
 import pytest
 
 from .cluster import SimulatedCluster
+from .failure import Failure
+from .report.page import html_of
 
 _MARK = "simulated"
 _SEED_FIXTURE = "simulated_seed"
-_STORY = pytest.StashKey[SimulatedCluster]()
+_CLUSTER = pytest.StashKey[SimulatedCluster]()
+_FOLDERS = pytest.StashKey[pytest.TempPathFactory]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -59,32 +62,47 @@ def simulated_seed(request: pytest.FixtureRequest) -> int:
 
 
 @pytest.fixture
-def simulated_cluster(request: pytest.FixtureRequest, simulated_seed: int) -> Generator[SimulatedCluster, None, None]:
+def simulated_cluster(
+    request: pytest.FixtureRequest, simulated_seed: int, tmp_path_factory: pytest.TempPathFactory
+) -> Generator[SimulatedCluster, None, None]:
     """A freshly bootstrapped cluster in virtual time."""
     options = _options(request.node)
     options.pop("seeds", None)
     cluster = SimulatedCluster.start(simulated_seed, **options)
-    request.node.stash[_STORY] = cluster
+    cluster.record()
+    request.node.stash[_CLUSTER] = cluster
+    request.node.stash[_FOLDERS] = tmp_path_factory
     yield cluster
     cluster.close()
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Show the seed and the story of a test that failed."""
+    """Show the seed, the calls and the replicas of a test that failed, and write its HTML report."""
     report = yield
     callspec = getattr(item, "callspec", None)
     seed = callspec.params.get(_SEED_FIXTURE) if callspec is not None else None
     if report.failed and seed is not None:
         report.sections.append((f"simulated cluster, seed {seed}", "\n".join(_told(item, seed))))
+    if report.when == "teardown" and _CLUSTER in item.stash:
+        del item.stash[_CLUSTER]  # pytest keeps every item until it exits
     return report
 
 
 def _told(item: pytest.Item, seed: int) -> Sequence[str]:
-    cluster = item.stash.get(_STORY, None)
-    story = [] if cluster is None else [f"{cluster.now_s:10.3f} virtual seconds at the end", *cluster.report()]
-    name = item.nodeid.partition("[")[0]
-    return [f"again: pytest '{name}' --sim-seed {seed}", *story]
+    command = f"pytest '{item.nodeid.partition('[')[0]}' --sim-seed {seed}"
+    cluster = item.stash.get(_CLUSTER, None)
+    if cluster is None:
+        return [f"again: {command}"]
+    lines = [f"again: {command}", f"{cluster.now_s:10.3f} virtual seconds at the end"]
+    try:
+        failure = Failure.of(cluster)
+        lines += failure.lines()
+        path = item.stash[_FOLDERS].mktemp("simulated") / "report.html"
+        path.write_text(html_of(failure.page(item.name, command)), encoding="utf-8", newline="\n")
+    except Exception as error:  # it would end the whole session, and hide why the test has failed
+        return [*lines, f"report: not written, because of {error!r}"]
+    return [*lines, f"report: {path}"]
 
 
 def _seeds(metafunc: pytest.Metafunc) -> Sequence[int]:

@@ -50,6 +50,11 @@ def test_the_wheel_carries_the_dashboard(installed: Path) -> None:
     assert sorted(os.listdir(installed / static)) == sorted(os.listdir(ROOT / static))
 
 
+def test_the_wheel_carries_the_simulators_report(installed: Path) -> None:
+    carried = sorted(os.listdir(installed / "dynacache/simulator/report/static"))
+    assert carried == sorted(os.listdir(ROOT / "sim/report/static"))
+
+
 def test_the_wheel_runs_a_seed_from_another_folder(installed: Path, tmp_path: Path) -> None:
     # The tests' own interpreter may know the checkout; what it finds first must be the wheel.
     where = ran_elsewhere(installed, tmp_path, "-c", "import dynacache.simulator as s; print(s.__file__)")

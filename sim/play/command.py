@@ -22,12 +22,15 @@ from dynacache.errors import InvalidOption
 from dynacache.types import Level
 
 from ..faults.values import choices
+from ..report.page import html_of
 from . import stage
 from .counts import Run
 from .load import KEYS_AT_REST
+from .page import page_of
 from .places import Source
 from .reading import scenario_of
-from .report import Section, report, text_of
+from .report import Section, text_of
+from .report import report as sections_of
 from .results import Result, Series
 from .scenario import Levels, Scenario
 from .timeline import timeline as timeline_of
@@ -35,6 +38,7 @@ from .timeline import timeline_table
 
 _COMPARED: Final = (Level.ONE, Level.QUORUM, Level.STRICT_QUORUM)
 _PLOT_SUFFIXES: Final = (".png", ".svg", ".pdf", ".jpg", ".jpeg")
+_REPORT_SUFFIXES: Final = (".html", ".htm")
 _SEEDS_LIMIT: Final = 1_000
 _FILE_LIMIT_CHARACTERS: Final = 100_000
 _LOG_INTERVAL_S: Final = 10.0
@@ -52,10 +56,11 @@ def play(
     *,
     compare: Annotated[bool, Parameter(negative=(), help="Also play at one, quorum and strict_quorum.")] = False,
     plot: Annotated[Path | None, Parameter(help="Draw the run into this PNG, SVG or PDF file.")] = None,
-    timeline: Annotated[str | None, Parameter(help="Print the history of this key, such as k1.")] = None,
+    timeline: Annotated[str | None, Parameter(help="Print the messages and replicas of this key, such as k1.")] = None,
+    report: Annotated[Path | None, Parameter(help="Write the run to this HTML file, with message diagrams.")] = None,
     seed: Annotated[int, Parameter(help="Determines the calls and the timing of messages.")] = 1,
     seeds: Annotated[int, Parameter(help="Play this many seeds, starting at --seed.")] = 1,
-    output: Annotated[Literal["table", "json"], Parameter(help="The format of the report.")] = "table",
+    output: Annotated[Literal["table", "json"], Parameter(help="The format of the printed results.")] = "table",
 ) -> int:
     """Play a network partition or other faults, and report what the clients saw.
 
@@ -63,8 +68,13 @@ def play(
     for a mistake.
     """
     scenario = load(file)
-    needs_history = plot is not None or timeline is not None
-    _check_flags(seeds, plot, timeline)
+    needs_recording = timeline is not None or report is not None
+    needs_history = needs_recording or plot is not None
+    _check_seeds(seeds, needs_history)
+    if plot is not None:
+        _check_plot(plot)
+    if report is not None:
+        _check_file("--report", report, _REPORT_SUFFIXES)
     if timeline is not None:
         _check_key(scenario, seed, timeline)
     variants = _at_each_level(scenario) if compare else _as_written(scenario)
@@ -73,7 +83,8 @@ def play(
     with _progress(len(variants) * seeds * scenario.duration_s) as progress, _without_client_log():
         for column in columns:
             for number in range(seed, seed + seeds):
-                run = Run.of(column.scenario, number, stage.play(column.scenario, number, progress))
+                records = needs_recording and column.scenario is scenario
+                run = Run.of(column.scenario, number, stage.play(column.scenario, number, progress, records=records))
                 column.results.append(Result.of(run))
                 if needs_history:
                     runs.append(run)
@@ -88,13 +99,15 @@ def play(
             document["timeline"] = [entry._asdict() for entry in timeline_of(runs[own], timeline)]
         sys.stdout.write(f"{json.dumps(document)}\n")
     else:
-        sections = report(columns, columns[own])
+        sections = sections_of(columns, columns[own])
         if timeline is not None:
             sections.append(timeline_table(runs[own], timeline))
         sections += [[f"WARNING: {warning}"] for warning in columns[own].warnings]
         _print(sections)
     if plot is not None:
         _save_plot(runs, plot)
+    if report is not None:
+        _save_report(html_of(page_of(runs[own], columns[own], timeline)), report)
     return 0 if has_passed else 1
 
 
@@ -141,17 +154,22 @@ def _example_name(text: str) -> str:
     return text.lower().replace("_", "-").replace(" ", "-")
 
 
-def _check_flags(seeds: int, plot: Path | None, key: str | None) -> None:
+def _check_seeds(seeds: int, shows_one_run: bool) -> None:
     if not 1 <= seeds <= _SEEDS_LIMIT:
         raise InvalidOption(f"--seeds: got {seeds}, expected 1 to {_SEEDS_LIMIT:,}")
-    if seeds > 1 and (plot is not None or key is not None):
-        raise InvalidOption("--plot and --timeline show one run; choose it with --seed instead of --seeds")
-    if plot is None:
-        return
-    if plot.suffix.lower() not in _PLOT_SUFFIXES:
-        raise InvalidOption(f"--plot: got {str(plot)!r}, expected a name that ends in {', '.join(_PLOT_SUFFIXES)}")
-    if not plot.parent.is_dir():
-        raise InvalidOption(f"--plot: the folder {str(plot.parent)!r} does not exist")
+    if seeds > 1 and shows_one_run:
+        raise InvalidOption("--plot, --report and --timeline show one run; choose it with --seed instead of --seeds")
+
+
+def _check_file(flag: str, path: Path, suffixes: tuple[str, ...]) -> None:
+    if path.suffix.lower() not in suffixes:
+        raise InvalidOption(f"{flag}: got {str(path)!r}, expected a name that ends in {', '.join(suffixes)}")
+    if not path.parent.is_dir():
+        raise InvalidOption(f"{flag}: the folder {str(path.parent)!r} does not exist")
+
+
+def _check_plot(path: Path) -> None:
+    _check_file("--plot", path, _PLOT_SUFFIXES)
     if find_spec("matplotlib") is None:
         raise InvalidOption("--plot needs matplotlib: pip install matplotlib")
 
@@ -183,6 +201,13 @@ def _save_plot(runs: list[Run], path: Path) -> None:
         figure_of(runs).savefig(path, dpi=110)
     except OSError as error:
         raise InvalidOption(f"--plot: cannot write {str(path)!r}: {error.strerror}") from None
+
+
+def _save_report(html: str, path: Path) -> None:
+    try:
+        path.write_text(html, encoding="utf-8", newline="\n")
+    except OSError as error:
+        raise InvalidOption(f"--report: cannot write {str(path)!r}: {error.strerror}") from None
 
 
 @contextmanager

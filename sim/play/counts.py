@@ -10,8 +10,9 @@ import attrs
 
 from dynacache.core.storage.changes import Repair
 
+from ..report.replicas import is_visible
 from . import updates
-from .history import History, is_visible
+from .history import History
 from .jobs import Jobs
 from .load import KEYS_AT_REST, QUEUEING, Call, Kind, Load
 from .reads import Reads, judged

@@ -13,7 +13,7 @@ from .scenario import Bound
 SLOWEST: Final = "slowest_call"
 NAMES: Final = (*Totals._fields, SLOWEST)
 
-_NEEDS: Final[Mapping[str, Sequence[Sequence[Kind]]]] = {
+NEEDS: Final[Mapping[str, Sequence[Sequence[Kind]]]] = {
     **{kind.failures: [[kind]] for kind in Kind},
     **{name: [kinds] for name, kinds in OPTIONAL.items()},
     "deleted_reads": [[Kind.GET], [Kind.DELETE]],
@@ -32,7 +32,7 @@ def read_bounds(value: object, load: Load) -> dict[str, Bound]:
     """Return the bounds by name. Raises Mistake."""
     table = values.table(value, "expect", NAMES)
     for name in table:
-        for kinds in _NEEDS.get(name, ()):
+        for kinds in NEEDS.get(name, ()):
             if load.mix.keys().isdisjoint(kinds):
                 missing = " or ".join(kinds)
                 raise Mistake(f"{name} is always 0, because the load has no {missing}; add it to the mix", name)

@@ -15,6 +15,7 @@ The checks of reads leave out what a write with an unknown outcome explains, bec
 
 import enum
 import math
+from collections.abc import Collection
 from itertools import combinations
 from typing import Final, NamedTuple
 
@@ -26,7 +27,7 @@ from ..faults.kinds import KILLING
 from ..faults.requests import nodes_of
 from ..faults.wording import counted, seconds
 from .counts import Run
-from .load import REMOVALS, Kind
+from .load import REMOVALS, Call, Kind
 from .scenario import Event, Scenario
 from .stage import SETTLE_LIMIT_S
 from .updates import applied_refusals
@@ -58,25 +59,43 @@ class Finding(NamedTuple):
     detail: str
 
 
+class Check(NamedTuple):
+    """A verdict, and the calls that it concerns."""
+
+    finding: Finding
+    examined: Collection[Call]
+    suspects: Collection[Call]
+    """These violate the guarantee, or would if it covered them. A lost increment could be any of its counter."""
+
+
 def findings(run: Run) -> list[Finding]:
     """Return the verdict on each guarantee."""
+    return [check.finding for check in checks(run)]
+
+
+def checks(run: Run) -> list[Check]:
+    """Return those verdicts with their calls."""
     return [_durability(run), _refusals(run), *_freshness(run), _convergence(run)]
 
 
-def _durability(run: Run) -> Finding:
+def _durability(run: Run) -> Check:
     writes = [call for call in run.history.calls if call.kind not in _TRACELESS and call.is_acknowledged]
     lost = len(run.lost) + run.lost_increments.total() + len(run.lost_members) + run.jobs.unexplained_losses
-    return _finding("no acknowledged write is lost", _why_lossy(run.scenario), lost, len(writes), "write")
+    finding = _finding("no acknowledged write is lost", _why_lossy(run.scenario), lost, len(writes), "write")
+    increments = {call for call in writes if run.lost_increments[call.key]}
+    return Check(finding, writes, run.lost | increments | run.lost_members | run.jobs.lost)
 
 
-def _refusals(run: Run) -> Finding:
+def _refusals(run: Run) -> Check:
     refused = [call for call in run.calls if call.is_write and call.is_refused and call.kind not in _TRACELESS]
-    stored = sum(call.stores_value and Value(call.key, call.value) in run.versions.stored for call in refused)
-    applied = stored + applied_refusals(run.calls, run.history.remains) + run.jobs.applied_refusals
-    return _finding("a refused write changes nothing", "", applied, len(refused), "refused write")
+    stored = [call for call in refused if call.stores_value and Value(call.key, call.value) in run.versions.stored]
+    applied = len(stored) + applied_refusals(run.calls, run.history.remains) + run.jobs.applied_refusals
+    return Check(
+        _finding("a refused write changes nothing", "", applied, len(refused), "refused write"), refused, stored
+    )
 
 
-def _freshness(run: Run) -> tuple[Finding, Finding]:
+def _freshness(run: Run) -> tuple[Check, Check]:
     scenario = run.scenario
     reads = {call for call in run.of_kind(Kind.GET) if not call.error} - run.reads.excused
     wrong = run.reads.stale | run.reads.misses
@@ -85,12 +104,12 @@ def _freshness(run: Run) -> tuple[Finding, Finding]:
     strict = _strict_readers(scenario)
     late = {call for call in reads - early if call.client in strict}
     why_late = _why_lossy(scenario) if strict else "that needs strict_quorum for writes and reads"
-    return (
-        _finding("reads are fresh before any fault", _why_stale(run), len(early & wrong), len(early), "read"),
-        _finding(
-            "reads stay fresh through faults", why_late if scenario.events else "", len(late & wrong), len(late), "read"
-        ),
+    before = _finding("reads are fresh before any fault", _why_stale(run), len(early & wrong), len(early), "read")
+    through = _finding(
+        "reads stay fresh through faults", why_late if scenario.events else "", len(late & wrong), len(late), "read"
     )
+    concerned = reads - early if through.status is Status.NOT_COVERED else late
+    return Check(before, early, early & wrong), Check(through, concerned, concerned & wrong)
 
 
 def _finding(guarantee: str, why_not_covered: str, wrong: int, examined: int, noun: str) -> Finding:
@@ -103,12 +122,15 @@ def _finding(guarantee: str, why_not_covered: str, wrong: int, examined: int, no
     return Finding(guarantee, Status.HELD, f"checked {counted(examined, noun)}")
 
 
-def _convergence(run: Run) -> Finding:
+def _convergence(run: Run) -> Check:
     guarantee = "the replicas agree in the end"
     why_not = _EVICTION if _evicts(run.scenario) else ""
+    differing = set(run.versions.differing())
+    finding = _finding(guarantee, why_not, len(differing), len(run.history.owners), "key")
     if run.history.unfinished and not why_not:
-        return Finding(guarantee, Status.VIOLATED, f"after {seconds(SETTLE_LIMIT_S)}, {run.history.unfinished}")
-    return _finding(guarantee, why_not, len(run.versions.differing()), len(run.history.owners), "key")
+        finding = Finding(guarantee, Status.VIOLATED, f"after {seconds(SETTLE_LIMIT_S)}, {run.history.unfinished}")
+    writes = [call for call in run.history.calls if call.is_write and call.key in run.history.owners]
+    return Check(finding, writes, [call for call in writes if call.key in differing])
 
 
 def _why_lossy(scenario: Scenario) -> str:

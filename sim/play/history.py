@@ -4,10 +4,8 @@ from collections.abc import Mapping, Sequence
 
 import attrs
 
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.ttl_extension import marked
-
-from ..recording.history import KeyHint, StoreEvent
+from ..recording.history import StoreEvent
+from ..report.recording import Recording
 from .load import Call
 from .ring_changes import RingChange
 
@@ -36,7 +34,7 @@ class History:
     """At the end, for each key of a plain value."""
     remains: Remains
     hints: int = 0
-    """As the nodes counted them. Those that hold only a key are in ``key_hints``, and not among the changes."""
+    """As the nodes counted them. Those that hold only a key are not among the changes."""
     unfinished: str = ""
     """What the cluster still had to do when the wait for it ended."""
     had_hot_keys: bool = False
@@ -44,18 +42,18 @@ class History:
     ring_changes: Sequence[RingChange] = ()
     warnings: Sequence[str] = ()
     """About faults that probably do not test what the file means."""
-    key_hints: Sequence[KeyHint] = ()
-
-
-def is_visible(change: StoreEvent) -> bool:
-    """Return whether a change does more than set local flags, or the mark that allows the extension of a TTL."""
-    before = change.before
-    return before is None or not (packed.same(before, change.after) or packed.same(marked(before), change.after))
+    recording: Recording | None = None
+    """If one was asked for."""
 
 
 def encode_value(number: int, size: int) -> bytes:
     """Return the bytes that a client stores."""
     return (b"v%d" % number).ljust(size, _PADDING)
+
+
+def name_value(_flags: int, stored: bytes) -> str:
+    """Name a stored value, for a report."""
+    return f"v{decode_value(stored)}"
 
 
 def decode_value(stored: bytes) -> int:

@@ -3,6 +3,7 @@
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from dynacache.cli.terminal.layout import lay_out, lay_out_unwrapped, wrap_prose
@@ -22,7 +23,9 @@ Section = Table | list[str]
 """A table, or sentences that each begin a line."""
 
 
-class _Count(NamedTuple):
+class Count(NamedTuple):
+    """A row of the totals."""
+
     name: str
     label: str
     meaning: str
@@ -31,33 +34,33 @@ class _Count(NamedTuple):
 
 
 _COUNTS: Final = (
-    _Count("stale_reads", "Stale reads", "returned a value after a newer write was acknowledged"),
-    _Count("deleted_reads", "  of deleted values", "", Kind.DELETE),
-    _Count("invalidated_reads", "  of invalidated values", "", Kind.INVALIDATE_TAG),
-    _Count("misses", "Misses", "found nothing, although the key should have had a value"),
-    _Count(
+    Count("stale_reads", "Stale reads", "returned a value after a newer write was acknowledged"),
+    Count("deleted_reads", "  of deleted values", "", Kind.DELETE),
+    Count("invalidated_reads", "  of invalidated values", "", Kind.INVALIDATE_TAG),
+    Count("misses", "Misses", "found nothing, although the key should have had a value"),
+    Count(
         "expired_after_renewal",
         "Expired after a renewal",
         "keys found expired although a touch was acknowledged",
         Kind.TOUCH,
     ),
-    _Count("lost_writes", "Lost writes", "acknowledged, and then gone without being overwritten"),
-    _Count("lost_at_rest", "  of keys at rest", f"of {len(KEYS_AT_REST)} keys that no client used during the run"),
-    _Count("lost_increments", "Lost increments", "acknowledged, but not in the final sum", Kind.INCREMENT),
-    _Count("lost_members", "Lost members", "acknowledged, but not in the final set", Kind.ADD_MEMBER),
-    _Count("adds_with_two_winners", "Adds with two winners", "keys that more than one client could add", Kind.ADD),
-    _Count("database_loads", "Database loads", "calls that ran the cached function"),
-    _Count("locks_with_two_holders", "Locks with two holders", "acquired while another holder was still at work"),
-    _Count("expired_locks", "Expired locks", "no longer held when their holder's work ended"),
-    _Count("lost_jobs", "Lost jobs", "pushed, but neither popped nor in the final queue"),
-    _Count("jobs_taken_twice", "Jobs taken twice", "popped again, or back in the final queue"),
-    _Count("lost_to_concurrent", "Lost to a concurrent write", "kept as a sibling, but get returns the other value"),
-    _Count("concurrent_versions", "Concurrent versions", "values that a replica held side by side"),
-    _Count("hints", "Hints", "writes kept for an owner that was away"),
-    _Count("hint_repairs", "Repairs by hints", "replicas updated by hinted handoff"),
-    _Count("read_repairs", "Repairs by reads", "replicas that a read found outdated"),
-    _Count("anti_entropy_repairs", "Repairs by anti-entropy", "replicas whose Merkle trees differed"),
-    _Count("transfer_repairs", "Repairs by state transfer", "replicas copied to a new or restarted owner"),
+    Count("lost_writes", "Lost writes", "acknowledged, and then gone without being overwritten"),
+    Count("lost_at_rest", "  of keys at rest", f"of {len(KEYS_AT_REST)} keys that no client used during the run"),
+    Count("lost_increments", "Lost increments", "acknowledged, but not in the final sum", Kind.INCREMENT),
+    Count("lost_members", "Lost members", "acknowledged, but not in the final set", Kind.ADD_MEMBER),
+    Count("adds_with_two_winners", "Adds with two winners", "keys that more than one client could add", Kind.ADD),
+    Count("database_loads", "Database loads", "calls that ran the cached function"),
+    Count("locks_with_two_holders", "Locks with two holders", "acquired while another holder was still at work"),
+    Count("expired_locks", "Expired locks", "no longer held when their holder's work ended"),
+    Count("lost_jobs", "Lost jobs", "pushed, but neither popped nor in the final queue"),
+    Count("jobs_taken_twice", "Jobs taken twice", "popped again, or back in the final queue"),
+    Count("lost_to_concurrent", "Lost to a concurrent write", "kept as a sibling, but get returns the other value"),
+    Count("concurrent_versions", "Concurrent versions", "values that a replica held side by side"),
+    Count("hints", "Hints", "writes kept for an owner that was away"),
+    Count("hint_repairs", "Repairs by hints", "replicas updated by hinted handoff"),
+    Count("read_repairs", "Repairs by reads", "replicas that a read found outdated"),
+    Count("anti_entropy_repairs", "Repairs by anti-entropy", "replicas whose Merkle trees differed"),
+    Count("transfer_repairs", "Repairs by state transfer", "replicas copied to a new or restarted owner"),
 )
 _PHASE_COLUMNS: Final = {
     "calls": "Calls",
@@ -88,9 +91,9 @@ def report(columns: Sequence[Series], own: Series) -> list[Section]:
     elif len(own.results) > 1:
         parts = [_by_seed(own), _by_kind(own), _totals(own), _verdict(own)]
     else:
-        tip = [f"To follow an affected key, add --timeline {first.notable_key}"] if first.notable_key else []
+        tip = [f"To see why, add --report run.html or --timeline {first.notable_key}"] if first.notable_key else []
         parts = [_by_phase(first, own.scenario.load), _by_kind(own), _totals(own, tip), _verdict(own)]
-    return [_setup(own), *parts, _ring_changes(own), _expectations(own)]
+    return [setup_table(own), *parts, _ring_changes(own), _expectations(own)]
 
 
 def text_of(sections: Sequence[Section], width: int | None) -> str:
@@ -107,7 +110,8 @@ def _lines(section: Section, width: int | None) -> list[str]:
     return section if width is None else [line for sentence in section for line in wrap_prose(sentence, width)]
 
 
-def _setup(series: Series) -> Table:
+def setup_table(series: Series) -> Table:
+    """Return the settings and faults of a scenario."""
     scenario = series.scenario
     cluster = scenario.cluster
     load = scenario.load
@@ -196,13 +200,14 @@ def _totals(series: Series, notes: Sequence[str] = ()) -> Table:
     rows = (
         ("Calls", f"{totals.calls:,}", ""),
         ("Failed calls", f"{totals.failed_calls:,}", failures),
-        *((each.label, f"{getattr(totals, each.name):,}", each.meaning) for each in _counts(series.scenario)),
+        *((each.label, f"{getattr(totals, each.name):,}", each.meaning) for each in shown_counts(series.scenario)),
         (_AGREED, _time(series.agreed_after_s, "never"), f"from the end of {since}"),
     )
     return Table("", ("", "", ""), rows, notes=tuple(notes), right_aligned=(1,))
 
 
-def _counts(scenario: Scenario) -> list[_Count]:
+def shown_counts(scenario: Scenario) -> list[Count]:
+    """Return the counts that apply to a scenario's load."""
     load = scenario.load
     return [each for each in _COUNTS if each.kind in (None, *load.mix) and is_reported(each.name, load)]
 
@@ -240,7 +245,7 @@ def _column(series: Series) -> Iterator[tuple[str, str]]:
     for kind in series.scenario.load.mix:
         calls = sum(result.kinds[kind].calls for result in results)
         yield f"  of {calls:,} {kind.plural}", f"{getattr(totals, kind.failures):,}"
-    for count in _counts(series.scenario):
+    for count in shown_counts(series.scenario):
         yield count.label, f"{getattr(totals, count.name):,}"
     worst = " (worst run)" if len(results) > 1 else ""
     yield f"Median latency{worst}", _time(max(result.overall.latency_median_s or 0.0 for result in results))
@@ -296,19 +301,29 @@ def _expectations(series: Series) -> list[str]:
     return lines
 
 
-def _expectation(series: Series, expectation: Expectation) -> str:
-    expected = series.scenario.expected
-    least, most = expected[expectation.name]
-    shown = _time if expectation.name == SLOWEST else "{:,}".format
+def bound_text(scenario: Scenario, name: str) -> str:
+    """Say what a scenario expects of one count."""
+    expected = scenario.expected
+    least, most = expected[name]
+    shown = partial(figure_text, name)
     bound = f"{shown(least)} to {shown(most)}" if least else f"at most {shown(most)}"
     if most == math.inf:
         bound = f"at least {shown(least)}"
-    text = f"Expected {' + '.join(counted_as(expectation.name, expected))} {bound}"
+    return f"Expected {' + '.join(counted_as(name, expected))} {bound}"
+
+
+def figure_text(name: str, figure: float) -> str:
+    """Format a count, or the slowest call."""
+    return _time(figure) if name == SLOWEST else f"{figure:,}"
+
+
+def _expectation(series: Series, expectation: Expectation) -> str:
+    text = bound_text(series.scenario, expectation.name)
     if not expectation.unmet:
         return f"{text}: met"
     (seed, figure), *others = expectation.unmet.items()
     more = f", and in {counted(len(others), 'more run')}" if others else ""
-    return f"{text}: NOT MET, with {shown(figure)} at --seed {seed}{more}"
+    return f"{text}: NOT MET, with {figure_text(expectation.name, figure)} at --seed {seed}{more}"
 
 
 def _time(value_s: float | None, otherwise: str = "-") -> str:

@@ -20,11 +20,14 @@ from ..faults.values import Mistake
 from ..faults.wording import seconds
 from ..hosting.client import HostedClient
 from ..hosting.settings import arrange
-from ..hosting.threads import Scheduler
+from ..hosting.threads import Scheduler, SimThread
 from ..hosting.url import URL, Hosts
+from ..recording.frames import Moment
+from ..report.recording import Period, Recording
+from ..world.wiretap import Wiretap
 from ..world.world import PORT, World
 from .calling import Caller, read_remains
-from .history import History
+from .history import History, name_value
 from .load import Call
 from .ring_changes import ring_changes
 from .scenario import Event, Scenario
@@ -40,10 +43,12 @@ Progress = Callable[[float], object]
 """Called with the seconds of load that were played since its last call."""
 
 
-def play(scenario: Scenario, seed: int, progress: Progress = lambda _: None) -> History:
-    """Run a scenario. Raises InvalidOption for a fault whose node is in no state for it."""
+def play(scenario: Scenario, seed: int, progress: Progress = lambda _: None, *, records: bool = False) -> History:
+    """Run a scenario, and with ``records`` keep its messages. Raises InvalidOption for a fault that cannot begin."""
     stage = _Stage(scenario, _world_of(scenario, seed))
     try:
+        if records:
+            stage.record()
         stage.prepare()
         stage.perform(progress)
         return stage.history()
@@ -77,6 +82,8 @@ class _Stage:
         self._caller = Caller(scenario.load, lambda: world.heap.now_s, self.scheduler.sleep)
         self._planned = scenario.calls(world.options.seed)
         self._unanswered = 0
+        self._tap: Wiretap | None = None
+        self._running: dict[SimThread | None, Call] = {}
         self._start_s = 0.0
         self._had_hot_keys = False
         self._empty_bytes = 0
@@ -85,6 +92,11 @@ class _Stage:
         """Of every process, including those that have exited."""
         for machine in world.machines.values():
             machine.settings = attrs.evolve(machine.settings, prepare=partial(self._watch, machine.settings.prepare))
+
+    def record(self) -> None:
+        """Record every message, with the call that has sent it."""
+        self._tap = Wiretap(self._world.recorder, lambda: self._running.get(self.scheduler.current))
+        self._tap.attach(self._world.network)
 
     def prepare(self) -> None:
         """Form the cluster, give every key a value on all its owners, and connect the clients."""
@@ -112,6 +124,8 @@ class _Stage:
         """Run the load and the faults, and then let the cluster settle without any calls."""
         heap = self._world.heap
         self._start_s = heap.now_s
+        if self._tap is not None:
+            self._tap.begin_s = heap.now_s
         for index, event in enumerate(self._scenario.events):
             heap.after(event.begin_s + index * _TIE_S, self._inject, event)
         for call in self._planned:
@@ -134,7 +148,7 @@ class _Stage:
         keys = dict.fromkeys(call.key for call in self._calls if call.stores_value)
         owners = {key: placement.owners(partition_of_key(key.encode(), placement.shift)) for key in keys}
         changes = [attrs.evolve(change, at_s=change.at_s - self._start_s) for change in world.recorder.store_events]
-        key_hints = [attrs.evolve(hint, at_s=hint.at_s - self._start_s) for hint in world.recorder.key_hints]
+        recording = None if self._tap is None else self._recording(self._tap)
         hints = sum(counters.hints_stored for counters in self._counters)
         unfinished = world.unfinished()
         with self._patient_client("(audit)") as auditor:
@@ -150,8 +164,17 @@ class _Stage:
             trace=world.recorder.digest(),
             ring_changes=ring_changes(self._scenario, world.recorder.notes, self._start_s),
             warnings=[*self._low_limits(), *self._delayed_stops()],
-            key_hints=key_hints,
+            recording=recording,
         )
+
+    def _recording(self, tap: Wiretap) -> Recording:
+        """A fault that ends gives way to one that begins at the same time."""
+        start_s = self._start_s
+        faults = [
+            Period(Moment(start_s + event.begin_s, 0, 1), Moment(start_s + event.end_s, 0), event.effect)
+            for event in self._scenario.events
+        ]
+        return Recording.of(self._world, tap, faults, name_value, zero_s=start_s)
 
     def _delayed_stops(self) -> list[str]:
         return [
@@ -193,7 +216,9 @@ class _Stage:
         client = self._clients[call.client]
         self._calls.append(call)
         self._had_hot_keys |= bool(client.shortcuts.spreader.hot)
+        self._running[self.scheduler.current] = call
         self._caller.make(client, call)
+        del self._running[self.scheduler.current]
         call.end_s = max(call.begin_s, self._world.heap.now_s - self._start_s)
         self._unanswered -= 1
 

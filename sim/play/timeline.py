@@ -1,47 +1,32 @@
-"""The story of one key: its calls, and what each node held, with which vector clock and why."""
+"""The calls of a played scenario as reports show them, and the text timeline of one key."""
 
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
 
 from dynacache.cli.terminal.tables import Table
-from dynacache.common.versioning.actors import Actor, Dot
-from dynacache.common.versioning.kernel import State, resolve
+from dynacache.common.wire.marker_names import TAG
 
-from ..faults.wording import counted, seconds
-from ..recording.history import HINT, KeyHint, StoreCause, StoreEvent
-from ..recording.states import decode
+from ..faults.wording import counted
+from ..report.calls import Flaw, ShownCall, by_subject, slow_limit_s
+from ..report.causes import conflicts, dots_of, why_stale
+from ..report.labels import Marker, Subject
+from ..report.messages import Message
+from ..report.recording import Recording
+from ..report.timeline import Entry, entries_of, rows_of
 from .counts import Run
-from .history import History, is_visible
-from .load import Call, Kind
-from .versions import value_of
+from .load import REMOVALS, Call, Kind
+from .scenario import Scenario
 
-_TOGETHER_S = 0.05
-"""Nodes that make the same change within this time share a line."""
-_DECLINED = {Kind.ADD: "exists", Kind.TOUCH: "a miss", Kind.LOCK: "taken", Kind.POP: "empty"}
-_REMOVALS = {
-    StoreCause.LOST: "lost with the node's memory",
-    StoreCause.EVICT: "evicted",
-    StoreCause.EXPIRE: "expired",
-    StoreCause.INVALIDATE: "invalidated",
-}
-
-
-class Entry(NamedTuple):
-    """One line of a timeline."""
-
-    at_s: float
-    who: str
-    what: str
+_DECLINED: Final = {Kind.ADD: "exists", Kind.TOUCH: "a miss", Kind.LOCK: "taken", Kind.POP: "empty"}
+_SETUP: Final = "(setup)"
 
 
 def timeline(run: Run, key: str) -> list[Entry]:
-    """Return everything that concerns a key, in order."""
-    is_tagged = key in run.scenario.keys or any(call.key == key for call in run.of_kind(Kind.CACHED))
-    names = {key, run.scenario.load.tag_of(key)} if is_tagged else {key}
-    calls = [Entry(call.begin_s, call.client, _call_text(run, call)) for call in run.calls if call.key in names]
-    changes = _joined(_changes(run.history, key)) if key in run.history.owners else []
-    entries = sorted([*_faults(run), *calls, *changes], key=lambda entry: entry.at_s)
+    """Return everything that concerns a key of a recorded run, in order."""
+    recording = recording_of(run)
+    rows = rows_of(recording, subject_of(run, key), by_subject(shown_calls(run).values()))
+    entries = list(entries_of(recording, rows))
     if remains := _remains_text(run, key):
         entries.append(Entry(max([run.scenario.duration_s, *(entry.at_s for entry in entries)]), "END", remains))
     return entries
@@ -50,11 +35,111 @@ def timeline(run: Run, key: str) -> list[Entry]:
 def timeline_table(run: Run, key: str) -> Table:
     """Return a timeline with its heading."""
     heading = f"Timeline of {key}"
-    if key in run.history.owners:
-        owners = ", ".join(run.history.owners[key])
+    if recording_of(run).replicas(key.encode()).changes:
+        owners = ", ".join(recording_of(run).owners(key.encode()))
         heading += f", owned by {owners}. Vector clocks count the writes that each node coordinated."
     rows = tuple((f"{at_s:8.3f} s", who, what) for at_s, who, what in timeline(run, key))
     return Table(heading, ("", "", ""), rows, key_columns=2)
+
+
+def recording_of(run: Run) -> Recording:
+    """Return the recording of a run that was played with one."""
+    assert run.history.recording is not None
+    return run.history.recording
+
+
+def subject_of(run: Run, key: str) -> Subject:
+    """Return a key or a tag of a run, as its recording has it."""
+    is_tag = any(call.key == key for call in run.of_kind(Kind.INVALIDATE_TAG))
+    return Marker(TAG, b"", key.encode()) if is_tag else key.encode()
+
+
+def slow_s_of(scenario: Scenario) -> float:
+    """Return how long a call may take, apart from its own work, before it counts as slow."""
+    return slow_limit_s(max(scenario.latency_s, scenario.zone_latency_s))
+
+
+def shown_calls(run: Run) -> dict[Call, ShownCall]:
+    """Describe the calls of a run, and those writes from before it that it has lost."""
+    recording = recording_of(run)
+    requests = _requests(run, recording)
+    calls = [call for call in run.history.calls if call.client or call in run.lost or call in run.jobs.lost]
+    shown = {call: _shown(run, recording, call, requests[call]) for call in calls}
+    by_key = defaultdict(list)
+    for call in run.history.calls:
+        by_key[call.key].append(call)
+    for read in run.reads.stale | run.reads.misses:
+        missed = _missed_write(run, read, by_key)
+        shown[read].why = why_stale(recording, requests[read], [] if missed is None else requests[missed])
+    rivals = (run.hidden | run.second_winners) & shown.keys()
+    for key in {call.key for call in rivals}:
+        found = list(conflicts(recording, key.encode()))
+        for write in rivals.intersection(by_key[key]):
+            dots = set(dots_of(recording, requests[write]))
+            shown[write].why = next((each.why for each in found if dots.intersection(each.dots)), "")
+    return shown
+
+
+def _requests(run: Run, recording: Recording) -> Mapping[Call, Sequence[Message]]:
+    """The initial values were written together, and not by calls of their own."""
+    initial = {call.key.encode(): call for call in run.history.calls if not call.client and call.stores_value}
+    requests = defaultdict(list)
+    for subject, messages in recording.messages.items():
+        for message in (each for each in messages if each.frame.source not in recording.nodes):
+            if isinstance(message.frame.origin, Call):
+                requests[message.frame.origin].append(message)
+            elif message.frame.source == _SETUP and isinstance(subject, bytes) and subject in initial:
+                requests[initial[subject]].append(message)
+    return requests
+
+
+def _shown(run: Run, recording: Recording, call: Call, requests: Sequence[Message]) -> ShownCall:
+    value = "a miss" if call.value is None else f"v{call.value}"
+    returns_value = call.kind in (Kind.GET, Kind.CACHED, Kind.POP)
+    result = value if returns_value else "ok"
+    shown = ShownCall(
+        client=call.client or _SETUP,
+        subject=Marker(TAG, b"", call.key.encode()) if call.kind is Kind.INVALIDATE_TAG else call.key.encode(),
+        begin_s=recording.zero_s + call.begin_s,
+        end_s=recording.zero_s + call.end_s,
+        action=call.kind if returns_value or call.value is None else f"{call.kind} {value}",
+        outcome=call.error or (_DECLINED[call.kind] if call.is_declined else result),
+        requests=requests,
+        is_read=not call.is_write and not call.has_loaded,
+    )
+    for flaw, mark in _remarks(run, call):
+        shown.flaws += [] if flaw is None or flaw in shown.flaws else [flaw]
+        shown.marks += [mark] if mark else []
+    return shown
+
+
+def _remarks(run: Run, call: Call) -> Iterator[tuple[Flaw | None, str]]:
+    load = run.scenario.load
+    work_s = load.query_time_s * (call.kind is Kind.CACHED) + load.hold_time_s * (call.hold is not None)
+    remarks = (
+        (Flaw.FAILED, "", bool(call.error)),
+        (Flaw.STALE, "STALE", call in run.reads.stale),
+        (None, "deleted", call in run.reads.deleted),
+        (None, "invalidated", call in run.reads.invalidated),
+        (Flaw.STALE, "MISSING", call in run.reads.misses),
+        (Flaw.HARMED, "EXPIRED after a renewal", call in run.reads.expired),
+        (Flaw.HARMED, "LOST", call in run.lost or call in run.lost_members or call in run.jobs.lost),
+        (Flaw.HARMED, "SECOND WINNER", call in run.second_winners),
+        (Flaw.HARMED, "SECOND HOLDER", call in run.second_holders),
+        (Flaw.HARMED, "TAKEN TWICE", call in run.jobs.repeated_pops),
+        (None, "loaded", call.has_loaded),
+        (Flaw.CONFLICT, "loses to a concurrent write", call in run.hidden),
+        (Flaw.SLOW, "", call.end_s - call.begin_s - work_s > slow_s_of(run.scenario)),
+    )
+    return ((flaw, mark) for flaw, mark, holds in remarks if holds)
+
+
+def _missed_write(run: Run, read: Call, by_key: Mapping[str, Sequence[Call]]) -> Call | None:
+    """Return the latest acknowledged write that a stale read or a miss should have seen."""
+    related = [*by_key[read.key], *by_key.get(run.scenario.load.tag_of(read.key), ())]
+    kinds = (Kind.SET,) if read.value is None else (Kind.SET, *REMOVALS)
+    earlier = [call for call in related if call.kind in kinds and call.is_acknowledged and call.end_s <= read.begin_s]
+    return max(earlier, key=lambda call: call.begin_s, default=None)
 
 
 def _remains_text(run: Run, key: str) -> str:
@@ -65,141 +150,3 @@ def _remains_text(run: Run, key: str) -> str:
         lost = ", ".join(f"v{job}" for job in sorted(push.value or 0 for push in run.jobs.lost if push.key == key))
         return f"the queue has {counted(len(remains.queues[key]), 'job')}" + (f", and has lost {lost}" if lost else "")
     return f"the set has {counted(len(remains.members[key]), 'member')}" if key in remains.members else ""
-
-
-def _faults(run: Run) -> Iterator[Entry]:
-    for number, event in enumerate(run.scenario.events, 1):
-        yield Entry(event.begin_s, f"FAULT {number}", event.text)
-        if event.end_s > event.begin_s:
-            yield Entry(event.end_s, f"FAULT {number}", "ends")
-
-
-def _call_text(run: Run, call: Call) -> str:
-    value = "a miss" if call.value is None else f"v{call.value}"
-    returns_value = call.kind in (Kind.GET, Kind.CACHED, Kind.POP)
-    action = call.kind if returns_value or call.value is None else f"{call.kind} {value}"
-    result = value if returns_value else "ok"
-    outcome = call.error or (_DECLINED[call.kind] if call.is_declined else result)
-    marks = {
-        "STALE": run.reads.stale,
-        "deleted": run.reads.deleted,
-        "invalidated": run.reads.invalidated,
-        "MISSING": run.reads.misses,
-        "EXPIRED after a renewal": run.reads.expired,
-        "LOST": {Kind.ADD_MEMBER: run.lost_members, Kind.PUSH: run.jobs.lost}.get(call.kind, run.lost),
-        "SECOND WINNER": run.second_winners,
-        "SECOND HOLDER": run.second_holders,
-        "TAKEN TWICE": run.jobs.repeated_pops,
-        "loaded": {call} if call.has_loaded else (),
-        "loses to a concurrent write": run.hidden,
-    }
-    notes = "".join(f" ({mark})" for mark, calls in marks.items() if call in calls)
-    return f"{action} -> {outcome} in {seconds(round(call.end_s - call.begin_s, 4))}{notes}"
-
-
-def _changes(history: History, key: str) -> Iterator[Entry]:
-    """Yield what happened to the replicas and hints of a key, in order."""
-    events = [each for each in history.changes if each.key == key.encode() and is_visible(each)]
-    key_hints = [each for each in history.key_hints if each.key == key.encode()]
-    clocks = _Clocks(events)
-    targets: dict[str, set[str]] = defaultdict(set)
-    changes: list[StoreEvent | KeyHint] = [*events, *key_hints]
-    for each in sorted(changes, key=_order):
-        at_s = max(0.0, each.at_s)
-        if isinstance(each, KeyHint):
-            held = "refers to the replica" if each.is_held else "removed"
-            yield Entry(at_s, each.node_id, f"hint for {each.target}: {held}")
-            (targets[each.node_id].add if each.is_held else targets[each.node_id].discard)(each.target)
-            continue
-        yield Entry(at_s, each.node_id, _change_text(key, each, clocks))
-        if each.cause is StoreCause.LOST:
-            for target in sorted(targets.pop(each.node_id, ())):
-                yield Entry(at_s, each.node_id, f"hint for {target}: {_REMOVALS[each.cause]}")
-
-
-def _order(change: StoreEvent | KeyHint) -> tuple[int, bool]:
-    return (change.after_sequence, True) if isinstance(change, KeyHint) else (change.sequence, False)
-
-
-def _joined(changes: Iterable[Entry]) -> list[Entry]:
-    """Let nodes share a line, unless that would put a node's change before one that it has made earlier."""
-    entries: list[Entry] = []
-    last_of_text: dict[str, int] = {}
-    last_of_node: dict[str, int] = {}
-    for change in changes:
-        index = last_of_text.get(change.what, -1)
-        is_in_order = index >= last_of_node.get(change.who, 0)
-        if not is_in_order or change.at_s - entries[index].at_s > _TOGETHER_S:
-            index = last_of_text[change.what] = len(entries)
-            entries.append(change)
-        elif change.who not in entries[index].who.split():
-            entries[index] = entries[index]._replace(who=f"{entries[index].who} {change.who}")
-        last_of_node[change.who] = index
-    return entries
-
-
-class _Clocks:
-    """Shows the vector clocks of one key.
-
-    A record has one clock for all its versions. That of a sibling is the clock of the record that its write made.
-    """
-
-    def __init__(self, changes: Sequence[StoreEvent]) -> None:
-        self._names = _actor_names(changes)
-        self._first_states: dict[Dot, State] = {}
-        for state in (decode(change.after) for change in changes if change.after):
-            for dot in state.dots:
-                self._first_states.setdefault(dot, state)
-
-    def text(self, clock: Mapping[Actor, int]) -> str:
-        counts = sorted(f"{self._names[actor]}:{count}" for actor, count in clock.items() if count)
-        return f"{{{', '.join(counts)}}}"
-
-    def of_version(self, dot: Dot) -> dict[Actor, int]:
-        """A write has not replaced the versions that it left beside it, although its record's clock covers them."""
-        state = self._first_states[dot]
-        clock = dict(state.context)
-        for actor, count in state.dots:
-            clock[actor] = min(clock.get(actor, 0), count - 1)
-        own_actor, own_count = dot
-        return clock | {own_actor: own_count}
-
-
-def _actor_names(changes: Sequence[StoreEvent]) -> dict[Actor, str]:
-    """Name each entry of the clocks after its node. A node begins another one when it has lost its count."""
-    names: dict[Actor, str] = {}
-    counts: Counter[str] = Counter()
-    for change in changes:
-        node = change.node_id
-        state = decode(change.after) if change.after else None
-        for actor in (*state.context, *(actor for actor, _ in state.dots)) if state else ():
-            if actor not in names:
-                counts[node] += 1
-                names[actor] = node if counts[node] == 1 else f"{node}.{counts[node]}"
-    return names
-
-
-def _change_text(key: str, change: StoreEvent, clocks: _Clocks) -> str:
-    place = f"hint for {change.place.removeprefix(HINT)}" if change.place else "replica"
-    if change.after is None:
-        return f"{place}: {_REMOVALS.get(change.cause, 'removed')}"
-    state = decode(change.after)
-    seen = resolve(state.dots, None)
-    values = {
-        dot: f"v{value_of(key, state.dots[dot]).number}" for dot in (seen.winner, *seen.losers) if dot is not None
-    }
-    if len(values) > 1:
-        held = ", sibling ".join(f"{value} {clocks.text(clocks.of_version(dot))}" for dot, value in values.items())
-    else:
-        held = f"{next(iter(values.values()), 'no value')} {clocks.text(state.context)}"
-    return f"{place}: {held} ({_cause_text(change)})"
-
-
-def _cause_text(change: StoreEvent) -> str:
-    if change.source:
-        return f"{change.repair or 'loaded'} from {change.source}"
-    if change.repair is not None:
-        return change.repair
-    if change.cause in (StoreCause.PUT, StoreCause.MERGE):
-        return "write"
-    return _REMOVALS.get(change.cause, "older versions removed")

@@ -97,6 +97,8 @@ class Network:
     stalls: list[Stall] = attrs.field(factory=list)
     calm: bool = True
     """No fault affects streams, so the fast path applies."""
+    tap: Any = None
+    """Only a network that a ``Wiretap`` has attached itself to uses this."""
     _ends: dict[str, dict[End, None]] = attrs.field(factory=dict)
     _dials: dict[tuple[str, str, str], int] = attrs.field(factory=dict)
     _packets: dict[tuple[str, str], Stream] = attrs.field(factory=dict)

@@ -75,6 +75,48 @@ def test_a_failure_prints_its_seed_and_story(pytester: pytest.Pytester) -> None:
     )
 
 
+def test_a_failure_lists_the_application_and_its_replicas_and_names_a_report(pytester: pytest.Pytester) -> None:
+    source = """
+        import dynacache
+
+        def test_logout(simulated_cluster):
+            with dynacache.Client(simulated_cluster.url) as cache:
+                admin = simulated_cluster.client()
+                cache.set("session:7", "valid", level="all")
+                simulated_cluster.partition(["n1", cache], ["n2", "n3", admin])
+                simulated_cluster.advance(3)
+                admin.delete("session:7")
+                assert cache.get("session:7") is None
+    """
+    result = ran(pytester, source)
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(
+        [
+            "*client0 set('session:7', 'valid') at all on n? -> ok",
+            "*fault partition *",
+            "*client1 delete('session:7') -> Written(*",
+            "*client0 get('session:7') on n1 -> 'valid' (STALE)",
+            "stale read of session:7 by client0 at *: n1 answered alone, and did not have the delete from *",
+            "replicas of session:7 at the end:",
+            "    n1: 'valid' {n?:1}, since *",
+            "    n2: deleted {*}, since *",
+        ]
+    )
+    (path,) = (line.removeprefix("report: ") for line in result.outlines if line.startswith("report: "))
+    assert "n1 answered alone" in Path(path).read_text(encoding="utf-8")
+
+
+def test_a_report_that_cannot_be_written_does_not_hide_the_failure(pytester: pytest.Pytester) -> None:
+    source = """
+        def test_it(simulated_cluster, tmp_path_factory):
+            tmp_path_factory.getbasetemp().rmdir()
+            assert 0
+    """
+    result = ran(pytester, source)
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["report: not written, because of FileNotFoundError*"])
+
+
 def test_a_failure_prints_its_faults_however_many_calls_followed(pytester: pytest.Pytester) -> None:
     result = ran(pytester, FAILS.replace("assert ", "assert all(cache.get('cart') for _ in range(210)) and "))
     result.stdout.fnmatch_lines(["*fault pause duration_s=1.0, node='n2'", "*12 earlier calls are left out"])

@@ -10,7 +10,8 @@ from dynacache.client.requests import Requests
 from dynacache.errors import DynacacheError, InvalidRequest
 from dynacache.types import Level, MissReason
 from sim.cluster import SimulatedCluster
-from sim.hosting.client import TEXT_LIMIT, Beginning, SimulatedClient, short
+from sim.hosting.client import Beginning, SimulatedClient
+from sim.report.labels import TEXT_LIMIT, short
 
 
 @pytest.fixture

@@ -32,9 +32,9 @@ def read(text):
     return scenario_of(Source("test.toml", text), tomllib.loads(text))
 
 
-def played(text, seed=1):
+def played(text, seed=1, *, records=False):
     scenario = read(text)
-    return Run.of(scenario, seed, stage.play(scenario, seed))
+    return Run.of(scenario, seed, stage.play(scenario, seed, records=records))
 
 
 def verdict(run, words):

@@ -10,6 +10,7 @@ import pytest
 
 from sim.cli import main
 from sim.play import command
+from sim.report.causes import UNKNOWN
 from tests import installed_wheel
 from tests.cli.pseudo_terminal import in_terminal
 from tests.sim.play.scenarios import CALM, MIXED, PATTERNS, SPLIT
@@ -234,6 +235,9 @@ def test_a_long_run_shows_progress_apart_from_its_result(play, monkeypatch):
         (CALM, "--timeline cart", "k1 to k3"),
         (CALM, "--seeds 0", "1 to 1,000"),
         (CALM, "--seeds 2 --plot my.png", "one run"),
+        (CALM, "--seeds 2 --report my.html", "one run"),
+        (CALM, "--report my.toml", ".html"),
+        (CALM, "--report nowhere/my.html", "does not exist"),
         (CALM, "--plot my.toml", ".png"),
         (CALM, "--plot nowhere/my.png", "does not exist"),
     ],
@@ -256,8 +260,12 @@ def test_an_example_can_be_printed_to_start_from(capsys, tmp_path):
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", command.examples())
 def test_every_example_plays_from_an_installed_wheel(installed, tmp_path, name):
-    ran = installed_wheel.ran_elsewhere(installed, tmp_path, "-m", "dynacache", "sim", "play", name, "--output", "json")
+    flags = ("--output", "json", "--report", "run.html")
+    ran = installed_wheel.ran_elsewhere(installed, tmp_path, "-m", "dynacache", "sim", "play", name, *flags)
     assert ran.returncode == 0, ran.stdout + ran.stderr
+    page = (tmp_path / "run.html").read_text(encoding="utf-8")
+    assert len(page.encode()) < 2_000_000
+    assert UNKNOWN not in page
     (run,) = json.loads(ran.stdout)["runs"]
     assert {kind for kind, seen in run["kinds"].items() if seen["calls"]} == set(command.load(name).load.mix)
     assert run["agreed_after_s"] is not None

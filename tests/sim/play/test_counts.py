@@ -22,7 +22,7 @@ def calm():
 
 @pytest.fixture(scope="module")
 def split():
-    return played(SPLIT)
+    return played(SPLIT, records=True)
 
 
 def test_nothing_goes_wrong_without_faults(calm):
@@ -54,8 +54,12 @@ def test_only_the_last_write_of_a_side_can_lose_to_a_concurrent_one(split):
     assert 0 < len(split.hidden) == len({call.key for call in split.hidden})
 
 
-def test_a_seed_repeats_its_run(split):
-    assert played(SPLIT).history.trace == split.history.trace != played(SPLIT, 2).history.trace
+def test_a_seed_repeats_its_run_whether_or_not_it_is_recorded(split):
+    plain = played(SPLIT)
+    assert plain.history.recording is None
+    assert plain.history.trace == split.history.trace != played(SPLIT, 2).history.trace
+    assert plain.history.changes == split.history.changes
+    assert [repr(call) for call in plain.calls] == [repr(call) for call in split.calls]
 
 
 def test_a_timeline_shows_siblings_with_their_vector_clock(split):

@@ -1,16 +1,20 @@
 """A timeline names the cause of each change, and the report counts the repairs."""
 
 import re
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from sim.play.command import examples
-from sim.play.timeline import Entry, _joined, timeline
-from tests.sim.play.scenarios import CALM, played
+from sim.play.timeline import timeline
+from tests.sim.play import scenarios
+from tests.sim.play.scenarios import CALM
 
 GUIDE = Path(__file__).parents[3] / "docs/guides/partition-testing.md"
 REPAIRS = ("hint_repairs", "read_repairs", "anti_entropy_repairs", "transfer_repairs")
+
+played = partial(scenarios.played, records=True)
 
 
 def lines(run, key="k1"):
@@ -21,15 +25,29 @@ def repairs(run):
     return {name: count for name in REPAIRS if (count := getattr(run.totals(), name))}
 
 
-def test_a_healthy_cluster_only_writes():
-    run = played(CALM)
-    assert repairs(run) == {}
-    assert {line.rpartition(" ")[2] for line in lines(run) if line.startswith("replica")} == {"(write)"}
+@pytest.fixture(scope="module")
+def calm():
+    return played(CALM)
 
 
-def test_a_shared_line_keeps_the_order_of_each_node():
-    changes = [Entry(1.0, "n1", "new"), Entry(1.0, "n2", "new"), Entry(1.0, "n3", "old"), Entry(1.0, "n3", "new")]
-    assert [(each.who, each.what) for each in _joined(changes)] == [("n1 n2", "new"), ("n3", "old"), ("n3", "new")]
+def test_a_healthy_cluster_only_writes(calm):
+    assert repairs(calm) == {}
+    assert {line.rpartition(" ")[2] for line in lines(calm) if line.startswith("replica:")} == {"(write)"}
+
+
+def test_a_write_is_sent_stored_replicated_and_acknowledged_before_it_returns(calm):
+    entries = [(each.who, each.what) for each in timeline(calm, "k1")]
+    first, *others = calm.history.owners["k1"]
+    client = next(call.client for call in calm.calls if (call.key, call.kind, call.value) == ("k1", "set", 1))
+    begin = entries.index((f"{client} -> {first}", "set v1 at quorum"))
+    end = next(index for index, (_, what) in enumerate(entries) if what.startswith("set v1 -> ok"))
+    assert entries[end][0] == f"{first} -> {client}"
+    assert entries[end][1].endswith(f"coordinated by {first}")
+    between = entries[begin:end]
+    assert between[1][0] == first
+    assert re.fullmatch(r"replica: v1 \{.+\} \(write\)", between[1][1])
+    assert {(f"{first} -> {other}", "replicates v1") for other in others} <= set(between)
+    assert {(f"{other} -> {first}", "acknowledges") for other in others} & set(between)
 
 
 def test_a_node_that_restarts_empty_is_filled_by_state_transfer():
@@ -37,7 +55,7 @@ def test_a_node_that_restarts_empty_is_filled_by_state_transfer():
     counts = repairs(run)
     assert counts["transfer_repairs"] >= 200  # the keys at rest; a read may bring one of the other 20 sooner
     assert sum(counts.values()) == 220
-    _, lost, filled = (line for line in lines(run, "r1") if line.startswith("replica"))
+    _, lost, filled = (line for line in lines(run, "r1") if line.startswith("replica:"))
     assert lost == "replica: lost with the node's memory"
     assert re.fullmatch(r"replica: v0 \{n\d:1\} \(state transfer from n[13]\)", filled)
 
@@ -46,7 +64,7 @@ def test_a_node_with_a_disk_needs_no_repair_of_what_it_had():
     fault = "fault = [{ at = 1, duration = 0.5, crash = 'n2' }]"
     run = played(f"duration = 2\nfsync = 'always'\nload = {{ rate = 1, reads = 1 }}\n{fault}")
     assert repairs(run) == {}
-    assert len([line for line in lines(run, "r1") if line.startswith("replica")]) == 1
+    assert len([line for line in lines(run, "r1") if line.startswith("replica:")]) == 1
 
 
 @pytest.mark.slow
@@ -66,20 +84,36 @@ def test_a_read_repairs_its_empty_coordinator():
     assert [entry for entry in entries if entry.what.endswith("(write)")] == []
 
 
-def test_the_hint_of_an_owner_is_shown_until_it_is_lost():
+def test_the_hint_of_an_owner_is_shown_once_until_it_is_lost():
     faults = "fault = [{ at = 0.1, crash = 'n3' }, { at = 2, crash = ['n1', 'n2'] }]"
     run = played(f"duration = 2.5\ntimeout = 0.5\nload = {{ rate = 2, keys = 1, reads = 0 }}\n{faults}")
-    *kept, last = (line for line in lines(run) if line.startswith("hint"))
-    assert set(kept) == {"hint for n3: refers to the replica"}
-    assert last == "hint for n3: lost with the node's memory"
+    hints = [each for each in timeline(run, "k1") if each.what.startswith("hint")]
+    assert len(run.calls) > 5
+    for node in {each.who for each in hints} or ["some node"]:
+        assert [each.what for each in hints if each.who == node] == [
+            "hint for n3: send this replica when n3 is back",
+            "hint for n3: lost with the node's memory",
+        ]
+    assert "gossip: sees n3 as suspect" in lines(run)
 
 
 @pytest.mark.slow
 def test_the_guide_walks_through_the_example():
-    """The times are left out, because any change to the protocol moves them a little."""
-    shown = re.findall(r"^ +[\d.]+ s +((?:n\d )+) *(.*)$", GUIDE.read_text(encoding="utf-8"), re.MULTILINE)
+    """If this fails, also draw the guide's picture again: ``python -m tests.sim.report.guide_picture``."""
+    section = GUIDE.read_text(encoding="utf-8").partition("## See why it happened")[2].partition("\n## ")[0]
     run = played(examples()["repair"])
-    changes = {(node, entry.what) for entry in timeline(run, "k1") for node in entry.who.split()}
-    assert len(shown) == 7
-    assert {(node, what) for nodes, what in shown for node in nodes.split()} <= changes
+    changes = [(each.who, each.what) for each in timeline(run, "k1")]
+    both = "replica: v4 {n2:2, n5:1}, sibling v3 {n5:3}"
+    steps = [
+        ("n5", "replica: v3 {n5:3} (write)"),
+        ("n3", "hint for n2: v3 {n5:3} (write)"),
+        ("n2", "replica: v4 {n2:2, n5:1} (write)"),
+        ("n2", f"{both} (hint from n3)"),
+        ("n4", f"{both} (anti-entropy from n2)"),
+        ("n5", "replica: v5 {n2:2, n5:4} (write)"),
+    ]
+    assert sorted(steps, key=changes.index) == steps
+    clocks = re.findall(r"`(v\d \{.*?\})`", section)
+    assert len(clocks) == 3
+    assert [each for each in clocks if not any(each in what for _, what in steps)] == []
     assert repairs(run).keys() == {"hint_repairs", "anti_entropy_repairs"}
