@@ -56,6 +56,8 @@ class MissReason(_Named, enum.IntEnum):
     """The replicas that answered are incomplete or disagree. A later read may find a value."""
     NEVER_OR_LONG_AGO = 7
     """The key was never written, or was removed too long ago to be remembered."""
+    OTHER_TYPE = 8
+    """The value has other classes or fields than the reader expects, as after a deploy."""
 
 
 class KeyChange(_Named, enum.IntFlag):

@@ -189,7 +189,7 @@ tests:
   - name: memory pressure has three causes, and evicting is not one
     interval: 15s
     input_series:
-      - {series: 'dynacache_errors_total{instance="refusing",error="OutOfMemory"}', values: 0+5x20}
+      - {series: 'dynacache_memory_refusals_total{instance="refusing"}', values: 0+5x20}
       - {series: 'dynacache_memory_at_floor{instance="floor"}', values: 1x20}
       - {series: 'dynacache_memory_unevictable_bytes{instance="pinned"}', values: 95x20}
       - {series: 'dynacache_memory_limit_bytes{instance="pinned"}', values: 100x20}
@@ -197,7 +197,7 @@ tests:
       - {series: 'dynacache_memory_used_bytes{instance="evicting"}', values: 100x20}
       - {series: 'dynacache_memory_limit_bytes{instance="evicting"}', values: 100x20}
       - {series: 'dynacache_evictions_total{instance="evicting"}', values: 0+1000x20}
-      - {series: 'dynacache_errors_total{instance="evicting",error="OutOfMemory"}', values: 0x20}
+      - {series: 'dynacache_memory_refusals_total{instance="evicting"}', values: 0x20}
     alert_rule_test:
       - eval_time: 4m
         alertname: DynacacheMemoryPressure

@@ -19,6 +19,7 @@ after each turn, or at least every `linger_s`.
 
 import math
 from collections.abc import Callable, Sequence
+from operator import itemgetter
 from typing import Final, Protocol
 
 import attrs
@@ -49,7 +50,7 @@ from dynacache.common.wire.codec import (
     pack_message,
     pieces_of_packed,
 )
-from dynacache.common.wire.messages import GET, WRITE
+from dynacache.common.wire.messages import ERROR, GET, WRITE
 from dynacache.common.wire.pieces import LARGE_BYTES, Buffer, Pieces, pack_in_pieces
 from dynacache.common.wire.positions import WRITE_PAYLOAD_AT
 from dynacache.config import NetworkConfig
@@ -70,6 +71,7 @@ from dynacache.types import Instant, Role
 
 _BULK: Final = Role.BULK
 """Looking up an enum member is too slow for the hot path."""
+_KIND: Final = itemgetter(0)
 EVENT_LIMIT: Final = 256
 """The most sockets served in one turn."""
 THROTTLED_BYTES: Final = 16 * 1024
@@ -569,6 +571,8 @@ class DataLoop:
                 if connection.dialect is not None:
                     connection.dialect.reply(messages)
                     continue
+                if ERROR in map(_KIND, messages) and connection.is_client and self.meter is not None:
+                    self.meter.count_errors(messages)
                 if connection.role is _BULK:  # its messages may be large, so they are not copied into a frame
                     self._send_chunks(connection, [], list(map(_pack, messages)))
                     continue

@@ -13,7 +13,7 @@ import attrs
 import trio
 
 from dynacache.common.entropy import monotonic_now, wall_ms_now
-from dynacache.common.events import Note
+from dynacache.common.events import ConnectionId, Note
 from dynacache.common.parsing import format_address
 from dynacache.common.placement.identity import has_machine, split_location
 from dynacache.common.placement.table import MemberState
@@ -23,10 +23,11 @@ from dynacache.core.cluster.swim.state import Liveness
 from dynacache.core.node import Node
 from dynacache.core.node.admin.conditions import observed_conditions
 from dynacache.core.node.peers.members import GONE
+from dynacache.core.observability.activity import OTHER_LABEL, Activity
 from dynacache.core.observability.alerts import Alerts
 from dynacache.core.observability.latency import merged
 from dynacache.core.observability.readings import History, Reading, Scrape
-from dynacache.core.observability.requests import KEY_OPERATIONS, OTHER_LABEL, READ_OPERATIONS, RequestMeter, Sample
+from dynacache.core.observability.requests import KEY_OPERATIONS, READ_OPERATIONS, RequestMeter, Sample
 from dynacache.core.observability.saturation import SATURATED, is_saturated
 from dynacache.core.observability.slow_log import Sender, SlowLog
 from dynacache.core.observability.summary import HISTORY_S, HOT_KEYS_SHOWN, RECENT_S, summarize
@@ -60,21 +61,30 @@ class Monitor:
         factory=lambda: deque(maxlen=int(HISTORY_S / RECENT_S)), init=False
     )
     _node: Node = attrs.field(init=False)
+    _scraped_hits: int = attrs.field(default=0, init=False)
+    _scraped_outcomes: Counter[tuple[str, str]] = attrs.field(factory=Counter, init=False)
+    """The highest counts so far. A client can make a miss of a hit, but Prometheus takes any decrease for a restart."""
     _started_s: float = attrs.field(factory=monotonic_now, init=False)
 
     def __attrs_post_init__(self) -> None:
         settings = self.config.observability
         self.slow_log = SlowLog(settings.slow_request_ms / 1000, wall_ms_now)
-        self.meter = RequestMeter(settings.namespace_labels, self.slow_log.threshold_s, self._log_slow)
+        activity = Activity(settings.namespace_labels)
+        self.meter = RequestMeter(activity, self.slow_log.threshold_s, self._log_slow, self._is_translated)
         self.alerts = Alerts(self.node_id, self.config.alerts)
         self._history = History(max(self.config.alerts.window_s, RECENT_S))
 
     def watch(self, node: Node) -> None:
         """Measure this node from now on. Call it before anything is read or reported."""
         self._node = node
+        self._scraped_hits = 0
         if self.config.observability.metrics:
             self.loop.meter = self.meter
             self._history.add(self.read())
+
+    def _is_translated(self, number: ConnectionId) -> bool:
+        connection = self.loop.transport.by_number.get(number)
+        return connection is not None and connection.dialect is not None
 
     def _log_slow(self, sample: Sample, latency_s: float) -> None:
         connection = self.loop.transport.by_number.get(sample.connection)
@@ -131,6 +141,7 @@ class Monitor:
             "warming_partitions": len(engine.warming & owned),
             "owned_partitions": len(owned),
             "requests": sum(requests.values()),
+            "errors": self.meter.errors.total(),
             "read_requests": reads,
             "write_requests": sum(requests.values()) - reads,
             "waited_requests": pacing.waited_writes,
@@ -187,7 +198,9 @@ class Monitor:
         """All nodes round the time alike, so that their figures can be added."""
         if not self._past or self._past[-1][0] != time_s:
             window = self._history.window(RECENT_S)
-            self._past.append((time_s, {**summarize(window), "members_alive": window.last.values["members_alive"]}))
+            alive, suspect, dead = (window.last.values[f"members_{state}"] for state in ("alive", "suspect", "dead"))
+            members = {"members_alive": alive, "members_not_stopped": alive + suspect + dead}
+            self._past.append((time_s, summarize(window) | members))
 
     def _conditions(self) -> dict[str, list[str]]:
         conditions = observed_conditions(self._node.cluster)
@@ -208,18 +221,22 @@ class Monitor:
         entries = Counter({OTHER_LABEL: other.entries})
         size_bytes = Counter({OTHER_LABEL: other.size_bytes})
         for name, held in sorted(node.namespace_admin.held().items(), key=lambda item: -item[1][1]):
-            label = self.meter.label(name)
+            label = self.meter.activity.label(name)
             entries[label] += held[0]
             size_bytes[label] += held[1]
+        node.sampling.settle()
+        reading = self.read()
+        self._scraped_hits = max(self._scraped_hits, node.turn.counters.hits)
+        self._scraped_outcomes |= self.meter.activity.outcomes
         by_reason = node.sampling.miss_counts.by_reason
         with closing(ResidentMemory()) as memory:
             resident_bytes = memory.bytes()
         return Scrape(
             node=self.node_id,
             zone=self.config.network.zone,
-            reading=self.read(),
+            reading=attrs.evolve(reading, values={**reading.values, "hits": self._scraped_hits}),
             meter=self.meter,
-            errors=node.turn.errors_by_type,
+            outcomes=self._scraped_outcomes,
             misses={str(reason): by_reason[reason] for reason in MissReason},
             namespace_entries=entries,
             namespace_bytes=size_bytes,

@@ -47,7 +47,7 @@ groups:
 
       - alert: DynacacheMemoryPressure
         expr: |
-          sum without (error) (rate(dynacache_errors_total{error="OutOfMemory"}[1m])) > 0
+          rate(dynacache_memory_refusals_total[1m]) > 0
           or dynacache_memory_unevictable_bytes / dynacache_memory_limit_bytes > 0.9
           or dynacache_memory_at_floor == 1
         for: 2m

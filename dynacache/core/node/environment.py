@@ -6,7 +6,7 @@ from typing import Any
 import attrs
 
 from dynacache.common.events import ConnectionId
-from dynacache.core.observability.recent import Recent
+from dynacache.core.observability.activity import Activity
 from dynacache.core.runtime.bugs import BugLog
 
 
@@ -29,5 +29,5 @@ class Environment:
     """Returns the statistics of the event loop and its connections."""
     report_topics: Mapping[str, Callable[[], dict[str, Any]]] = attrs.field(factory=dict)
     """The reports that need the server's measurements."""
-    activity: Recent[str] = attrs.field(factory=Recent)
-    """The recent figures of each namespace. The server adds requests, and the node all others."""
+    activity: Activity = attrs.field(factory=Activity)
+    """The figures of each namespace. The server adds requests and errors, and the node all others."""

@@ -1,44 +1,75 @@
-"""What each namespace has been doing for about a minute: the figures that nodes count, and what follows from them.
+"""What each namespace has been doing: the figures that nodes count, and what follows from them.
 
-Misses and evictions are exact, and so are the hits of all namespaces together. Requests come from the request meter,
-which samples them under load. So a namespace's hits are an estimate: counting them would slow down every read.
+Each call counts once, as its caller saw it:
+
+- A read of a key is a hit, or a miss with a reason, at the node that answers it. That includes the reads of
+  transactions and scripts. These counts are exact, so the namespaces add up to the cluster.
+- A request, and an error that reaches its caller, count at the node that the client asked. The request meter samples
+  them under load. The further requests that a Redis command takes do not count.
 """
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final
 
+import attrs
+
+from dynacache.core.observability.recent import Recent
 from dynacache.types import MissReason
 
-HIT_GETS: Final = "hit_gets"
-MISSED_GETS: Final = "missed_gets"
-COLLECTION_READS: Final = "collection_reads"
-"""Their replies do not say whether they hit."""
-OTHER_REQUESTS: Final = "other_requests"
-ERRORS: Final = "errors"
+HITS: Final = "all_hits"
+REQUESTS: Final = "other_requests"
+"""These two names are those that the commands of 0.14.0 add up."""
+ERRORS: Final = "failures"
 EVICTIONS: Final = "evictions"
-ALL_HITS: Final = "all_hits"
-"""It has no namespace."""
 REASONS: Final = tuple(reason.name.lower() for reason in MissReason)
 """The figures of misses, indexed by ``MissReason``."""
+DEFAULT_LABEL: Final = "(default)"
+OTHER_LABEL: Final = "(other)"
 
-_REQUESTS: Final = (HIT_GETS, MISSED_GETS, COLLECTION_READS, OTHER_REQUESTS, ERRORS)
+_OUTCOMES: Final = {HITS: "hit", ERRORS: "error", **dict.fromkeys(REASONS, "miss")}
+_SAMPLED_HITS: Final = ("hit_gets", "collection_reads")
+_SAMPLED_ERRORS: Final = "errors"
+_SAMPLED: Final = (*_SAMPLED_HITS, _SAMPLED_ERRORS, "missed_gets")
+"""A node of 0.14.0 has these kinds of request in each namespace, and its exact hits in none."""
 
 Rates = Mapping[str, float]
 """Events per second, by figure."""
 
 
+@attrs.define(eq=False)
+class Activity:
+    """The figures of one process, by namespace."""
+
+    label_limit: int = 0
+    recent: Recent[str] = attrs.field(factory=Recent, init=False)
+    outcomes: Counter[tuple[str, str]] = attrs.field(factory=Counter, init=False)
+    """Since the start, by label and outcome: hit, miss, error, or ok for a request that is no read."""
+    _labelled: set[str] = attrs.field(factory=set, init=False)
+
+    def add(self, namespace: str, figure: str, count: int) -> None:
+        """Add to one figure of a namespace."""
+        self.recent.add(namespace, figure, count)
+        if figure in _OUTCOMES:
+            self.outcomes[self.label(namespace), _OUTCOMES[figure]] += count
+
+    def label(self, namespace: str) -> str:
+        """Return a namespace's label. The first ``label_limit`` names keep their own, and the rest share one."""
+        if not namespace:
+            return DEFAULT_LABEL
+        if len(self._labelled) < self.label_limit:
+            self._labelled.add(namespace)
+        return namespace if namespace in self._labelled else OTHER_LABEL
+
+
 def namespace_activity(rates: Rates) -> dict[str, Any]:
     """Describe one namespace, given the sums of its rates over all nodes."""
-    get_misses = rates.get(MISSED_GETS, 0.0)
-    collection_reads = rates.get(COLLECTION_READS, 0.0)
-    collection_misses = min(collection_reads, max(0.0, _misses(rates) - get_misses))
-    hits = rates.get(HIT_GETS, 0.0) + collection_reads - collection_misses
-    return _described(rates, hit_ratio(hits, get_misses + collection_misses))
+    return _described(rates, _sum(rates, HITS, *_SAMPLED_HITS))
 
 
 def total_activity(rates: Rates) -> dict[str, Any]:
     """Describe the cluster, given the sums of its rates over all nodes and namespaces."""
-    return _described(rates, hit_ratio(rates.get(ALL_HITS, 0.0), _misses(rates)))
+    return _described(rates, _sum(rates, HITS))
 
 
 def hit_ratio(hits: float, misses: float) -> float | None:
@@ -46,16 +77,18 @@ def hit_ratio(hits: float, misses: float) -> float | None:
     return round(hits / (hits + misses), 4) if hits or misses else None
 
 
-def _misses(rates: Rates) -> float:
-    return sum(rates.get(reason, 0.0) for reason in REASONS)
+def _sum(rates: Rates, *figures: str) -> float:
+    """Hits can be below zero, because a client may correct one that is no longer recent."""
+    return max(0.0, sum(rates.get(figure, 0.0) for figure in figures))
 
 
-def _described(rates: Rates, ratio: float | None) -> dict[str, Any]:
+def _described(rates: Rates, hits: float) -> dict[str, Any]:
+    misses = _sum(rates, *REASONS)
     return {
-        "requests_per_s": round(sum(rates.get(figure, 0.0) for figure in _REQUESTS), 3),
-        "errors_per_s": round(rates.get(ERRORS, 0.0), 3),
-        "hit_ratio": ratio,
-        "misses_per_s": round(_misses(rates), 3),
+        "requests_per_s": round(_sum(rates, REQUESTS, *_SAMPLED), 3),
+        "errors_per_s": round(_sum(rates, ERRORS, _SAMPLED_ERRORS), 3),
+        "hit_ratio": hit_ratio(hits, misses),
+        "misses_per_s": round(misses, 3),
         "misses_per_s_by_reason": {reason: round(rates.get(reason, 0.0), 3) for reason in REASONS},
         "evictions_per_s": round(rates.get(EVICTIONS, 0.0), 3),
     }

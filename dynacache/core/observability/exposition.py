@@ -9,11 +9,11 @@ import attrs
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from dynacache.core.observability.activity import DEFAULT_LABEL
 from dynacache.core.observability.alerts import SEVERITIES
 from dynacache.core.observability.conditions import OWN_CONDITIONS
 from dynacache.core.observability.latency import BOUNDS_S
 from dynacache.core.observability.readings import Scrape
-from dynacache.core.observability.requests import DEFAULT_LABEL
 from dynacache.core.observability.saturation import SATURATED
 
 _PLAIN: Final = (
@@ -51,6 +51,7 @@ _PLAIN: Final = (
     ("memory_used_bytes", "storage_used_bytes", "Memory that the store uses."),
     ("memory_limit_bytes", "storage_limit_bytes", "Memory that the store may use now."),
     ("memory_unevictable_bytes", "unevictable_bytes", "Memory of the store that eviction cannot free."),
+    ("memory_refusals_total", "out_of_memory", "Requests refused for lack of memory."),
     ("memory_at_floor", "memory_at_floor", "1 if the process is above its limit and the store cannot shrink further."),
     ("long_pauses_total", "pauses_long", "Times that the node was busy for more than 10 ms without reading sockets."),
     ("stalled_clients_total", "clients_disconnected_stalled", "Clients disconnected for holding buffer memory."),
@@ -149,13 +150,13 @@ DEFINITIONS: Final = {
     "process_cpu_seconds_total": Definition("User and system CPU time of the process."),
     "http_responses_total": Definition("HTTP responses.", ("code",)),
     "requests_total": Definition("Requests that clients sent to this node.", ("operation",)),
-    "errors_total": Definition("Requests that failed at this node.", ("error",)),
+    "errors_total": Definition("Errors that this node's clients got.", ("error",)),
     "misses_total": Definition("Reads that found no value.", ("reason",)),
     "request_duration_seconds": Definition(
         "Time from reading a request to writing its reply. Sampled under load.", ("operation",)
     ),
     "namespace_requests_total": Definition(
-        "Answered requests on keys. Sampled under load.", ("cache_namespace", "outcome")
+        "Reads by hit or miss, and sampled requests by ok or error.", ("cache_namespace", "outcome")
     ),
     "namespace_entries": Definition("Entries held, including replicas.", ("cache_namespace",)),
     "namespace_bytes": Definition("Bytes of the keys and records held.", ("cache_namespace",)),
@@ -206,7 +207,7 @@ def _requests(scrape: Scrape) -> Iterator[Metric]:
     meter = scrape.meter
     requests = scrape.meter.requests()
     yield _family("requests_total", requests)
-    yield _family("errors_total", dict.fromkeys(_USUAL_ERRORS, 0) | dict(scrape.errors))
+    yield _family("errors_total", dict.fromkeys(_USUAL_ERRORS, 0) | dict(meter.errors))
     yield _family("misses_total", scrape.misses)
     duration = DEFINITIONS["request_duration_seconds"]
     histogram = HistogramMetricFamily("dynacache_request_duration_seconds", duration.help, labels=duration.labels)
@@ -219,7 +220,7 @@ def _requests(scrape: Scrape) -> Iterator[Metric]:
 
 
 def _namespaces(scrape: Scrape) -> Iterator[Metric]:
-    seen = scrape.meter.outcomes
+    seen = scrape.outcomes
     labels = sorted({DEFAULT_LABEL, *(label for label, _ in seen)})
     outcomes = {(label, end): seen[label, end] for label in labels for end in ("hit", "miss", "ok", "error")}
     yield _family("namespace_requests_total", outcomes)

@@ -14,7 +14,7 @@ from typing import Any, Final
 import attrs
 
 from dynacache.common.namespaces.names import DEFAULT, namespace_of, prefix_length
-from dynacache.core.observability.activity import REASONS
+from dynacache.core.observability.activity import REASONS, Activity
 from dynacache.core.observability.prefixes import prefix_of_key
 from dynacache.core.observability.recent import Recent
 from dynacache.core.observability.space_saving import SpaceSaving
@@ -41,7 +41,7 @@ class MissCounts:
     """The counters of one node. Call `settle` before reading any but ``by_reason``."""
 
     delimiter: bytes = b":"
-    activity: Recent[str] = attrs.field(factory=Recent)
+    activity: Activity = attrs.field(factory=Activity)
     """Gets the misses of each namespace."""
     recent: Recent[bytes] = attrs.field(init=False, factory=Recent)
     """By prefix."""

@@ -1,6 +1,6 @@
 """A node's figures at one moment, and the change between two moments."""
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -36,7 +36,8 @@ class Scrape:
     zone: str
     reading: Reading
     meter: RequestMeter
-    errors: Mapping[str, int]
+    outcomes: Counter[tuple[str, str]]
+    """By namespace label and outcome."""
     misses: Mapping[str, int]
     namespace_entries: Mapping[str, int]
     namespace_bytes: Mapping[str, int]

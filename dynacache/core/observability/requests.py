@@ -1,8 +1,8 @@
 """Counts every client request by operation, and follows a sample of them from arrival to reply.
 
-A sampled request gives its latency, and its namespace and outcome. It is weighted by the number of messages since the
-previous sample. The gap grows with the load, so a quiet node follows every request and a busy one spends a fixed time
-per second. Gaps vary, because a fixed one would keep hitting the same position of a repeating pipeline.
+A sampled request gives its latency and its namespace. It is weighted by the number of messages since the previous
+sample. The gap grows with the load, so a quiet node follows every request and a busy one spends a fixed time per
+second. Gaps vary, because a fixed one would keep hitting the same position of a repeating pipeline.
 
 Requests that can take long by their nature are all followed, without a weight, so that the slow log misses none.
 """
@@ -28,26 +28,22 @@ from dynacache.common.wire.messages import (
     HIT_MISSED,
     HITS,
     INVALIDATE,
-    MISS,
     RESULT,
     SCAN,
     SET,
     TRANSACT,
-    VALUE,
     WRITE_MANY,
 )
 from dynacache.common.wire.requests import KEY_AT, REQUESTS, RID_AT, position
-from dynacache.core.observability.activity import COLLECTION_READS, ERRORS, HIT_GETS, MISSED_GETS, OTHER_REQUESTS
+from dynacache.core.observability import activity as figures
+from dynacache.core.observability.activity import Activity
 from dynacache.core.observability.latency import bucket_of, merged
-from dynacache.core.observability.recent import Recent
-from dynacache.errors import InvalidRequest
+from dynacache.errors import InvalidRequest, error_from_code
 
 SAMPLES_PER_TICK: Final = 500
 """Up to this many messages between two ticks are all sampled. Of more, about this many are."""
 FOLLOWED_LIMIT: Final = 1_024
 """Samples of one connection that wait for their reply. Further ones are skipped."""
-DEFAULT_LABEL: Final = "(default)"
-OTHER_LABEL: Final = "(other)"
 
 _COLLECTION_READ: Final = 0.5
 """Stands for a CALL that reads. No message has this kind, as kinds are integers."""
@@ -57,8 +53,6 @@ READ_OPERATIONS: Final = ("get", "collection_read", "scan")
 KEY_OPERATIONS: Final = tuple(name for name in _OPERATIONS.values() if name not in ("scan", "invalidate"))
 """The operations that are expected to be fast."""
 _ALWAYS_TIMED: Final = frozenset((_COLLECTION_READ, BATCH, INVALIDATE, SCAN, TRANSACT))
-_OUTCOMES: Final = {VALUE: "hit", HITS: "hit", MISS: "miss", ERROR: "error"}
-_FIGURES: Final = {("get", "hit"): HIT_GETS, ("get", "miss"): MISSED_GETS, ("collection_read", "ok"): COLLECTION_READS}
 _CALL_AT: Final = position(CALL, "call")
 _FLAGS_AT: Final = position(GET, "flags")
 _BATCHED_KEY_AT: Final = KEY_AT - 1
@@ -73,7 +67,7 @@ class Sample:
 
     operation: str
     namespace: str | None
-    """None if its outcome is not counted."""
+    """None if it counts in none."""
     weight: int
     arrived_s: float
     connection: ConnectionId = 0
@@ -96,20 +90,19 @@ class Sample:
 class RequestMeter:
     """The request metrics of one node. Call `tick` once a second."""
 
-    namespace_limit: int
+    activity: Activity
     slow_s: float = math.inf
     on_slow: Callable[[Sample, float], None] = lambda sample, latency_s: None
     """Takes each followed request that took at least ``slow_s``."""
+    is_translated: Callable[[ConnectionId], bool] = lambda connection: False
+    """Returns whether a connection has another protocol. It may recover from an error, so it calls `count_failure`."""
+    errors: Counter[str] = attrs.field(factory=Counter, init=False)
+    """The exact number of errors that have reached clients, by class."""
     followed: dict[ConnectionId, dict[int, Sample]] = attrs.field(factory=dict, init=False)
     """Samples that wait for their reply, by request id."""
     latency: dict[str, list[int]] = attrs.field(init=False)
     latency_sum_s: dict[str, float] = attrs.field(init=False)
-    outcomes: Counter[tuple[str, str]] = attrs.field(factory=Counter, init=False)
-    """Requests by namespace label and outcome."""
-    activity: Recent[str] = attrs.field(factory=Recent, init=False)
-    """Recent requests by namespace. The node adds its own figures, and keeps the time."""
     counts: dict[float, int] = attrs.field(factory=lambda: dict.fromkeys(_OPERATIONS, 0), init=False)
-    _labelled: set[str] = attrs.field(factory=set, init=False)
     countdown: int = attrs.field(default=1, init=False)
     _gap: int = attrs.field(default=1, init=False)
     _weyl: int = attrs.field(default=0, init=False)
@@ -169,11 +162,10 @@ class RequestMeter:
                     sample = samples.pop(rid)
                     kind = reply[0]
                     if kind == HITS:
-                        sample.weight, missed = _hits_and_misses(reply)
-                        self.counts[GET] += sample.weight + missed
-                        self._count_outcome(sample, "miss", missed)
+                        sample.weight = _answered_count(reply)
+                        self.counts[GET] += sample.weight
                     found.append(sample)
-                    self._count_outcome(sample, _OUTCOMES.get(kind, "ok"), sample.weight)
+                    self._count_sample(sample, has_failed=kind == ERROR)
                     if not samples:
                         del self.followed[connection]
                         break
@@ -191,42 +183,39 @@ class RequestMeter:
     def count_direct(self, message: Message, reply: Message, arrived_s: float, clock: Callable[[], float]) -> None:
         """Count a GET, a GET_HITS or a read of a collection that has been answered without a turn."""
         kind = reply[0]
-        if kind == RESULT:
-            self._count_collection_read(message, arrived_s, clock)
-            return
-        if kind == HITS:
-            hits, missed = _hits_and_misses(reply)
-            count = hits + missed
-        else:
-            missed = kind == MISS
-            count = 1
-        self.counts[GET] += count
+        count = _answered_count(reply) if kind == HITS else 1
+        self.counts[_COLLECTION_READ if kind == RESULT else GET] += count
         self.countdown -= count
         if self.countdown <= 0 and count:
-            self.sample_direct(message, missed / count, arrived_s, clock)
+            self.sample_direct(message, arrived_s, clock)
 
-    def sample_direct(self, message: Message, miss_share: float, arrived_s: float, clock: Callable[[], float]) -> None:
-        """Record the latency and outcome of the direct read that has used up ``countdown``."""
-        weight = self._take_weight()
-        sample = Sample(_OPERATIONS[GET], _namespace_of(message), weight, arrived_s)
+    def sample_direct(self, message: Message, arrived_s: float, clock: Callable[[], float]) -> None:
+        """Record the latency and namespace of the direct read that has used up ``countdown``."""
+        operation = _OPERATIONS[_COLLECTION_READ if message[0] == CALL else GET]
+        sample = Sample(operation, _namespace_of(message), self._take_weight(), arrived_s)
         self.sent([sample], clock())
-        missed_weight = round(weight * miss_share)
-        self._count_outcome(sample, "hit", weight - missed_weight)
-        self._count_outcome(sample, "miss", missed_weight)
+        self._count_sample(sample, has_failed=False)
 
-    def _count_collection_read(self, message: Message, arrived_s: float, clock: Callable[[], float]) -> None:
-        self.counts[_COLLECTION_READ] += 1
-        self.countdown -= 1
-        if self.countdown <= 0:
-            sample = Sample(_OPERATIONS[_COLLECTION_READ], _namespace_of(message), self._take_weight(), arrived_s)
-            self.sent([sample], clock())
-            self._count_outcome(sample, "ok", sample.weight)
+    def count_errors(self, replies: Sequence[Message]) -> None:
+        """Count the errors among the replies to a native client."""
+        failed = (reply for reply in replies if reply[0] == ERROR)
+        self.errors.update(type(error_from_code(code, text)).__name__ for _, _, code, text, *_ in failed)
 
-    def _count_outcome(self, sample: Sample, outcome: str, weight: int) -> None:
-        if weight and sample.namespace is not None:
-            self.outcomes[self.label(sample.namespace), outcome] += weight
-            figure = ERRORS if outcome == "error" else _FIGURES.get((sample.operation, outcome), OTHER_REQUESTS)
-            self.activity.add(sample.namespace, figure, weight)
+    def count_failure(self, namespace: str, error: Message) -> None:
+        """Count an ``ERROR`` that a client of another protocol gets."""
+        self.count_errors([error])
+        self.activity.add(namespace, figures.ERRORS, 1)
+
+    def _count_sample(self, sample: Sample, *, has_failed: bool) -> None:
+        namespace = sample.namespace
+        if not sample.weight or namespace is None:
+            return
+        activity = self.activity
+        activity.add(namespace, figures.REQUESTS, sample.weight)
+        if has_failed and not self.is_translated(sample.connection):
+            activity.add(namespace, figures.ERRORS, sample.weight)
+        elif not has_failed and sample.operation not in READ_OPERATIONS:
+            activity.outcomes[activity.label(namespace), "ok"] += sample.weight
 
     def _take_weight(self) -> int:
         """Renew a ``countdown`` that is used up, and return how many requests the sample stands for."""
@@ -244,14 +233,6 @@ class RequestMeter:
             self._gap = self.countdown = 1
         for connection in self.followed.keys() - connections.keys():
             del self.followed[connection]
-
-    def label(self, namespace: str) -> str:
-        """Return a namespace's label. The first ``namespace_limit`` names keep their own, and the rest share one."""
-        if not namespace:
-            return DEFAULT_LABEL
-        if len(self._labelled) < self.namespace_limit:
-            self._labelled.add(namespace)
-        return namespace if namespace in self._labelled else OTHER_LABEL
 
     def _follow(
         self, connection: ConnectionId, message: Message, operation: str | None, now_s: float, weight: int
@@ -298,12 +279,11 @@ def _key_of(message: Message) -> bytes | None:
     return key
 
 
-def _hits_and_misses(reply: Message) -> tuple[int, int]:
+def _answered_count(reply: Message) -> int:
     """Count the keys that a HITS answers. The client asks for the others again."""
     _, _, flags, payloads, *_ = reply
-    if all(payloads):
-        return len(payloads), 0
-    return len(payloads) - payloads.count(None), flags.count(HIT_MISSED)
+    count: int = len(payloads)
+    return count if all(payloads) else count - payloads.count(None) + flags.count(HIT_MISSED)
 
 
 def _kind_of(message: Message) -> float:

@@ -213,6 +213,8 @@ class InlineCommands:
     def fail_addition(self, slot: int, failure: Message) -> Script[Encoded] | None:
         """Answer an addition whose reply is one of `FAILURES`. Or return the script that does, after an eviction."""
         _, words = self.additions[slot]
+        if failure[0] == ERROR:
+            self.client.shared.count_failure(self.client.namespace, failure)
         expand = None
         if failure[0] == ERROR and slot in self._joined:
             expand = partial(joined_errors, is_transaction=self._joined.pop(slot))

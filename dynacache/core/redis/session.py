@@ -126,6 +126,8 @@ class Session:
 
     requests: list[Message] = attrs.field(factory=list, init=False)
     output: list[bytes] = attrs.field(factory=list, init=False)
+    further_ids: set[int] = attrs.field(factory=set, init=False)
+    """Those of `requests` that only continue or repeat a command, and so do not count in the statistics."""
     commands: int = attrs.field(default=0, init=False)
     """Commands parsed so far."""
     due_s: float = attrs.field(default=math.inf, init=False)
@@ -154,6 +156,10 @@ class Session:
     """The round of each request in flight and its position there, by request id."""
     _unsent: deque[tuple[_Round, int]] = attrs.field(factory=deque, init=False)
     _scripts: dict[int, Script[Any]] = attrs.field(factory=dict, init=False)
+    _continued: set[int] = attrs.field(factory=set, init=False)
+    """The slots of the scripts whose command has had a round."""
+    _errors: dict[int, Message] = attrs.field(factory=dict, init=False)
+    """The latest native error of each running command. It counts in the statistics only if the command fails."""
     _running_slot: int = attrs.field(default=0, init=False)
     """The slot of the script that has started."""
     _encoding_slot: int = attrs.field(default=0, init=False)
@@ -508,6 +514,8 @@ class Session:
             self.client.deferred += 1
             reply.finish = partial(self._reply_later, slot)
         else:
+            if self._errors and (error := self._errors.pop(slot, None)) and type(reply) is CommandError:
+                self.client.shared.count_failure(self.client.namespace, error)
             self.slots.write(slot, encode(reply, self.client.protocol))
 
     def _reply_later(self, slot: int, reply: Any) -> None:
@@ -549,6 +557,8 @@ class Session:
             request: Request = round_.ask.requests[position].copy()
             request[RID_AT] = self._next_round_id
             self._next_round_id += 1
+            if round_.retries or round_.slot in self._continued:
+                self.further_ids.add(request[RID_AT])
             at = OPERATION_ID_AT.get(request[0])
             if at is not None and not (request[at - 3] & ~FLAG_UNCOUNTED or request[at - 2]):  # unconditional
                 request[at] = self._identity % request[RID_AT]
@@ -578,6 +588,7 @@ class Session:
             ask = with_fallback(self.client, whole_strings.read(self.client, self._inline.read_keys.pop(number)))
             self._answer_round(_Round(number, ask, [None], 1), 0, reply)
         elif reply[0] == ERROR and self.slots.due <= number < self.slots.next and number not in self.slots.early:
+            self.client.shared.count_failure(self.client.namespace, reply)
             self.slots.write(number, encode(Ask([], lambda _: OK).outcome([reply]), 2))
 
     def _answer_round(self, round_: _Round, position: int, reply: Message) -> None:
@@ -601,6 +612,8 @@ class Session:
         elif shared.blocked and request[0] in (CALL, BATCH):
             for key in keys_of(request):
                 shared.wake(key)
+        if kind == ERROR:
+            self._errors[round_.slot] = reply
         round_.replies[position] = reply
         round_.missing -= 1
         if not round_.missing:
@@ -617,6 +630,7 @@ class Session:
     def _finish(self, round_: _Round, outcome: Any) -> None:
         ask = round_.ask
         if round_.slot == self._running_slot:
+            self._continued.add(round_.slot)
             self._step(outcome)
             return
         self._fallible_count -= round_.is_fallible
@@ -624,11 +638,15 @@ class Session:
         is_latest = self.slots.next == round_.slot + 1
         is_in_order = round_.is_fallible or is_latest or self.slots.last_write < round_.slot
         if ask.fallback and ask.needs_fallback(outcome) and is_in_order:
-            self._scripts[round_.slot] = ask.fallback()
+            self._continue(round_.slot, ask.fallback())
         elif type(outcome) is CommandError and ask.after_failure and (script := ask.after_failure(outcome)):
-            self._scripts[round_.slot] = script
+            self._continue(round_.slot, script)
         else:
             self._conclude(round_.slot, outcome)
+
+    def _continue(self, slot: int, script: Script[Any]) -> None:
+        self._scripts[slot] = script
+        self._continued.add(slot)
 
     def _conclude(self, slot: int, reply: Any) -> None:
         """Write a reply. A long one that is due is encoded over several turns."""
@@ -676,6 +694,7 @@ class Session:
                 self._sleep = step
             return
         del self._scripts[slot]
+        self._continued.discard(slot)
         self._running_slot = 0
         self._is_woken = False
         self._conclude(slot, reply)

@@ -11,13 +11,14 @@ runs through ``attempt``, and ``node.health.orphans`` answers the requests that 
 """
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar
 
 import attrs
 
 from dynacache.common.events import ConnectionId, Effects, Note, Received
+from dynacache.common.namespaces.names import NAME_AT, NAME_LENGTH_AT, namespace_prefix
 from dynacache.common.versioning.hybrid_clock import HybridClock
 from dynacache.common.wire import lost_owners
 from dynacache.common.wire.limits import Limit, TooLarge, subject_of
@@ -58,6 +59,8 @@ class Turn:
     sliding: Final[dict[bytes, bytes]] = attrs.field(factory=dict)
     """Records with a sliding TTL that were read in this turn, by key."""
     misses: MissHistory = attrs.field(factory=MissHistory)
+    named_hits: Final[defaultdict[bytes, int]] = attrs.field(factory=lambda: defaultdict(int))
+    """The latest of ``counters.hits``, by namespace prefix. The others were in the default namespace."""
     value_limit_bytes: int = VALUE_LIMIT_BYTES
     """The largest value or collection that clients may write through this node."""
     on_limit: Callable[[Limit, str | None, bytes], None] = lambda limit, namespace, key: None
@@ -132,6 +135,33 @@ class Turn:
     def note(self, event: str, level: str = "info", **fields: object) -> None:
         """Emit a log event."""
         self.effects.others.append(Note(event, fields, level))
+
+    # Reads
+
+    def count_hit(self, key: bytes) -> None:
+        """Count a read that has found a value."""
+        self.counters.hits += 1
+        if not key[0]:
+            self.named_hits[key[: NAME_AT + key[NAME_LENGTH_AT]]] += 1
+
+    def count_hits(self, keys: list[bytes]) -> None:
+        """As `count_hit` for each key."""
+        if not keys:
+            return
+        lowest = min(keys)
+        if lowest[0]:
+            self.counters.hits += len(keys)
+        elif max(keys).startswith(head := namespace_prefix(lowest)):
+            self.counters.hits += len(keys)
+            self.named_hits[head] += len(keys)
+        else:
+            for key in keys:
+                self.count_hit(key)
+
+    def count_miss(self, key: bytes, level: int, reason: int, answers: NodeId | dict[NodeId, str]) -> None:
+        """Count a read that has found no value. ``misses.Miss`` describes the answers."""
+        self.counters.misses += 1
+        self.misses.fresh.append((key, self.now_ms, level, reason, self.node_id, answers))
 
     # Bugs
 

@@ -100,9 +100,9 @@ class _Answered(Operation):
             return
         self.group.turn.effects.send(self.connection, result)
         if self.is_read:
-            self._count(result)
+            self.count(result)
 
-    def _count(self, reply: Message) -> None:
+    def count(self, reply: Message) -> None:
         """Record a read's hit or miss."""
 
     def _require_room(self, share: float) -> None:
@@ -137,16 +137,15 @@ class KeyOperation(_Answered):
             metadata[META_PREVIOUS] = previous
         return (*reply, metadata)
 
-    def _count(self, reply: Message) -> None:
+    def count(self, reply: Message) -> None:
+        """Record a read's hit or miss."""
         if self.request.flags & FLAG_UNCOUNTED:
             return
         turn = self.group.turn
-        node_id = self.group.cluster.node_id
         if reply[0] == MISS:
-            turn.counters.misses += 1
-            turn.misses.fresh.append((self.request.key, turn.now_ms, Level.STRONG, reply[MISS_REASON_AT], node_id, {}))
+            turn.count_miss(self.request.key, Level.STRONG, reply[MISS_REASON_AT], {})
         else:
-            turn.counters.hits += 1
+            turn.count_hit(self.request.key)
 
     def _get(self, state: State) -> Message:
         request = self.request

@@ -95,6 +95,8 @@ class Forwards:
             reply: list = self._read.reply_for(found, rid, flags)
             self._lookup.count(self._permit, found)
             self._turn.counters.hits += 1
+            if not key[0]:  # as ``Turn.count_hit``, which would run bytecodes
+                self._turn.named_hits[key[: 2 + key[1]]] += 1
             return reply
         finally:
             self._lookup.end_request(False)  # only the node that its client has asked samples a read

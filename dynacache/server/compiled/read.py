@@ -12,9 +12,11 @@ from cython.cimports.dynacache.server.compiled.buffers import (
     Input,
     Output,
     Span,
+    are_equal,
     bytes_of,
     constant,
     memory_of,
+    part_of,
     span_of,
 )
 from cython.cimports.dynacache.server.compiled.fields import Field, field_of, read_field
@@ -191,6 +193,7 @@ class Read:
             counters = direct.turn.counters
             counters.reads += count
             counters.hits += count - self._miss_count
+            _count_named_hits(self._log, direct.turn)
             if self._miss_count:
                 direct.sampling.end_turn()
             if meter is not None:
@@ -214,8 +217,7 @@ class Read:
         while countdown <= log.counted - done and done < log.counted:
             done += max(countdown, 1)
             meter.countdown = 0
-            is_miss: bint = log.entries[done - 1].outcome != Outcome.HIT
-            meter.sample_direct((_GET, 0, log[done - 1]), is_miss, self._now_s, clock)
+            meter.sample_direct((_GET, 0, log[done - 1]), self._now_s, clock)
             countdown = meter.countdown
         meter.countdown = countdown - (log.counted - done)
 
@@ -449,3 +451,23 @@ class Read:
         reply: list = self.reply_for(found, 0, True)
         date: bytes = http.date(self._now_s)
         return self._http_hit.write(self._output, shortcut, get.key, reply, date)
+
+
+@cython.cfunc
+def _count_named_hits(log: KeyLog, turn: object) -> cython.int:
+    """Add the hits outside the default namespace to ``Turn.named_hits``, once for each run in one namespace."""
+    head: Span = span_of(b"")
+    run: Py_ssize_t = 0
+    at: Py_ssize_t
+    for at in range(log.counted):
+        key: Span = log.entries[at].sent
+        if key.data[0] or log.entries[at].outcome != Outcome.HIT:
+            continue
+        own: Span = part_of(key, 0, 2 + key.data[1])
+        if run and not are_equal(own, head):
+            turn.named_hits[bytes_of(head)] += run
+            run = 0
+        head = own
+        run += 1
+    if run:
+        turn.named_hits[bytes_of(head)] += run

@@ -2,6 +2,7 @@
 
 from dynacache.common.security.grants import Grant, TokenRole
 from dynacache.common.wire.messages import DONE, GET, SCAN
+from dynacache.core.observability.activity import Activity
 from dynacache.core.observability.requests import RequestMeter
 from dynacache.core.observability.slow_log import ENTRIES_LIMIT, WORDS_LIMIT, Sender, SlowLog
 
@@ -28,7 +29,7 @@ def test_a_limited_token_sees_only_its_own_keys():
 
 def test_a_busy_meter_times_every_scan_without_counting_it_twice():
     slow = []
-    meter = RequestMeter(1, 0.01, lambda sample, _: slow.append(sample.describe()))
+    meter = RequestMeter(Activity(1), 0.01, lambda sample, _: slow.append(sample.describe()))
     meter.countdown = 100
     meter.arrived(1, [[GET, 1, b"key"], [SCAN, 2, None], [SCAN, 3, None]], 0.0)
     meter.sent(meter.answered({1: [[DONE, 2]]}), 0.001)

@@ -106,7 +106,8 @@ class Gateways:
         for at, server in enumerate(self.cluster.servers):
             gateway = server.services[0].gateway
             figures = attrs.asdict(server.node.counters) | server.loop.meter.requests() | gateway.responses
-            figures |= attrs.asdict(gateway.traffic) | server.loop.meter.outcomes
+            server.node.sampling.settle()
+            figures |= attrs.asdict(gateway.traffic) | server.loop.meter.activity.outcomes
             figures["store hits"] = server.node.engine.hits
             sessions = (each.plain_session for each in server.loop.transport.by_number.values())
             figures["commands"] = sum(each.commands for each in sessions if each)

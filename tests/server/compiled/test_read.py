@@ -32,6 +32,7 @@ from dynacache.common.wire.messages import (
 )
 from dynacache.common.wire.metadata import META_LEASE
 from dynacache.core.node.services.direct_reads import ROOM_BYTES
+from dynacache.core.observability.activity import Activity
 from dynacache.core.observability.requests import RequestMeter
 from dynacache.core.redis.pins import PIN_S, Pins
 from dynacache.core.storage import buckets
@@ -278,7 +279,7 @@ def test_the_grant_must_cover_every_key(rig):
 
 
 def test_hot_keys_and_metrics_are_sampled_as_in_python(rig):
-    reference, meter, reference_meter = Keys(), RequestMeter(9), RequestMeter(9)
+    reference, meter, reference_meter = Keys(), RequestMeter(Activity(9)), RequestMeter(Activity(9))
     requests = [[GET, rig.led], [GET, rig.led_absent], [GET, rig.other]] * 20
     for _ in range(30):
         assert rig.ask(*requests, meter=meter)

@@ -229,7 +229,7 @@ class ReadBatch(Pending):
                 continue
             connection, rid, key, record, offset, partition, level, _ = item
             if answer is True and record is not None:
-                counters.hits += 1
+                turn.count_hit(key)
                 reply = (VALUE, rid, record[RECORD_FLAGS_AT] & PAYLOAD_FLAGS, record[offset:])
             elif record is None and (answer is None or (type(answer) is int and (answer < 0 or level == Level.ONE))):
                 reply = (MISS, rid, self._note_miss(key, partition, level, peer_evicted=max(0, answer or 0)))
@@ -253,8 +253,7 @@ class ReadBatch(Pending):
         answers: NodeId | dict[NodeId, str] = peer
         if own_evicted or peer_evicted:
             answers = {own: "evicted" if own_evicted else "absent", peer: "evicted" if peer_evicted else "absent"}
-        turn.counters.misses += 1
-        turn.misses.fresh.append((key, turn.now_ms, level, reason, own, answers))
+        turn.count_miss(key, level, reason, answers)
         return reason
 
     def _unanswered(self, items: list[Item]) -> None:

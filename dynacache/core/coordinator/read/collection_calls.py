@@ -114,7 +114,7 @@ class CollectionReader:
         turn = self.turn
         if record[RECORD_FLAGS_AT] & SLIDES:
             turn.sliding[key] = record
-        turn.counters.hits += 1
+        turn.count_hit(key)
         turn.reply_bytes += size_bytes
         return (RESULT, rid, result)
 
@@ -177,7 +177,8 @@ class CollectionReader:
             return False
         if record is not None and packed.is_collected(record) and record[RECORD_FLAGS_AT] & SLIDES:
             turn.sliding[request.key] = record
-        turn.counters.hits += not (is_miss or request.flags & FLAG_UNCOUNTED)
+        if not (is_miss or request.flags & FLAG_UNCOUNTED):
+            turn.count_hit(request.key)
         reply: Message = (RESULT, request.rid, result)
         if request.seen is not None:
             reply = (*reply, {META_SESSION_MARK: mark_of(turn, record)})

@@ -16,11 +16,8 @@ from dynacache.core.runtime.turn import Turn
 def count_reply(turn: Turn, cluster: ClusterView, request: Request, peer: ConnectionId, reply: Message) -> None:
     """Count the reply to a read that was forwarded with ``FLAG_UNCOUNTED``."""
     if reply[0] == VALUE:
-        turn.counters.hits += 1
+        turn.count_hit(request.key)
     elif reply[0] == MISS:
         link = cluster.links.by_connection.get(peer)
         answers = {cluster.node_id if link is None else link.node_id: "had no value"}
-        turn.counters.misses += 1
-        turn.misses.fresh.append(
-            (request.key, turn.now_ms, request.level, reply[MISS_REASON_AT], cluster.node_id, answers)
-        )
+        turn.count_miss(request.key, request.level, reply[MISS_REASON_AT], answers)

@@ -164,7 +164,7 @@ class LocalReader:
         if flags or record[KIND_AT] != KIND_VALUE:
             return self._decoded(rid, key, partition, route, record, flags, lease)
         store.count_hit(partition, key)
-        turn.counters.hits += 1
+        turn.count_hit(key)
         turn.reply_bytes += len(record)
         record_flags = record[RECORD_FLAGS_AT]
         offset = HEADER_BYTES + ENTRY_BYTES * record[ENTRY_COUNT_AT]
@@ -233,7 +233,8 @@ class LocalReader:
         if view.siblings or (lease is not None and not self.leases.can_skip_lease(key, lease, view)):
             return None
         self.store.get(partition, key, turn.now_ms)  # counts the use
-        turn.counters.hits += not flags & FLAG_UNCOUNTED
+        if not flags & FLAG_UNCOUNTED:
+            turn.count_hit(key)
         turn.reply_bytes += len(record)
         if view.flags & SLIDING:
             turn.sliding[key] = record
@@ -256,8 +257,7 @@ class LocalReader:
         if flags & FLAG_UNCOUNTED:
             turn.counters.uncounted_misses += 1
         else:
-            turn.counters.misses += 1
-            turn.misses.fresh.append((key, turn.now_ms, _ONE, reason, own, {own: "deleted or expired"}))
+            turn.count_miss(key, _ONE, reason, {own: "deleted or expired"})
         return (MISS, rid, reason)
 
     def stored_key(self, connection: ConnectionId, key: bytes, level: int) -> bytes:
@@ -348,10 +348,10 @@ class LocalReader:
         turn.sliding.update(values.sliding)
         if all(payloads):
             answered = keys
-            turn.counters.hits += len(keys)
+            turn.count_hits(keys)
         else:
             answered = [key for key, payload in zip(keys, payloads, strict=True) if payload is not None]
-            turn.counters.hits += len(answered)
+            turn.count_hits(answered)
             for at, key in enumerate(stored_keys):
                 if payloads[at] is not None or not key or not (reports_misses or self._has_value(key)):
                     continue

@@ -120,7 +120,7 @@ class Reader:
                     turn.sliding[key] = record
             turn.reply_bytes += len(record)
             if len(route.readers) == len(route.owner_sets) == 1:
-                turn.counters.hits += 1
+                turn.count_hit(key)
                 turn.effects.send(connection, (VALUE, rid, flags & PAYLOAD_FLAGS, record[offset:]))
                 return False
             if self._one_more_is_enough(route, level):

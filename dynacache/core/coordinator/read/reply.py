@@ -88,13 +88,14 @@ def reply_to_read(
         turn.fail(operation.connection, operation.rid, error)
         return
     if view is not None and view.found:
-        turn.counters.hits += not operation.flags & FLAG_UNCOUNTED
         turn.counters.conflicts_seen += bool(view.siblings)
         try:
             message = _hit(operation, view, part)
         except WrongType as wrong_type:
             turn.fail(operation.connection, operation.rid, wrong_type)
             return
+        if not operation.flags & FLAG_UNCOUNTED:
+            turn.count_hit(operation.key)
         renews_ttl = view.flags & SLIDING and not operation.flags & FLAG_NO_PAYLOAD
         if renews_ttl and outcome.record is not None:
             turn.sliding[operation.key] = outcome.record
@@ -132,11 +133,8 @@ def note_miss(operation: ReadOperation, outcome: ReadResult, view: View | None) 
     reason = _miss_reason(operation, outcome, view)
     if operation.flags & FLAG_UNCOUNTED:
         turn.counters.uncounted_misses += 1
-        return reason
-    turn.counters.misses += 1
-    own = operation.cluster.node_id
-    answers = _describe_answers(operation)
-    turn.misses.fresh.append((operation.key, turn.now_ms, operation.level, reason, own, answers))
+    else:
+        turn.count_miss(operation.key, operation.level, reason, _describe_answers(operation))
     return reason
 
 

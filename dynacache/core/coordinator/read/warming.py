@@ -65,7 +65,7 @@ class WarmingBatch(ReadBatch):
         is_valid = self.local.store.invalidation.without_invalidated(key, record) is record
         if not view.found or not is_valid or view.flags & packed.SLIDING:
             return False
-        turn.counters.hits += 1
+        turn.count_hit(key)
         turn.reply_bytes += len(record)
         turn.effects.send(connection, (VALUE, rid, view.flags & PAYLOAD_FLAGS, view.payload))
         return True

@@ -12,12 +12,12 @@ from dynacache.common.namespaces.names import DEFAULT, namespace_of, without_fac
 from dynacache.common.wire.messages import GET
 from dynacache.config.observability import ObservabilityConfig
 from dynacache.core.coordinator.push.key_events import KeyEvents
-from dynacache.core.observability.activity import ALL_HITS, EVICTIONS, REASONS
+from dynacache.core.observability.activity import EVICTIONS, HITS, REASONS, Activity
 from dynacache.core.observability.busy_keys import DEFAULT_READS_PER_S, BusyKeys
 from dynacache.core.observability.cpu_load import CpuLoad
 from dynacache.core.observability.hot_keys import HOT_KEYS_LIMIT, SAMPLED_ONE_IN, HotKeys
 from dynacache.core.observability.miss_counts import PREFIXES_LIMIT, MissCounts
-from dynacache.core.observability.recent import NAMES_LIMIT, OTHERS, Recent
+from dynacache.core.observability.recent import NAMES_LIMIT
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.misses import Miss
 from dynacache.core.runtime.turn import Turn
@@ -41,7 +41,7 @@ class Sampling:
     random: Random
     announce_hot: Callable[[dict[int, bytes]], None]
     load: CpuLoad
-    activity: Recent[str]
+    activity: Activity
     hot_keys: HotKeys = attrs.field(init=False)
     miss_counts: MissCounts = attrs.field(init=False)
     key_events: KeyEvents = attrs.field(init=False)
@@ -97,30 +97,33 @@ class Sampling:
         """Update the read rates of hot keys and the recent counts."""
         now_s = self.turn.now_s
         self.hot_keys.tick(now_s)
-        self._settle()
-        self.activity.tick(now_s)
+        self.settle()
+        self.activity.recent.tick(now_s)
         self.miss_counts.recent.tick(now_s)
 
-    def _settle(self) -> None:
-        """Add the misses, hits and evictions since the last call to the recent counts."""
+    def settle(self) -> None:
+        """Add the misses, hits and evictions since the last call to the figures of their namespaces."""
         self.miss_counts.settle()
-        if hits := self.turn.counters.hits - self._settled_hits:
-            self._settled_hits += hits
-            self.activity.add(OTHERS, ALL_HITS, hits)
+        hits = self.turn.counters.hits
+        self._divide(HITS, hits - self._settled_hits, self.turn.named_hits)
+        self._settled_hits = hits
         if evictions := self.engine.evicted - self._settled_evictions:
             self._settled_evictions += evictions
-            by_prefix = self.engine.store.census.evictions
-            for prefix, count in by_prefix.items():
-                self.activity.add(namespace_of(prefix), EVICTIONS, count)
-            if unprefixed := evictions - sum(by_prefix.values()):
-                self.activity.add(DEFAULT, EVICTIONS, unprefixed)
-            by_prefix.clear()
+            self._divide(EVICTIONS, evictions, self.engine.store.census.evictions)
+
+    def _divide(self, figure: str, total: int, by_prefix: dict[bytes, int]) -> None:
+        """Empty the counts of some namespace prefixes. The rest of the total belongs to the default namespace."""
+        for prefix, count in by_prefix.items():
+            self.activity.add(namespace_of(prefix), figure, count)
+        if unprefixed := total - sum(by_prefix.values()):
+            self.activity.add(DEFAULT, figure, unprefixed)
+        by_prefix.clear()
 
     def rates(self, only: str | None) -> dict[str, Any]:
         """Return the recent rates of one namespace or of all, as [name, events per second by figure]."""
-        self._settle()
-        seconds = self.activity.seconds(self.turn.now_s)
-        rows = self.activity.rows(NAMES_LIMIT)
+        self.settle()
+        seconds = self.activity.recent.seconds(self.turn.now_s)
+        rows = self.activity.recent.rows(NAMES_LIMIT)
         return {
             "node": self.cluster.node_id,
             "has_requests": self.settings.metrics,

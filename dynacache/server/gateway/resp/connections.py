@@ -12,6 +12,7 @@ import attrs
 from dynacache.common.entropy import draw_nonce, monotonic_now
 from dynacache.common.events import Message, Received
 from dynacache.common.parsing import format_address
+from dynacache.common.wire.requests import RID_AT
 from dynacache.core.observability.slow_log import Sender, SlowLog
 from dynacache.core.redis.client import Client, Shared
 from dynacache.core.redis.replies import CommandError, encode, translated
@@ -53,6 +54,7 @@ class RespListener:
     def __attrs_post_init__(self) -> None:
         self.loop.dialects.append(self)
         self.shared.is_crowded = self.loop.admission.pacing.is_crowded
+        self.shared.count_failure = self._count_failure
 
     def listen(self, listener: Listener, connect: _Connect | None = None) -> None:
         """Accept clients on a socket. Without ``connect``, they see a standalone server."""
@@ -85,6 +87,10 @@ class RespListener:
         """Advance a session at a time."""
         heapq.heappush(self._timers, (due_s, number))
         self.due_s = min(self.due_s, due_s)
+
+    def _count_failure(self, namespace: str, error: Message) -> None:
+        if self.loop.meter is not None:
+            self.loop.meter.count_failure(namespace, error)
 
     def _connect(self, connection: Connection, client: Client) -> "RespConnection":
         return RespConnection(self, connection, Session(client, draw_nonce()[:10]))
@@ -163,8 +169,11 @@ class RespConnection:
         self.session.advance(now_s)
         self._release(self._flush())
         requests = self._take_requests()
+        further_ids = self.session.further_ids
         if loop.meter is not None:
-            loop.meter.arrived(connection.number, requests, now_s)
+            first = [each for each in requests if each[RID_AT] not in further_ids] if further_ids else requests
+            loop.meter.arrived(connection.number, first, now_s)
+        further_ids.clear()
         if connection.number not in self.owner.connections:
             return []
         return loop.admission.offer(connection, requests, 0, now_s)
@@ -261,6 +270,9 @@ class RespConnection:
             self._is_settled = False
         if session.output or not (session.is_plain and self._is_settled):
             self._release(self._flush())
+            if session.further_ids:  # the caller would count them as new requests
+                self.owner.call_soon(self)
+                return []
         return self._take_requests()
 
     def _take_requests(self) -> list[Message]:

@@ -79,6 +79,11 @@ class Invocation:
             calls[0].once = True
         if any(call.reply is None or call.reply[0] == ERROR for call in calls):
             again, delay_s = settle_all(calls, self.gateway.root.config.policy, monotonic_now(), _RANDOM)
+            if (meter := self.gateway.server.loop.meter) is not None:
+                repeated = set(again)
+                for call in calls:
+                    if call.reply is not None and call.failed and call not in repeated:
+                        meter.count_failure(self.requests.namespace, call.reply)
             if again:
                 yield self._run_elsewhere(again, delay_s)
 
