@@ -7,6 +7,7 @@ A value of other classes or fields, as after a deploy, is a miss. An operation t
 """
 
 import functools
+from collections.abc import Callable
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
@@ -47,25 +48,29 @@ def reader_of(annotation: Any, codec: Codec) -> "ModelReader":
     return reader
 
 
-def value_decoder(annotation: Any, codec: Codec) -> Decoder:
+def value_decoder(annotation: Any, codec: Codec, on_mismatch: Callable[[], None]) -> Decoder:
     """Return the decoder of ``get``."""
     reader = reader_of(annotation, codec)
 
     def read_value(reply: Reply, default: Any, wall_ms: int) -> Any:
         value = reader.codec.read_value(reply, default, wall_ms)
-        return value if value is default or reader.fits(value) else default
+        if value is default or reader.fits(value):
+            return value
+        on_mismatch()
+        return default
 
     return read_value
 
 
-def fetched_decoder(annotation: Any, codec: Codec) -> Decoder:
+def fetched_decoder(annotation: Any, codec: Codec, on_mismatch: Callable[[], None]) -> Decoder:
     """Return the decoder of ``fetch``. The miss of a value that does not fit has the version to replace it with."""
     reader = reader_of(annotation, codec)
 
     def read_fetched(reply: Reply, default: Any, wall_ms: int) -> Fetched:
         found: Fetched = reader.codec.read_fetched(reply, default, wall_ms)
         if found.found and not reader.fits(found.value):
-            return Fetched(default, False, found.version, receipt=found.receipt, miss_reason=MissReason.UNKNOWN)
+            on_mismatch()
+            return Fetched(default, False, found.version, receipt=found.receipt, miss_reason=MissReason.OTHER_TYPE)
         return attrs.evolve(found, siblings=tuple(each for each in found.siblings if reader.fits(each.value)))
 
     return read_fetched

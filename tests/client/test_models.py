@@ -148,8 +148,9 @@ def test_pipelines_batches_and_the_async_client(plain, url):
 
 def test_a_read_without_a_type_says_what_to_pass(plain):
     plain.set("k", ADA)
-    with pytest.raises(ProtocolError, match="type="):
+    with pytest.raises(ProtocolError, match="type=") as raised:
         plain.get("k")
+    assert isinstance(raised.value, InvalidRequest)
 
 
 @pytest.mark.parametrize("kind", [int, list[str], Role, "User", ADA, [User], 7])

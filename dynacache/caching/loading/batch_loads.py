@@ -101,7 +101,8 @@ class BatchLoad:
             load = Load(
                 runtime, self.requests, key, loader, self.policy, self.tags(item), send=deferred, enclosing=enclosing
             )
-            load.lookup.has_read = key in hits
+            if key in hits:
+                load.lookup.follow_hit()
             loads[load] = item
         if loads or self._uncached:
             yield from self._run_loads(runtime, loads)

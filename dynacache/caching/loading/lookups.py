@@ -143,6 +143,8 @@ class Found:
     """The timestamp of the value or delete that the read saw, or 0."""
     clock_lead_ms: int = 0
     """How far the token's timestamp may be ahead of the clock that dated the key's last write."""
+    has_other_type: bool = False
+    """There is a value, which the caller cannot decode."""
     variant: Key | None = None
     """Where to look instead, because the entry has another shape."""
 
@@ -180,6 +182,9 @@ class Lookup:
     may_hold_lease: bool = attrs.field(default=False, init=False)
     """The lease has been granted, or asked for without an answer."""
     has_waited: bool = attrs.field(default=False, init=False)
+    _follows_hit: bool = attrs.field(default=False, init=False)
+    _counted_hit: Call[Any] | None = attrs.field(default=None, init=False)
+    """The call's first read if it has found a value, until it is known whether the caller can use one."""
     _has_failed: bool = attrs.field(default=False, init=False)
     _marks_rereads: bool = attrs.field(default=True, init=False)
     """False for a node of a release without `FLAG_UNCOUNTED`."""
@@ -210,6 +215,10 @@ class Lookup:
             if own is not None and runtime.pollers.get(key) is own:
                 del runtime.pollers[key]
                 own.set()
+
+    def follow_hit(self) -> None:
+        """Note that the read of a batch has found the key, so that a node has counted this call."""
+        self.has_read = self._follows_hit = True
 
     def is_answer(self, found: Found) -> bool:
         """Return whether the caller is to return what it has found."""
@@ -252,6 +261,8 @@ class Lookup:
                 add_flag(call.message, FLAG_UNCOUNTED)
                 call.needs_first_owner = True
             yield from self.exchange(self.runtime, (call,))
+        is_first = not self.has_read or self._follows_hit
+        self._follows_hit = False
         self.has_read = True
         self.may_hold_lease = False
         if call.error is not None:
@@ -274,7 +285,13 @@ class Lookup:
         found.clock_lead_ms = metadata.get(META_CLOCK_LEAD_MS, 0)
         self.may_hold_lease = found.is_holder
         if call.reply[0] == VALUE:
+            if is_first:
+                self._counted_hit = call
             self._examine(found, call.reply, metadata)
+        if self._counted_hit is not None and found.variant is None:
+            if found.has_other_type or (self.is_variant and found.result is MISSING):
+                self.requests.on_mismatch(self._counted_hit)
+            self._counted_hit = None
         return found
 
     def _examine(self, found: Found, reply: Reply, metadata: dict[str, Any]) -> None:
@@ -286,12 +303,14 @@ class Lookup:
         try:
             result = self._decode(reply, tags)
         except OtherShape:
+            found.has_other_type = True
             # With stale_if_error there is no refresh share, and the variant stays for as long as it can be a fallback.
             is_old = age_ms >= 1000 * VARIANT_LIFETIME_S or (self.policy.refresh_share and state is not State.FRESH)
             if not is_old and not self.is_variant:
                 found.variant = variant_key(self.key, shape_tag(self.loader), found.version, metadata[META_UPDATED_MS])
             return
         except ProtocolError as error:
+            found.has_other_type = True
             self._report("a cached value cannot be decoded, so it is loaded again", error)
             return
         if state is State.FALLBACK and metadata.get(META_REFRESH_FAILED):

@@ -82,10 +82,15 @@ def read_many(
     return {key: value for key, value in values if value is not _MISSING}
 
 
-def only_fitting(fits: Callable[[Any], bool], read: Steps[dict[Key, Any]]) -> Steps[dict[Key, Any]]:
+def only_fitting(
+    fits: Callable[[Any], bool], on_mismatch: Callable[[Key], None], read: Steps[dict[Key, Any]]
+) -> Steps[dict[Key, Any]]:
     """Return the steps of a read without the values that fail a test."""
     found = yield from read
-    return {key: value for key, value in found.items() if fits(value)}
+    for key in [key for key, value in found.items() if not fits(value)]:
+        del found[key]
+        on_mismatch(key)
+    return found
 
 
 def _read_locally_first(requests: Requests, near: NearView, keys: list[Key]) -> Steps[dict[Key, Any]]:

@@ -2,6 +2,7 @@
 
 - `Suspects` tells the router whether a node that keeps a call waiting is silent, or only busy with that call.
 - `Prober` tells the circuit breaker whether the whole cluster is down.
+- `Mismatches` tells the nodes which of their hits had another type.
 
 A ping's waiting time is the sum of short polls, each counted at about its intended length at most. Time in which this
 process did not run is therefore not held against a node.
@@ -18,6 +19,7 @@ from dynacache.client.calls import Call
 from dynacache.client.io.blocking.link import poll
 from dynacache.client.io.host import Host, host_of
 from dynacache.client.io.link import Link
+from dynacache.client.io.mismatches import Mismatches
 from dynacache.client.results import error_of, read_pong
 from dynacache.client.routing.detours import Detour
 from dynacache.client.routing.health.breaker import Outage, is_unanswered
@@ -229,15 +231,16 @@ class Prober:
 
 @attrs.define(eq=False)
 class Pinger:
-    """The work of one thread. Other threads only add suspects and start the probes, with the lock held."""
+    """The work of one thread. Other threads only add to it and start the probes, with the lock held."""
 
     suspects: Suspects
+    mismatches: Mismatches
     prober: Prober | None = None
 
     @property
     def is_idle(self) -> bool:
         """Whether the thread may exit."""
-        return self.prober is None and not self.suspects.by_endpoint
+        return self.prober is None and not self.suspects.by_endpoint and not self.mismatches.links
 
     def step(self, addresses: Sequence[Address]) -> list[Address]:
         """Send the due pings, probe some addresses, and wait briefly. Return the addresses that answered a probe."""
@@ -247,6 +250,7 @@ class Pinger:
             prober.send(addresses)
         with self.suspects.lock:
             self.suspects.send()
+            self.mismatches.send(host.monotonic())
             links = self._links()
         began_s = host.monotonic()
         poll(host, links, began_s + _POLL_S)
@@ -267,6 +271,7 @@ class Pinger:
         with self.suspects.lock:
             self.stop_probes()
             self.suspects.close()
+            self.mismatches.close()
 
     def close_after_fork(self) -> None:
         """Close this process's descriptors of the sockets. Takes no lock."""
@@ -275,4 +280,4 @@ class Pinger:
                 link.sock.close()
 
     def _links(self) -> list[Link]:
-        return self.suspects.links + ([] if self.prober is None else self.prober.links)
+        return self.suspects.links + self.mismatches.links + ([] if self.prober is None else self.prober.links)

@@ -69,6 +69,10 @@ def keys_at(position: int) -> Scope:
     return lambda grant, message: type(message[position]) in (list, tuple) and all(map(grant.covers, message[position]))
 
 
+def _mismatched_keys(grant: Grant, message: Message) -> bool:
+    return all(map(grant.covers, field_of(message, "mismatches") or ()))
+
+
 def _batch(grant: Grant, message: Message) -> bool:
     return all(grant.covers(item[1]) for item in message[2])
 
@@ -125,7 +129,8 @@ _SCOPES: Final[dict[int, Scope]] = {
     kinds.INVALIDATE: _invalidation,
     kinds.LISTEN: _channels,
     kinds.TRACK: NO_KEYS,  # it receives only the keys that the token covers
-    **dict.fromkeys((kinds.PING, kinds.EVENTS, kinds.UNSUBSCRIBE, kinds.SCRIPT), NO_KEYS),
+    kinds.PING: _mismatched_keys,
+    **dict.fromkeys((kinds.EVENTS, kinds.UNSUBSCRIBE, kinds.SCRIPT), NO_KEYS),
 }
 _USE_SUBSCRIPTION: Final = (kinds.LISTEN, kinds.EVENTS, kinds.UNSUBSCRIBE)
 

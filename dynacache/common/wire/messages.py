@@ -32,6 +32,8 @@ GROUP_LIMIT_KEYS: Final = 4_096
 HITS_LIMIT_KEYS: Final = 256
 MANY_LIMIT_KEYS: Final = 256
 """Keys of one WRITE_MANY."""
+MISMATCHES_LIMIT_KEYS: Final = 1_024
+"""The ``mismatches`` of one PING."""
 HIT_MISSED: Final = -1
 """In place of the payload flags in a HITS: the key is a miss."""
 HIT_LIMIT_BYTES: Final = 1_200

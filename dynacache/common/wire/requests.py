@@ -247,7 +247,8 @@ _ROWS: Final = (
     # An operator's command, with a map of arguments. Answered by REPORTED.
     RequestType(kinds.COMMAND, "command", dict(name=..., arguments=None), _BY_NAME, writes=True, pacing=Pacing.NONE),
     # Answered by PONG. The node checks the peers whose ids are in ``suspects``, which do not answer the client.
-    RequestType(kinds.PING, "ping", dict(suspects=None), _READ),
+    # ``mismatches`` has the key of each earlier hit whose value had another type. It then counts as a miss.
+    RequestType(kinds.PING, "ping", dict(suspects=None, mismatches=None), _READ),
 )
 # fmt: on
 

@@ -93,7 +93,8 @@ def test_time_in_which_the_process_did_not_run_is_not_silence(cluster):
     with dynacache.Client(cluster.addresses, lazy=True, retries=RetryPolicy(attempt_timeout_s=0.2)) as client:
         pool = client.pool
         prober = pinger.Prober(pool.settings)
-        pings = pinger.Pinger(pinger.Suspects(pool.settings, pool.router, pool.lock), prober)
+        shared = pool.settings, pool.router, pool.lock
+        pings = pinger.Pinger(pinger.Suspects(*shared), pinger.Mismatches(*shared), prober)
         prober.send(client.pool.settings.addresses)
         for _ in range(3):
             pings.step(())

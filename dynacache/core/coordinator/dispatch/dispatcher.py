@@ -59,6 +59,7 @@ from dynacache.core.coordinator.read.collection_calls import CollectionReader
 from dynacache.core.coordinator.read.flags import FLAG_MARK, FLAG_NO_TIME, FLAG_PART, FLAG_UPDATE
 from dynacache.core.coordinator.read.forwarded_loads import count_reply
 from dynacache.core.coordinator.read.local import LocalReader
+from dynacache.core.coordinator.read.mismatches import count_mismatches
 from dynacache.core.coordinator.read.operation import ReadCallback
 from dynacache.core.coordinator.read.reader import Reader
 from dynacache.core.coordinator.read.reply import reply_to_read
@@ -396,6 +397,7 @@ class Dispatcher:
         self.send_additions()
         kind, rid, *fields = message
         if kind == PING:
+            count_mismatches(self.turn, field_of(message, "mismatches"))
             self.turn.effects.send(connection, (PONG, rid))
             self.cluster.links.suspect_named(field_of(message, "suspects"))
         elif kind == SKIPPED and [*map(type, fields)] == [int, bytes]:
